@@ -118,7 +118,7 @@ def main() -> None:
     STALL_GATE.is_open = False  # the world opens it
     set_hypothesis_home_dir(".hypothesis")  # the default is a directory of the template
     declared = call(GetTest(), ServiceTestDecl)
-    STALL_GATE.visited = None if declared.max_stall_ns is None else {}
+    STALL_GATE.reports_lines = declared.max_stall_ns is not None
     global_random = _GlobalRandom()  # before a module can call `random.seed`, or bind it
     module_name, _, name = declared.function.partition(":")
     if declared.pytest is not None:

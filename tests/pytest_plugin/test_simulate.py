@@ -154,7 +154,7 @@ def test_process():
     subprocess.run(["true"])
 """
 LINES = """
-import pytest
+import subprocess, sys, pytest
 
 @pytest.fixture
 def fixture():
@@ -163,7 +163,7 @@ def fixture():
     str("teardown")
 
 def test_lines(fixture):
-    str("call")
+    subprocess.run([sys.executable, "child.py"], check=True)
 """
 SLOW_MACHINE = """
 import time, pytest
@@ -207,11 +207,11 @@ def test_each_test_has_the_outcome_of_its_peer_or_is_not_simulated(tmp_path):
 
 
 @pytest.mark.slow
-def test_stalls_fall_in_the_test_and_its_fixtures_and_nowhere_else(tmp_path):
-    project(tmp_path, test_lines=LINES)
+def test_stalls_fall_in_the_test_its_fixtures_and_its_children_and_nowhere_else(tmp_path):
+    project(tmp_path, test_lines=LINES, child='str("child")')
     done = run_pytest(tmp_path, "--simulate", "--sim-examples=8", "--hypothesis-seed=1", "--sim-jobs=1")
-    # The three calls, and the start of each function. The fixture starts again at its `yield`.
-    assert "1 test passed under stalls, in 8 runs. Tried a stall at 6 of 6 lines" in done.stdout, done.stdout
+    # The four calls, and the start of each function and of the child. The fixture starts again at its `yield`.
+    assert "1 test passed under stalls, in 8 runs. Tried a stall at 8 of 8 lines" in done.stdout, done.stdout
 
 
 @pytest.mark.slow
@@ -246,7 +246,7 @@ def test_a_failure_names_its_line_and_its_pause_and_replays_in_a_debugger(tmp_pa
 @pytest.mark.slow
 def test_without_tracing_the_peer_is_a_program(tmp_path):
     project(tmp_path, conftest=WITHOUT_TRACING, test_cases=IN_A_PROGRAM)
-    command = pytest_command("--simulate", "--sim-examples=3", "--sim-jobs=1")
+    command = pytest_command("--simulate", "--sim-examples=3", "--sim-jobs=1", "-n1")
     command = [word for word in command if word not in ("-p", "no:cacheprovider")]
     done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, check=False)
     assert "1 passed, 1 not simulated" in done.stdout, done.stdout

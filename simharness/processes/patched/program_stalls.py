@@ -7,6 +7,8 @@ from collections.abc import Sequence
 from types import FrameType
 from typing import Any
 
+import msgspec
+
 from simharness.model.mutations import Stall
 from simharness.model.program_events import PROGRAM_STALLED
 from simharness.processes.host.event_log import EventLog
@@ -69,13 +71,17 @@ class ProgramStalls(StallPoints):
         """Tell whether a fault has begun and was not seen to end."""
         return bool(self._faults.active)
 
+    def visited_lines(self) -> object:
+        """Return `StallFaults.lines` as plain values."""
+        return msgspec.to_builtins([*self._faults.lines.values()])
+
     def visit(self, line: SourceLine, *, loop: Any = None, profiled: FrameType | None = None) -> None:
         """Stall the running thread here if a fault says so."""
         if not self._is_active():
             return
         label = label_of(line)
-        STALL_GATE.count(label, line, is_concurrent=loop is not None or self._scheduler.thread_count > 1)
-        if (hit := self._faults.visit(label)) is None:
+        is_concurrent = loop is not None or self._scheduler.thread_count > 1
+        if (hit := self._faults.visit_line(label, is_own=line.is_own, is_concurrent=is_concurrent)) is None:
             return
         now_ns = self._scheduler.now_ns()
         if loop is None:

@@ -70,6 +70,12 @@ def preempt_loops() -> None:
     points.begin_preemption()
 
 
+def visited_lines() -> object:
+    """Return each `VisitedLine` of this peer so far, as a list of plain values."""
+    (points,) = _of_process
+    return points.visited_lines()
+
+
 def exclude(prefixes: Iterable[str | Path]) -> None:
     """Give the code in these files or folders no points. As with the standard library, the code that it calls keeps its points.
 
@@ -270,6 +276,10 @@ class StallPoints(ABC):
     @abstractmethod
     def may_stall(self) -> bool:
         """Tell quickly whether a visit is needed."""
+
+    @abstractmethod
+    def visited_lines(self) -> object:
+        """Return each `VisitedLine` of all processes of the peer, as a list of plain values."""
 
     @abstractmethod
     def visit(self, line: SourceLine, *, loop: Any = None, profiled: FrameType | None = None) -> None:

@@ -104,6 +104,10 @@ class GuestStalls(stall_points.StallPoints):
         """Tell whether a fault lasted at the last point."""
         return self._is_active
 
+    def visited_lines(self) -> object:
+        """Ask the tracer, which also has the lines of child processes."""
+        return request("visited_lines")
+
     def visit(self, line: SourceLine, *, loop: Any = None, profiled: FrameType | None = None) -> None:
         """Ask the tracer. If the only thread runs an event loop of asyncio, the stalls of the loop are enough."""
         if not STALL_GATE.is_open or (self._preempts and not self._is_active):
@@ -112,8 +116,7 @@ class GuestStalls(stall_points.StallPoints):
         if loop is None and is_single and isinstance(asyncio._get_running_loop(), asyncio.BaseEventLoop):
             return
         label = stall_points.label_of(line)
-        STALL_GATE.count(label, line, is_concurrent=loop is not None or not is_single)
-        longest_ns = request("visit", label)
+        longest_ns = request("visit", label, line.is_own, loop is not None or not is_single)
         if longest_ns is None:
             self._is_active = False
             if not self._preempts:
