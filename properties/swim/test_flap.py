@@ -1,8 +1,11 @@
 """The gossip flap: with a short probe timeout, healthy peers change between Alive and Suspect without end."""
 
+from collections.abc import Iterator
 from functools import partial
 
 import simharness as sim
+from simharness.checks.templates import Facts, Template
+from simharness.model.assertions import Assertion
 from simharness.systems.swim.assertions import NoFlapWhileProbesOk, SelfIncarnationBounded
 from simharness.systems.swim.properties import SwimProperty
 from simharness.systems.swim.strategies import swim_cluster
@@ -32,8 +35,18 @@ class GossipFlap(SwimProperty):
     max_examples = 8
 
 
+def _few_incarnations(facts: Facts) -> Iterator[Assertion]:
+    """Bound the incarnations by what loss alone can cause. A probe fails if its direct path and each indirect one lose a message.
+
+    At 3 % loss a peer expects 0.25 failed probes in a run with one indirect path, and 0.004 with three. Chance exceeds each bound in
+    about one run of 100 million.
+    """
+    peers = facts.scenario.peers
+    return (SelfIncarnationBounded(peer=peer.id, max_value=6 if len(peers) == 3 else 2) for peer in peers)
+
+
 class GossipFlapHealthy(SwimProperty):
-    """With a probe budget well above the round trip, the same cluster has no flap, and loss causes at most two new incarnations.
+    """With a probe budget well above the round trip, the same cluster has no flap, and loss causes only a few new incarnations.
 
     This control shows that the flap comes from the probe budget and not from the harness.
     """
@@ -45,5 +58,5 @@ class GossipFlapHealthy(SwimProperty):
         jitter_ms=range(15, 41),
         loss_ppm=range(5_000, 30_001, 500),
     )
-    assertions = (NoFlapWhileProbesOk.each_peer(), SelfIncarnationBounded.each_peer(max_value=2))
+    assertions = (NoFlapWhileProbesOk.each_peer(), Template(_few_incarnations))
     max_examples = 12
