@@ -38,8 +38,8 @@ class GossipFlap(SwimProperty):
 def _few_incarnations(facts: Facts) -> Iterator[Assertion]:
     """Bound the incarnations by what loss alone can cause. A probe fails if its direct path and each indirect one lose a message.
 
-    At 3 % loss a peer expects 0.25 failed probes in a run with one indirect path, and 0.004 with three. Chance exceeds each bound in
-    about one run of 100 million.
+    At 3 % loss a peer expects 0.25 failed probes in a run with one indirect path, and 0.004 with three. Chance exceeds each bound
+    in about one run of 100 million.
     """
     peers = facts.scenario.peers
     return (SelfIncarnationBounded(peer=peer.id, max_value=6 if len(peers) == 3 else 2) for peer in peers)
