@@ -14,13 +14,15 @@ from typing import Final
 from simharness.processes.host.confinement import IS_SUPPORTED, LIBC
 from simharness.processes.host.write_access import exists
 
-_OVERRIDES: Final = 0b1110
+_NUMBERS: Final = (1, 2, 3)
 """CAP_DAC_OVERRIDE, CAP_DAC_READ_SEARCH and CAP_FOWNER."""
+_OVERRIDES: Final = sum(1 << number for number in _NUMBERS)
+_PR_CAPBSET_DROP: Final = 24
 _HEADER: Final = (ctypes.c_uint32 * 2)(0x20080522, 0)
 """Version 3 of the interface, and the calling thread."""
 _Sets: Final = ctypes.c_uint32 * 6
 """The effective, permitted and inheritable set: first their lower halves, then their upper ones."""
-_EFFECTIVE, _PERMITTED = 0, 1
+_EFFECTIVE, _PERMITTED, _INHERITABLE = 0, 1, 2
 _AT_START: Final = _Sets()
 if IS_SUPPORTED:
     LIBC.capget(_HEADER, _AT_START)
@@ -29,15 +31,18 @@ _REAL_USER: Final = os.geteuid()
 
 
 def drop_overrides(project: Iterable[str], writable: Iterable[str]) -> None:
-    """Let the modes of files apply to this thread, and to all that it starts. `no_new_privs` keeps `execve` from undoing that.
+    """Let the modes of files apply to this thread, and to all that it starts.
 
     Nothing changes if the thread needs the capabilities to reach Python or these real paths, as under `sudo` in a private home.
     """
     if not _HAS_OVERRIDES:
         return
     readable = all(_allows(path, stat.S_IROTH) for path in (realpath(sys.base_prefix), *project))
-    if readable and all(_allows(path, stat.S_IWOTH) for path in writable):
-        _set_without_overrides(_EFFECTIVE, _PERMITTED)
+    if not (readable and all(_allows(path, stat.S_IWOTH) for path in writable)):
+        return
+    # Root regains its bounding set at `execve`. Linux then turns random addresses on again, even under `no_new_privs`.
+    if all(LIBC.prctl(_PR_CAPBSET_DROP, *map(ctypes.c_ulong, (number, 0, 0, 0))) == 0 for number in _NUMBERS):
+        _set_without_overrides(_EFFECTIVE, _PERMITTED, _INHERITABLE)
 
 
 @contextmanager
