@@ -144,7 +144,7 @@ def entries(draw: st.DrawFn, of: type[Any], peers: tuple[str, ...], network: dic
         values.pop("prob_ppm", None)
         values["line"] = f"app.py{values['line']}"  # an empty one is refused
     elif of is Stall:
-        values |= {"prob_ppm": draw(number("prob_ppm")), "nth": None}
+        values |= {"prob_ppm": draw(number("prob_ppm")), "nth": None, "exclusive": False}
     if of is RelayCapacityChange:
         values["queue_depth_bytes"] = draw(U64)
     return of(**values)
