@@ -1,5 +1,6 @@
 """Executables on the command line and in pytest, and their page (rulings EX4, EX5, EX6)."""
 
+import errno
 import subprocess
 import sys
 import tomllib
@@ -10,10 +11,13 @@ import pytest
 
 from simharness.cli.main import main
 from simharness.model.errors import InputError, UnavailableError
-from simharness.processes.traced.abi.x86_64 import CALL_NUMBERS
+from simharness.processes.traced.abi.prctl import PR_SET_TSC
+from simharness.processes.traced.abi.ptrace import PTRACE_GETREGSET
+from simharness.processes.traced.abi.x86_64 import PTRACE_GETREGS
 from simharness.processes.traced.kind import KIND
 from simharness.processes.traced.tracer_process import TracerProcess
 from tests.documents import block
+from tests.processes.traced.sandboxes import Denial, run_command
 from tests.processes.traced.support import needs, python, run, shell
 
 PAGE = "docs/reference/executables.md"
@@ -64,16 +68,25 @@ def test_a_missing_command_is_one_sentence(project: Path, capsys: pytest.Capture
 @pytest.mark.parametrize("call", ["personality", "pidfd_getfd", "ptrace"])
 def test_a_sandbox_that_denies_tracing_is_one_sentence(project: Path, call: str) -> None:
     """EX6: the default profile of Docker is such a seccomp filter."""
-    code = f"""
-import sys
-from simharness.cli.main import main
-from simharness.processes.host.confinement import FAIL, JUMP_IF_EQUAL, RETURN, install_filter
-install_filter([(JUMP_IF_EQUAL, 0, 1, {CALL_NUMBERS[call]}), (RETURN, 0, 0, FAIL | 1)], 0)
-sys.exit(main(["run", "--", "true"]))
-"""
-    done = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=False)
+    done = run_command("run", "--", "true", denials=[Denial(call)])
     (line,) = done.stderr.splitlines()
     assert (done.returncode, call in line, "--security-opt seccomp=unconfined" in line) == (2, True, True)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("denial", "name"),
+    [
+        (Denial("seccomp", errno.EINVAL), "seccomp"),
+        (Denial("prctl", errno.EINVAL, (PR_SET_TSC,)), "PR_SET_TSC"),
+        (Denial("ptrace", errno.EIO, (PTRACE_GETREGS, PTRACE_GETREGSET)), "ptrace"),
+    ],
+)
+def test_an_emulated_processor_is_one_sentence(project: Path, denial: Denial, name: str) -> None:
+    """EX6: QEMU and Rosetta fail in these ways. Without registers, the tracer would wait for ever."""
+    done = run_command("run", "--", "true", denials=[denial])
+    (line,) = done.stderr.splitlines()
+    assert (done.returncode, f"need {name}" in line, "Rosetta" in line) == (2, True, True)
 
 
 def test_another_system_is_one_sentence(monkeypatch: pytest.MonkeyPatch) -> None:
