@@ -125,6 +125,9 @@ if TYPE_CHECKING:
     from simharness.services.definitions import service as service
     from simharness.services.definitions import system as system
     from simharness.services.presets import etcd as etcd
+    from simharness.services.presets import mariadb as mariadb
+    from simharness.services.presets import nats as nats
+    from simharness.services.presets import nginx as nginx
     from simharness.services.presets import postgres as postgres
     from simharness.services.presets import redis as redis
     from simharness.services.world import World as World
