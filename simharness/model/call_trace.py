@@ -30,9 +30,10 @@ Effect = Literal["routine", "read", "write", "end"]
 
 
 class Request(NamedTuple):
-    """A request of HTTP, PostgreSQL or Redis, and its outcome. Times of arrival are those of the acknowledgements of TCP."""
+    """A request of a protocol with a reader, and its outcome. Times of arrival are those of the acknowledgements of TCP."""
 
     client: str
+    """Its sender. For a delivery of AMQP, that is the broker."""
     server: str
     sent_at_ns: int
     text: str

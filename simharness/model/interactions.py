@@ -73,7 +73,7 @@ class Interaction(msgspec.Struct, frozen=True, kw_only=True, tag_field="kind", t
 
     @property
     def client(self) -> str:
-        """The service that sends the requests of the connection."""
+        """The service that has sent the request."""
         return self.site.other if self.site.type == "reply" else self.site.service
 
     def as_event(self) -> dict[str, Any]:

@@ -141,7 +141,7 @@ def failure_history(timeline: Timeline, samples: SampledStates, failure: FailedC
 
     The rows are the evidence, the most important events and messages that can have influenced it, and restarts.
     Then come half-open connections, and the faults and lost messages that are nearest in time. These may be later: if something
-    never happened, they may have prevented it. Requests of HTTP, PostgreSQL or Redis take the place of messages.
+    never happened, they may have prevented it. Requests of known protocols take the place of messages.
     """
     run = timeline.run
     failed_ns = run.end_ns if failure.at_ns is None else failure.at_ns

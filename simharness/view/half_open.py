@@ -56,7 +56,7 @@ def _half_open(
         gone_ns = _end_of(other, packets, stops)
         is_told = any(packet.reading.is_closing for packet in heard)
         if heard and gone_ns is not None and not is_told and _end_of(peer, packets, stops) is None:
-            waits = _waiting(packets, failed_ns, is_client=peer == client)
+            waits = _waiting(packets, client, failed_ns, is_client=peer == client)
             name = f"to {opening.reading.target}" if peer == client else f"from {client}"
             text = f"the other end of its connection {name} is gone; at the failure, {peer} {waits or 'still holds it open'}"
             yield not waits, HalfOpen(peer, gone_ns, text)
@@ -72,9 +72,9 @@ def _end_of(peer: str, packets: Sequence[_Packet], stops: Sequence[tuple[int, st
     return min([*closed, *stopped], default=None)
 
 
-def _waiting(packets: Sequence[_Packet], failed_ns: int, *, is_client: bool) -> str:
+def _waiting(packets: Sequence[_Packet], client: str, failed_ns: int, *, is_client: bool) -> str:
     """Return what the remaining end waits for; an empty text if the protocol does not tell."""
-    requests = requests_of(packet.message for packet in packets)
+    requests = requests_of(packet.message for packet in packets if packet.message.source == client)  # no deliveries
     if is_client:
         waiting = [one for one in requests if one.replied_at_ns is None or one.replied_at_ns > failed_ns]
         return f"still waits for the reply to {_text_of(waiting[0])}" if waiting else ""

@@ -9,6 +9,7 @@ from simharness.registry import KINDS
 from simharness.view.run_page import history_of
 from simharness.view.run_view import FailedCheck, RunView
 from tests.processes.protocols.support import packet, packets
+from tests.processes.protocols.test_amqp_and_mysql import TURNS, packets_of
 from tests.processes.protocols.test_protocols import STREAMS
 from tests.processes.traced.support import scenario_of
 
@@ -39,6 +40,19 @@ def test_a_server_keeps_the_locks_of_a_dead_client():
         "b",
         "at the failure, b still waits for the end of tx1, and keeps its locks",
     )
+
+
+def test_a_consumer_waits_for_no_reply_to_a_delivery_that_it_has_not_got():
+    turns = TURNS["kombu"]
+    end = next(index for index, (_, data) in enumerate(turns) if b"\0\x3c\0\x3c" in data)  # `basic.deliver`
+    data = turns[end][1]
+    start = data.index(b"\0\x3c\0\x3c") - 7
+    turns = [*turns[:end], ("db", data[:start])]
+    messages = packets_of(turns)
+    sent, received = (sum(len(part) for peer, part in turns if peer == side) for side in ("api-1", "db"))
+    messages.append(packet(Segment(80, 9, received - 9, sent - 9, ACK, 0, data[start:])))
+    ((_, peer, text),) = half_open(messages, killed="b")
+    assert (peer, text.partition("; ")[2]) == ("a", "at the failure, a still holds it open")
 
 
 def test_a_lost_fin_in_an_unknown_protocol():

@@ -12,7 +12,7 @@ from simharness.processes.net.names import ADDRESS_LENGTH
 from simharness.processes.net.segments import ACK, FIN, PSH, RST, SYN, Segment, unwrap
 from simharness.processes.net.segments import decode as decode_packet
 from simharness.processes.net.stream import ETHERNET_DATA
-from simharness.processes.protocols import http, postgres, redis
+from simharness.processes.protocols import amqp, http, mysql, postgres, redis
 from simharness.processes.protocols.exchange import Exchange
 from simharness.processes.protocols.payloads import (
     DECODERS,
@@ -23,8 +23,13 @@ from simharness.processes.protocols.payloads import (
     describe_payload,
 )
 
-_PROTOCOLS: Final = ((http.START, http.read), (postgres.START, postgres.read), (redis.START, redis.read))
-"""The first bytes of a client, and the reader of that protocol."""
+_PROTOCOLS: Final = (
+    (http.START, http.read),
+    (postgres.START, postgres.read),
+    (redis.START, redis.read),
+    (amqp.START, amqp.read),
+)
+"""The first bytes of a client, and the reader of that protocol. In MySQL, the server sends first."""
 _FLAGS: Final = {RST: "resets the connection", SYN: "opens the connection", FIN: "closes the connection"}
 
 
@@ -82,6 +87,9 @@ class _Stream:
 
     def describe_segments(self) -> None:
         """Set the text of each segment with data. Messages of other binary protocols may have their length before them."""
+        self.frames = sorted(
+            dict.fromkeys(self.frames)
+        )  # replies may be out of order, and one may answer several requests
         if not self.frames and decode(self.first_segment, self.decoders) is None:
             self.frames = cut_frames(bytes(self.data), self.decoders)
         for message, start, end, is_repeated in self._segments:
@@ -142,22 +150,28 @@ class _Connection:
 
     def exchanges(self) -> list[Exchange]:
         """Return the requests and replies, if the protocol is known. A peer's own decoder comes first."""
-        sent, exchanges = bytes(self.sent.data), list[Exchange]()
+        sent, received, exchanges = bytes(self.sent.data), bytes(self.received.data), list[Exchange]()
         read = next((read for start, read in _PROTOCOLS if start.match(sent)), None)
+        read = mysql.read if mysql.START.match(received) else read
         if read is not None and decode(self.sent.first_segment, self._own_decoders) is None:
             decoders = (*self._own_decoders, *DECODERS)
             with suppress(ValueError, struct.error, RecursionError):  # the rest is malformed, and is shown as bytes
-                exchanges += read(sent, bytes(self.received.data), lambda data: describe_payload(data, decoders))
+                exchanges += read(sent, received, lambda data: describe_payload(data, decoders))
         return exchanges
+
+    def stream_of(self, exchange: Exchange) -> _Stream:
+        """Return the direction that has the request of an exchange."""
+        return self.received if exchange.is_from_server else self.sent
 
     def request_of(self, exchange: Exchange, frame: PayloadFrame) -> Request:
         """Return the request of an exchange, with its times."""
-        reply, arrived_at_ns = exchange.reply, self.sent.arrival_ns(frame)
+        stream, reply = self.stream_of(exchange), exchange.reply
+        last, arrived_at_ns = stream.last_segment(frame), stream.arrival_ns(frame)
         replied_at_ns = self.received.arrival_ns(reply) if reply else None
         return Request(
-            client=self.opening.source,
-            server=self.opening.target,
-            sent_at_ns=self.sent.last_segment(frame).sent_at_ns,
+            client=last.source,
+            server=last.target,
+            sent_at_ns=last.sent_at_ns,
             text=frame.text,
             effect=exchange.effect,
             reply=reply.text if reply else "",
@@ -206,12 +220,12 @@ def read_packets(messages: Iterable[Message], own_decoders: Mapping[str, Decoder
             number, is_minor = numbers.get((connection, exchange.transaction), 0), False
             if frame := exchange.request:
                 request = connection.request_of(exchange, frame)._replace(transaction=number)
-                _add_requests(connection.sent.last_segment(frame), (request,))
+                _add_requests(connection.stream_of(exchange).last_segment(frame), (request,))
                 is_minor = request.effect == "routine" and not request.has_failed
                 text = f"tx{number} {frame.text}" if number else frame.text
-                connection.sent.frames.append(frame._replace(text=text, is_minor=is_minor))
+                connection.stream_of(exchange).frames.append(frame._replace(text=text, is_minor=is_minor))
             if exchange.reply:
-                connection.received.frames.append(exchange.reply._replace(is_minor=is_minor))
+                connection.received.frames.append(exchange.reply._replace(is_minor=is_minor or exchange.reply.is_minor))
         connection.sent.describe_segments()
         connection.received.describe_segments()
 

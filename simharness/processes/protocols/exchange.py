@@ -1,7 +1,7 @@
 """What the readers of protocols return: the intent of a request during a run, and the exchange with its reply afterwards."""
 
 from collections.abc import Callable, Iterable
-from typing import NamedTuple, Protocol, get_args
+from typing import Literal, NamedTuple, Protocol, get_args, runtime_checkable
 
 from simharness.model.call_trace import Effect
 from simharness.model.interactions import Writes
@@ -24,6 +24,8 @@ class Exchange(NamedTuple):
     touches: tuple[str, ...] = ()
     """This and the next field are those of `Request`."""
     keeps_locks: bool = False
+    is_from_server: bool = False
+    """Whether the server sends the request, as a broker does with a delivery. Such a request has no reply."""
 
 
 class Intent(NamedTuple):
@@ -45,6 +47,21 @@ class RequestReader(Protocol):
         Raises:
             ValueError: If the client has left the protocol, as after an upgrade to TLS or WebSocket.
         """
+
+
+class ServerMessage(NamedTuple):
+    """A reply with the intent of its request, or a request that the server sends by itself."""
+
+    type: Literal["request", "reply"]
+    intent: Intent
+
+
+@runtime_checkable
+class TwoWayReader(RequestReader, Protocol):
+    """Also reads what the server sends. With other readers, all of that is the reply to the last request."""
+
+    def take_from_server(self, data: bytearray) -> tuple[ServerMessage | None, int]:
+        """Return the first message of the server, as `take` does for the client."""
 
 
 def most_writing(intents: Iterable[Intent]) -> Intent:

@@ -1,7 +1,7 @@
 """Turns the packets of a run into interactions, while the run goes on (ruling SV3)."""
 
 import re
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from typing import Final, Literal
 
 from simharness.model.host import Send
@@ -9,15 +9,16 @@ from simharness.model.interactions import Interaction, Site
 from simharness.processes.net import segments
 from simharness.processes.net.names import ADDRESS_LENGTH
 from simharness.processes.net.segments import ACK, SYN, Datagram, Segment
-from simharness.processes.protocols import http, postgres, redis
-from simharness.processes.protocols.exchange import Intent, RequestReader, most_writing
+from simharness.processes.protocols import amqp, http, mysql, postgres, redis
+from simharness.processes.protocols.exchange import Intent, RequestReader, ServerMessage, TwoWayReader, most_writing
 
 _READERS: Final[tuple[tuple[re.Pattern[bytes], Callable[[], RequestReader]], ...]] = (
     (http.START, http.RequestReader),
     (postgres.START, postgres.RequestReader),
     (redis.START, redis.RequestReader),
+    (amqp.START, amqp.RequestReader),
 )
-"""The first bytes of a client, and the reader of that protocol."""
+"""The first bytes of a client, and the reader of that protocol. In MySQL, the server sends first."""
 _HEAD_BYTES, _HEAD_WORDS = 64, 3
 _TEXT: Final = re.compile(rb"[ -~\s]*")
 _WORDS_OF_TEXT: Final = re.compile(rb"(?<![A-Za-z0-9])[A-Za-z_]{3,}(?![A-Za-z0-9])")
@@ -38,7 +39,8 @@ class _Connection:
         self._next_sequence: dict[_End, int] = {}
         self._is_new = first_sequence is not None
         self._reader: RequestReader | None = None
-        self._unread = b""
+        self._server_reader: TwoWayReader | None = None
+        self._unread, self._unread_of_server = b"", bytearray()
         self._request: Intent | None = None
         """The request that the next data of the server answers."""
         self._is_answered = False
@@ -55,10 +57,14 @@ class _Connection:
         self._next_sequence[sender] = expected + len(data)
         return data
 
+    def _use(self, reader: RequestReader | None) -> None:
+        self._is_new, self._reader = False, reader
+        self._server_reader = reader if isinstance(reader, TwoWayReader) else None
+
     def requests_in(self, data: bytes) -> list[Intent]:
         """Return the requests that new data of the client completes."""
         if self._is_new:
-            self._is_new, self._reader = False, next((new() for start, new in _READERS if start.match(data)), None)
+            self._use(next((new() for start, new in _READERS if start.match(data)), None))
         intents: list[Intent] = []
         self._unread += data
         try:
@@ -69,7 +75,7 @@ class _Connection:
                 intents += [intent] if intent else []
                 self._unread = self._unread[length:]
         except ValueError:
-            self._reader = None
+            self._use(None)
         if self._reader is None:
             intents.append(Intent(_first_words(self._unread), "unknown"))
             self._unread = b""
@@ -78,10 +84,26 @@ class _Connection:
             self._request, self._is_answered = most_writing((*waiting, *intents)), False  # a pipeline gets one reply
         return intents
 
-    def answered_by(self, data: bytes) -> Intent:
-        """Return the request that new data of the server belongs to. Data that a server pushes belongs to the last one."""
+    def server_messages_in(self, parts: Sequence[bytes]) -> list[ServerMessage]:
+        """Return the messages that new segments of the server complete. Without a reader, they answer the last request."""
+        data, messages = b"".join(parts), list[ServerMessage]()
+        if self._is_new and mysql.START.match(data):
+            self._use(mysql.RequestReader())
         self._is_answered = True
-        return self._request or Intent(_first_words(data), "unknown")
+        if self._server_reader is not None:
+            self._unread_of_server += data
+            try:
+                while (
+                    self._unread_of_server
+                    and (taken := self._server_reader.take_from_server(self._unread_of_server))[1]
+                ):
+                    messages += [taken[0]] if taken[0] else []
+                    del self._unread_of_server[: taken[1]]
+            except ValueError:
+                self._use(None)
+        if self._server_reader is None:
+            messages.append(ServerMessage("reply", self._request or Intent(_first_words(parts[0]), "unknown")))
+        return messages
 
 
 def _first_words(data: bytes) -> str:
@@ -124,7 +146,8 @@ class InteractionReader:
                 for intent in connection.requests_in(b"".join(parts)):
                     yield self._interaction("request", intent, connection, peer, other)
             else:
-                yield self._interaction("reply", connection.answered_by(parts[0]), connection, peer, other)
+                for type_, intent in connection.server_messages_in(parts):
+                    yield self._interaction(type_, intent, connection, peer, other)
 
     def _connection_of(self, packet: Datagram | Segment, source: _End, target: _End) -> tuple[_Connection | None, bool]:
         """Return the connection of a packet, and whether the packet opens it."""

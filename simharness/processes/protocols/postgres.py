@@ -16,7 +16,7 @@ from simharness.model.call_trace import Effect
 from simharness.processes.protocols.exchange import Describe, Exchange, Intent
 from simharness.processes.protocols.payloads import PayloadFrame
 from simharness.processes.protocols.postgres_values import literal
-from simharness.processes.protocols.sql import BEGINS, ENDS, Transaction, effect_of, touched_by
+from simharness.processes.protocols.sql import BEGINS, ENDS, MAX_ROWS, Transaction, effect_of, row_text, touched_by
 
 _ASKS_FOR_ENCRYPTION: Final = re.compile(rb"\0\0\0\x08\x04\xd2\x16[\x2f\x30]")
 _START_BYTES: Final = 8
@@ -35,8 +35,6 @@ _PARAMETER: Final = re.compile(r"'[^']*'|\$(\d{1,5})(?:::\w+(?: WITH(?:OUT)? TIM
 _SPACE: Final = re.compile(r"('[^']*')|(?:\s|--[^\n]*)+")
 """Spaces and comments outside of quotes. On one line, a comment would seem to include the rest of the statement."""
 _NO_ROW_CHANGED: Final = ("UPDATE 0", "DELETE 0", "INSERT 0 0")
-_MAX_ROWS: Final = 3
-_MAX_COLUMNS: Final = 8
 
 
 class _Message(NamedTuple):
@@ -306,8 +304,8 @@ def _results(answers: Sequence[_Message], portal: _Portal) -> Iterator[str]:
                 rows.append(answer)
             case "C" | "s":
                 words = [_Body(answer.body).text() if answer.tag == "C" else "suspended"]
-                words += [_row(row, portal) for row in rows[:_MAX_ROWS]]
-                yield " ".join([*words, "..."] if len(rows) > _MAX_ROWS else words)
+                words += [_row(row, portal) for row in rows[:MAX_ROWS]]
+                yield " ".join([*words, "..."] if len(rows) > MAX_ROWS else words)
                 rows.clear()
             case "E":
                 yield _error(answer)
@@ -318,9 +316,7 @@ def _results(answers: Sequence[_Message], portal: _Portal) -> Iterator[str]:
 def _row(row: _Message, portal: _Portal) -> str:
     columns = portal.statement.columns
     values = _literals(_Body(row.body).values(), [oid for _, oid in columns], portal.formats)
-    if len(columns) == len(values) > 1:
-        values = [f"{name}={value}" for (name, _), value in zip(columns, values, strict=True)]
-    return f"({', '.join(values[:_MAX_COLUMNS])}{', ...' if len(values) > _MAX_COLUMNS else ''})"
+    return row_text([name for name, _ in columns], values)
 
 
 def _error(message: _Message) -> str:

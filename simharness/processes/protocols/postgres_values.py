@@ -10,7 +10,8 @@ from types import MappingProxyType
 from typing import Final
 from uuid import UUID
 
-_MAX_CHARS: Final = 60
+from simharness.processes.protocols.sql import MAX_CHARS, quoted
+
 _NUMBER: Final = re.compile(r"-?\d+(\.\d+)?")
 _EPOCH: Final = datetime(2000, 1, 1)  # noqa: DTZ001  # the type `timestamp` has no zone
 _BOOLEAN: Final = 16
@@ -63,7 +64,7 @@ def literal(data: bytes | None, oid: int, *, is_binary: bool) -> str:
         return "true" if text[:1] in "tT1" else "false"
     if oid not in _TEXT_TYPES and _NUMBER.fullmatch(text):
         return text
-    return "'" + (text if len(text) <= _MAX_CHARS else f"{text[:_MAX_CHARS]}...").replace("'", "''") + "'"
+    return quoted(text)
 
 
 def _binary(data: bytes, oid: int) -> str:
@@ -72,4 +73,4 @@ def _binary(data: bytes, oid: int) -> str:
             return str(_BINARY[oid](data))
         if data.decode().isprintable():  # an enumeration, for example
             return data.decode()
-    return f"\\x{data[:_MAX_CHARS].hex()}"
+    return f"\\x{data[:MAX_CHARS].hex()}"

@@ -1,32 +1,37 @@
-"""Says what a statement of SQL does. It looks at keywords, and does not parse the statement."""
+"""Says what a statement of SQL does, and writes its values. It looks at keywords, and does not parse the statement."""
 
 import re
+from collections.abc import Sequence
 from typing import Final
 
 from simharness.model.call_trace import Effect
 from simharness.processes.protocols.exchange import Intent, most_writing
 
+MAX_ROWS, MAX_CHARS, _MAX_COLUMNS = 3, 60, 8
+"""So much of a result is shown."""
 BEGINS: Final = re.compile(r"(BEGIN|START TRANSACTION)\b", re.IGNORECASE)
 ENDS: Final = re.compile(r"(COMMIT|END|ROLLBACK|ABORT);?$", re.IGNORECASE)
 _ROUTINE: Final = re.compile(
-    r"(BEGIN|SELECT 1|SELECT current_schema\(\)|;?);?$|(SHOW|SET|RESET|DEALLOCATE|DISCARD|SAVEPOINT|RELEASE)\b"
-    r"|SELECT (pg_catalog\.|set_config|pg_advisory_unlock_all)|.*\bFROM (pg_catalog\.)?pg_type\b",
+    r"(BEGIN|SELECT 1|SELECT current_schema\(\)|;?);?$|(SHOW|SET|RESET|DEALLOCATE|DISCARD|SAVEPOINT|RELEASE|USE)\b"
+    r"|SELECT (pg_catalog\.|set_config|pg_advisory_unlock_all|@@|(DATABASE|VERSION)\(\))|.*\bFROM (pg_catalog\.)?pg_type\b",
     re.IGNORECASE,
 )
 """Statements that drivers and connection pools send by themselves."""
 _READS: Final = re.compile(
-    r"(SELECT|BEGIN|START|FETCH|DECLARE|CLOSE|LISTEN|ROLLBACK TO|WITH(?!.*\b(INSERT|DELETE|UPDATE \S+ SET)\b))\b",
+    r"(SELECT|BEGIN|START|FETCH|DECLARE|CLOSE|LISTEN|ROLLBACK TO|DESCRIBE|(UN)?LOCK TABLES"
+    r"|WITH(?!.*\b(INSERT|DELETE|UPDATE \S+ SET)\b))\b",
     re.IGNORECASE,
 )
 _NOT_CODE: Final = re.compile(r"'[^']*'|--[^\n]*|/\*.*?\*/|(\$(?:[A-Za-z_]\w*)?\$).*?\1", re.DOTALL)
 """Quoted texts and comments. They may contain keywords and semicolons."""
 _NAME: Final = r'(?:ONLY )?([A-Za-z_"][\w."]*)'
 _CHANGE: Final = re.compile(
-    rf"\b(?:(INSERT|MERGE) INTO|(DELETE) FROM|(UPDATE)(?= (?:\S+ ){{1,4}}SET\b)) {_NAME}", re.IGNORECASE
+    rf"\b(?:(INSERT|MERGE|REPLACE)(?: IGNORE)? INTO|(DELETE) FROM|(UPDATE)(?= (?:\S+ ){{1,4}}SET\b)) {_NAME}",
+    re.IGNORECASE,
 )
 _SOURCE: Final = re.compile(rf"\bFROM {_NAME}", re.IGNORECASE)
 _FUNCTION: Final = re.compile(
-    rf"(?:^SELECT|^CALL|\bFROM) (?!(?:count|min|max|sum|avg|exists|coalesce|now|version|unnest) ?\(){_NAME}\(",
+    rf"(?:^SELECT|^CALL|\bFROM) (?!(?:count|min|max|sum|avg|exists|coalesce|now|version|unnest|last_insert_id) ?\(){_NAME}\(",
     re.IGNORECASE,
 )
 """A call of a function as the purpose of a query. Job queues keep their writes in stored functions."""
@@ -97,7 +102,7 @@ def _intent_of(statement: str) -> Intent:
     verb, effect = first[0].upper() if first else "empty statement", effect_of(statement)
     if effect == "routine" or BEGINS.match(statement):
         return Intent(verb, "no", is_routine=True)
-    if verb in ("INSERT", "UPDATE", "DELETE", "MERGE", "WITH") and (change := _CHANGE.search(statement)):
+    if verb in ("INSERT", "UPDATE", "DELETE", "MERGE", "REPLACE", "WITH") and (change := _CHANGE.search(statement)):
         return Intent(f"{(change[1] or change[2] or change[3]).upper()} {_unquoted(change[4])}", "yes")
     if verb in ("SELECT", "WITH", "CALL") and (function := _FUNCTION.search(statement)):
         return Intent(f"{verb} {_unquoted(function[1])}()", "unknown")
@@ -106,6 +111,18 @@ def _intent_of(statement: str) -> Intent:
     if verb in ("DO", "EXECUTE", "COPY"):  # the keyword does not say what they do
         return Intent(verb, "unknown")
     return Intent(verb, "yes" if effect == "write" else "no")
+
+
+def quoted(text: str) -> str:
+    """Return a text as a literal. A long one is cut."""
+    return "'" + (text if len(text) <= MAX_CHARS else f"{text[:MAX_CHARS]}...").replace("'", "''") + "'"
+
+
+def row_text(names: Sequence[str], values: Sequence[str]) -> str:
+    """Return the first values of a row. If there are several, each has the name of its column."""
+    if len(names) == len(values) > 1:
+        values = [f"{name}={value}" for name, value in zip(names, values, strict=True)]
+    return f"({', '.join(values[:_MAX_COLUMNS])}{', ...' if len(values) > _MAX_COLUMNS else ''})"
 
 
 def _unquoted(name: str) -> str:

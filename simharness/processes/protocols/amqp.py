@@ -1,0 +1,250 @@
+"""Reads AMQP 0-9-1, the protocol of RabbitMQ (https://www.rabbitmq.com/amqp-0-9-1-reference).
+
+Both ends send requests: a delivery is a request of the broker. A confirm is the reply to a publish. An ack has no reply.
+"""
+
+import re
+from collections import defaultdict, deque
+from collections.abc import Iterator
+from contextlib import suppress
+from dataclasses import dataclass, field
+from itertools import takewhile
+from typing import Final
+
+from simharness.model.call_trace import Effect
+from simharness.processes.protocols.amqp_frames import HEADER, Channel, Method, MethodReader
+from simharness.processes.protocols.exchange import Describe, Exchange, Intent, ServerMessage
+from simharness.processes.protocols.payloads import PayloadFrame
+
+START: Final = re.compile(re.escape(HEADER))
+_ACKS: Final = ("basic.ack", "basic.nack", "basic.reject")
+_WRITES: Final = (
+    *("basic.publish", "basic.deliver", "basic.get", *_ACKS, "basic.recover", "tx.commit", "tx.rollback"),
+    *("queue.purge", "queue.delete", "exchange.delete"),
+)
+"""A delivery writes: it removes the message from its queue, or hides it from other consumers."""
+_READS: Final = ("basic.consume", "basic.cancel", "basic.return", "connection.blocked", "connection.unblocked")
+"""All other methods are routine. That includes declarations, which clients repeat for each connection."""
+_LOGIN: Final = ("protocol header", "connection.start-ok", "connection.secure-ok")
+_LOGIN_REPLIES: Final = ("connection.start", "connection.secure", "connection.tune")
+"""By the specification, the broker asks during a login. It is shown like other handshakes, in which the client asks."""
+_HANDSHAKE: Final = (*_LOGIN, "connection.tune-ok", "connection.open")
+_CLOSES: Final = ("channel.close", "connection.close")
+_SUCCESS: Final = (0, 200)
+_PERSISTENT: Final = 2
+_VALUE: Final = re.compile(r"(?<![^./])(?:amq\.(?:gen-|rabbitmq\.reply-to\.).*|(?!v\d(?![^./]))[^./]*[\d@][^./]*)")
+"""A name that the broker has drawn, or a part of a name that looks like an id. A version such as `v1` is none."""
+_SHOWN_FLAGS: Final = ("redelivered", "multiple", "requeue", "no_ack", "mandatory", "passive", "durable", "exclusive")
+_SHOWN_PROPERTIES: Final = re.compile(r"^(message_id|correlation_id|expiration|task)$|idempoten|deduplication")
+"""They say which message it is, and whether it can expire. Celery has the name of a task in a header."""
+
+
+@dataclass(eq=False)
+class _Call:
+    """A request of either end."""
+
+    method: Method
+    target: str = ""
+    """Its queue, or its exchange and routing key."""
+    expects_reply: bool = False
+    reply: Method | None = None
+
+    @property
+    def effect(self) -> Effect:
+        """Its effect, as far as its reply is known."""
+        name = self.method.name
+        if name in _WRITES:
+            return "read" if self.reply and self.reply.name == "basic.get-empty" else "write"
+        return "read" if name in _READS or self.method.fields.get("passive") else "routine"
+
+    @property
+    def intent(self) -> Intent:
+        """Its intent. Routine requests have no target in it, so that each declaration is not a site of its own."""
+        name = self.method.name
+        if self.effect == "routine":
+            return Intent("start a session" if name in _HANDSHAKE else name, "no", is_routine=True)
+        return Intent(f"{name} {_VALUE.sub('*', self.target)}".strip(), "yes" if name in _WRITES else "no")
+
+
+@dataclass
+class _ChannelState:
+    waiting: deque[_Call] = field(default_factory=deque)
+    """The synchronous requests. The broker answers them in order."""
+    published: int | None = None
+    """How many messages the client has published since it asked for confirms; None if it has not asked."""
+    unconfirmed: dict[int, _Call] = field(default_factory=dict)
+    queue_of_consumer: dict[str, str] = field(default_factory=dict)
+    deliveries: dict[int, tuple[str, Method]] = field(default_factory=dict)
+    """By delivery tag: the queue and the message."""
+
+
+class _Session:
+    """Pairs the methods of both ends. The result is the same if all methods of the client come first."""
+
+    def __init__(self) -> None:
+        self._channels = defaultdict[Channel, _ChannelState](_ChannelState)
+
+    def sent(self, method: Method) -> _Call:
+        """Note a method of the client, and return it as a request."""
+        channel = self._channels[method.channel]
+        call = _Call(method, _target(method), method.is_synchronous or method.name in _LOGIN)
+        if call.expects_reply:
+            channel.waiting.append(call)
+        if method.name == "confirm.select":
+            channel.published = channel.published or 0
+        elif method.name == "basic.publish" and channel.published is not None:
+            channel.published += 1
+            channel.unconfirmed[channel.published], call.expects_reply = call, True
+        elif method.name == "basic.consume":
+            channel.queue_of_consumer[method.fields["consumer_tag"]] = call.target
+        return call
+
+    def received(self, method: Method) -> list[_Call]:
+        """Note a method of the broker. Return the requests that it answers, or else the method as a request."""
+        channel, fields = self._channels[method.channel], method.fields
+        calls = _answered(channel, method)
+        for call in calls:
+            call.reply = method
+        target = calls[0].target if calls else _target(method)
+        if method.name == "basic.consume-ok":  # the broker may have chosen the tag
+            channel.queue_of_consumer[fields["consumer_tag"]] = target
+        elif method.name in ("basic.deliver", "basic.cancel"):
+            target = channel.queue_of_consumer.get(fields["consumer_tag"], "")
+        if method.name in ("basic.deliver", "basic.get-ok"):
+            channel.deliveries[fields["delivery_tag"]] = target, method
+        return calls or [_Call(method, target)]
+
+    def acknowledged(self, call: _Call) -> Method | None:
+        """Return the message that an ack of the client names, and make its queue the target. Return None for other requests."""
+        if call.method.name not in _ACKS:
+            return None
+        deliveries = self._channels[call.method.channel].deliveries
+        call.target, message = deliveries.pop(call.method.fields["delivery_tag"], ("", None))
+        return message
+
+
+def _target(method: Method) -> str:
+    return "/".join(filter(None, (method.fields.get(name) for name in ("queue", "exchange", "routing_key"))))
+
+
+def _answered(channel: _ChannelState, method: Method) -> list[_Call]:
+    """Return the requests that a method of the broker answers. They no longer wait."""
+    fields, waiting, unconfirmed = method.fields, channel.waiting, channel.unconfirmed
+    if method.name in _ACKS:
+        last = fields["delivery_tag"]
+        tags = [*takewhile(lambda tag: tag <= last, unconfirmed)] if fields.get("multiple") else [last]
+        return [unconfirmed.pop(tag) for tag in tags if tag in unconfirmed]
+    if method.name in _CLOSES:
+        # An error closes the channel, and names the method that caused it. No waiting request of that channel gets a reply.
+        cause = fields["class_id"] << 16 | fields["method_id"]
+        calls = [call for call in (*waiting, *unconfirmed.values()) if call.method.id == cause]
+        waiting.clear()
+        unconfirmed.clear()
+        return calls
+    is_reply = method.name.endswith(("-ok", "-empty")) or method.name in _LOGIN_REPLIES
+    return [waiting.popleft()] if is_reply and waiting else []
+
+
+class RequestReader:
+    """Reads the methods of both ends while the run goes on. A heartbeat is no request."""
+
+    def __init__(self) -> None:
+        self._session, self._sent, self._received = _Session(), MethodReader(), MethodReader()
+
+    def take(self, data: bytes) -> tuple[Intent | None, int]:
+        """Return the first frame of the client. A publish is a request once its body is complete."""
+        method, length = self._sent.take(data)
+        if method is None or method.name == "heartbeat":
+            return None, length
+        call = self._session.sent(method)
+        self._session.acknowledged(call)
+        return call.intent, length
+
+    def take_from_server(self, data: bytearray) -> tuple[ServerMessage | None, int]:
+        """Return the first frame of the broker. A confirm of several messages is the reply to the last one."""
+        method, length = self._received.take(data)
+        if method is None or method.name == "heartbeat":
+            return None, length
+        call = self._session.received(method)[-1]
+        return ServerMessage("reply" if call.reply else "request", call.intent), length
+
+
+def read(sent: bytes, received: bytes, describe: Describe) -> Iterator[Exchange]:
+    """Yield the requests of the client with their replies, and then the requests of the broker."""
+    session, pushed, replies = _Session(), list[Exchange](), dict[_Call, PayloadFrame]()
+    calls = [(frame, session.sent(method)) for frame, method in _methods(sent)]
+    for frame, method in _methods(received):
+        answered = session.received(method)
+        if answered[0].reply:
+            replies |= dict.fromkeys(answered, frame._replace(text=_reply_text(method, describe)))
+        else:
+            pushed.append(_exchange(frame, answered[0], method, describe)._replace(is_from_server=True))
+    for frame, call in calls:
+        exchange = _exchange(frame, call, session.acknowledged(call) or call.method, describe)
+        yield exchange._replace(reply=replies.get(call))
+    yield from pushed
+
+
+def _methods(data: bytes) -> Iterator[tuple[PayloadFrame, Method]]:
+    """Yield the methods of a stream, up to a frame that is cut off or malformed.
+
+    The frames of channels may alternate. So each method gets the bytes since the end of the one before it.
+    """
+    reader, start, at, length = MethodReader(), 0, 0, 1
+    with suppress(ValueError):
+        while length:
+            method, length = reader.take(data, at)
+            at += length
+            if method:
+                yield PayloadFrame(start, at, ""), method
+                start = at
+
+
+def _exchange(frame: PayloadFrame, call: _Call, message: Method, describe: Describe) -> Exchange:
+    """Return a request without its reply. `message` has the content that it carries or acknowledges."""
+    method, outcome = call.method, call.reply or call.method
+    content = _content(message, describe) if message is method else describe(message.body)
+    text = " ".join(filter(None, (method.name, call.target, _details(method), content)))
+    keys = (call.target, _target(message if message.header else outcome)) if call.effect != "routine" else ()
+    return Exchange(
+        frame._replace(text=text),
+        None,
+        call.effect,
+        is_error=_is_error(outcome) or (call.reply is not None and call.reply.name == "basic.nack"),
+        expects_reply=call.expects_reply,
+        touches=tuple(dict.fromkeys(filter(None, keys))),
+    )
+
+
+def _is_error(method: Method) -> bool:
+    return method.fields.get("reply_code", 0) not in _SUCCESS
+
+
+def _reply_text(method: Method, describe: Describe) -> str:
+    if method.name in _ACKS:
+        return "confirmed" if method.name == "basic.ack" else "refused (basic.nack)"
+    count = method.fields.get("message_count")
+    if count is not None and not method.header:
+        return f"{count} {'message' if count == 1 else 'messages'}"
+    details = " ".join(filter(None, (_details(method), _content(method, describe))))
+    return details or ("empty" if method.name == "basic.get-empty" else "OK")
+
+
+def _details(method: Method) -> str:
+    """Return the delivery tag of a method, its flags and its error."""
+    fields = method.fields
+    words = [f"#{fields['delivery_tag']}"] if "delivery_tag" in fields else []
+    words += [f"[{flag}]" for flag in _SHOWN_FLAGS if fields.get(flag)]
+    words += [f"prefetch {fields['prefetch_count']}"] if "prefetch_count" in fields else []
+    words += [f"ERROR {fields['reply_code']}: {fields['reply_text']}"] if _is_error(method) else []
+    return " ".join([*words, fields["reason"]] if "reason" in fields else words)
+
+
+def _content(method: Method, describe: Describe) -> str:
+    """Return the message of a method; an empty text if it has none. A restart of the broker loses a transient message."""
+    if not method.header:
+        return ""
+    properties = method.properties()
+    words = [f"[{name}: {value}]" for name, value in properties.items() if value and _SHOWN_PROPERTIES.search(name)]
+    is_transient = method.name == "basic.publish" and properties.get("delivery_mode") != _PERSISTENT
+    return " ".join([*words, *(["[transient]"] if is_transient else []), describe(method.body)])
