@@ -13,7 +13,7 @@ from simharness.processes.host.write_access import DEVICES, Change, EscapeError,
 from simharness.processes.net.errors import failure
 from simharness.processes.traced import site_hook, system_files
 from simharness.processes.traced.abi.fcntl import AT_FDCWD
-from simharness.processes.traced.abi.x86_64 import ARCHITECTURE, NUMBER
+from simharness.processes.traced.abi.native import ARCHITECTURE, NUMBER
 from simharness.processes.traced.calls.action import RUN, RUN_FREE, Action
 from simharness.processes.traced.peer_disk import VOLATILE
 from simharness.processes.traced.threads import Thread

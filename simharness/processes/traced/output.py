@@ -6,7 +6,7 @@ from typing import Final
 
 from simharness.model.program_events import PROGRAM_ERROR_TOLERATED, PROGRAM_FAILED, Symptom, symptom_field
 from simharness.processes.host.event_log import EventLog
-from simharness.processes.traced.abi.x86_64 import RESULT
+from simharness.processes.traced.abi.native import RESULT
 from simharness.processes.traced.threads import Thread
 
 _PATH_ARGUMENTS: Final = {

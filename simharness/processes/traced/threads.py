@@ -17,6 +17,7 @@ if TYPE_CHECKING:
 _Result = TypeVar("_Result")
 INIT_ID: Final = 1
 """The parent of the first process and of orphans. It belongs to root."""
+ALL_SIGNALS: Final = 2**64 - 1
 
 
 class Woken(enum.Enum):
@@ -266,8 +267,7 @@ class Thread(Tracee):
         woken = Woken.SIGNAL if self.has_signal() else (yield Wait(deadline_ns, is_ready))
         if woken is not Woken.SIGNAL:
             return woken is Woken.READY
-        # The kernel applies its rules for restarts only to a call that it has run. As on Linux, a timeout rules out SA_RESTART.
-        self.attempt(name="pause")
-        self.finish(-ERESTARTSYS if may_restart and deadline_ns is None else -ERESTARTNOHAND)
+        # As on Linux, a timeout rules out SA_RESTART.
+        self.interrupt(ERESTARTSYS if may_restart and deadline_ns is None else ERESTARTNOHAND)
         self.restart = Wait(deadline_ns)
         raise CallInterruptedError

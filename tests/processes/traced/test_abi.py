@@ -12,15 +12,16 @@ import pytest
 
 from simharness.processes.host.call_numbers import numbers_on
 from simharness.processes.traced import abi, machine  # noqa: F401  # `machine` registers the handlers
-from simharness.processes.traced.abi import c_types, x86_64
+from simharness.processes.traced.abi import c_types, native, x86_64
 from simharness.processes.traced.abi.c_types import INT, Struct
 from simharness.processes.traced.abi.socket import IoVec
 from simharness.processes.traced.calls.handler import HANDLERS
 from simharness.processes.traced.calls.table import CALLS, Runner
 from tests.processes.traced.support import needs
 
-MODULES = [module.name for module in pkgutil.iter_modules(abi.__path__) if module.name not in {"c_types", "errno"}]
-"""No installed header has the errors that restart a call."""
+OTHER = "x86_64" if native.IS_ARM else "aarch64"
+MODULES = sorted({module.name for module in pkgutil.iter_modules(abi.__path__)} - {"c_types", "errno", "native", OTHER})
+"""No installed header has the errors that restart a call. `.ci/arm64` checks the module of the other processor."""
 C_NAMES = {
     "LINUX_CAPABILITY_VERSION_3": "_LINUX_CAPABILITY_VERSION_3",
     "LINUX_CAPABILITY_U32S_3": "_LINUX_CAPABILITY_U32S_3",
@@ -32,9 +33,10 @@ C_NAMES = {
 """In Python, an underscore would make these private."""
 IN_NO_HEADER = {
     *("SOCK_TYPE_MASK", "ST_VALID"),
-    *("NUMBER", "RESULT", "INSTRUCTION", "STACK", "THREAD_POINTER"),
+    *("NUMBER", "RESULT", "INSTRUCTION", "STACK", "NEXT_NUMBER", "FIRST_ARGUMENT"),
+    *("STOP_DIRECTION", "ZERO_REGISTER", "READ_FREQUENCY"),
     *("CLONE_PARENT_TID", "CLONE_CHILD_TID", "SCRATCH_ADDRESS"),
-    *("EXTENDED_STATE", "_FEATURES_IN_USE_AT", "_TILE_DATA"),
+    *("_FEATURES_IN_USE_AT", "_TILE_DATA"),
 }
 """Names inside the kernel, and our own."""
 RECENT = {"PR_SET_VMA", "SO_NETNS_COOKIE", "SO_PASSPIDFD", "SO_PEERPIDFD"}

@@ -92,7 +92,7 @@ def test_an_emulated_processor_is_one_sentence(project: Path, denial: Denial, na
 def test_another_system_is_one_sentence(monkeypatch: pytest.MonkeyPatch) -> None:
     """EX6."""
     monkeypatch.setattr(sys, "platform", "darwin")
-    with pytest.raises(UnavailableError, match="Linux with an x86-64 processor only"):
+    with pytest.raises(UnavailableError, match="Linux with an x86-64 or arm64 processor only"):
         TracerProcess()
 
 

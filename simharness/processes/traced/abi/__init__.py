@@ -7,5 +7,6 @@ The commonest names, such as `errno.EINVAL` and `os.O_CREAT`, come from the stan
 
 Constants are plain integers. Handlers are the hot path of the tracer, and one `&` of an `IntFlag` takes about a microsecond.
 
-What differs between 64-bit processors is in `x86_64.py`. The numbers of calls are in `host/call_numbers.py`.
+What differs between 64-bit processors is in `x86_64.py` and `aarch64.py`; other code takes it from `native.py`.
+The numbers of calls are in `host/call_numbers.py`.
 """

@@ -12,7 +12,9 @@ AT_UID: Final = 11
 AT_EUID: Final = 12
 AT_GID: Final = 13
 AT_EGID: Final = 14
+AT_HWCAP: Final = 16
 AT_RANDOM: Final = 25
+AT_HWCAP2: Final = 26
 AT_SYSINFO_EHDR: Final = 33
 """The address of the vDSO."""
 

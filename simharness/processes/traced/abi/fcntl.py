@@ -28,8 +28,6 @@ F_SET_RW_HINT: Final = 1036
 F_GET_FILE_RW_HINT: Final = 1037
 F_SET_FILE_RW_HINT: Final = 1038
 
-O_LARGEFILE: Final = 0o100000
-
 F_UNLCK: Final = 2
 LOCK_EX: Final = 2
 

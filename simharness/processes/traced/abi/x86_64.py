@@ -1,7 +1,4 @@
-"""All of the interface that depends on the processor: registers, instructions, and two structs.
-
-A port adds a module like this one, and replaces the traps of `instructions.py`.
-"""
+"""All of the interface that depends on the processor: registers, instructions, and three structs. This is for x86-64."""
 
 import ctypes
 from typing import Annotated, Final
@@ -10,12 +7,20 @@ from simharness.processes.host.call_numbers import numbers_on
 from simharness.processes.traced.abi.c_types import Byte, Long, Struct, UInt, ULong, c_struct
 from simharness.processes.traced.abi.ipc import IpcPerm
 
-HEADERS: Final = ("sys/reg.h", "asm/ptrace-abi.h", "asm/prctl.h", "asm/stat.h", "linux/sem.h", "linux/elf.h")
+HEADERS: Final = (
+    "sys/reg.h",
+    "asm/ptrace-abi.h",
+    "asm/prctl.h",
+    "asm/stat.h",
+    "linux/fcntl.h",
+    "linux/sem.h",
+    "linux/elf.h",
+    "linux/eventpoll.h",
+)
 
 ARCHITECTURE: Final = "x86_64"
 CALL_NUMBERS: Final = numbers_on(ARCHITECTURE)
 """The number of each call, by its name."""
-CALL_NAMES: Final = {number: name for name, number in CALL_NUMBERS.items()}
 
 PTRACE_GETREGS: Final = 12
 PTRACE_SETREGS: Final = 13
@@ -36,16 +41,17 @@ RSP: Final = 19
 FS_BASE: Final = 21
 ARGUMENTS: Final = (RDI, RSI, RDX, R10, R8, R9)
 NUMBER, RESULT, INSTRUCTION, STACK = ORIG_RAX, RAX, RIP, RSP
-THREAD_POINTER: Final = FS_BASE
-"""Its value is what `pthread_self` returns, and so the ident of a thread of Python."""
+"""`NUMBER`, `ARGUMENTS` and `RESULT` are those of the call that a thread is in."""
+NEXT_NUMBER, NEXT_ARGUMENTS = RAX, ARGUMENTS
+"""Where the instruction for system calls finds the number and the arguments."""
 CLONE_PARENT_TID, CLONE_CHILD_TID = RDX, R10
 """The arguments of `clone` that point to the id of the new thread. Their order differs between processors."""
 
 NT_X86_XSTATE: Final = 0x202
-EXTENDED_STATE: Final = NT_X86_XSTATE
-"""The register set with all that `Registers` lacks, such as the vector registers."""
+EXTENDED_STATE: Final = (NT_X86_XSTATE,)
+"""The register sets with all that `Registers` lacks, such as the vector registers."""
 _FEATURES_IN_USE_AT, _TILE_DATA = 512, 1 << 18
-"""Where that set says which of its parts are in use, and the bit for the matrix registers of AMX."""
+"""Where NT_X86_XSTATE says which of its parts are in use, and the bit for the matrix registers of AMX."""
 
 SYSCALL, CPUID, RDTSC, RDTSCP = b"\x0f\x05", b"\x0f\xa2", b"\x0f\x31", b"\x0f\x01\xf9"
 """The machine code of these instructions."""
@@ -63,6 +69,8 @@ HIDDEN_FEATURES: Final = {
 
 SCRATCH_ADDRESS: Final = 0x6FFF_0000_0000
 """Where the tracer maps memory for the arguments that it rewrites. It is far from programs, heaps and libraries."""
+
+O_LARGEFILE: Final = 0o100000
 
 
 def can_set_extended_state(state: bytes) -> bool:
@@ -102,3 +110,11 @@ class SemidDs(Struct):
     _ctime: Annotated[tuple[int, ...], Byte * 24] = ()
     nsems: ULong
     _rest: Annotated[tuple[int, ...], Byte * 16] = ()
+
+
+@c_struct("struct epoll_event")
+class EpollEvent(Struct):
+    """Events, and a value of the guest's choice. There is no padding between them."""
+
+    events: UInt
+    data: Annotated[tuple[int, ...], Byte * 8]

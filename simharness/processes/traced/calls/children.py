@@ -84,8 +84,7 @@ def _wait_for_end(thread: Thread) -> Blocking:
     """Make the call again after the next end of a process."""
     processes = thread.machine.processes
     ends = processes.ends
-    thread.attempt(name="pause")  # the kernel applies its rules for restarts only to a call that it has run
-    thread.finish(-ERESTARTSYS)
+    thread.interrupt(ERESTARTSYS)
     return thread.wait_to_restart((), None, lambda: processes.ends != ends)
 
 

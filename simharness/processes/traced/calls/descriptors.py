@@ -369,6 +369,9 @@ def _poll(thread: Thread, address: int, count: Int, timeout: int) -> Waiting[int
         timeout_ns = thread.read_time(timeout) if timeout else None
     if timeout_ns == 0:
         return RUN
+    if thread.call_name == "ppoll" and not address and not timeout:  # arm64 has no call of its own for `pause`
+        thread.call_name = "pause"
+        return (yield from signals.pause(thread))
     descriptors = [(entry.fd, entry.events) for entry in PollFd.read_array(thread, address, count) if entry.fd >= 0]
     deadline_ns = thread.deadline_after(timeout_ns)
     result = yield from _block(thread, descriptors, deadline_ns)

@@ -20,10 +20,10 @@ from simharness.processes.traced.abi.fcntl import AT_EMPTY_PATH, AT_FDCWD, AT_SY
 from simharness.processes.traced.abi.inotify import IN_DONT_FOLLOW
 from simharness.processes.traced.abi.limits import BINPRM_BUF_SIZE, NAME_MAX
 from simharness.processes.traced.abi.mman import MAP_ANONYMOUS, MS_SYNC, PROT_WRITE
+from simharness.processes.traced.abi.native import NUMBER, SCRATCH_ADDRESS, Stat
 from simharness.processes.traced.abi.stat import S_BLKSIZE, UTIME_NOW, UTIME_OMIT, UtimBuf
 from simharness.processes.traced.abi.statfs import EXT4_SUPER_MAGIC, ST_VALID, StatFs
 from simharness.processes.traced.abi.time import Timespec
-from simharness.processes.traced.abi.x86_64 import NUMBER, SCRATCH_ADDRESS, Stat
 from simharness.processes.traced.calls import processes
 from simharness.processes.traced.calls.action import DONE, DONE_FREE, RESTART, RUN, RUN_FREE
 from simharness.processes.traced.calls.handler import NotSimulatedCallError, Outcome, handles

@@ -9,7 +9,7 @@ from operator import itemgetter
 from typing import Any, Final, TypeAlias, TypeVar
 
 from simharness.processes.traced.abi.c_types import Int
-from simharness.processes.traced.abi.x86_64 import ARGUMENTS, CALL_NUMBERS
+from simharness.processes.traced.abi.native import ARGUMENTS, CALL_NUMBERS
 from simharness.processes.traced.calls.action import Action
 from simharness.processes.traced.guest import REQUEST_CALL
 from simharness.processes.traced.threads import Waiting
@@ -62,7 +62,7 @@ def handles(*names: str) -> Callable[[_Function], _Function]:
         unpack = struct.Struct("".join(codes.get(index, "8x") for index in range(max(ARGUMENTS) + 1))).unpack_from
         # The registers lie in another order than the arguments. `itemgetter` returns a tuple only for several items.
         pick: Any = itemgetter(*map(sorted(codes).index, codes)) if len(codes) > 1 else tuple
-        for name in names:
+        for name in filter(_NUMBERS.__contains__, names):  # arm64 lacks the older calls
             assert _NUMBERS[name] not in HANDLERS, name
             HANDLERS[_NUMBERS[name]] = Handler(name, function, unpack, pick)
         return function

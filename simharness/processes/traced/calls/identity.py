@@ -11,6 +11,7 @@ from simharness.processes.traced.abi.capability import (
     LINUX_CAPABILITY_VERSION_3,
     CapabilityData,
 )
+from simharness.processes.traced.abi.native import ARCHITECTURE
 from simharness.processes.traced.abi.prctl import (
     PR_CAP_AMBIENT,
     PR_CAPBSET_READ,
@@ -35,7 +36,6 @@ from simharness.processes.traced.abi.prctl import (
 from simharness.processes.traced.abi.resource import RLIM_INFINITY, Rlimit
 from simharness.processes.traced.abi.sysinfo import SysInfo
 from simharness.processes.traced.abi.utsname import NEW_UTS_LEN, UtsName
-from simharness.processes.traced.abi.x86_64 import ARCHITECTURE
 from simharness.processes.traced.calls.action import RUN
 from simharness.processes.traced.calls.handler import NotSimulatedCallError, Outcome, handles
 from simharness.processes.traced.threads import Thread

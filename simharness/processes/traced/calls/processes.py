@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Final
 from simharness.processes.net.errors import failure
 from simharness.processes.traced import instructions
 from simharness.processes.traced.abi.c_types import INT, Int
+from simharness.processes.traced.abi.native import ARGUMENTS, CLONE_CHILD_TID, CLONE_PARENT_TID, RESULT
 from simharness.processes.traced.abi.resource import Rusage
 from simharness.processes.traced.abi.sched import (
     CLONE_CHILD_CLEARTID,
@@ -29,7 +30,6 @@ from simharness.processes.traced.abi.sched import (
     CLONE_VM,
     CSIGNAL,
 )
-from simharness.processes.traced.abi.x86_64 import ARGUMENTS, CLONE_CHILD_TID, CLONE_PARENT_TID, RESULT
 from simharness.processes.traced.calls import children, futexes, signals
 from simharness.processes.traced.calls.action import DONE, Action
 from simharness.processes.traced.calls.handler import NotSimulatedCallError, Outcome, handles
@@ -264,7 +264,7 @@ def execute(thread: Thread, name: str, arguments: list[int]) -> None:
     process.replace_program(name)
     thread.machine.processes.take_main_id(thread)
     thread.clear_tid_address = 0
-    instructions.edit_auxiliary_vector(thread)
+    instructions.after_execve(thread)
     release_vfork_parent(process)
 
 

@@ -17,6 +17,7 @@ from simharness.processes.traced.abi.ipc import (
     IPC_STAT,
     IpcPerm,
 )
+from simharness.processes.traced.abi.native import SemidDs
 from simharness.processes.traced.abi.sem import (
     GETALL,
     GETPID,
@@ -29,7 +30,6 @@ from simharness.processes.traced.abi.sem import (
     SETVAL,
     SemBuf,
 )
-from simharness.processes.traced.abi.x86_64 import SemidDs
 from simharness.processes.traced.calls.handler import NotSimulatedCallError, Outcome, handles
 from simharness.processes.traced.calls.shared_memory import owned_by_user
 from simharness.processes.traced.threads import Process, Thread, Waiting

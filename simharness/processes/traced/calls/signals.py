@@ -168,7 +168,8 @@ def _signalfd(thread: Thread) -> Outcome:
 
 
 @handles("pause", "rt_sigsuspend")
-def _pause(thread: Thread) -> Outcome:
+def pause(thread: Thread) -> Blocking:
+    """Wait for a signal."""
     thread.process.may_have_signal = True  # the kernel sends SIGPIPE by itself, and it may be pending
     return thread.block(())
 

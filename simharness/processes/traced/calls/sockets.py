@@ -28,6 +28,7 @@ from simharness.processes.traced.abi.inet import (
     SockAddrIn,
     SockAddrIn6,
 )
+from simharness.processes.traced.abi.native import SCRATCH_ADDRESS
 from simharness.processes.traced.abi.netlink import SockAddrNl
 from simharness.processes.traced.abi.socket import (
     MSG_DONTWAIT,
@@ -61,7 +62,6 @@ from simharness.processes.traced.abi.socket import (
     Ucred,
 )
 from simharness.processes.traced.abi.time import Timeval
-from simharness.processes.traced.abi.x86_64 import SCRATCH_ADDRESS
 from simharness.processes.traced.calls import signals
 from simharness.processes.traced.calls.action import DONE, RESTART, RUN
 from simharness.processes.traced.calls.handler import NotSimulatedCallError, Outcome, handles

@@ -18,9 +18,10 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Final, NamedTuple, NoReturn
 
 from simharness.processes.traced.abi.c_types import INT, ULONG
-from simharness.processes.traced.abi.fcntl import F_ADD_SEALS, F_GET_SEALS, F_GETPIPE_SZ, F_SETPIPE_SZ, O_LARGEFILE
+from simharness.processes.traced.abi.fcntl import F_ADD_SEALS, F_GET_SEALS, F_GETPIPE_SZ, F_SETPIPE_SZ
 from simharness.processes.traced.abi.ioctl import FIONREAD
 from simharness.processes.traced.abi.mman import MFD_ALLOW_SEALING
+from simharness.processes.traced.abi.native import O_LARGEFILE
 from simharness.processes.traced.peer_disk import FileKey, PeerDisk, key_of, remove
 from simharness.processes.traced.ptrace import system_call
 from simharness.processes.traced.snapshots.contents import Content, Store, open_despite_mode

@@ -15,8 +15,9 @@ from contextlib import ExitStack, contextmanager
 from typing import Final, NamedTuple
 
 from simharness.processes.traced.abi.c_types import ULONG
-from simharness.processes.traced.abi.epoll import EPOLL_CTL_ADD, EPOLL_CTL_MOD, EpollEvent
+from simharness.processes.traced.abi.epoll import EPOLL_CTL_ADD, EPOLL_CTL_MOD
 from simharness.processes.traced.abi.kcmp import KCMP_EPOLL_TFD, KcmpEpollSlot
+from simharness.processes.traced.abi.native import EpollEvent
 from simharness.processes.traced.ptrace import system_call
 from simharness.processes.traced.snapshots.descriptions import (
     ANY_TRANSFER,
@@ -97,7 +98,7 @@ class Epoll(Description):
     def take_events(self, count: int) -> list[int]:
         """Return the data of the first ready items."""
         buffer = ctypes.create_string_buffer(count * EpollEvent.SIZE)
-        taken = system_call("epoll_wait", self.descriptor, ctypes.addressof(buffer), count, 0) if count else 0
+        taken = system_call("epoll_pwait", self.descriptor, ctypes.addressof(buffer), count, 0) if count else 0
         events = [EpollEvent.from_buffer_copy(buffer.raw, index * EpollEvent.SIZE) for index in range(taken)]
         return [int.from_bytes(bytes(event.data), "little") for event in events]
 

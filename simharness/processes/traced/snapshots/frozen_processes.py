@@ -6,6 +6,7 @@ import signal
 from typing import Final, NamedTuple
 
 from simharness.processes.traced.abi.mman import MADV_DOFORK, MADV_DONTFORK, MADV_KEEPONFORK, MADV_WIPEONFORK
+from simharness.processes.traced.abi.native import SCRATCH_ADDRESS
 from simharness.processes.traced.abi.sched import (
     CLONE_FILES,
     CLONE_FS,
@@ -15,7 +16,6 @@ from simharness.processes.traced.abi.sched import (
     CLONE_THREAD,
     CLONE_VM,
 )
-from simharness.processes.traced.abi.x86_64 import SCRATCH_ADDRESS
 from simharness.processes.traced.instructions import SCRATCH_BYTES
 from simharness.processes.traced.snapshots.frozen_threads import FrozenThread
 from simharness.processes.traced.snapshots.guest_calls import CannotCopyError, call_in

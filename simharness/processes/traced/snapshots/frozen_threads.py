@@ -4,6 +4,7 @@ import ctypes
 from typing import Final
 
 from simharness.processes.traced.abi.c_types import ULONG
+from simharness.processes.traced.abi.native import ARGUMENTS, IS_ARM
 from simharness.processes.traced.abi.prctl import (
     PR_GET_KEEPCAPS,
     PR_GET_TIMERSLACK,
@@ -16,9 +17,8 @@ from simharness.processes.traced.abi.x86_64 import can_set_extended_state
 from simharness.processes.traced.calls import signals
 from simharness.processes.traced.ptrace import CALL_STOP, system_call
 from simharness.processes.traced.snapshots.guest_calls import BUFFER, CannotCopyError, call_in, point_at_call
-from simharness.processes.traced.threads import Thread, signal_bit
+from simharness.processes.traced.threads import ALL_SIGNALS, Thread, signal_bit
 
-_ALL_SIGNALS: Final = 2**64 - 1
 _SETTINGS: Final = {PR_SET_TIMERSLACK: PR_GET_TIMERSLACK, PR_SET_KEEPCAPS: PR_GET_KEEPCAPS}
 """The options of `prctl` that a guest may set for one thread, each with the option that reads it."""
 
@@ -38,7 +38,7 @@ class FrozenThread:
         self._registers: list[int] = thread.registers[:]
         thread.registers[:] = self._known_registers
         self._extended_state = thread.extended_state()
-        if not can_set_extended_state(self._extended_state):
+        if not IS_ARM and not can_set_extended_state(self._extended_state[0]):
             raise CannotCopyError(f"{thread.process.name} uses the matrix registers of the processor")
         masks = thread.signal_masks()
         # The two differ while a call such as `ppoll` has put its own mask in place.
@@ -56,7 +56,7 @@ class FrozenThread:
     def take_over(self) -> None:
         """Make the original ready for `call_in`, and ask it for the rest of its state. It can never go on afterwards."""
         thread = self.thread
-        thread.block_signals(_ALL_SIGNALS)
+        thread.block_signals(ALL_SIGNALS)
         if len(thread.process.threads) > 1:  # `fork` copies these for the main thread
             call_in(thread, "sigaltstack", 0, BUFFER)
             self._stack = SignalStack.read(thread, BUFFER)
@@ -82,12 +82,15 @@ class FrozenThread:
         """Bring the copy into a stop from which it goes on as the original would have."""
         thread = self.thread
         thread.block_signals(self._mask)
-        point_at_call(thread, "rt_sigsuspend", BUFFER, ULONG.size, data=ULONG.pack(self._mask_of_call))
+        # This call only puts a mask in place. It has the original's first argument, which arm64 keeps for a restart.
+        arguments = self._known_registers[ARGUMENTS[0]], 0, 0, BUFFER, ULONG.size
+        point_at_call(thread, "ppoll", *arguments, data=ULONG.pack(self._mask_of_call))
         while thread.resume() != CALL_STOP:
             pass
         if not self._is_before_call:
             # From this stop the kernel restarts an interrupted call or delivers a signal, and then puts the usual mask back.
-            thread.attempt()
+            thread.registers[:] = self._registers  # arm64 ignores a change of x7 after the call
+            thread.attempt(*arguments, name="ppoll")
         thread.registers[:] = self._registers
         thread.store_registers()
         thread.set_extended_state(self._extended_state)

@@ -4,9 +4,9 @@ from typing import Final
 
 from simharness.processes.net.errors import failure
 from simharness.processes.traced.abi.errno import ERESTARTNOINTR
+from simharness.processes.traced.abi.native import CALL_NUMBERS, NUMBER, RESULT, SCRATCH_ADDRESS
 from simharness.processes.traced.abi.ptrace import PTRACE_SYSCALL
-from simharness.processes.traced.abi.x86_64 import ARGUMENTS, CALL_NUMBERS, INSTRUCTION, NUMBER, RESULT, SCRATCH_ADDRESS
-from simharness.processes.traced.ptrace import EXIT_STOP, NO_CALL
+from simharness.processes.traced.ptrace import EXIT_STOP
 from simharness.processes.traced.threads import Thread
 
 BUFFER: Final = SCRATCH_ADDRESS
@@ -22,15 +22,7 @@ def point_at_call(thread: Thread, name: str, *arguments: int, data: bytes = b"")
     """Make a call the next thing that a thread does, in place of the call that it is in. `data` is stored at `BUFFER`."""
     if data:
         thread.write(BUFFER, data)
-    registers = thread.registers
-    registers[INSTRUCTION], registers[RESULT], registers[NUMBER] = (
-        thread.process.call_address,
-        CALL_NUMBERS[name],
-        NO_CALL,
-    )
-    for index, value in zip(ARGUMENTS, arguments, strict=False):
-        registers[index] = value
-    thread.store_registers()
+    thread.set_next_call(thread.process.call_address, CALL_NUMBERS[name], arguments)
 
 
 def call_in(thread: Thread, name: str, *arguments: int, data: bytes = b"") -> int:

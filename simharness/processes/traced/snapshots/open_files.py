@@ -298,7 +298,7 @@ def _send(process: Process, descriptors: list[int]) -> None:
     thread, door = process.threads[0], max(len(descriptors), 2)
     call_in(thread, "socketpair", socket.AF_UNIX, socket.SOCK_DGRAM, 0, BUFFER)
     with socket.socket(fileno=process.copy_descriptor(1)) as sender:
-        call_in(thread, "dup2", 0, door)
+        call_in(thread, "dup3", 0, door, 0)
         call_in(thread, "close_range", 0, 1, 0)
         vector_at = BUFFER + MsgHdr.SIZE
         control_at, room = vector_at + IoVec.SIZE, socket.CMSG_SPACE(_MAX_SENT * array.array("i").itemsize)

@@ -7,8 +7,8 @@ import os
 import signal
 from contextlib import suppress
 
+from simharness.processes.traced.abi.native import INSTRUCTION, NUMBER
 from simharness.processes.traced.abi.prctl import PR_SET_PDEATHSIG, PR_SET_PTRACER
-from simharness.processes.traced.abi.x86_64 import INSTRUCTION, NUMBER
 from simharness.processes.traced.ptrace import NO_CALL, ThreadEndedError, seize, system_call
 from simharness.processes.traced.snapshots.guest_calls import call_in
 from simharness.processes.traced.threads import Thread

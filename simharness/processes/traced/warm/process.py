@@ -11,6 +11,7 @@ import signal
 import sys
 import threading
 import types
+from _thread import get_ident  # gevent replaces the attribute of the module
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from importlib.machinery import BuiltinImporter, SourceFileLoader
@@ -194,7 +195,7 @@ def _is_of_parent(future: Any) -> bool:
 
 def _threads() -> waiters.Threads:
     """Return the threads with their stacks. Only the tracer knows how they wait."""
-    states = [ThreadState(*state) for state in request("thread_states")]
+    states = [ThreadState(*state) for state in request("thread_states", get_ident())]
     innermost, active = sys._current_frames(), vars(threading)["_active"]  # a stalled thread may have its lock
     found, is_idle = [], all(state.is_blocked for state in states) and not request("has_timers")
     for ident, is_blocked, waits_in_process in states:
