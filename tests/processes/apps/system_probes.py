@@ -232,7 +232,8 @@ def a_script_is_run_by_its_absolute_path():
 
 @probe
 def the_main_thread_ends_first():
-    return status(child(lambda: (later(os._exit, 6), LIBC.syscall(60, 0))))
+    exit_thread = {"x86_64": 60, "aarch64": 93}[os.uname().machine]
+    return status(child(lambda: (later(os._exit, 6), LIBC.syscall(exit_thread, 0))))
 
 
 # --- signals ---------------------------------------------------------------------------------------------------------

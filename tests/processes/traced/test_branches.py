@@ -15,6 +15,7 @@ from simharness.model.errors import EngineAbort
 from simharness.model.mutations import PeerKill, PeerResurrect
 from simharness.processes.host.process_protocol import DisconnectedError
 from simharness.processes.traced import kind
+from simharness.processes.traced.abi.native import CALL_NUMBERS
 from simharness.processes.traced.client import Message
 from simharness.processes.traced.cold_run import ColdRun
 from simharness.processes.traced.protocol import Reply, Turn
@@ -122,7 +123,10 @@ else: os.posix_spawn('/bin/true', ['true'], {}, file_actions=[(os.POSIX_SPAWN_OP
 @pytest.mark.parametrize(
     ("code", "words"),
     [
-        ("ctypes.CDLL(None).syscall(56, 0x400 | 17, 0, 0, 0, 0)", "between a thread and a process"),
+        (
+            f"ctypes.CDLL(None).syscall({CALL_NUMBERS['clone']}, 0x400 | 17, 0, 0, 0, 0)",
+            "between a thread and a process",
+        ),
         (SPAWN, "in the middle of starting a program"),
     ],
     ids=["CLONE_FILES", "vfork"],

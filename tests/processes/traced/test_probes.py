@@ -5,6 +5,7 @@ import tempfile
 
 import pytest
 
+from simharness.processes.traced.abi.native import CALL_NUMBERS
 from tests.documents import ROOT
 from tests.processes.apps import kernel_probes
 from tests.processes.test_kernel_probes import has_ipv6_loopback
@@ -71,7 +72,7 @@ def test_what_is_not_simulated_fails_the_run() -> None:
         "system call msgget": "LIBC.msgget(0, 0o1600)",
         "control message 103 of level 17": "socket(AF_INET, SOCK_DGRAM).sendmsg([b'xx'], [(17, 103, b'11')], 0, HERE)",
         "control message 2 of level 1": "socketpair()[0].sendmsg([b'x'], [(1, SCM_CREDENTIALS, bytes(12))])",
-        "futex with priority inheritance": "LIBC.syscall(202, bytes(4), 6, 0, None)",
+        "futex with priority inheritance": f"LIBC.syscall({CALL_NUMBERS['futex']}, bytes(4), 6, 0, None)",
         "a signal to all processes": "os.kill(-1, 0)",
         "signal SIGSTOP": "signal.raise_signal(signal.SIGSTOP)",
     }
