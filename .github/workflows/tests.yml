@@ -27,3 +27,14 @@ jobs:
           path: .simharness/failures
           include-hidden-files: true
           if-no-files-found: ignore
+  arm64:
+    runs-on: ubuntu-24.04-arm
+    timeout-minutes: 30
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - uses: actions/setup-python@v6
+        with:
+          python-version: "3.11"
+      - run: .ci/arm64 tests/processes/traced

@@ -56,7 +56,7 @@ if IS_ARM:  # a skip would fail under `--sim-no-skip`
 
 
 def test_a_kernel_without_the_trap_is_refused() -> None:
-    """Before Linux 6.12, arm64 answers with EINVAL."""
+    """EX11: before Linux 6.12, arm64 answers with EINVAL."""
     code = f"""
 import errno, sys
 from simharness.cli.main import main
