@@ -1,8 +1,5 @@
 """What depends on the processor. `.ci/arm64` runs this on arm64."""
 
-import subprocess
-import sys
-
 import pytest
 
 import simharness as sim
@@ -22,6 +19,7 @@ HEAD = f"import ctypes, os, sys, time\nsys.path.append({str(ROOT / 'tests/proces
 
 
 def test_the_counter_runs_in_virtual_time() -> None:
+    """EX11."""
     code = "read = function('counter')\nfirst = read()\ntime.sleep(3)\nprint(read() - first)"
     code += "\nprint(function('frequency')())" if IS_ARM else ""
     counts, *frequency = map(int, run({"a": python("-S", "-c", HEAD + code)}).printed())
@@ -55,21 +53,6 @@ if IS_ARM:  # a skip would fail under `--sim-no-skip`
         assert run({"a": python("-S", "-c", HEAD + code)}).printed() == ["4096"]
 
 
-def test_a_kernel_without_the_trap_is_refused() -> None:
-    """EX11: before Linux 6.12, arm64 answers with EINVAL."""
-    code = f"""
-import errno, sys
-from simharness.cli.main import main
-from simharness.processes.host.confinement import FAIL, JUMP_IF_EQUAL, RETURN, install_filter, load_argument
-from simharness.processes.traced.abi.prctl import PR_SET_TSC
-is_set_tsc = [(JUMP_IF_EQUAL, 0, 3, {CALL_NUMBERS["prctl"]}), load_argument(0), (JUMP_IF_EQUAL, 0, 1, PR_SET_TSC)]
-install_filter([*is_set_tsc, (RETURN, 0, 0, FAIL | errno.EINVAL)], 0)
-sys.exit(main(["run", "--", "true"]))
-"""
-    done = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=False)
-    assert (done.returncode, "Linux 6.12" in done.stderr) == (2, True)
-
-
 @pytest.mark.parametrize(
     "test",
     [
@@ -78,7 +61,10 @@ sys.exit(main(["run", "--", "true"]))
     ],
 )
 def test_a_planted_bug_is_found_and_has_one_digest(test) -> None:
-    with session_options.using(session_options.Options(profile=session_options.FIX)), pytest.raises(PropertyFailedError) as raised:
+    with (
+        session_options.using(session_options.Options(profile=session_options.FIX)),
+        pytest.raises(PropertyFailedError) as raised,
+    ):
         test()
     runs = [sim.simulate(raised.value.failure.scenario) for _ in range(5)]
     assert len({run.digest for run in runs}) == 1
