@@ -2,17 +2,25 @@
 
 import os
 import signal
+import sys
 
-from simharness.model.process import collect_no_more, collect_rarely
-
-_ENDING = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
+_ON_WINDOWS = (
+    "simharness does not run on Windows itself. All of it runs in WSL 2: "
+    "run `wsl --install`, install simharness there, and run `simharness doctor`\n"
+)
 
 
 def main() -> int:
     """Run a command. A signal that arrives while its modules are loaded ends the process at once: nothing is written yet."""
-    handled = [number for number in _ENDING if signal.getsignal(number) != signal.SIG_IGN]
+    if sys.platform == "win32":  # it lacks signals and modules that each command imports
+        sys.stderr.write(_ON_WINDOWS)
+        return 2
+    ending = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
+    handled = [number for number in ending if signal.getsignal(number) != signal.SIG_IGN]
     for number in handled:
         signal.signal(number, _leave)
+    from simharness.model.process import collect_no_more, collect_rarely  # noqa: PLC0415  # fails on Windows
+
     collect_rarely()
     from simharness.cli.main import main as run  # noqa: PLC0415  # slow to import
 

@@ -67,6 +67,11 @@ COMMANDS: Final = {
         "rerun a scenario or a property after each edit",
         "2 bad input, 130 interrupted",
     ),
+    "doctor": Subcommand(
+        "simharness.cli.doctor_command",
+        "try what executables need, and list the installed servers",
+        "0 executables can run, 2 they cannot",
+    ),
 }
 """The commands of the harness. Systems add their own. Each command may also exit with 130."""
 _RUN_PROJECT_CODE: Final = ("run", "live", "check", "replay", "shrink", "explain", "sweep", "view", "watch")

@@ -34,7 +34,7 @@ _RESTARTS: Final = get_args(RestartPolicy)
 class Service:
     """The description of one service. `sim.service` and the presets return it, and `sim.system` takes it.
 
-    Its fields are the arguments of `sim.service`, `usual_port` and `client_env`.
+    Its fields are the arguments of `sim.service`, `usual_port`, `client_env` and `version_command`.
 
     Example:
         >>> def memcached(**options) -> sim.Service:  # a custom preset
@@ -60,6 +60,8 @@ class Service:
     """The port of a preset. `pytest --simulate` publishes it, unless the service has `ports`."""
     client_env: Mapping[str, str] = dataclasses.field(default_factory=dict)
     """Variables that lead the clients of a preset to `localhost`. `pytest --simulate` sets them for the test."""
+    version_command: tuple[str, ...] = ()
+    """A command that prints the version of a preset's server, and does not start it. `simharness doctor` runs it."""
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
