@@ -19,6 +19,8 @@ def find_installed(name: str, path: str | None = None) -> str | None:
     A name is looked for in `path` if there is one; else beside this Python, in your `PATH`, and in the usual places.
     """
     usual = (str(Path(sys.executable).parent), os.environ.get("PATH", ""), *SYSTEM_PATH, *_versioned_path())
+    if name == "python" and path is None and not shutil.which(name, path=usual[0]):
+        return sys.executable  # outside a virtual environment, Debian has only `python3`
     found = shutil.which(name, path=os.pathsep.join(usual) if path is None else path)
     return found and os.path.abspath(found)  # noqa: PTH100  # a virtual environment is found by the link, not by its target
 

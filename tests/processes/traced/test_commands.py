@@ -14,6 +14,7 @@ from simharness.model.errors import InputError, UnavailableError
 from simharness.processes.traced.abi.prctl import PR_SET_TSC
 from simharness.processes.traced.abi.ptrace import PTRACE_GETREGSET
 from simharness.processes.traced.abi.x86_64 import PTRACE_GETREGS
+from simharness.processes.traced.installed import find_installed
 from simharness.processes.traced.kind import KIND
 from simharness.processes.traced.tracer_process import TracerProcess
 from tests.documents import block
@@ -122,6 +123,11 @@ def test_a_call_trace_changes_nothing(project: Path) -> None:
         line.startswith("   2.0") and " n1 date[" in line and " write(1, " in line
         for line in traced.stderr.splitlines()
     )
+
+
+def test_python_is_this_interpreter_under_any_name(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(sys, "executable", str(tmp_path / "python3"))
+    assert find_installed("python") == sys.executable
 
 
 def test_a_replay_names_other_files(project: Path, capsys: pytest.CaptureFixture[str]) -> None:
