@@ -38,6 +38,16 @@ class Wait(NamedTuple):
     is_interruptible: bool = True
 
 
+class Spin(NamedTuple):
+    """A cycle without system calls that a thread cannot leave by itself. See `spins.py`."""
+
+    steps: int
+    """The instructions of one round."""
+    address: int
+    """One of them, in the outermost function."""
+    sleeps: int = 0
+
+
 Waiting: TypeAlias = Generator[Wait, Woken, _Result]
 """A call that may wait, and its result."""
 Blocking: TypeAlias = Waiting[int | Literal[Action.RESTART]]
@@ -180,6 +190,7 @@ class Thread(Tracee):
         """Whether it does the work of a debugger. Its calls then take no time, and it is not preempted."""
         self.polls = 0
         """How many of its last calls have only read a clock or polled."""
+        self.spin: Spin | None = None
         self.clear_tid_address = 0
         self.restart: Wait | None = None
         self.restarted: Wait | None = None

@@ -140,7 +140,7 @@ def test_a_refusal_leaves_the_run_as_it_is(code: str, words: str) -> None:
 
 def test_a_branch_ends_a_turn_that_is_stuck() -> None:
     with pytest.raises(EngineAbort, match="has not waited for 1 s"):
-        branched({"a": shell("sleep 2; while :; do :; done", turn_seconds=1)}, S)
+        branched({"a": shell("sleep 2; while :; do i=$((i + 1)); done", turn_seconds=1)}, S)
     assert tracer().stop.alive
 
 
@@ -211,7 +211,7 @@ branched({'a': shell(os.environ['SCRIPT'])}, S, 3 * S)
 @pytest.mark.parametrize("target", ["engine", "tracer", "holder", "branch"])
 def test_nothing_outlives_a_kill(target: str, tmp_path: Path) -> None:
     word = f"busy{tmp_path}"
-    script = f"sh -c 'sleep 9999; : {word}' & sleep 2; sleep 2; sh -c 'while :; do :; done; : {word}'$?"
+    script = f"sh -c 'sleep 9999; : {word}' & sleep 2; sleep 2; sh -c 'while :; do i=$((i + 1)); done; : {word}'$?"
     environment = {**os.environ, "TMPDIR": str(tmp_path), "SCRIPT": script}
     with subprocess.Popen([sys.executable, "-c", ENGINE], cwd=ROOT, env=environment, stderr=subprocess.PIPE) as engine:
         try:

@@ -128,7 +128,10 @@ DAEMON = "trap '' HUP INT TERM; setsid sh -c 'sleep 9999; : {word}' & sleep 1; "
 
 @pytest.mark.parametrize(
     ("script", "report"),
-    [("while :; do :; done", "has not waited for 1 s of real time: sh, after"), ("echo >$D/no", "was stopped")],
+    [
+        ("while :; do i=$((i + 1)); done", "has not waited for 1 s of real time: sh, after"),
+        ("echo >$D/no", "was stopped"),
+    ],
     ids=["stuck", "escape"],
 )
 def test_no_process_outlives_an_abort(script: str, report: str, tmp_path: Path) -> None:
@@ -155,7 +158,7 @@ ENGINE = (
 )
 def test_no_process_outlives_a_signal(target: str, number: int, tmp_path: Path) -> None:
     word = f"busy{tmp_path}"
-    script = DAEMON.format(word=word) + f"sh -c 'while :; do :; done; : {word}'$?"
+    script = DAEMON.format(word=word) + f"sh -c 'while :; do i=$((i + 1)); done; : {word}'$?"
     environment = {**os.environ, "TMPDIR": str(tmp_path), "SCRIPT": script}
     code = f"import signal; signal.signal(2, signal.default_int_handler); {ENGINE}"
     with subprocess.Popen([sys.executable, "-c", code], cwd=ROOT, env=environment, stderr=subprocess.PIPE) as engine:

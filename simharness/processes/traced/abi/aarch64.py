@@ -1,7 +1,7 @@
 """All of the interface that depends on the processor, for arm64. `x86_64.py` explains the names that both have."""
 
 import ctypes
-from typing import Annotated, Final
+from typing import Annotated, Any, Final
 
 from simharness.processes.host.call_numbers import numbers_on
 from simharness.processes.traced.abi.c_types import Byte, Int, Long, Struct, UInt, ULong, c_struct
@@ -34,6 +34,9 @@ ZERO_REGISTER: Final = 31
 
 SYSCALL: Final = b"\x01\x00\x00\xd4"
 """The machine code of `svc 0`. All instructions have this length."""
+MAX_INSTRUCTION_BYTES: Final = 4
+_NOT_STEPPED: Final = ((0xFF00_0000, 0xD400_0000), (0x3F80_0000, 0x0800_0000), (0x3B20_0C00, 0x1900_0400))
+"""A mask and a value for each of: calls and traps; exclusive loads and stores, which a step makes fail; copies of memory."""
 READ_FREQUENCY, READ_COUNTER = 0xD53B_E000, (0xD53B_E040, 0xD53B_E0C0)
 """`mrs` of CNTFRQ_EL0, and of CNTVCT_EL0 and CNTVCTSS_EL0. The lowest five bits name the target."""
 
@@ -46,6 +49,17 @@ SCRATCH_ADDRESS: Final = 0x30_0000_0000
 """Some kernels have addresses of only 39 bits."""
 
 O_LARGEFILE: Final = 0o400000
+
+
+def can_step(code: bytes) -> bool:
+    """Tell whether a single step runs this instruction as usual, and stops right after it."""
+    word = int.from_bytes(code, "little")
+    return all(word & mask != value for mask, value in _NOT_STEPPED)
+
+
+def comparable(registers: Any) -> bytes:
+    """Return the registers. An increment in memory sets no flags."""
+    return bytes(registers)
 
 
 @c_struct("struct stat", "st_")

@@ -23,6 +23,8 @@ CLONE_PARENT_TID, CLONE_CHILD_TID = _own.CLONE_PARENT_TID, _own.CLONE_CHILD_TID
 EXTENDED_STATE: Final[tuple[int, ...]] = _own.EXTENDED_STATE
 
 SYSCALL: Final = _own.SYSCALL
+MAX_INSTRUCTION_BYTES: Final = _own.MAX_INSTRUCTION_BYTES
+can_step, comparable = _own.can_step, _own.comparable
 SCRATCH_ADDRESS: Final = _own.SCRATCH_ADDRESS
 O_LARGEFILE: Final = _own.O_LARGEFILE
 

@@ -1,7 +1,7 @@
 """All of the interface that depends on the processor: registers, instructions, and three structs. This is for x86-64."""
 
 import ctypes
-from typing import Annotated, Final
+from typing import Annotated, Any, Final
 
 from simharness.processes.host.call_numbers import numbers_on
 from simharness.processes.traced.abi.c_types import Byte, Long, Struct, UInt, ULong, c_struct
@@ -37,6 +37,7 @@ RSI: Final = 13
 RDI: Final = 14
 ORIG_RAX: Final = 15
 RIP: Final = 16
+EFLAGS: Final = 18
 RSP: Final = 19
 FS_BASE: Final = 21
 ARGUMENTS: Final = (RDI, RSI, RDX, R10, R8, R9)
@@ -55,6 +56,12 @@ _FEATURES_IN_USE_AT, _TILE_DATA = 512, 1 << 18
 
 SYSCALL, CPUID, RDTSC, RDTSCP = b"\x0f\x05", b"\x0f\xa2", b"\x0f\x31", b"\x0f\x01\xf9"
 """The machine code of these instructions."""
+MAX_INSTRUCTION_BYTES: Final = 15
+_PREFIXES: Final = b"\x26\x2e\x36\x3e\x64\x65\x66\x67\xf2\xf3" + bytes(range(0x40, 0x50))
+_NOT_STEPPED: Final = (SYSCALL, b"\xcc", b"\xcd", b"\xf1", b"\x9c", b"\x9d", b"\xcf", b"\xa4", b"\xa5")
+"""Calls and traps enter the kernel. `pushf`, `popf` and `iret` would show or keep the flag that makes a thread step.
+`movs` has two operands in memory, so it could copy a counter of a cycle unseen.
+"""
 ARCH_SET_CPUID: Final = 0x1012
 LEAVES_WITH_INDEX: Final = (4, 7, 0xB, 0xD, 0xF, 0x10, 0x12, 0x14, 0x17, 0x18, 0x1D, 0x1E, 0x1F, 0x24, 0x8000_001D)
 """For these values of eax, the result of `cpuid` also depends on ecx. For the others, ecx is undefined."""
@@ -71,6 +78,18 @@ SCRATCH_ADDRESS: Final = 0x6FFF_0000_0000
 """Where the tracer maps memory for the arguments that it rewrites. It is far from programs, heaps and libraries."""
 
 O_LARGEFILE: Final = 0o100000
+
+
+def can_step(code: bytes) -> bool:
+    """Tell whether a single step runs this instruction as usual, and stops right after it."""
+    return not code.lstrip(_PREFIXES).startswith(_NOT_STEPPED)
+
+
+def comparable(registers: Any) -> bytes:
+    """Return the registers without the flags for parity and half carry. An increment sets those by the lowest byte."""
+    copy = Registers.from_buffer_copy(registers)
+    copy[EFLAGS] &= ~0b10100
+    return bytes(copy)
 
 
 def can_set_extended_state(state: bytes) -> bool:
