@@ -1,6 +1,7 @@
 """Closes the ways in which a guest could read real time or randomness without a system call."""
 
 import signal
+from pathlib import Path
 from typing import Final
 
 from simharness.processes.traced.abi.auxvec import (
@@ -21,6 +22,7 @@ from simharness.processes.traced.abi.native import INSTRUCTION, IS_ARM, SCRATCH_
 from simharness.processes.traced.abi.prctl import PR_SET_TSC, PR_TSC_SIGSEGV
 from simharness.processes.traced.calls.identity import USER_ID
 from simharness.processes.traced.ptrace import system_call
+from simharness.processes.traced.symbols import functions_of
 from simharness.processes.traced.threads import Thread
 from simharness.processes.traced.traps import aarch64, x86_64
 
@@ -79,6 +81,18 @@ def prepare_program(thread: Thread) -> None:
     thread.inject("mmap", SCRATCH_ADDRESS, SCRATCH_BYTES, PROT_READ | PROT_WRITE, flags, -1, 0)
     _TRAPS.before_first_call(thread)
     thread.process.call_address = thread.registers[INSTRUCTION] - len(SYSCALL)
+
+
+def after_loading(thread: Thread, file: str, address: int, offsets: range) -> None:
+    """Replace the functions of a library that read real randomness. These `offsets` of it are now mapped at `address`.
+
+    Not every processor can trap `cpuid`, so hiding a feature is not enough.
+    """
+    for (library, name), code in _TRAPS.REPLACED_FUNCTIONS.items():
+        functions = functions_of(Path(file)) if Path(file).name.startswith(library) else ()
+        function = next((function for function in functions if function.name == name), None)
+        if function and function.offset in offsets and len(code) <= function.size:
+            thread.write(address + function.offset - offsets.start, code)
 
 
 def emulate(thread: Thread, stop: int) -> bool:

@@ -1,5 +1,8 @@
 """What depends on the processor. `.ci/arm64` runs this on arm64."""
 
+import subprocess
+from pathlib import Path
+
 import pytest
 
 import simharness as sim
@@ -39,6 +42,20 @@ print(function('call')(reading, ctypes.addressof(buffer), 9, {CALL_NUMBERS["read
     cold = ColdRun({"a": python("-S", "-c", HEAD + code)})
     assert cold.ran.printed() == [str(3 + 77)]
     assert cold.check_branches(cold.first_after(900 * MS)) == []
+
+
+if not IS_ARM:
+
+    @needs("c++")
+    def test_the_random_device_of_cpp_is_seeded(tmp_path: Path) -> None:
+        """EX13."""
+        source = (
+            '#include <cstdio>\n#include <random>\nint main() { std::random_device r; printf("%u\\n%u\\n", r(), r()); }'
+        )
+        subprocess.run(["c++", "-o", tmp_path / "draw", "-x", "c++", "-"], input=source, text=True, check=True)
+        peers = {"a": {"command": ["./draw"], "files": {"draw": str(tmp_path / "draw")}}}
+        first, again, other = (run(peers, seed=seed).printed() for seed in (1, 1, 2))
+        assert (first == again, len({*first, *other})) == (True, 4)
 
 
 if IS_ARM:  # a skip would fail under `--sim-no-skip`

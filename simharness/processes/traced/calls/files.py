@@ -19,7 +19,7 @@ from simharness.processes.traced.abi.dirent import Dirent64, entry_type
 from simharness.processes.traced.abi.fcntl import AT_EMPTY_PATH, AT_FDCWD, AT_SYMLINK_FOLLOW, AT_SYMLINK_NOFOLLOW
 from simharness.processes.traced.abi.inotify import IN_DONT_FOLLOW
 from simharness.processes.traced.abi.limits import BINPRM_BUF_SIZE, NAME_MAX
-from simharness.processes.traced.abi.mman import MAP_ANONYMOUS, MS_SYNC, PROT_WRITE
+from simharness.processes.traced.abi.mman import MAP_ANONYMOUS, MAP_SHARED, MS_SYNC, PROT_WRITE
 from simharness.processes.traced.abi.native import NUMBER, SCRATCH_ADDRESS, Stat
 from simharness.processes.traced.abi.stat import S_BLKSIZE, UTIME_NOW, UTIME_OMIT, UtimBuf
 from simharness.processes.traced.abi.statfs import EXT4_SUPER_MAGIC, ST_VALID, StatFs
@@ -29,7 +29,7 @@ from simharness.processes.traced.calls.action import DONE, DONE_FREE, RESTART, R
 from simharness.processes.traced.calls.handler import NotSimulatedCallError, Outcome, handles
 from simharness.processes.traced.calls.identity import USER_ID, keep_user
 from simharness.processes.traced.file_system import CHANGING_CALLS, Location
-from simharness.processes.traced.instructions import SCRATCH_BYTES
+from simharness.processes.traced.instructions import SCRATCH_BYTES, after_loading
 from simharness.processes.traced.threads import Thread, Waiting
 from simharness.processes.traced.virtual_files import link_of
 
@@ -267,7 +267,11 @@ def _sync(thread: Thread, _address: int, _length: int, flags: Int) -> Outcome:
 
 
 @handles("mmap")
-def _map_shared(thread: Thread, _address: int, _length: int, _rights: Int, flags: Int, descriptor: Int) -> Outcome:
+def _map(thread: Thread, _address: int, length: int, _rights: Int, flags: Int, descriptor: Int, offset: int) -> Outcome:
+    if not flags & MAP_SHARED:  # then it stops only for code
+        if not flags & MAP_ANONYMOUS and (address := thread.run()) > 0:
+            after_loading(thread, link_of(thread, descriptor), address, range(offset, offset + length))
+        return RUN_FREE if flags & MAP_ANONYMOUS else DONE_FREE
     thread.process.shared_maps = None
     if flags & MAP_ANONYMOUS:
         return RUN

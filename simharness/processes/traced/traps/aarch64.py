@@ -12,6 +12,7 @@ from simharness.processes.traced.ptrace import CALL_STOP
 from simharness.processes.traced.threads import ALL_SIGNALS, Thread
 from simharness.processes.traced.traps.counter import FREQUENCY_HZ, read_counter
 
+REPLACED_FUNCTIONS: Final[dict[tuple[str, str], bytes]] = {}
 HIDDEN_CAPABILITIES: Final = {
     AT_HWCAP: aarch64.HWCAP_CPUID,  # the registers that describe the processor would show the features below
     # Random numbers; matrix registers, which a snapshot does not copy; waits until a value of the real counter.

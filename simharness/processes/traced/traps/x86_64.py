@@ -4,13 +4,23 @@ from contextlib import suppress
 from typing import Final
 
 from simharness.processes.traced.abi import x86_64
-from simharness.processes.traced.abi.c_types import as_uint
+from simharness.processes.traced.abi.c_types import UINT, as_uint
 from simharness.processes.traced.abi.x86_64 import INSTRUCTION, NUMBER, RAX, RBX, RCX, RDI, RDX, RSI
 from simharness.processes.traced.ptrace import NO_CALL, system_call
 from simharness.processes.traced.threads import Thread
 from simharness.processes.traced.traps.counter import read_counter
 
 HIDDEN_CAPABILITIES: Final[dict[int, int]] = {}
+_RETURN_RANDOM_INT: Final = b"".join(
+    (
+        b"\x50\x48\x89\xe7",  # push rax; mov rdi, rsp
+        b"\xbe\x04\x00\x00\x00\x31\xd2",  # mov esi, 4; xor edx, edx
+        b"\xb8" + UINT.pack(x86_64.CALL_NUMBERS["getrandom"]) + x86_64.SYSCALL,  # mov eax, NUMBER; syscall
+        b"\x58\xc3",  # pop rax; ret
+    )
+)
+REPLACED_FUNCTIONS: Final = {("libstdc++", "_ZNSt13random_device9_M_getvalEv"): _RETURN_RANDOM_INT}
+"""New code, by the start of a library's name and a symbol. C++'s `random_device` would run `rdseed` or `rdrand`."""
 _CPUID_RESULTS: Final[dict[tuple[int, int], list[int]]] = {}
 
 
