@@ -129,6 +129,7 @@ if TYPE_CHECKING:
     from simharness.services.presets import nats as nats
     from simharness.services.presets import nginx as nginx
     from simharness.services.presets import postgres as postgres
+    from simharness.services.presets import rabbitmq as rabbitmq
     from simharness.services.presets import redis as redis
     from simharness.services.world import World as World
 else:  # hidden from type checkers, which accept every name of a module that has `__getattr__`

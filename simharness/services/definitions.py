@@ -278,7 +278,7 @@ def system(
         test: Settings of the peer that runs the test function, with the names that `service` has for them: `env`, `env_file`,
             `files`, `writable`, `tolerate`, `preload`, `thread_order`, `turn_seconds`, `max_busy_calls`, `decoder`, `executable`
             and `faults`.
-        services: The results of `service`, `postgres`, `redis` or `etcd`. A test of a library has none.
+        services: The results of `service`, or of a preset such as `postgres`. A test of a library has none.
 
     Raises:
         InputError: If a name is invalid or unknown, if `after` has a cycle, or if one of `ports` belongs to two peers.
