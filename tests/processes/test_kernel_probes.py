@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from simharness.processes.net.socket_options import SIMULATED, UNOBSERVABLE
+from simharness.processes.net.socket_options import ONLY_DEFAULT, SIMULATED, UNOBSERVABLE, UnknownOptionError, name_of
 from tests.documents import ROOT
 from tests.processes.apps import kernel_probes
 from tests.processes.apps.kernel_probes import LIMITS, PROBES
@@ -43,8 +43,17 @@ def test_a_peer_answers_as_linux_does(name: str, tmp_path: Path) -> None:
         assert simulated == real.strip()
 
 
+@pytest.mark.skipif(sys.platform != "linux", reason="the options are those of Linux")
+@pytest.mark.parametrize("name", ONLY_DEFAULT)
+def test_a_value_that_is_not_simulated_is_refused(name: str) -> None:
+    """NW2: it would have no effect."""
+    for value in (3, (3).to_bytes(4, sys.byteorder)):
+        with pytest.raises(UnknownOptionError, match=name):
+            name_of(socket.IPPROTO_TCP, getattr(socket, name), value)
+
+
 def test_the_page_lists_the_options() -> None:
     """NW2: each option that a program may set is named. One that is not simulated has its reason."""
-    assert [name for name in SIMULATED if f"`{name}`" not in PAGE] == []
+    assert [name for name in (*SIMULATED, *ONLY_DEFAULT) if f"`{name}`" not in PAGE] == []
     rows = [f"| `{'`, `'.join(names)}` | {reason} |" for reason, names in UNOBSERVABLE.items()]
     assert [row for row in rows if row not in PAGE] == []

@@ -59,7 +59,9 @@ UNOBSERVABLE: Final = {
     ),
 }
 """Options without an effect in this network, by the reason. docs/reference/programs.md has the same table."""
-_STORED: Final = tuple([name for names in UNOBSERVABLE.values() for name in names])
+ONLY_DEFAULT: Final = {"TCP_DEFER_ACCEPT": 0, "TCP_LINGER2": 60, "TCP_SYNCNT": 6, "TCP_WINDOW_CLAMP": 0}
+"""Options that cannot be changed. Celery's client of AMQP reads each option of TCP, and sets it to the same value."""
+_STORED: Final = (*[name for names in UNOBSERVABLE.values() for name in names], *ONLY_DEFAULT)
 
 _NAMES: Final = {
     (int(level), number): name
@@ -76,6 +78,7 @@ _DEFAULTS: Final[dict[str, int | bytes]] = {
     "TCP_KEEPINTVL": TcpOptions().keepalive_interval_ns // SECOND,
     "TCP_KEEPCNT": TcpOptions().keepalive_probes,
     "TCP_MAXSEG": 536,
+    **ONLY_DEFAULT,
 }
 Options = dict[str, int | bytes]
 """The options that a program has set, by name."""
@@ -89,11 +92,11 @@ class UnknownOptionError(Exception):
         self.option = option
 
 
-def name_of(level: int, option: int) -> str:
-    """Return the name of an option.
+def name_of(level: int, option: int, value: int | bytes | None = None) -> str:
+    """Return the name of an option that a program reads, or sets to `value`.
 
     Raises:
-        UnknownOptionError: If no table has it.
+        UnknownOptionError: If no table has it, or if it cannot have this value.
     """
     name = _NAMES.get((level, option))
     if name is None:
@@ -101,6 +104,8 @@ def name_of(level: int, option: int) -> str:
         known = [name for name in dir(real) if name.startswith(prefixes) and getattr(real, name) == option]
         text = known[0] if known else f"{option} of level {level}"
         raise UnknownOptionError(text)
+    if name in ONLY_DEFAULT and value is not None and _number(value) != ONLY_DEFAULT[name]:
+        raise UnknownOptionError(name)
     return name
 
 
@@ -130,11 +135,15 @@ def _checked(name: str, value: int | bytes) -> int | bytes:
         if isinstance(value, int) or len(value) < _STRUCTS[name].size:
             raise failure(errno.EINVAL)
         return value[: _STRUCTS[name].size]
-    number = int(value) if isinstance(value, int) else _INT.unpack_from(value.ljust(_INT.size, b"\0"))[0]
+    number = _number(value)
     if name in _RANGES and number not in _RANGES[name]:
         raise failure(errno.EINVAL)
     # Linux doubles the size of a buffer, to have room for its own data.
     return max(2 * min(number, _MAX_BUFFER), _MIN_BUFFERS[name]) if name in _MIN_BUFFERS else number
+
+
+def _number(value: int | bytes) -> int:
+    return int(value if isinstance(value, int) else _INT.unpack_from(value.ljust(_INT.size, b"\0"))[0])
 
 
 def value_of(options: Options, name: str) -> int | bytes:

@@ -337,9 +337,9 @@ class Socket:
 
     def setsockopt(self, level: int, option: int, value: Any, optlen: int = 0, /) -> None:
         """Set an option, or refuse it."""
-        file, name = self._open_file(), self._option_name(level, option)
+        file = self._open_file()
         given = value if isinstance(value, int) else bytes(optlen if value is None else memoryview(value))
-        file.set_option(name, given, KERNEL.stack.groups)
+        file.set_option(self._option_name(level, option, given), given, KERNEL.stack.groups)
 
     def getsockopt(self, level: int, option: int, buflen: int = 0, /) -> int | bytes:
         """Return an option, or refuse it."""
@@ -347,11 +347,11 @@ class Socket:
         data = value.to_bytes(4, sys.byteorder, signed=True) if isinstance(value, int) else value
         return data[:buflen] if buflen else int.from_bytes(data[:4], sys.byteorder, signed=True)
 
-    def _option_name(self, level: int, option: int) -> str:
+    def _option_name(self, level: int, option: int, value: int | bytes | None = None) -> str:
         if level != real.SOL_SOCKET and self._family == real.AF_UNIX:
             raise failure(errno.EOPNOTSUPP)
         try:
-            return socket_options.name_of(int(level), int(option))
+            return socket_options.name_of(int(level), int(option), value)
         except socket_options.UnknownOptionError as error:
             raise NotSimulatedError(errno.ENOPROTOOPT, str(error)) from None
 

@@ -158,6 +158,17 @@ def values_of_options():
 
 
 @probe
+def options_of_tcp_are_set_to_what_they_are():
+    names = socket.TCP_DEFER_ACCEPT, socket.TCP_LINGER2, socket.TCP_SYNCNT, socket.TCP_WINDOW_CLAMP
+    others = socket.TCP_CORK, socket.TCP_MAXSEG, socket.TCP_QUICKACK
+    near, _far = connected()
+    for name in (*names, *others):
+        near.setsockopt(IPPROTO_TCP, name, near.getsockopt(IPPROTO_TCP, name))
+    # The other two defaults are settings of the machine.
+    return [socket.socket().getsockopt(IPPROTO_TCP, name) for name in names[::3]]
+
+
+@probe
 def options_of_another_protocol():
     return [
         outcome(socket.socket().setsockopt, socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 1),

@@ -456,9 +456,9 @@ def _get_name(thread: Thread, descriptor: Int, address: int, length_at: int) -> 
     return _store_address(thread, address, length_at, name)
 
 
-def _option_name(thread: Thread, level: int, option: int) -> str:
+def _option_name(thread: Thread, level: int, option: int, value: int | bytes | None = None) -> str:
     try:
-        return socket_options.name_of(level, option)
+        return socket_options.name_of(level, option, value)
     except socket_options.UnknownOptionError as error:
         # Servers try many options, and must expect a kernel without them. But one may give up on a connection, and only log that.
         thread.machine.report_not_simulated(thread, f"the socket option {error.option}", is_refused=True)
@@ -473,7 +473,7 @@ def _setsockopt(thread: Thread, descriptor: Int, level: Int, option: Int, addres
             raise failure(errno.ENOPROTOOPT)
         return RUN
     value = thread.read(address, min(length, _MAX_OPTION_BYTES)) if length > 0 else b""
-    virtual.file.set_option(_option_name(thread, level, option), value, thread.machine.stack.groups)
+    virtual.file.set_option(_option_name(thread, level, option, value), value, thread.machine.stack.groups)
     return 0
 
 
