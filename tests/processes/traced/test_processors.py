@@ -85,4 +85,5 @@ def test_a_planted_bug_is_found_and_has_one_digest(test) -> None:
         test()
     runs = [sim.simulate(raised.value.failure.scenario) for _ in range(5)]
     assert len({run.digest for run in runs}) == 1
-    assert ["== " in event.event["error"] for event in runs[0].trace.of_kind("ProgramFailed")] == [True]
+    (failure,) = runs[0].trace.of_kind("ProgramFailed")
+    assert "written twice" in failure.event["error"], failure.event["traceback"]

@@ -10,7 +10,7 @@ def in_redis(world):
     client = redis.Redis("cache", socket_timeout=1)
     with world.faults():
         world.retry(client.incr, "count")
-    assert world.retry(client.get, "count") == b"1"
+    assert world.retry(client.get, "count") == b"1", "written twice"
 
 
 @sim.test(sim.system(db=sim.postgres(setup="psql postgres -c 'create table orders ()'"), env={"PGHOST": "db"}))
@@ -23,4 +23,4 @@ def in_postgres(world):
 
     with world.faults():
         world.retry(execute, "insert into orders default values returning 1")
-    assert world.retry(execute, "select count(*) from orders") == (1,)
+    assert world.retry(execute, "select count(*) from orders") == (1,), "written twice"
