@@ -110,6 +110,14 @@ def _process_files(target: Thread, pid: int) -> dict[str, str]:
     }
 
 
+def _use_of_mappings(target: Thread) -> str:
+    """Give each mapping one page that is changed and shared. On arm64, Redis starts only if it finds that after a `fork`."""
+    spans = [
+        line.split(maxsplit=2)[:2] for line in target.process.read_file("maps").decode(errors="replace").splitlines()
+    ]
+    return "".join(f"{span} {rights} 00000000 00:00 0\nRss: 4 kB\nShared_Dirty: 4 kB\n" for span, rights in spans)
+
+
 def real_path(thread: Thread, path: str) -> str:
     """Return the real file for a path that `GENERATED` matches.
 
@@ -145,6 +153,8 @@ def _of_process(thread: Thread, match: re.Match[str]) -> str:
         _list(thread, real, [processes.virtual_id(other.tid) for other in target.process.threads])
     elif not name:
         _make_directory(thread, real)
+    elif name == "smaps":
+        _write(thread, real, _use_of_mappings(target))
     elif (text := _process_files(target, int(task or pid)).get(name)) is not None:
         _write(thread, real, text)
     else:

@@ -695,6 +695,25 @@ def files_of_a_process():
 
 
 @probe
+def a_child_shares_a_changed_page():
+    """Redis checks this on arm64."""
+    page = mmap.mmap(-1, mmap.PAGESIZE, mmap.MAP_PRIVATE)
+    page[0] = 1
+    address = ctypes.addressof(ctypes.c_char.from_buffer(page))
+
+    def is_shared():
+        is_inside = False
+        for first, second, *_ in map(str.split, open("/proc/self/smaps")):
+            if "-" in first:
+                start, end = (int(bound, 16) for bound in first.split("-"))
+                is_inside = start <= address < end
+            elif is_inside and first == "Shared_Dirty:":
+                os._exit(int(second) > 0)
+
+    return status(child(is_shared))
+
+
+@probe
 def a_timer_of_processor_time_ignores_sleep():
     rings = []
     signal.signal(signal.SIGPROF, lambda *_: rings.append(1))
