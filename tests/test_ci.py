@@ -39,7 +39,7 @@ class Played:
         for name in ("tests", "pyproject.toml"):
             root.joinpath(name).symlink_to(ROOT.joinpath(name))
         tools = [programs / tool for tool in (*TOOLS, *(f"python{version}" for version in VERSIONS))]
-        for place in (*tools, root / ".ci/wheels", root / ".ci/without_systems"):
+        for place in (*tools, *(root / ".ci" / name for name in ("wheels", "without_systems", "arm64"))):
             place.write_text(STAND_IN, encoding="utf-8")
             place.chmod(0o755)
         played = root.joinpath("played")
@@ -78,7 +78,7 @@ def test_a_script_names_commands_that_exist(script: Path) -> None:
 
 def test_the_workflows_call_each_script() -> None:
     called = {name for path in WORKFLOWS for name in re.findall(r"run: \.ci/(\w+)", path.read_text("utf-8"))}
-    assert called == {"run", "docs", "package", "wheels", "nightly"}
+    assert called == {"run", "docs", "package", "wheels", "nightly", "arm64"}
     assert called <= {script.name for script in SCRIPTS}
 
 
