@@ -126,6 +126,7 @@ if TYPE_CHECKING:
     from simharness.services.definitions import system as system
     from simharness.services.presets import etcd as etcd
     from simharness.services.presets import mariadb as mariadb
+    from simharness.services.presets import mongodb as mongodb
     from simharness.services.presets import nats as nats
     from simharness.services.presets import nginx as nginx
     from simharness.services.presets import postgres as postgres
