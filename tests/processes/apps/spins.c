@@ -90,6 +90,11 @@ int main(int count, char **words) {
     if (IS("register")) start(sets_flag), count_in_register();
 #ifdef __x86_64__
     if (IS("finite")) start(sets_flag), compute();
+#else
+    if (IS("exclusive")) {
+        start(sets_flag);
+        while (!shared->flag) __asm__ volatile("1: ldxr w0, %0; stxr w1, w0, %0; cbnz w1, 1b" : "+Q"(shared->lock) :: "x0", "x1");
+    }
 #endif
 
     clock_gettime(CLOCK_MONOTONIC, &end);

@@ -61,6 +61,14 @@ if not IS_ARM:  # there, an increment loads its counter. A skip would fail under
         assert (microseconds < 100, counters) == (True, [2**26, 2**26])
 
 
+if IS_ARM:
+
+    def test_a_loop_with_an_exclusive_store_is_named(peers: Peers) -> None:
+        """Under single steps the store always fails, and its retry would look like a spin."""
+        with pytest.raises(EngineAbort, match=r"has not waited for 5 s .* thread 'waiter', in main \("):
+            run(peers("exclusive", turn_seconds=5))
+
+
 def test_a_snapshot_holds_a_spinning_thread(peers: Peers) -> None:
     ran, connection = branched(peers("flag", "long"), S)
     assert (connection.refusals, numbers(ran)[0] > 2 * 10**6) == ([], True)
