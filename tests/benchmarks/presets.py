@@ -18,7 +18,7 @@ from tests.benchmarks.shop import say
 from tests.benchmarks.snapshots import copy_of, search
 from tests.services.test_runs import scenario_of
 
-NAMES: Final = ("valkey", "nginx", "mariadb", "nats", "rabbitmq", "celery")
+NAMES: Final = ("valkey", "nginx", "mariadb", "nats", "rabbitmq", "celery", "mongodb", "replica_set")
 
 
 def passes_search(project: Path, name: str, examples: int) -> bool:
