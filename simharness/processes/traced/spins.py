@@ -20,8 +20,8 @@ _MAX_SLEEPS: Final = 600
 """A spin that outlasts so many sleeps, about a minute, counts as endless."""
 _COUNTS_PER_SPIN: Final = 2**38 * MAX_INCREMENT
 """No loop counts so far before it is found: that takes minutes."""
-_PAUSE_FACTOR: Final = 10
-"""After a search in vain, guests compute so many times as long before the next. That bounds the overhead."""
+_PAUSE_FACTOR, _MAX_PAUSE_NS = 10, 3_000_000_000
+"""After a search in vain, guests compute so many times as long before the next. The maximum is far below `turn_seconds`."""
 _USER_TIME_CLOCK: Final = 1
 """CPUCLOCK_VIRT of the kernel."""
 
@@ -79,8 +79,9 @@ class SpinWatch:
         return stop
 
     def _search(self, thread: Thread) -> int:
-        start_ns, stepper = time.monotonic_ns(), Stepper(thread)
-        with suppress(NoCycleError), stepper.stepping():
+        start_ns, stepper = time.process_time_ns(), Stepper(thread)
+        # The memory of a process may be unreadable. Then there is no proof.
+        with suppress(NoCycleError, OSError), stepper.stepping():
             cycle = stepper.find_cycle()
             first = cycle.first_state()
             stepper.step(cycle.states.index(first) + 1)
@@ -88,7 +89,7 @@ class SpinWatch:
             thread.spin = Spin(len(cycle.states), first.address)
         if thread.spin:
             return check_spin(thread, thread.spin)
-        self._pause_ns = _PAUSE_FACTOR * (time.monotonic_ns() - start_ns)
+        self._pause_ns = min(_PAUSE_FACTOR * (time.process_time_ns() - start_ns), _MAX_PAUSE_NS)
         return stepper.stop
 
 
