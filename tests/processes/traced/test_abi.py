@@ -12,7 +12,7 @@ import pytest
 
 from simharness.processes.host.call_numbers import numbers_on
 from simharness.processes.traced import abi, machine  # noqa: F401  # `machine` registers the handlers
-from simharness.processes.traced.abi import c_types, native, x86_64
+from simharness.processes.traced.abi import aarch64, c_types, native, x86_64
 from simharness.processes.traced.abi.c_types import INT, Struct
 from simharness.processes.traced.abi.socket import IoVec
 from simharness.processes.traced.calls.handler import HANDLERS
@@ -88,11 +88,12 @@ class TestHeaders:
         assert mismatches(module.HEADERS, assertions(module)) == ""
 
     def test_the_size_of_the_registers(self) -> None:
-        size = equal("sizeof(struct user_regs_struct)", ctypes.sizeof(x86_64.Registers))
+        count = aarch64.NUMBER if native.IS_ARM else len(x86_64.Registers())
+        size = equal("sizeof(struct user_regs_struct)", count * c_types.LONG.size)
         assert mismatches(["sys/user.h"], [size]) == ""
 
     @pytest.mark.parametrize(
-        ("architecture", "header"), [("x86_64", "asm/unistd.h"), ("aarch64", "asm-generic/unistd.h")]
+        ("architecture", "header"), [(native.ARCHITECTURE, "asm/unistd.h"), ("aarch64", "asm-generic/unistd.h")]
     )
     def test_the_numbers_of_calls(self, architecture: str, header: str) -> None:
         numbers = numbers_on(architecture)
@@ -118,7 +119,7 @@ class TestHeaders:
 def test_the_table_and_the_handlers_agree() -> None:
     """EX2: a handler without a row would be missing on the page. One whose row has no stop would never run."""
     handled = {handler.name for handler in HANDLERS.values()} - {"request"}
-    assert handled == {name for name, call in CALLS.items() if call.runner is Runner.HANDLER}
+    assert handled == {name for name, call in CALLS.items() if call.runner is Runner.HANDLER} & set(native.CALL_NUMBERS)
     assert set(CALLS) <= set(x86_64.CALL_NUMBERS)
 
 

@@ -2,8 +2,11 @@
 
 import simharness as sim
 
+SLOW = {"turn_seconds": 1_800}
+"""Under QEMU, the start of a peer takes minutes."""
 
-@sim.test(sim.system(cache=sim.redis("appendonly yes", "appendfsync always")))
+
+@sim.test(sim.system(cache=sim.redis("appendonly yes", "appendfsync always", **SLOW), test=SLOW))
 def in_redis(world):
     import redis
 
@@ -13,7 +16,10 @@ def in_redis(world):
     assert world.retry(client.get, "count") == b"1", "written twice"
 
 
-@sim.test(sim.system(db=sim.postgres(setup="psql postgres -c 'create table orders ()'"), env={"PGHOST": "db"}))
+DB = sim.postgres(setup="psql postgres -c 'create table orders ()'", **SLOW)
+
+
+@sim.test(sim.system(db=DB, env={"PGHOST": "db"}, test=SLOW))
 def in_postgres(world):
     import psycopg
 
