@@ -1,5 +1,12 @@
 import os
-from wsgiref.simple_server import make_server
+from socketserver import ThreadingMixIn
+from wsgiref.simple_server import WSGIServer, make_server
+
+
+class Server(ThreadingMixIn, WSGIServer):
+    """A single thread would wait forever for the rest of a request whose sender has crashed."""
+
+    daemon_threads = True
 
 
 def app(environ, start_response):
@@ -8,4 +15,4 @@ def app(environ, start_response):
     return [f"{os.environ['PEER']} {len(body)}".encode()]
 
 
-make_server("0.0.0.0", 8000, app).serve_forever()
+make_server("0.0.0.0", 8000, app, Server).serve_forever()

@@ -1,6 +1,7 @@
 """Ordinary tests for `pytest --simulate`, with the defaults of each preset and of its client."""
 
 import asyncio
+from contextlib import closing
 from http.client import HTTPConnection
 
 import nats
@@ -29,6 +30,6 @@ def test_rabbitmq():
 
 
 def test_nginx():
-    client = HTTPConnection("localhost")
-    client.request("GET", "/")
-    assert client.getresponse().status == 404
+    with closing(HTTPConnection("localhost")) as client:
+        client.request("GET", "/")
+        assert client.getresponse().status == 404
