@@ -70,7 +70,7 @@ COMMANDS: Final = {
     "doctor": Subcommand(
         "simharness.cli.doctor_command",
         "try what executables need, and list the installed servers",
-        "0 executables can run, 2 they cannot",
+        "0 executables can run, 2 bad input or they cannot",
     ),
 }
 """The commands of the harness. Systems add their own. Each command may also exit with 130."""

@@ -26,6 +26,8 @@ async def test_acknowledged_messages_stay(world, count):
 
     async def all_are_stored(stream):
         info = await stream.stream_info("orders")
+        if not info.cluster.leader:  # during an election, any replica answers with its own state
+            raise ConnectionError("the stream has no leader")
         assert (info.state.messages, len(info.cluster.replicas)) == (count, 2)
 
     async with world.faults():
