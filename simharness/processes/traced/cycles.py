@@ -165,6 +165,7 @@ class Stepper:
             thread.registers[:] = start.registers
             thread.store_registers()
             thread.set_extended_state(start.extended)
+            self.stop = INTERRUPT_STOP  # the trial value has caused any signal, as in a division by the counter
             raise
 
     def _moment(self, counters: list[int]) -> "_Moment":

@@ -115,9 +115,9 @@ def check_spin(thread: Thread, spin: Spin) -> int:
     """
     thread.spin, stepper = None, Stepper(thread)
     with suppress(NoCycleError), stepper.stepping():
-        before = state_of(thread)
+        before = state_of(thread), thread.extended_state()
         stepper.step(spin.steps)
-        if state_of(thread) == before:
+        if (state_of(thread), thread.extended_state()) == before:
             # It may hold a lock in a part of its cycle, so it must not always sleep at the same point.
             stepper.step(thread.machine.order.randrange(spin.steps))
             thread.spin = spin._replace(sleeps=spin.sleeps + 1)

@@ -20,6 +20,8 @@ static useconds_t delay = 30000;
 
 static void set_flag(int number) { shared->flag = 1; }
 static void *sets_flag(void *none) { usleep(delay); shared->flag = 1; return none; }
+static volatile double rate;
+static void *sets_rate(void *none) { usleep(delay); rate = 1; return none; }
 static void *sleeps(void *none) { for (;;) sleep(1); }
 
 static void lock(void) { while (__atomic_exchange_n(&shared->lock, 1, __ATOMIC_ACQUIRE)) PAUSE(); }
@@ -85,11 +87,17 @@ int main(int count, char **words) {
         for (int is_set = 0; !is_set;) lock(), is_set = shared->flag, unlock();
     }
     if (IS("mutex")) start(sets_flag_in_mutex), poll_in_mutex();
+    if (IS("sum")) { start(sets_rate); for (double sum = 0; sum < 1e6;) sum += rate; }
     if (IS("alone")) wait_for_flag();
     if (IS("forgotten")) start(sleeps), wait_for_flag();
     if (IS("register")) start(sets_flag), count_in_register();
 #ifdef __x86_64__
     if (IS("finite")) start(sets_flag), compute();
+    if (IS("division")) {
+        start(sets_flag), shared->twice = 100;
+        while (!shared->flag)
+            __asm__ volatile("mov $5, %%eax; xor %%edx, %%edx; divq %0; lock incq %0" : "+m"(shared->twice) :: "rax", "rdx");
+    }
 #else
     if (IS("exclusive")) {
         start(sets_flag);

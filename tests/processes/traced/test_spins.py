@@ -34,7 +34,7 @@ def numbers(ran: Ran) -> list[int]:
     return [int(word) for word in line.split()]
 
 
-@pytest.mark.parametrize("loop", ["flag", "process", "signal", *["lock"] * (not IS_ARM)])
+@pytest.mark.parametrize("loop", ["flag", "process", "signal", "sum", *["lock"] * (not IS_ARM)])
 def test_a_spin_ends_and_repeats(peers: Peers, loop: str) -> None:
     first, second = run(peers(loop)), run(peers(loop))
     assert DELAY_US <= numbers(first)[0] < (2 * DELAY_US if loop != "lock" else 10**6)
@@ -59,6 +59,10 @@ if not IS_ARM:  # there, an increment loads its counter. A skip would fail under
     def test_a_loop_that_ends_by_itself_is_neither_preempted_nor_changed(peers: Peers) -> None:
         microseconds, *counters = numbers(run(peers("finite")))
         assert (microseconds < 100, counters) == (True, [2**26, 2**26])
+
+    def test_a_trial_value_raises_no_signal(peers: Peers) -> None:
+        with pytest.raises(EngineAbort, match="has not waited for 3 s"):
+            run(peers("division", turn_seconds=3))
 
 
 if IS_ARM:
