@@ -26,7 +26,7 @@ esac
 test "${0##*/}" != "$WRONG"
 """
 VERSIONS: Final = ("3.11", "3.12", "3.13", "3.14")
-TOOLS: Final = ("python", "python3", "pytest", "simharness", "ruff", "uv", "cmp", "apt-get", "sudo")
+TOOLS: Final = ("python", "python3", "pytest", "simharness", "ruff", "uv", "cmp", "apt-get", "sudo", "conda")
 
 
 class Played:
