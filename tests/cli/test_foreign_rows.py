@@ -29,6 +29,9 @@ ROW = {"seed": 0, "case": {}, "digest": "", "outcome": "Pass", "verdicts": {}, "
 )
 def test_a_row_of_another_form_is_refused(simharness: Terminal, changed: dict[str, object]) -> None:
     """Even below the right header."""
+    # The first load of the target in a process changes the digest of the code. So it comes before the header is made.
+    Path("other").write_text("no header\n", "ascii")
+    assert simharness("sweep", "gossip_flap", "--seeds", "0..1", "--out", "other").code == 2
     with RowFile(Path("rows"), Header(sweep="gossip_flap")) as file:
         file.append(ROW | changed)
     said = simharness("sweep", "gossip_flap", "--seeds", "0..1", "--out", "rows")
