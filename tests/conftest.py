@@ -21,6 +21,10 @@ collect_ignore = ["benchmarks/deployments"]  # projects of their own, which need
 
 _EXTRAS = tomllib.loads(ROOT.joinpath("pyproject.toml").read_text("utf-8"))["project"]["optional-dependencies"]
 _LACKS_EXTRA = unmet_requirements(_EXTRAS["test"])
+_FINISHED = [
+    ROOT / "tests" / part for part in ("live", "systems/supervisor", "systems/swim/calibration", "systems/training")
+]
+"""The tests of parts that rarely change. Each change runs their fast tests, and the slow ones run at night."""
 
 if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
     # A session in the background of a shell ignores SIGINT, and every process that it starts would inherit that.
@@ -55,6 +59,12 @@ def pytest_pycollect_makemodule(module_path: Path, parent: pytest.Collector) -> 
 def pytest_pycollect_makeitem(obj: object) -> list[pytest.Item] | None:
     """Leave out the properties that test modules define. Tests run them, and many fail on purpose."""
     return [] if issubclass(type(obj), type) and issubclass(obj, SimulationMachine) else None
+
+
+def pytest_itemcollected(item: pytest.Item) -> None:
+    """Add the marker `nightly` to the slow tests of finished parts."""
+    if item.get_closest_marker("slow") and any(item.path.is_relative_to(folder) for folder in _FINISHED):
+        item.add_marker("nightly")
 
 
 def pytest_collection_finish() -> None:
