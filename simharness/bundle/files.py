@@ -20,6 +20,7 @@ from typing import Any, Final, TypeVar
 import msgspec
 
 from simharness.model.errors import InputError
+from simharness.model.output_directory import ignore_in_git
 
 MAX_FILE_BYTES: Final = 64 * 2**20
 """The largest file of a bundle that is read into memory. Also the longest line of a larger file."""
@@ -207,6 +208,8 @@ def temporary_directory(target: Path) -> Iterator[Path]:
         with suppress(OSError):  # not empty
             for parent in new_parents:
                 parent.rmdir()
+        if target.exists():
+            ignore_in_git(target)
 
 
 def is_temporary(path: str) -> bool:

@@ -16,6 +16,7 @@ from msgspec.structs import replace
 from simharness.bundle.files import check_writable, read_named, structured_io
 from simharness.model import canonical_json
 from simharness.model.errors import InputError
+from simharness.model.output_directory import ignore_in_git
 from simharness.model.safe_repr import printable, text_of
 from simharness.sweep.target import Row, RowForm
 
@@ -63,6 +64,7 @@ class RowFile:
         check_writable(path)
         with structured_io(path):
             path.parent.mkdir(parents=True, exist_ok=True)
+            ignore_in_git(path)
             self._is_new = not path.exists()
             self._file = path.open("ab+", buffering=0)  # with a buffer, Python would repeat a failed write at exit
         try:

@@ -13,6 +13,7 @@ from simharness.cli import formatting, progress
 from simharness.cli.arguments import add_actions, refuse_with
 from simharness.cli.exit_codes import ABORTED, FAILED, INCONCLUSIVE, PASSED
 from simharness.model.errors import InputError, UsageError, choose_bugs
+from simharness.model.output_directory import ignore_in_git
 from simharness.model.safe_repr import printable
 from simharness.registry import Kinds
 from simharness.run import simulator_version
@@ -200,6 +201,7 @@ def _report(args: argparse.Namespace) -> int:
     texts = [report.encode(content), *([] if args.no_html else [page.page(content).encode()])]
     with structured_io(out):
         out.mkdir(parents=True, exist_ok=True)
+        ignore_in_git(out)
         write_files(dict(zip(places, texts, strict=True)))
     files = [printable(str(target)) for target in places]
     code = _CODES[report.outcome_of(content)]
