@@ -5,16 +5,17 @@ import numbers
 import re
 import sys
 from collections import deque
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from collections.abc import Set as AbstractSet
 from typing import Any, Final, TypeGuard
 
 from simharness.model.program_events import OBJECT_TAG, PROGRAM_PRINTED, tagged
 from simharness.model.records import ENGINE_EVENTS
 from simharness.model.safe_repr import without_shortened_addresses
+from simharness.processes.host.addresses import GUEST_HEAPS, mask_addresses
 
-_ADDRESS: Final = re.compile(r"\b0x[0-9a-fA-F]{6,}\b")
-_HEX_NUMBER: Final = re.compile(r"0x[0-9a-fA-F]+")
+_SHORTENED_REPR: Final = re.compile(r"<[^<>\n]{12}\.\.\.[^<>\n]{13}>")
+"""An object that `reprlib` has cut to 30 characters, as in the messages of asyncio."""
 _OBJECT_TEXT: Final = re.compile(r"<.* at 0x\.\.\.>")
 _MIN_INTEGER: Final = -(2**63)
 _MAX_INTEGER: Final = 2**64 - 1
@@ -39,31 +40,45 @@ def printed_event(line: str) -> Mapping[str, Any] | None:
 
 
 class EventLog:
-    """Collects the events of a turn. Addresses and real paths are removed from texts, because they differ between equal runs."""
+    """Collects the events of a turn.
 
-    def __init__(self) -> None:
+    What the program prints and logs is data, and loses only what differs between equal runs: see `masked`.
+    Our own descriptions, such as tracebacks, are also shortened: see `text`.
+
+    Args:
+        heaps: An address in each heap of the program.
+    """
+
+    def __init__(self, heaps: Sequence[int] = GUEST_HEAPS) -> None:
+        self._heaps = heaps
         self._events: list[dict[str, Any]] = []
         self._parts: dict[str, bytes] = {}  # incomplete lines, by stream
         self.last_lines: deque[str] = deque(maxlen=_LAST_LINES)
         """The latest printed lines. They explain a failure that has no traceback."""
         self._path_prefixes = re.compile("(?!)")
-        self.directory = "/"
+        self.directory = "."
         """The program's directory. Texts show it as a dot."""
         self.is_closed = False
         """Whether the run has ended. The program may still run."""
 
+    def record(self, kind: str, fields: dict[str, Any], *, even_if_closed: bool = False) -> None:
+        """Record an event whose fields are already plain and masked."""
+        if even_if_closed or not self.is_closed:
+            self._events.append({"kind": kind, **fields})
+
     def add(self, kind: str, /, **fields: Any) -> None:
-        """Record one event, unless the run has ended."""
-        if not self.is_closed:
-            self.add_even_if_closed(kind, **fields)
+        """Record one of our events, unless the run has ended."""
+        self.record(kind, _plain(fields, self.text))
 
     def add_even_if_closed(self, kind: str, /, **fields: Any) -> None:
-        """Record one event."""
-        self._events.append({"kind": kind, **{name: self.plain(value) for name, value in fields.items()}})
+        """Record one of our events."""
+        self.record(kind, _plain(fields, self.text), even_if_closed=True)
 
     def add_own_event(self, fields: Mapping[Any, Any]) -> None:
         """Record what the code under test has printed or logged, if `is_event` accepts it."""
-        self.add(fields["kind"], **{str(name): value for name, value in fields.items() if name != "kind"})
+        if not self.is_closed:
+            others = {str(name): value for name, value in fields.items() if name != "kind"}
+            self.record(fields["kind"], _plain(others, self.masked))
 
     def print(self, stream: str, data: bytes) -> None:
         """Record each complete line. A JSON object with a `kind` is an event of that kind; other lines are `ProgramPrinted`."""
@@ -74,7 +89,7 @@ class EventLog:
                 self.add_own_event(fields)
             else:
                 self.last_lines.append(text)
-                self.add(PROGRAM_PRINTED, stream=stream, text=self.text(text))
+                self.record(PROGRAM_PRINTED, {"stream": stream, "text": self.masked(text)})
 
     def finish_lines(self) -> None:
         """Record printed text without a final line break."""
@@ -93,34 +108,38 @@ class EventLog:
         prefixes = sorted([*sys.path, *own], key=len, reverse=True)
         self._path_prefixes = re.compile("|".join(re.escape(f"{prefix}/") for prefix in prefixes if prefix))
 
-    def text(self, value: object) -> str:
-        """Return a text without addresses and real paths."""
-        text = str(value)
-        if "/" in text:
-            text = self._path_prefixes.sub("", text.replace(self.directory, "."))
-        text = without_shortened_addresses(text)
-        if "0x" in text:
-            text = _ADDRESS.sub("0x...", text)
+    def masked(self, value: object) -> str:
+        """Return a string without memory addresses, and without the random name of the program's directory."""
+        text = mask_addresses(str(value).replace(self.directory, "."), self._heaps)
+        if "..." in text:
+            text = _SHORTENED_REPR.sub(lambda match: without_shortened_addresses(match[0]), text)
         return text.encode("utf-8", "backslashreplace").decode()
 
-    def plain(self, value: object) -> Any:
-        """Return a value that an event may contain. Numbers and times that JSON lacks get a tag; other objects become text."""
-        if value is None or isinstance(value, bool):
-            return value
-        if isinstance(value, str):
-            text = str.__str__(value)  # of a member of an enum, its value
-            return text if _HEX_NUMBER.fullmatch(text) else self.text(text)  # a number alone is an id, not an address
-        if isinstance(value, numbers.Integral) and _MIN_INTEGER <= int(value) <= _MAX_INTEGER:
-            return int(value)
-        if (table := tagged(value)) is not None:
-            return table
-        if isinstance(value, Mapping):
-            return {self.text(key): self.plain(item) for key, item in value.items()}
-        if isinstance(value, Sequence):
-            return [self.plain(item) for item in value]
-        if isinstance(value, AbstractSet):
-            return sorted((self.plain(item) for item in value), key=repr)
-        if type(value).__module__ == "numpy" and hasattr(value, "tolist"):
-            return self.plain(value.tolist())
-        text = self.text(value)
-        return {OBJECT_TAG: text} if _OBJECT_TEXT.fullmatch(text) else text
+    def text(self, value: object) -> str:
+        """Return a masked string for a report, with short paths of modules."""
+        text = self.masked(without_shortened_addresses(str(value)))
+        return self._path_prefixes.sub("", text) if "/" in text else text
+
+
+def _plain(value: object, as_text: Callable[[object], str]) -> Any:
+    """Return a value that an event may contain. Numbers and times that JSON lacks get a tag; other objects become text."""
+    if value is None or isinstance(value, bool):
+        return value
+    if isinstance(value, str):
+        return as_text(str.__str__(value))  # of a member of an enum, its value
+    if isinstance(value, numbers.Integral) and _MIN_INTEGER <= int(value) <= _MAX_INTEGER:
+        return int(value)
+    if (table := tagged(value)) is not None:
+        return table
+    if isinstance(value, Mapping):
+        items = {as_text(key): _plain(item, as_text) for key, item in value.items()}
+        # Keys with the same text would hide each other.
+        return items if len(items) == len(value) else {OBJECT_TAG: as_text(value)}
+    if isinstance(value, Sequence):
+        return [_plain(item, as_text) for item in value]
+    if isinstance(value, AbstractSet):
+        return sorted((_plain(item, as_text) for item in value), key=repr)
+    if type(value).__module__ == "numpy" and hasattr(value, "tolist"):
+        return _plain(value.tolist(), as_text)
+    text = as_text(value)
+    return {OBJECT_TAG: text} if _OBJECT_TEXT.fullmatch(text) else text

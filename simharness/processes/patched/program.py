@@ -69,7 +69,7 @@ class Program:
         self._randomness = source
         self._scheduler, self._machine, self._signals = scheduler, virtual_machine, system_signals
         self._signals.end = self._end_by_signal
-        self.log = EventLog()
+        self.log = EventLog(heaps=(id(self), id(type(self))))  # Python keeps small and large objects apart
         self.arcs: list[line_recorder.Arc] = []
         """The recorded lines that the engine has not got yet."""
         self._end_is_explained = False

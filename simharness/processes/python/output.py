@@ -131,8 +131,8 @@ def record_logging(log: EventLog, muted: Callable[[], AbstractContextManager[Non
         else:
             text = record.getMessage()
             if record.exc_info and record.exc_info[1] is not None:
-                text += "\n" + "".join(traceback.format_exception(record.exc_info[1])).rstrip()
-            log.add("ProgramLogged", level=record.levelname, logger=record.name, text=log.text(text))
+                text += "\n" + log.text("".join(traceback.format_exception(record.exc_info[1])).rstrip())
+            log.add_own_event({"kind": "ProgramLogged", "level": record.levelname, "logger": record.name, "text": text})
         with muted():
             original(self, record)
 

@@ -492,6 +492,7 @@ VALUES = {
     "bytes": b"\xff\x00",
     "wait": timedelta(seconds=1.5),
     "id": "0xdeadbeef01",
+    "accounts": {"eth:0xaaaaaaaa": "at 0xaaaaaaa0", "eth:0xbbbbbbbb": __file__},
     "role": enum.Enum("Role", {"LEADER": "leader"}, type=str).LEADER,
 }
 

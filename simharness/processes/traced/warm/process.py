@@ -37,14 +37,10 @@ class _TracerLog(EventLog):
 
     def __init__(self) -> None:
         super().__init__()
-        self.directory = "."  # the peer's is the same in all runs
         self.remember_search_path()
 
-    def add(self, kind: str, /, **fields: Any) -> None:
-        request("event", kind, self.plain(fields), False)
-
-    def add_even_if_closed(self, kind: str, /, **fields: Any) -> None:
-        request("event", kind, self.plain(fields), True)
+    def record(self, kind: str, fields: dict[str, Any], *, even_if_closed: bool = False) -> None:
+        request("event", kind, fields, even_if_closed)
 
 
 @contextmanager
