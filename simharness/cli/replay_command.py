@@ -37,6 +37,7 @@ def run(args: argparse.Namespace) -> int:
     loaded = load(original.root.joinpath("scenario.toml"), kinds)
     if not args.json:
         formatting.print_bugs(bugs_switched_on(loaded.scenario))
+    formatting.print_env_file_notes(loaded.scenario, is_json=args.json)
     with tempfile.TemporaryDirectory(prefix="simharness-replay-") as scratch:
         result = run_to_bundle(loaded, Path(scratch, "bundle"), kinds, drive=progress.finish, limits=UNLIMITED)
         same = result.bundle_digest == recorded

@@ -282,6 +282,7 @@ def _run_one(
     if not args.json:
         formatting.print_bugs(bugs)
         print(f"scenario     {file}  seed {scenario.seed}  {formatting.exact_seconds(scenario.duration_ns)} virtual")
+    formatting.print_env_file_notes(scenario, is_json=args.json)
     quotes: dict[str, str] = {}
     ignored: list[str] = []
     waits = None if args.json else LinkWaits(scenario)

@@ -8,6 +8,7 @@ import pytest
 
 from simharness.model.errors import RefusedError, UnavailableError
 from simharness.model.safe_repr import printable
+from simharness.processes.host.env_files import env_file_notes
 from simharness.properties import session_options
 from simharness.properties.coverage import check_counter
 from simharness.properties.failures import Failure
@@ -55,6 +56,8 @@ class ScenarioItem(pytest.Item):
             raise UnavailableError(reason)
         now = session_options.current()
         loaded = load(self.path, now.kinds, reconfigure=with_session_options)
+        for note in env_file_notes(loaded.scenario):
+            self.warn(pytest.PytestWarning(note))
         result = judge_example(
             run_example(loaded.scenario, now.kinds), now.kinds, twice=now.options.twice, test_id=self.nodeid
         )

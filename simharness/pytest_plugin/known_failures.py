@@ -17,6 +17,7 @@ from msgspec.structs import replace
 
 from simharness.bundle.files import write_file
 from simharness.model.errors import InputError, RefusedError
+from simharness.processes.host.env_files import env_file_notes
 from simharness.properties.distinct_failures import DistinctFailures, goes_on_after, is_expected
 from simharness.properties.failures import Failure, failure_error, file_name
 from simharness.properties.judge_run import add_to_stats, judge_first_run, run_example, without_debugger
@@ -172,7 +173,9 @@ class KnownFailures:
         if not record.scenario:
             return False
         try:
-            scenario = self._test.update_saved(loads(record.scenario, session.kinds))
+            saved = loads(record.scenario, session.kinds)
+            self._stats.notes += env_file_notes(saved)
+            scenario = self._test.update_saved(saved)
             example = run_example(scenario, session.kinds, self._test.limits)
         except RefusedError:  # it names code or a setting that is gone, so the seed decides
             return False

@@ -193,7 +193,7 @@ def service(
         ports: TCP ports that the test function also reaches at its own `localhost`. Other services use the host name.
         replicas: The number of copies. They are called `NAME-1`, `NAME-2` and so on, and `NAME` resolves to all of them.
         env: Environment variables, in addition to those of the system.
-        env_file: A file with lines `NAME=value`. `env` wins over it.
+        env_file: A file with lines `NAME=value`. `env` wins over it. Saved files hold its path, but not its values.
         setup: Commands that prepare the disk before the first start. Their result is cached.
         restart: After which exits the service starts again, one virtual second later.
         faults: Whether `world.faults` may hit it. Pass False for a stub.
@@ -267,7 +267,7 @@ def system(
 
     Args:
         env: Environment variables of all services and of the test function.
-        env_file: A file with lines `NAME=value`. `env` wins over it.
+        env_file: A file with lines `NAME=value`. `env` wins over it. Saved files hold its path, but not its values.
         prepare: A function for what is the same in all examples, such as forming a cluster or a first request. It gets the
             `World` when all services are ready, and may be async. The test function finds its result in `world.prepared`.
             It has no random faults, and an error in it fails the test. Executables are copied after it, so its time is

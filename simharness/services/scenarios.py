@@ -2,7 +2,6 @@
 
 import os
 import re
-import shlex
 import sys
 from collections.abc import Mapping, Sequence
 from pathlib import Path
@@ -11,13 +10,14 @@ from typing import Any, Final, NamedTuple
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
-from simharness.model.errors import ArgumentError, InputError, Problem, ScenarioError, UnavailableError
+from simharness.model.errors import ArgumentError, Problem, ScenarioError, UnavailableError
 from simharness.model.links import LinkPolicy
 from simharness.model.program_events import PROGRAM_KIND
 from simharness.model.scenario import MeshDecl, PeerDecl, Scenario
 from simharness.model.service_test import INNER_SESSION, RUNNER, TEST_PEER, ServiceDecl, ServiceTestDecl
 from simharness.model.units import NS_PER_MS, NS_PER_S
 from simharness.processes.host import module_search
+from simharness.processes.host.env_files import fingerprint, read_variables
 from simharness.processes.net.names import service_of
 from simharness.processes.traced.command import find_program
 from simharness.properties.strategies import declare_peers, ints, links, seeds
@@ -152,13 +152,12 @@ def _configs(
     system: ServiceSystem, shared: dict[str, Any], folder: Path, root: Path, arguments: list[str], preload: list[str]
 ) -> dict[str, dict[str, Any]]:
     """Return the settings of all peers as executables. `arguments` and `preload` are those of the runner."""
-    env = _read_env(system.env_file, folder) | dict(system.env)
     configs: dict[str, dict[str, Any]] = {
-        peer: shared | _config(service, peer, system.peers(name), env, folder, root)
+        peer: shared | _config(service, peer, system.peers(name), system, folder, root)
         for name, service in system.services.items()
         for peer in system.peers(name)
     }
-    own = shared | _config(system.test, TEST_PEER, (TEST_PEER,), env, folder, root)
+    own = shared | _config(system.test, TEST_PEER, (TEST_PEER,), system, folder, root)
     if published := {peer: list(service.ports) for peer, service in system.by_peer.items() if service.ports}:
         own["forwarded_ports"] = published
     configs[TEST_PEER] = own | {
@@ -212,14 +211,14 @@ def _python_path(root: Path) -> list[str]:
 
 
 def _config(
-    service: Service, peer: str, replicas: Sequence[str], env: dict[str, str], folder: Path, root: Path
+    service: Service, peer: str, replicas: Sequence[str], system: ServiceSystem, folder: Path, root: Path
 ) -> dict[str, Any]:
     """Return the settings of a peer as an executable."""
     command = words_of(service.command(peer, replicas)) if callable(service.command) else service.command
     config = {
         **service.settings,
         "command": _with_script_path(command, folder, root),
-        "env": env | _read_env(service.env_file, folder) | dict(service.env),
+        **_environment(system, service, folder),
     }
     if service.setup:
         config["setup"] = [_with_script_path(words, folder, root) for words in service.setup]
@@ -250,22 +249,13 @@ def _with_script_path(words: Sequence[str], folder: Path, root: Path) -> list[st
     return [_path(word, folder) if index <= 1 and word.endswith(".py") else word for index, word in enumerate(words)]
 
 
-def _read_env(file: str | None, folder: Path) -> dict[str, str]:
-    """Return the variables of an `env_file`."""
-    if file is None:
-        return {}
-    try:
-        lines = [line.strip() for line in Path(_path(file, folder)).read_text("utf-8").splitlines()]
-        pairs = [line.removeprefix("export ").split("=", 1) for line in lines if line and not line.startswith("#")]
-        return {
-            name.strip(): shlex.split(value)[0]
-            if value.lstrip().startswith(("'", '"'))
-            else value.split(" #")[0].strip()
-            for name, value in pairs
-        }
-    except (OSError, ValueError) as error:
-        rule = f"must be a file with lines NAME=value: {getattr(error, 'strerror', error)}"
-        raise InputError(file=file, field="env_file", rule=rule) from None
+def _environment(system: ServiceSystem, service: Service, folder: Path) -> dict[str, Any]:
+    """Return the settings `env` and `env_files` of a peer. The file of a service wins over the `env` of the system."""
+    paths = [_path(file, folder) for file in (system.env_file, service.env_file) if file is not None]
+    overridden = {} if service.env_file is None else read_variables(paths[-1])
+    env = {name: value for name, value in system.env.items() if name not in overridden} | dict(service.env)
+    files = [{"path": path, "fingerprint": fingerprint(path)} for path in paths]
+    return {"env": env, "env_files": files} if files else {"env": env}
 
 
 def _require_command(peer: str, service: Service, config: Mapping[str, Any]) -> None:

@@ -5,11 +5,21 @@ from typing import Annotated, Literal
 import msgspec
 
 
+class EnvFile(msgspec.Struct):
+    """A real file with lines `NAME=value`."""
+
+    path: str
+    fingerprint: str = ""
+    """Stands for its content when the scenario was saved. Without one, a replay reports no change."""
+
+
 class MachineConfig(msgspec.Struct):
     """The part of a `kind_config` that means the same in both runtimes."""
 
     env: dict[str, str] = {}
     """Environment variables."""
+    env_files: list[EnvFile] | None = None
+    """Files with more variables, which are read when the peer starts. `env` wins over them."""
     preload: list[str] = []
     """Modules that are imported once for all peers. Installed modules that the code imports at its top are always included."""
     python_path: list[str] = []

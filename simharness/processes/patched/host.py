@@ -19,6 +19,7 @@ from simharness.model.host import (
 from simharness.model.program_events import PROGRAM_FILES_UNSEEN, PROGRAM_KIND, data_lost_event
 from simharness.processes.host import measured_coverage
 from simharness.processes.host.disk_calls import BeforeChange, ProgramDisk
+from simharness.processes.host.env_files import variables_of
 from simharness.processes.host.machine_host import ESCAPED, Boots, MachineHost
 from simharness.processes.host.permissions import project_directories
 from simharness.processes.host.process_protocol import DisconnectedError, ProgramStart, TurnEnd, TurnStart
@@ -79,7 +80,7 @@ class ProgramHost(MachineHost):
             peers=tuple(peer.id for peer in context.peers),
             entry=config["entry"],
             args=tuple(config["args"]),
-            env=config["env"],
+            env=variables_of(config),
             directory=str(self._files.directory),
             seed=seed,
             thread_order=config["thread_order"],

@@ -18,6 +18,7 @@ from simharness.model.program_events import (
     PROGRAM_KIND,
 )
 from simharness.processes.host import measured_coverage
+from simharness.processes.host.env_files import variables_of
 from simharness.processes.host.machine_config import MachineConfig
 from simharness.processes.host.machine_host import MachineKind, check_forwarded_ports, check_real_paths
 from simharness.processes.host.module_search import (
@@ -106,9 +107,9 @@ def _errors(config: Mapping[str, Any]) -> Iterator[tuple[str, str]]:
 
 def _template_key(context: HostContext) -> TemplateKey:
     """Return the template of a peer. Peers that differ only in `entry` and in the values of `env` share one (ruling Z4)."""
-    config, env = context.config, context.config["env"]
+    config, env = context.config, variables_of(context.config)
     programs = [peer.kind_config for peer in context.peers if peer.kind == PROGRAM_KIND]
-    others = [program.get("env", {}) for program in programs]
+    others = [variables_of(program) for program in programs]
     # The time zone always belongs to the template, because C code reads it.
     names = sorted({name for other in (env, *others) for name in other} - {"TZ"})
     differing = tuple(name for name in names if any(other.get(name) != env.get(name) for other in others))

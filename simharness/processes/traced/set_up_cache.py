@@ -1,4 +1,10 @@
-"""Keeps the disks that `setup` has made, each for as long as the real files that it has read stay the same."""
+"""Keeps the disks that `setup` has made, each for as long as the real files that it has read stay the same.
+
+A disk of a database has tens of megabytes, so each new result prunes the cache. It replaces the earlier results of its key.
+Another key may belong to another system of the project, so its result goes only when it has not been used for a while.
+A fixed limit would make a project with more systems than that set them all up in each session. A process holds a shared lock on
+each result that it uses, and a locked result is never removed.
+"""
 
 import fcntl
 import hashlib
@@ -9,13 +15,15 @@ import stat
 import sys
 import sysconfig
 import tempfile
+import time
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
-from typing import Final
+from typing import Final, NamedTuple
 
 import msgspec
 
+from simharness.model.output_directory import ignore_in_git
 from simharness.model.progress import announce
 from simharness.processes.traced.command import digest_of_version, image_of
 from simharness.processes.traced.peer_disk import saved_image
@@ -30,11 +38,25 @@ _INSTALLED: Final = (*_PACKAGES[:2], f"{sys.base_prefix}/lib/", "/usr/lib/", "/u
 """Files below these are checked once in a process. They are thousands, and no edit changes them."""
 _GROUP: Final = re.compile(r"^\[(?!console_scripts|gui_scripts)(.+)\]", re.MULTILINE)
 """A group of plugins in `entry_points.txt`."""
+_KEPT_RESULTS: Final = 4
+_KEPT_SECONDS: Final = 24 * 3_600
+"""Beyond the most recently used results, only those that were used within this time are kept."""
 
 Contents = dict[str, str | bool | list[str]]
 """What a guest can learn of each path: the digest of a file, the names of a listed directory, or whether it exists."""
-_checked: Final[dict[Path, tuple[Contents, Path]]] = {}
-"""For each index that this process has checked: the contents of the paths that may be edited, and the result."""
+
+
+class _InUse(NamedTuple):
+    """A result that this process has checked, with the contents of the paths that may be edited, and the descriptor of its lock."""
+
+    result: Path
+    version: str
+    editable: Contents
+    lock: int
+
+
+_checked: Final[dict[Path, _InUse]] = {}
+"""The result of each index."""
 
 
 def digest_of(value: object) -> str:
@@ -42,28 +64,75 @@ def digest_of(value: object) -> str:
     return hashlib.sha256(msgspec.json.encode(value)).hexdigest()[:24]
 
 
-def cached_image(key: str, make: Callable[[Path, str], Iterable[str]]) -> Image:
-    """Return the image for a key, which stands for the commands and their settings.
+def cached_image(key: str, make: Callable[[Path, str], Iterable[str]], version: str = "") -> Image:
+    """Return the image for a key, which stands for the commands and their settings. `version` stands for their other inputs.
 
     If there is none, `make` gets a new directory for the disk, and the path whose change makes that necessary, or an empty text.
     It returns the real paths that the commands have looked at.
     """
     index = (_CACHE / f"{key}.json").absolute()
-    edited, result = _checked.get(index, (None, index))
-    if edited is None or edited != _contents(edited) or not result.is_dir():
-        contents, _ = _look_up(index)
-        if not _result_for(index, contents).is_dir():
+    used = _checked.get(index)
+    if used is None or used.version != version or used.editable != _contents(used.editable) or not used.result.is_dir():
+        if used is not None:
+            os.close(_checked.pop(index).lock)
+        used = _use(index, version, _look_up(index)[0])
+        while used is None:
             with _locked(index.parent):
                 contents, changed = _look_up(index)  # another process may have made it meanwhile
-                if not _result_for(index, contents).is_dir():
-                    contents = _store(index, lambda disk: make(disk, changed))
-        result = _result_for(index, contents)
-        _checked[index] = {path: value for path, value in contents.items() if not path.startswith(_INSTALLED)}, result
-    return saved_image(result, (result / "digest").read_text("ascii"))
+                used = _use(index, version, contents) or _use(index, version, _store(index, version, make, changed))
+                _prune(index.parent)
+        _checked[index] = used
+    return saved_image(used.result, (used.result / "digest").read_text("ascii"))
 
 
-def _result_for(index: Path, contents: Contents) -> Path:
-    return index.with_name(digest_of((index.name, contents)))
+def _result_for(index: Path, version: str, contents: Contents) -> Path:
+    return index.with_suffix(f".{digest_of((version, contents))}")
+
+
+def _use(index: Path, version: str, contents: Contents) -> _InUse | None:
+    """Lock a result against pruning, and note the time of its use. Return None if there is no such result."""
+    result = _result_for(index, version, contents)
+    try:
+        lock = os.open(result, os.O_RDONLY)
+    except FileNotFoundError:
+        return None
+    with suppress(OSError):  # a file system without locks is never pruned
+        fcntl.flock(lock, fcntl.LOCK_SH)
+        os.utime(lock, ns=(time.time_ns(),) * 2)
+    if not result.is_dir():  # it was pruned before the lock was granted
+        os.close(lock)
+        return None
+    editable = {path: value for path, value in contents.items() if not path.startswith(_INSTALLED)}
+    return _InUse(result, version, editable, lock)
+
+
+def _prune(cache: Path) -> None:
+    """Remove the results that are replaced or old, and what killed processes have left. The caller has the lock of the cache."""
+    kept: list[str] = []
+    with suppress(OSError):  # the next result tries again
+        by_use = sorted([(path.stat().st_mtime, path) for path in sorted(cache.iterdir()) if path.is_dir()])
+        for used_at, path in reversed(by_use):
+            is_current = path.stem not in kept and path.with_suffix(".json").exists()
+            is_recent = len(kept) < _KEPT_RESULTS or time.time() - used_at < _KEPT_SECONDS
+            if (is_current and is_recent) or not _remove_unless_locked(path):
+                kept.append(path.stem)
+        for index in sorted(cache.glob("*.json")):
+            if index.stem not in kept:
+                index.unlink()
+
+
+def _remove_unless_locked(result: Path) -> bool:
+    lock = os.open(result, os.O_RDONLY)
+    try:
+        fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        # The rename comes first, so that an interruption leaves no partial disk under the name of a result.
+        with tempfile.TemporaryDirectory(dir=result.parent) as trash:
+            result.rename(Path(trash, "disk"))
+    except OSError:
+        return False
+    finally:
+        os.close(lock)
+    return True
 
 
 def _look_up(index: Path) -> tuple[Contents, str]:
@@ -124,6 +193,7 @@ def _content(path: str) -> str | bool | list[str]:
 def _locked(directory: Path) -> Iterator[None]:
     """Wait until no other process sets up. Linux releases the lock however its holder ends."""
     directory.mkdir(parents=True, exist_ok=True)
+    ignore_in_git(directory)
     descriptor = os.open(directory, os.O_RDONLY)
     try:
         try:
@@ -139,17 +209,19 @@ def _locked(directory: Path) -> Iterator[None]:
         announce("")
 
 
-def _store(index: Path, make: Callable[[Path], Iterable[str]]) -> Contents:
-    """Make a result in a temporary directory, and rename it. So a reader needs no lock."""
+def _store(index: Path, version: str, make: Callable[[Path, str], Iterable[str]], changed: str) -> Contents:
+    """Make a result in a temporary directory, and rename it. So a reader never sees a partial one."""
     scratch = Path(tempfile.mkdtemp(dir=index.parent))
     try:
-        contents = _contents(make(scratch / "disk"))
+        contents = _contents(make(scratch / "disk", changed))
         # The digest is in an event. So it is that of the content: the inputs have paths, which differ between pytest and `run`.
         (scratch / "disk" / "digest").write_text(image_of({"/": str(scratch / "disk" / "files")}).digest, "ascii")
         try:
-            (scratch / "disk").rename(_result_for(index, contents))
+            (scratch / "disk").rename(_result_for(index, version, contents))
         except OSError:
-            if not _result_for(index, contents).is_dir():  # else it is there from an earlier state of the files
+            if not _result_for(
+                index, version, contents
+            ).is_dir():  # else it is there from an earlier state of the files
                 raise
         (scratch / "index").write_bytes(msgspec.json.encode(contents))
         (scratch / "index").replace(index)

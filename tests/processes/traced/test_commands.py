@@ -149,7 +149,7 @@ def test_setup_runs_once_and_in_the_past(project: Path) -> None:
     assert [run(peers).printed() for _ in range(2)] == [["2025-12-31", "one"]] * 2
     project.joinpath("seed").write_text("two\n")
     assert run(peers).printed() == ["2025-12-31", "two"]
-    assert len(list(project.glob(".simharness/setup/*/"))) == 2
+    assert len(list(project.glob(".simharness/setup/*/"))) == 1
 
 
 def test_setup_gives_one_digest_for_any_search_path(project: Path, monkeypatch: pytest.MonkeyPatch) -> None:

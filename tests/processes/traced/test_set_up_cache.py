@@ -1,5 +1,6 @@
 """The cache of `setup`: when it is used, what it says, and that processes share it (ruling EX5)."""
 
+import os
 import threading
 from collections.abc import Callable
 from pathlib import Path
@@ -71,6 +72,38 @@ def test_a_process_checks_installed_files_once_and_others_in_each_run(packages: 
     own.touch()
     assert cached_image("key", make) != first
     assert reasons == ["", str(own)]
+
+
+def cached_keys() -> list[str]:
+    return sorted(path.stem for path in Path(".simharness/setup").glob("*/"))
+
+
+def test_a_result_replaces_the_earlier_ones_unless_they_are_in_use(tmp_path: Path) -> None:
+    make = reading([f"{tmp_path}/"], [])
+    cached_image("key", make)
+    (tmp_path / "NOTES.md").touch()
+    cached_image("key", make)
+    assert cached_keys() == ["key"]
+    _, of_another_process = set_up_cache._checked.popitem()
+    cached_image("key", make, "second")
+    assert cached_keys() == ["key", "key"]
+    os.close(of_another_process.lock)
+    cached_image("key", make, "third")
+    assert cached_keys() == ["key"]
+    assert Path(".simharness/.gitignore").read_text().endswith("\n*\n")
+
+
+def test_the_results_of_other_systems_stay_until_they_are_old() -> None:
+    reasons: list[str] = []
+    for key in "abcdef" * 2:
+        cached_image(key, reading(["/"], reasons))
+        os.close(set_up_cache._checked.popitem()[1].lock)
+    assert len(reasons) == 6
+    for seconds, path in enumerate(sorted(Path(".simharness/setup").glob("*/"))):
+        os.utime(path, (seconds, seconds))
+    Path(".simharness/setup/left_by_a_killed_process").mkdir()
+    cached_image("g", reading(["/"], reasons))
+    assert cached_keys() == sorted(path.stem for path in Path(".simharness/setup").glob("*.json")) == [*"defg"]
 
 
 def test_a_second_process_waits_for_the_result_of_the_first() -> None:

@@ -1,0 +1,61 @@
+"""No saved file holds a value of an `env_file` (ruling SV1)."""
+
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+import simharness as sim
+from simharness.model.errors import InputError
+from simharness.processes.host.env_files import read_variables, variables_of
+from simharness.services.scenarios import _environment
+
+TEST = """
+import os
+import simharness as sim
+
+@sim.test(sim.system(env_file="local.env"))
+def test_fails(world):
+    size = len(os.environ["KEY"])
+    assert size != 7
+"""
+
+
+def test_precedence(tmp_path: Path) -> None:
+    (tmp_path / "all.env").write_text("A=1\nB=1\nC=1\nD=1")
+    (tmp_path / "own.env").write_text("export C='3'\nD=3")
+    service = sim.service("true", env_file="own.env", env={"D": "4"})
+    system = sim.system(a=service, env_file="all.env", env=dict.fromkeys("BCD", "2"))
+    config = _environment(system, service, tmp_path)
+    assert config["env"] == {"B": "2", "D": "4"}
+    assert variables_of(config) == {"A": "1", "B": "2", "C": "3", "D": "4"}
+
+
+@pytest.mark.parametrize("line", ["made-up", "KEY='made-up", "=made-up", "KEY=made-up\0"], ids=range(4))
+def test_an_error_quotes_no_value(tmp_path: Path, line: str) -> None:
+    (file := tmp_path / "local.env").write_text(f"# keys\n{line}")
+    with pytest.raises(InputError, match="line 2") as raised:
+        read_variables(str(file))
+    assert "made-up" not in str(raised.value)
+
+
+@pytest.mark.slow
+def test_a_replay_reads_the_file_again(tmp_path: Path) -> None:
+    def expect(code: int, *words: str) -> str:
+        done = subprocess.run([sys.executable, "-m", *words], cwd=tmp_path, capture_output=True, text=True, check=False)
+        assert done.returncode == code, done.stdout + done.stderr
+        return done.stdout + done.stderr
+
+    (tmp_path / "test_key.py").write_text(TEST)
+    (file := tmp_path / "local.env").write_text("KEY=made-up")
+    assert "made-up" not in expect(1, "pytest", "--sim-examples=1")
+    (saved,) = tmp_path.glob(".simharness/failures/*/scenario.toml")
+    replay = ("simharness", "run", "--no-page", str(saved))
+    assert "has changed" not in expect(1, *replay)
+    assert [path for path in tmp_path.rglob("*") if path.is_file() and b"made-up" in path.read_bytes()] == [file]
+    assert (tmp_path / ".simharness/.gitignore").is_file()
+    file.write_text("KEY=other")
+    assert "local.env has changed" in expect(0, *replay)
+    file.unlink()
+    assert "it is missing" in expect(2, *replay)
