@@ -26,6 +26,7 @@ if TYPE_CHECKING:
     from simharness.model.assertions import Outcome as Outcome
     from simharness.model.assertions import SafetyAssertion as SafetyAssertion
     from simharness.model.errors import OperationalError as OperationalError
+    from simharness.model.errors import OutsideError as OutsideError
     from simharness.model.errors import UnavailableError as UnavailableError
     from simharness.model.host import Codec as Codec
     from simharness.model.host import Wire as Wire

@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import Any, Final, NamedTuple, Self
 
 from simharness.child_process import ChildProcess, socket_pair
-from simharness.model.errors import OperationalError
+from simharness.model.errors import OutsideError
 from simharness.model.process import collect_rarely
 
 ENDS_A_WORKER: Final = (signal.SIGTERM, signal.SIGHUP)
@@ -112,9 +112,9 @@ def result_of(answer: bytes) -> Any:
     return result
 
 
-def lost_worker_error(item: object, how: str) -> OperationalError:
+def lost_worker_error(item: object, how: str) -> OutsideError:
     """Return the error for an item whose process has ended. It names the item by its `str`, such as `seed 9`."""
-    return OperationalError(f"a worker process ended by itself, {how}, in the run of {item}")
+    return OutsideError(f"a worker process ended by itself, {how}, in the run of {item}")
 
 
 def _end(process: ChildProcess, pipe: Connection) -> None:

@@ -29,6 +29,7 @@ from simharness.model.progress import listening
 from simharness.model.records import CALL_INTERRUPTED, ENGINE_EVENTS
 from simharness.model.safe_repr import printable
 from simharness.model.scenario import Scenario
+from simharness.model.source_watch import watching_sources
 from simharness.model.topology import DirectRoute, Topology
 from simharness.model.units import NS_PER_MS, NS_PER_S
 from simharness.overrides import Overrides, bugs_switched_on
@@ -108,6 +109,7 @@ def add_options(parser: argparse.ArgumentParser) -> None:
     arguments.add_overrides(parser)
 
 
+@watching_sources()
 def run(args: argparse.Namespace) -> int:
     """Run every file. If one of them is refused, nothing is run and nothing is written."""
     kinds = Kinds()

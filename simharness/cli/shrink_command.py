@@ -16,6 +16,7 @@ from simharness.model.errors import InputError
 from simharness.model.safe_repr import printable
 from simharness.model.scenario import Scenario, ShrinkLimits, mutation_counts
 from simharness.model.snapshots import using_snapshots
+from simharness.model.source_watch import watching_sources
 from simharness.registry import Kinds
 from simharness.scenario.emit import emit
 from simharness.scenario.loader import load
@@ -41,6 +42,7 @@ def add_options(parser: argparse.ArgumentParser) -> None:
     )
 
 
+@watching_sources()
 def run(args: argparse.Namespace) -> int:
     """Shrink one file; exit 0 at a local minimum, 3 if the limit of runs was reached first."""
     kinds = Kinds()

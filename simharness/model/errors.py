@@ -112,6 +112,18 @@ class UnavailableError(OperationalError):
     """
 
 
+class OutsideError(OperationalError):
+    """Trouble outside the simulation: a failed `setup`, an edited source file, a killed process or a full disk.
+
+    It says nothing about the code under test, so it ends a search as an interrupt does, without a verdict.
+
+    Example:
+        >>> class Solver(sim.extension.Kind):
+        ...     def new(self, context):
+        ...         raise sim.extension.OutsideError("the licence server is down; start it")
+    """
+
+
 class EngineAbort(SimharnessError):  # noqa: N818  # the specification uses this name (§6A.3)
     """The run was aborted, because a host raised an error or broke a rule of the engine (§4). Commands exit with code 4.
 

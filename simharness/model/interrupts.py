@@ -1,4 +1,4 @@
-"""Tells an interrupt, which comes from the user or the test runner, from an error of the code under test (ruling C2).
+"""Tells an interrupt, which comes from the user, the test runner or the machine, from an error of the code under test (ruling C2).
 
 Each `except` that turns an exception into a verdict or a refusal must ask `is_interrupt` first.
 """
@@ -11,6 +11,8 @@ from contextlib import contextmanager
 from contextvars import ContextVar
 from functools import partial
 from typing import Any, Final
+
+from simharness.model.errors import OutsideError
 
 _FROM_OUTSIDE: Final = (
     *(signal.SIGINT, signal.SIGTERM, signal.SIGHUP, signal.SIGQUIT, signal.SIGUSR1, signal.SIGUSR2),
@@ -36,7 +38,9 @@ def is_interrupt(error: BaseException) -> bool:
     The type alone does not tell: `pytest.fail` is an error in a host, and an interrupt in the alarm of pytest-timeout.
     """
     return (
-        isinstance(error, (KeyboardInterrupt, *_RUNNER_EXCEPTIONS.get())) or _MARK in error.__dict__ or is_quit(error)
+        isinstance(error, (KeyboardInterrupt, OutsideError, *_RUNNER_EXCEPTIONS.get()))
+        or _MARK in error.__dict__
+        or is_quit(error)
     )
 
 

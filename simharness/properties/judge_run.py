@@ -17,6 +17,7 @@ from simharness.model.execution import BUDGET_RULES, DEFAULT_LIMITS, Limits
 from simharness.model.kind import KindRegistry
 from simharness.model.scenario import Scenario, faults_of
 from simharness.model.snapshots import HOW_TO_TURN_OFF, SnapshotUse, using_snapshots
+from simharness.model.source_watch import require_same_sources
 from simharness.properties.coverage import count
 from simharness.properties.effects import Effects
 from simharness.properties.failures import SNAPSHOT_DIFFERS, Failure, of_verdicts
@@ -94,6 +95,7 @@ def judge_example(example: Example, kinds: KindRegistry, *, twice: bool, test_id
 @debugging(None)
 def judge_first_run(example: Example, kinds: KindRegistry, *, test_id: str = "") -> ExampleResult:
     """Judge an example without running it again. Properties, sweeps, scenario files and known failures all use this function."""
+    require_same_sources()  # a worker may have run it
     run = example.run
     scenario = run.scenario
     abort = run.abort or _abort_of_checkers(run)

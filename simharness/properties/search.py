@@ -14,6 +14,7 @@ from simharness.model.interrupts import handlers_interrupting, is_interrupt
 from simharness.model.progress import at_checkpoints
 from simharness.model.scenario import Scenario
 from simharness.model.snapshots import drop_snapshots
+from simharness.model.source_watch import watching_sources
 from simharness.properties import _hypothesis, session_options
 from simharness.properties.distinct_failures import deciding_failure, goes_on_after
 from simharness.properties.failures import Failure, PropertyFailedError, failure_error
@@ -123,7 +124,7 @@ def search(test: Searchable) -> None:
     session = session_options.current()
     failures = session.stats(test.name).failures
     failures.clear()  # a test may search several times under one name
-    with handlers_interrupting(), session.around_search(test):
+    with handlers_interrupting(), watching_sources(), session.around_search(test):
         run_examples(test)
         _raise_deciding(failures.values())
 
@@ -190,6 +191,7 @@ def _abandoned_when(is_overrun: Callable[[], bool], notes: list[str]) -> Iterato
         raise _SearchEnded from None
 
 
+@watching_sources()
 def run_examples(test: Searchable) -> None:
     """Let Hypothesis draw examples, until a failure ends the search or their number, their time or their list is used up.
 

@@ -8,6 +8,7 @@ import pytest
 
 from simharness.model.errors import RefusedError, UnavailableError
 from simharness.model.safe_repr import printable
+from simharness.model.source_watch import watching_sources
 from simharness.properties import session_options
 from simharness.properties.coverage import check_counter
 from simharness.properties.failures import Failure
@@ -49,6 +50,7 @@ class ScenarioItem(pytest.Item):
 
     header: Header
 
+    @watching_sources()
     def runtest(self) -> None:
         """Load, run, judge."""
         if reason := unmet_requirements(self.header.requires):

@@ -6,7 +6,7 @@ from contextlib import suppress
 from typing import Final, NamedTuple
 
 from simharness.bundle.files import write_file
-from simharness.model.errors import RefusedError
+from simharness.model.errors import OutsideError, RefusedError
 from simharness.model.safe_repr import without_controls
 from simharness.properties.failures import VIEW, Failure, describe, folder, folder_name, replay_lines
 from simharness.properties.session_options import Session
@@ -55,6 +55,8 @@ class Reports:
         """Write the folder of a failure. The page and the bundle take a run each; without `may_run` they are left out."""
         try:
             report = self._write(failure, may_run=may_run)
+        except OutsideError:  # it has hit the run for the page, so the failure itself stands
+            return self.save(failure, may_run=False)
         except RefusedError as error:
             report = Report(failure, artefacts.not_written(error))
         self._by_folder[folder_name(failure)] = report

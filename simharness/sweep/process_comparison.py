@@ -12,6 +12,7 @@ from typing import Any, Final, NamedTuple
 
 from simharness.bundle.diff import first_divergence
 from simharness.bundle.digest import event_lines
+from simharness.model.errors import OutsideError
 from simharness.model.execution import Limits
 from simharness.model.process import signals_blocked
 from simharness.model.program_events import PROCESS_KINDS
@@ -90,6 +91,8 @@ def compare_processes(
             return comparison
         [lines] = _in_new_processes(partial(shared_state, *arguments), [0])
         return Comparison(lines, shares_state=bool(lines))
+    except OutsideError:
+        raise
     except TimeoutError:
         return Comparison(left_out=f"{_LEFT_OUT}: a new process gave no result within {_TIMEOUT_S} s")
     except Exception as error:  # noqa: BLE001  # it must not hide the result of the test; the machine may lack memory, for example

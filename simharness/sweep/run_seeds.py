@@ -11,6 +11,7 @@ from simharness.model.code_reference import load_reference
 from simharness.model.errors import InputError, UsageError, choose
 from simharness.model.plugin import Plugin
 from simharness.model.safe_repr import printable
+from simharness.model.source_watch import SourceWatch, watching_sources
 from simharness.overrides import Overrides
 from simharness.properties.search import Rounds
 from simharness.properties.seeded_examples import SEPARATOR
@@ -59,6 +60,7 @@ class Task(NamedTuple):
             RefusedError: If it is not a valid target, or if a bug or an option has no effect on it.
         """
         _target.cache_clear()  # a file may have changed since an earlier sweep in this process
+        _source_watch.cache_clear()
         self.target().check()
         return self.target()
 
@@ -79,9 +81,10 @@ class Task(NamedTuple):
     def row(self, run: RunId) -> Row:
         """Return the row of a run."""
         target, twice = self.target(), self.twice or run.seed % TWICE_EVERY == 0
-        if run.plan and isinstance(target, PropertyTarget):
-            return target.planned_row(run.seed, run.plan, twice=twice)
-        return target.row(run.seed, run.case, twice=twice)
+        with watching_sources(_source_watch(self)):
+            if run.plan and isinstance(target, PropertyTarget):
+                return target.planned_row(run.seed, run.plan, twice=twice)
+            return target.row(run.seed, run.case, twice=twice)
 
 
 class _PlannedRuns(Iterator[RunId]):
@@ -94,6 +97,11 @@ class _PlannedRuns(Iterator[RunId]):
         if (plan := self._rounds.next_plan()) is None:
             raise StopIteration
         return next(self._runs)._replace(plan=plan)
+
+
+@lru_cache(maxsize=1)
+def _source_watch(_task: Task) -> SourceWatch:
+    return SourceWatch()
 
 
 @lru_cache(maxsize=1)

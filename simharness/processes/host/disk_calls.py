@@ -11,6 +11,9 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from simharness.model.disk import SyncFailedError
+from simharness.processes.host.outside import (
+    require_space,
+)
 from simharness.processes.host.power_loss import UndoLog
 from simharness.processes.host.system_calls import Caller, SystemCall
 
@@ -55,11 +58,13 @@ class ProgramDisk:
         """It may raise `ProcessStoppedError`, or what `CrashableDisk.before_change` raises."""
         self.temporary_paths: dict[str, None] = {}
         self._prefix, self._home = f"{directory}/", f"{home}/"
+        self._root = str(directory.parent)  # a process may remove its own directory
         self._is_scheduled = True
         """That of the current caller."""
 
     def _announce(self, kind: str, path: Path | None) -> None:
         """Call `before_change`. The path may be the link to an open file in `/proc`."""
+        require_space(self._root)  # after a failed write, a process may free the space in the same turn
         if self.before_change is None:
             return
         real = "" if path is None else str(path)
@@ -160,6 +165,8 @@ class ProgramDisk:
         self._announce("write", path)
         if flags & os.O_APPEND or more_flags & _RWF_APPEND:
             start = status.st_size
+        # The undo log takes as much space for old bytes as the file does for new ones.
+        require_space(self._root, 0 if name in _COPIES else length)
         inode = self.log.inode(status)
         inode.before_write(path, start, start + length)
         if flags & os.O_DSYNC or more_flags & _RWF_SYNCS:  # `O_SYNC` includes this bit

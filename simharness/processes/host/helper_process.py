@@ -14,6 +14,9 @@ from typing import Final
 
 from simharness.child_process import ChildProcess, socket_pair
 from simharness.model.process import signals_blocked
+from simharness.processes.host.outside import (
+    require_space,
+)
 from simharness.processes.host.process_protocol import BASE_ENVIRONMENT, installation_variables
 
 _CLEANUP_S: Final = 30
@@ -30,6 +33,7 @@ class HelperProcess:
     """
 
     def __init__(self, code: str, search_path: Sequence[str]) -> None:
+        require_space(tempfile.gettempdir())
         self.owner = os.getpid()
         self.directory = Path(tempfile.mkdtemp(prefix="simharness-")).resolve()
         (empty := self.directory / "empty").mkdir()

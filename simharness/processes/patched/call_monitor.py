@@ -18,6 +18,9 @@ from typing import Final
 from simharness.child_process import real_seconds
 from simharness.model.disk import DiskError, PowerLostError
 from simharness.processes.host.disk_calls import ProcessStoppedError, ProgramDisk
+from simharness.processes.host.outside import (
+    raise_if_disk_full,
+)
 from simharness.processes.host.permissions import Refusal, refusal_of
 from simharness.processes.host.process_protocol import DUMP_SIGNAL, POWER_SIGNAL, STOP_SIGNAL
 from simharness.processes.host.system_calls import MAX_PATH, Caller, Effect, SystemCall, calls_by_number
@@ -63,6 +66,8 @@ class CallMonitor:
         self._projects: dict[int, tuple[str, ...]] = {}
         self.refusals: dict[int, list[Refusal]] = {}
         """The changes of files that have failed as on Linux, by process. Its host takes them after each turn."""
+        self.own_signals: dict[int, set[int]] = {}
+        """The real signals that each process has sent to itself."""
         self._escapes: dict[int, EscapeError] = {}
         self.power_losses: dict[int, PowerLostError] = {}
         """The processes that have lost their power in a call. They have been told to end their turn."""
@@ -83,6 +88,7 @@ class CallMonitor:
         self.refusals.pop(pid, None)
         self.power_losses.pop(pid, None)
         self._escapes.pop(pid, None)
+        self.own_signals.pop(pid, None)
 
     def wait(self, pid: int, descriptor: int, seconds: int | None = None) -> None:
         """Answer calls until the process `pid` has written to `descriptor`, or has ended.
@@ -149,8 +155,9 @@ class CallMonitor:
                 return
             except DiskError as refusal:
                 error = refusal.errno or errno.EIO
-            except (OSError, OverflowError):  # an argument points to no readable memory
-                error = errno.EFAULT
+            except (OSError, OverflowError) as failure:
+                raise_if_disk_full(failure)
+                error = errno.EFAULT  # an argument points to no readable memory
             fcntl.ioctl(listener, _SEND, _RESPONSE.pack(cookie, 0, -max(error, 0), 0 if error else _CONTINUE))
 
     def _decide(self, call: SystemCall, caller: Caller) -> int:
@@ -169,6 +176,9 @@ class CallMonitor:
         if caller.pid == self._template_pid and self.template_may_fork and call.name in {"clone", "fork", "kill"}:
             return 0
         if call.target is not None and Path(f"/proc/{caller.pid}/task/{caller.integer(call.target)}").exists():
+            if call.effect is Effect.SIGNAL:
+                number = caller.integer(2 if call.name in {"tgkill", "rt_tgsigqueueinfo"} else 1)
+                self.own_signals.setdefault(caller.pid, set()).add(number)
             return 0
         remedy = PROCESS_REMEDY if call.effect is Effect.NEW_PROCESS else MACHINE_REMEDY
         raise EscapeError(f"the system call {call.name}", remedy)

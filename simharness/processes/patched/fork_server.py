@@ -23,6 +23,9 @@ from typing import Final, NoReturn
 import msgspec
 
 from simharness.processes.host import confinement
+from simharness.processes.host.outside import (
+    project_sources,
+)
 from simharness.processes.host.process_protocol import (
     BASE_ENVIRONMENT,
     COMMAND,
@@ -94,7 +97,12 @@ def _execute_command(control: "_socket.socket", run_child: Callable[[int], NoRet
         os.close(theirs)
     elif command == b"dump":
         real.kill(pid, DUMP_SIGNAL)
-    else:
+    elif command == b"poll":  # the answer is the status of `waitpid`, or -1 while the process runs
+        ended, status = real.waitpid(pid, os.WNOHANG)
+        if ended:
+            children.remove(pid)
+        pid = status if ended else -1
+    elif pid in children:
         real.kill(pid, _SIGKILL)
         real.waitpid(pid, 0)
         children.remove(pid)
@@ -116,6 +124,8 @@ def _run_template(program: Program, watch: ImportWatch, descriptor: int) -> NoRe
         _preload(channel, watch, setup)
         channel.send(ImportResult(arcs=program.arcs))
         program.arcs.clear()
+        # Installed packages have thousands of files, which each program would report again.
+        GUARD.opened = list(map(os.fsencode, project_sources(map(os.fsdecode, GUARD.opened), ())))
         program.prepare()
         gc.collect()
         gc.freeze()

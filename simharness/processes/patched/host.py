@@ -3,6 +3,7 @@
 import os
 import select
 import shutil
+import signal
 import tempfile
 import weakref
 from contextlib import suppress
@@ -20,6 +21,10 @@ from simharness.model.program_events import PROGRAM_FILES_UNSEEN, PROGRAM_KIND, 
 from simharness.processes.host import measured_coverage
 from simharness.processes.host.disk_calls import BeforeChange, ProgramDisk
 from simharness.processes.host.machine_host import ESCAPED, Boots, MachineHost
+from simharness.processes.host.outside import (
+    require_space,
+    signal_error,
+)
 from simharness.processes.host.permissions import project_directories
 from simharness.processes.host.process_protocol import DisconnectedError, ProgramStart, TurnEnd, TurnStart
 from simharness.processes.host.stack_dump import location_in
@@ -27,6 +32,8 @@ from simharness.processes.host.write_access import EscapeError, describe_escape
 from simharness.processes.patched.template_process import ProgramProcess, TemplateProcess
 
 _decode = msgspec.msgpack.Decoder(TurnEnd).decode
+_SENT_SIGNALS: Final = (signal.SIGKILL, signal.SIGTERM, signal.SIGINT, signal.SIGHUP, signal.SIGQUIT)
+"""The kernel answers no mistake of a program with one of these."""
 _DUMP_START_MS: Final = 5_000
 _DUMP_SILENCE_MS: Final = 300
 """How long to wait for a dump of stack traces, and for each further part of it. A dump has no end marker."""
@@ -93,7 +100,8 @@ class ProgramHost(MachineHost):
             debug_at_ns=self._debug_at_ns(),
             forwarded_ports=config.get("forwarded_ports", {}),
         )
-        self._process.channel.send(start)
+        with suppress(DisconnectedError):  # the first turn finds the cause
+            self._process.channel.send(start)
         return [data_lost_event(losses)] if losses else []
 
     def close(self) -> None:
@@ -123,10 +131,19 @@ class ProgramHost(MachineHost):
             detail = describe_escape(escape.call, _read_location(self._process), escape.objection)
             raise self._abort(ESCAPED, detail, now_ns) from None
         except DisconnectedError:
+            require_space(self._template.directory)  # a write to a mapped file then ends in SIGBUS
+            number = self._template.fatal_signal(self._process)
+            if number in _SENT_SIGNALS and number not in self._template.monitor.own_signals.get(self._process.pid, ()):
+                raise signal_error(f"the process of {self.id}", number) from None
             detail = "its process has crashed; a C extension may have failed. Its last output is on standard error"
             raise self._abort("program-crashed", detail, now_ns) from None
         finally:
             self._files.disk.before_change = None  # threads of C libraries run between turns, in real time
+        require_space(self._template.directory)
+        if end.opened:  # see `redirect_bytecode`. TMPDIR may be inside the project
+            bytecode, private = os.fsencode(f"{self._template.bytecode}/"), os.fsencode(self._template.directory)
+            paths = [path.removeprefix(bytecode) for path in end.opened]
+            end.opened = [path for path in paths if not path.startswith(private)]
         measured_coverage.store(end.arcs)
         if not self._template.monitor.is_active:
             self._report_unseen_disk(end, is_checked=before_change is not None)

@@ -29,6 +29,9 @@ from simharness.processes.host.module_search import (
     with_arguments,
     wrong_preload,
 )
+from simharness.processes.host.outside import (
+    reporting_full_disk,
+)
 from simharness.processes.patched.host import PeerFiles, ProgramHost
 from simharness.processes.patched.template_process import TemplateKey, warm_template
 
@@ -65,6 +68,7 @@ class ProgramKind(MachineKind):
             return Validated({}, (ConfigError("kind", rule),))
         return Validated.of(config, [*_errors(config), *check_forwarded_ports(config, facts)])
 
+    @reporting_full_disk()
     def new(self, context: HostContext) -> Host:
         """Build the host of one process. The process starts with `start`."""
         try:

@@ -125,7 +125,7 @@ class Program:
         try:
             main = _load(start.entry)
         except BaseException as error:  # the module can raise any exception, also `SystemExit`
-            channel.send(TurnEnd([], [], None, refused=_why_not_loaded(error)))
+            channel.send(TurnEnd([], [], None, refused=_why_not_loaded(error), opened=refusals.GUARD.opened))
             raise DisconnectedError from error
         self._scheduler.resumed()
         self._end(self._run_to_end(main))

@@ -91,6 +91,8 @@ class CallGuard:
         """Records a change that Linux refuses, and returns the errno. A template records nothing, so it stops at each change."""
         self.follows_links = True
         """False during a call with `follow_symlinks=False`. Audit events lack this argument."""
+        self.opened: list[bytes] = []
+        """For the next `TurnEnd`. A program inherits those of its template."""
         self.refused_packages: tuple[str, ...] = _BYPASSING_PACKAGES
 
     def start(
@@ -120,6 +122,8 @@ class CallGuard:
             argument_text = ", ".join(repr(value)[:200] for value in arguments if isinstance(value, int | str | tuple))
             self.stop(f"{event}({argument_text})", _STOPPED_EVENTS[event])
         if event == "open" and (isinstance(arguments[0], int) or not arguments[2] & WRITE_FLAGS):
+            if not isinstance(arguments[0], int):
+                self.opened.append(os.fsencode(_absolute(arguments[0], None)))
             return
         if event == "sqlite3.connect":
             arguments = (_written_database(arguments[0]),)

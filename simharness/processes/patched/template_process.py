@@ -5,20 +5,26 @@ template imports these modules once, and then forks a process for each program.
 """
 
 import os
+import select
 import signal
 import socket
 import struct
 import weakref
-from contextlib import closing, suppress
+from collections.abc import Iterator
+from contextlib import closing, contextmanager, suppress
 from functools import lru_cache
 from typing import Final, NamedTuple
 
 import msgspec
 
 from simharness.child_process import socket_pair
+from simharness.model.errors import OutsideError
 from simharness.processes.host import measured_coverage
 from simharness.processes.host.helper_process import HelperProcess
 from simharness.processes.host.module_search import search_path
+from simharness.processes.host.outside import (
+    KILL_ADVICE,
+)
 from simharness.processes.host.process_protocol import (
     COMMAND,
     Channel,
@@ -33,6 +39,22 @@ from simharness.processes.patched.call_monitor import CallMonitor
 _BOOT: Final = """from simharness.processes.python import object_hashes; object_hashes.install()
 from simharness.processes.patched.bootstrap import main; main()"""
 _TIMEVAL: Final = struct.Struct("@ll")
+_EXIT_POLLS: Final = 500
+_EXIT_POLL_MS: Final = 10
+
+
+@contextmanager
+def _reporting_loss() -> Iterator[None]:
+    """Turn the end of a template or of the fork server into an `OutsideError`. The next run then starts new ones."""
+    try:
+        yield
+    except (DisconnectedError, ConnectionError, OutsideError) as error:
+        _template.cache_clear()
+        _fork_server.cache_clear()
+        if isinstance(error, OutsideError):  # the answer to the last command is still unread
+            raise
+        message = f"the template process of the programs was killed, or has crashed. {KILL_ADVICE}"
+        raise OutsideError(message) from None
 
 
 class ProgramProcess(NamedTuple):
@@ -80,7 +102,7 @@ class TemplateProcess:
             ImportError: If a module of `key.preload` cannot be imported.
         """
         self._server = server
-        self.directory = server.directory
+        self.directory, self.bytecode = server.directory, server.bytecode
         self.paths = (str(server.bytecode), *key.writable)
         """The paths that each program may change, besides its own directories."""
         self.not_shared: dict[str, str] = {}
@@ -91,6 +113,7 @@ class TemplateProcess:
         while (retry := self._start(key, imports)) is not None:
             imports = retry
 
+    @_reporting_loss()
     def _start(self, key: TemplateKey, imports: list[ImportRequest]) -> list[ImportRequest] | None:
         """Start a process that imports modules. If one cannot be shared, return the imports for the next attempt."""
         self._pid, self._control = self._server.fork()
@@ -129,8 +152,11 @@ class TemplateProcess:
                 os.kill(self._pid, signal.SIGKILL)
             return ImportResult(not_shared=escape.call)
         except DisconnectedError:
+            if not request.name:  # no module has caused it
+                raise
             return ImportResult(not_shared="the end of the process")
 
+    @_reporting_loss()
     def fork(self, turn_seconds: int) -> ProgramProcess:
         """Start the process of a program.
 
@@ -140,6 +166,7 @@ class TemplateProcess:
         connection.setsockopt(socket.SOL_SOCKET, socket.SO_RCVTIMEO, _TIMEVAL.pack(turn_seconds, 0))
         return ProgramProcess(self._answer(), Channel(connection.detach()))
 
+    @_reporting_loss()
     def kill(self, process: ProgramProcess) -> None:
         """Kill a program's process, and wait until it has ended."""
         process.channel.close()
@@ -147,10 +174,21 @@ class TemplateProcess:
         self._answer()
         self.monitor.forget(process.pid)
 
+    @_reporting_loss()
     def dump_stacks(self, process: ProgramProcess) -> None:
         """Make a process that does not respond write the stack traces of its threads to its channel, as text."""
         self._control.sendall(COMMAND.pack(b"dump", process.pid))
         self._answer()
+
+    @_reporting_loss()
+    def fatal_signal(self, process: ProgramProcess) -> int:
+        """Return the signal that has ended a process whose channel is closed; 0 if it has exited, or only closed that."""
+        for _ in range(_EXIT_POLLS):
+            self._control.sendall(COMMAND.pack(b"poll", process.pid))
+            if (status := self._answer()) >= 0:
+                return os.WTERMSIG(status) if os.WIFSIGNALED(status) else 0
+            select.poll().poll(_EXIT_POLL_MS)
+        return 0
 
     def _answer(self) -> int:
         self.monitor.wait(self._pid, self._control.fileno())
@@ -168,7 +206,7 @@ def _request_fork(control: socket.SocketType) -> socket.SocketType:
 def _read_answer(control: socket.SocketType) -> int:
     data = control.recv(COMMAND.size, socket.MSG_WAITALL)
     if len(data) < COMMAND.size:
-        raise RuntimeError("the template process of the programs has ended")
+        raise DisconnectedError
     pid: int = COMMAND.unpack(data)[1]
     return pid
 

@@ -1,10 +1,17 @@
 """The engine's side of one request to a tracer, with the questions that the tracer asks before it replies."""
 
+import tempfile
 from abc import ABC, abstractmethod
 from collections.abc import Callable
 
 from simharness.model.disk import DiskFullError, PowerLostError, SyncFailedError
+from simharness.model.errors import OutsideError
 from simharness.processes.host.disk_calls import BeforeChange, FileChange, ProcessStoppedError
+from simharness.processes.host.outside import (
+    KILL_ADVICE,
+    require_space,
+)
+from simharness.processes.host.process_protocol import DisconnectedError
 from simharness.processes.python.debugger_protocol import DebuggerAnswer, DebuggerRequest
 from simharness.processes.traced.protocol import AskPaths, Boot, DiskAnswer, Reply, Stop, Turn
 
@@ -20,6 +27,12 @@ def is_question(reply: Reply) -> bool:
 def is_fatal(reply: Reply) -> bool:
     """Tell whether the state of the tracer is unknown after a reply."""
     return bool(reply.stuck or (reply.end is not None and reply.end.error))
+
+
+def lost_tracer_error() -> OutsideError:
+    """Return the error for a tracer that has closed its connection. No guest can end it, so that is never a finding."""
+    require_space(tempfile.gettempdir())
+    return OutsideError(f"the tracer has ended: it was killed, unless standard error shows a crash. {KILL_ADVICE}")
 
 
 class TracerClient(ABC):
@@ -45,7 +58,7 @@ class TracerClient(ABC):
         """Send a request, and return its reply. The two functions answer the questions that the tracer has meanwhile.
 
         Raises:
-            DisconnectedError: If the tracer has ended.
+            OutsideError: If the tracer has ended, or reports trouble on the real machine.
         """
         self.power_loss = None
         try:
@@ -57,6 +70,9 @@ class TracerClient(ABC):
                     assert before_change is not None
                     assert reply.disk_change is not None
                     reply = self.exchange(self._decide(before_change, reply.disk_change))
+        except DisconnectedError:
+            self.abandon()
+            raise lost_tracer_error() from None
         except BaseException:  # after Ctrl-C, the next reply would belong to this request
             self.abandon()
             raise

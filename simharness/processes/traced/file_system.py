@@ -78,6 +78,8 @@ class FileSystem:
         """Makes the abstract names of Unix sockets private."""
         self.real_paths: dict[str, None] = {}
         """The real paths that guests have named. A directory that they have listed ends with a slash."""
+        self.opened: list[bytes] = []
+        """For the next `TurnEnd`."""
         self.cookies: dict[str, dict[str, int]] = {}
         """The offsets that stand for "after this name", for each real directory. The key of all private ones is empty."""
         self.generated: dict[str, str] = {}
@@ -255,6 +257,11 @@ class FileSystem:
             with suppress(OSError):
                 os.utime(link)
         return RUN
+
+    def note_opened(self, location: Location) -> None:
+        """Remember a real file, so that the engine notices an edit of it."""
+        if not location.is_private:
+            self.opened.append(os.fsencode(location.real))
 
     def note_changed(self, real: str) -> None:
         """Set the time of a file, if it still has this name."""

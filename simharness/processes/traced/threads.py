@@ -7,6 +7,9 @@ import signal
 from collections.abc import Callable, Generator, Sequence
 from typing import TYPE_CHECKING, Any, Final, Literal, NamedTuple, TypeAlias, TypeVar
 
+from simharness.processes.host.outside import (
+    signal_error,
+)
 from simharness.processes.traced.abi.errno import ERESTARTNOHAND, ERESTARTSYS
 from simharness.processes.traced.calls.action import RESTART, Action
 from simharness.processes.traced.ptrace import Tracee, system_call
@@ -97,6 +100,8 @@ class Process:
         self.declines_zombies: bool = parent is not None and parent.declines_zombies
         """Whether its action for SIGCHLD has the flag SA_NOCLDWAIT."""
         self.has_executed = False
+        self.is_killed = False
+        """Whether the tracer has sent it SIGKILL, for the scenario or for a guest."""
         self.has_unusual_sharing = False
         """Whether it shares memory, descriptors or a directory with another process for good, or its threads do not."""
         self.threads: list[Thread] = []
@@ -198,7 +203,13 @@ class Thread(Tracee):
 
     def on_end(self, status: int) -> None:
         """Tell the machine."""
+        if os.WIFSIGNALED(status) and os.WTERMSIG(status) == signal.SIGKILL and not self.process.is_killed:
+            self.note_outside_signal(signal.SIGKILL)
         self.machine.processes.thread_ended(self, status)
+
+    def note_outside_signal(self, number: int) -> None:
+        """Make the tracer report a signal that came from outside the simulation."""
+        self.tracees.outside = signal_error(f"the process {self.process.name} of {self.machine.start.peer}", number)
 
     def signal_masks(self) -> SignalMasks:
         """Return the signals of the thread, as the kernel has them."""

@@ -11,7 +11,7 @@ from typing import Any
 
 import pytest
 
-from simharness.model.errors import EngineAbort
+from simharness.model.errors import EngineAbort, OutsideError
 from simharness.model.mutations import PeerKill, PeerResurrect
 from simharness.processes.host.process_protocol import DisconnectedError
 from simharness.processes.traced import kind
@@ -170,7 +170,7 @@ def test_an_original_that_is_continued_runs_no_code(tmp_path: Path) -> None:
         with pytest.raises(DisconnectedError):
             snapshot.branch()
 
-    with pytest.raises(EngineAbort, match="the tracer has ended"):
+    with pytest.raises(OutsideError, match="the tracer has ended"):
         branched({"a": shell(f"sleep 2; : original{tmp_path}")}, S, on_snapshot=continue_original)
 
 

@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from simharness.cli.main import main
-from simharness.model.errors import InputError, UnavailableError
+from simharness.model.errors import OutsideError, UnavailableError
 from simharness.processes.traced.abi.prctl import PR_SET_TSC
 from simharness.processes.traced.abi.ptrace import PTRACE_GETREGSET
 from simharness.processes.traced.abi.x86_64 import PTRACE_GETREGS
@@ -169,7 +169,7 @@ def test_setup_runs_again_if_a_file_that_it_reads_changes(project: Path) -> None
         steps.joinpath(name).write_text(f"{text}\n")
         assert run(peers).printed() == made
     run({"a": shell("true", setup=[["false"]], tolerate=["exit status 1"])})
-    with pytest.raises(InputError, match="exit status 1"):
+    with pytest.raises(OutsideError, match="exit status 1"):
         run({"a": shell("true", setup=[["false"]])})
 
 

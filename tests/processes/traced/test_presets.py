@@ -25,5 +25,5 @@ def test_a_preset_is_set_up_and_survives_a_crash(test) -> None:
 
 @needs("redis-server")
 def test_a_setup_that_fails_beside_its_server_shows_its_output() -> None:
-    with pytest.raises(sim.InputError, match=r"(?s)status 1.*no luck"):
+    with pytest.raises(sim.extension.OutsideError, match=r"(?s)status 1.*no luck"):
         sim.simulate(scenario_of(presets.failing_setup))

@@ -101,6 +101,7 @@ def _openat(thread: Thread, directory: Int, address: int, flags: Int) -> Outcome
     files, path = thread.machine.files, thread.read_text(address)
     last = _last(flags & os.O_NOFOLLOW or flags & _EXCLUSIVE == _EXCLUSIVE)
     location = files.locate(thread, path, directory, last)
+    files.note_opened(location)
     if path.endswith(bytecode.SUFFIX) and not location.is_private and not flags & WRITE_FLAGS:
         return _open_bytecode(thread, location)
     if not location.is_rewritten and not flags & WRITE_FLAGS and not files.has_fifos:

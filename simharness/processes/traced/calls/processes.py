@@ -132,7 +132,7 @@ class Processes:
         """Kill all processes."""
         dying = list(self.alive)
         for process in dying:
-            process.parent, process.parent_death_signal = None, 0
+            process.parent, process.parent_death_signal, process.is_killed = None, 0, True
             system_call("pidfd_send_signal", process.pidfd, signal.SIGKILL)
         for process in dying:
             self.reap(process)

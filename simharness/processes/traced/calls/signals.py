@@ -2,6 +2,7 @@
 
 import ctypes
 import errno
+import os
 import signal
 from typing import Final
 
@@ -31,6 +32,7 @@ def send(thread: Thread, number: int, info: bytes = b"", *, to_process: bool = T
 
 def queue(thread: Thread, number: int, info: bytes, *, to_process: bool) -> None:
     """Make a signal pending as `send` does, but wake no thread."""
+    thread.process.is_killed |= number == signal.SIGKILL
     buffer = ctypes.create_string_buffer(info)
     pid = thread.process.pid  # the id stays its own until the tracer reaps it
     if to_process:
@@ -83,8 +85,16 @@ def disguised(info: SigInfo) -> bytes:
     return bytes(copy)
 
 
+def _check_sender(thread: Thread, info: SigInfo | SignalfdSigInfo) -> None:
+    """Notice a `kill` by a process that is neither the tracer nor a guest."""
+    is_stranger = info.pid not in {INIT_ID, os.getpid()} and thread.machine.processes.virtual_id(info.pid) == INIT_ID
+    if info.code == SI_USER and is_stranger and info.signo != signal.SIGCONT:
+        thread.note_outside_signal(info.signo)
+
+
 def translated(thread: Thread, info: SigInfo) -> SigInfo:
     """Give a `siginfo_t` its true code, and the ids of the machine."""
+    _check_sender(thread, info)
     if info.code <= _DISGUISE + SI_KERNEL:
         info.code -= _DISGUISE
     if info.code in _FROM_PROCESS:
@@ -95,6 +105,7 @@ def translated(thread: Thread, info: SigInfo) -> SigInfo:
 def translate_read_info(thread: Thread, address: int) -> None:
     """Translate a signal that a guest has read from a signalfd."""
     info = SignalfdSigInfo.read(thread, address)
+    _check_sender(thread, info)
     if info.code <= _DISGUISE + SI_KERNEL:
         # Linux has taken it for a queued signal, whose value lies where the status of a child does.
         info.code, info.status, info.int, info.ptr = info.code - _DISGUISE, info.int, 0, 0
