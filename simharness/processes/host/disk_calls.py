@@ -11,9 +11,7 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from simharness.model.disk import SyncFailedError
-from simharness.processes.host.outside import (
-    require_space,
-)
+from simharness.processes.host.outside import require_space
 from simharness.processes.host.power_loss import UndoLog
 from simharness.processes.host.system_calls import Caller, SystemCall
 

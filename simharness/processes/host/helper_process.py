@@ -14,9 +14,7 @@ from typing import Final
 
 from simharness.child_process import ChildProcess, socket_pair
 from simharness.model.process import signals_blocked
-from simharness.processes.host.outside import (
-    require_space,
-)
+from simharness.processes.host.outside import require_space
 from simharness.processes.host.process_protocol import BASE_ENVIRONMENT, installation_variables
 
 _CLEANUP_S: Final = 30

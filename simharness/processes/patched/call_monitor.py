@@ -18,9 +18,7 @@ from typing import Final
 from simharness.child_process import real_seconds
 from simharness.model.disk import DiskError, PowerLostError
 from simharness.processes.host.disk_calls import ProcessStoppedError, ProgramDisk
-from simharness.processes.host.outside import (
-    raise_if_disk_full,
-)
+from simharness.processes.host.outside import raise_if_disk_full
 from simharness.processes.host.permissions import Refusal, refusal_of
 from simharness.processes.host.process_protocol import DUMP_SIGNAL, POWER_SIGNAL, STOP_SIGNAL
 from simharness.processes.host.system_calls import MAX_PATH, Caller, Effect, SystemCall, calls_by_number

@@ -23,9 +23,7 @@ from typing import Final, NoReturn
 import msgspec
 
 from simharness.processes.host import confinement
-from simharness.processes.host.outside import (
-    project_sources,
-)
+from simharness.processes.host.outside import project_sources
 from simharness.processes.host.process_protocol import (
     BASE_ENVIRONMENT,
     COMMAND,

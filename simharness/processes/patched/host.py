@@ -21,10 +21,7 @@ from simharness.model.program_events import PROGRAM_FILES_UNSEEN, PROGRAM_KIND, 
 from simharness.processes.host import measured_coverage
 from simharness.processes.host.disk_calls import BeforeChange, ProgramDisk
 from simharness.processes.host.machine_host import ESCAPED, Boots, MachineHost
-from simharness.processes.host.outside import (
-    require_space,
-    signal_error,
-)
+from simharness.processes.host.outside import require_space, signal_error
 from simharness.processes.host.permissions import project_directories
 from simharness.processes.host.process_protocol import DisconnectedError, ProgramStart, TurnEnd, TurnStart
 from simharness.processes.host.stack_dump import location_in

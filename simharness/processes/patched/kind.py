@@ -29,9 +29,7 @@ from simharness.processes.host.module_search import (
     with_arguments,
     wrong_preload,
 )
-from simharness.processes.host.outside import (
-    reporting_full_disk,
-)
+from simharness.processes.host.outside import reporting_full_disk
 from simharness.processes.patched.host import PeerFiles, ProgramHost
 from simharness.processes.patched.template_process import TemplateKey, warm_template
 

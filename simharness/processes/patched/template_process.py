@@ -22,9 +22,7 @@ from simharness.model.errors import OutsideError
 from simharness.processes.host import measured_coverage
 from simharness.processes.host.helper_process import HelperProcess
 from simharness.processes.host.module_search import search_path
-from simharness.processes.host.outside import (
-    KILL_ADVICE,
-)
+from simharness.processes.host.outside import KILL_ADVICE
 from simharness.processes.host.process_protocol import (
     COMMAND,
     Channel,

@@ -7,10 +7,7 @@ from collections.abc import Callable
 from simharness.model.disk import DiskFullError, PowerLostError, SyncFailedError
 from simharness.model.errors import OutsideError
 from simharness.processes.host.disk_calls import BeforeChange, FileChange, ProcessStoppedError
-from simharness.processes.host.outside import (
-    KILL_ADVICE,
-    require_space,
-)
+from simharness.processes.host.outside import KILL_ADVICE, require_space
 from simharness.processes.host.process_protocol import DisconnectedError
 from simharness.processes.python.debugger_protocol import DebuggerAnswer, DebuggerRequest
 from simharness.processes.traced.protocol import AskPaths, Boot, DiskAnswer, Reply, Stop, Turn

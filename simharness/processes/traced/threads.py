@@ -7,9 +7,7 @@ import signal
 from collections.abc import Callable, Generator, Sequence
 from typing import TYPE_CHECKING, Any, Final, Literal, NamedTuple, TypeAlias, TypeVar
 
-from simharness.processes.host.outside import (
-    signal_error,
-)
+from simharness.processes.host.outside import signal_error
 from simharness.processes.traced.abi.errno import ERESTARTNOHAND, ERESTARTSYS
 from simharness.processes.traced.calls.action import RESTART, Action
 from simharness.processes.traced.ptrace import Tracee, system_call
