@@ -8,6 +8,7 @@ import pytest
 
 from simharness.model.errors import RefusedError, UnavailableError
 from simharness.model.safe_repr import printable
+from simharness.model.source_watch import watching_sources
 from simharness.processes.host.env_files import env_file_notes
 from simharness.properties import session_options
 from simharness.properties.coverage import check_counter
@@ -50,6 +51,7 @@ class ScenarioItem(pytest.Item):
 
     header: Header
 
+    @watching_sources()
     def runtest(self) -> None:
         """Load, run, judge."""
         if reason := unmet_requirements(self.header.requires):
