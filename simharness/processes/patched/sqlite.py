@@ -1,11 +1,15 @@
 """Virtual time and random numbers in SQL, and waiting for the locks of SQLite in virtual time.
 
 Each connection gets replacements for the functions that ask the system. For a lock, SQLite itself would sleep in C, and the thread
-with the lock would never run.
+with the lock would never run. So its sleep returns at once, and we repeat the statement later. We cannot wait inside that sleep,
+because SQLite holds the mutex of the connection there. A statement that fails without a sleep is not repeated: SQLite refuses
+at once where a wait could deadlock, as when a reader wants to write.
 """
 
+import ctypes
 import sys
 from collections.abc import Callable, Iterable, Sequence
+from contextlib import closing
 from importlib.machinery import ModuleSpec
 from time import gmtime, strftime
 from types import ModuleType
@@ -18,6 +22,31 @@ _MILLISECOND: Final = 1_000_000
 _RETRY_NS: Final = 10 * _MILLISECOND
 _TIMES: Final = ("date", "time", "datetime", "julianday", "unixepoch", "strftime", "timediff")
 _CURRENT: Final = {"current_date": "date", "current_time": "time", "current_timestamp": "datetime"}
+_SHORT_TIMEOUT_MS: Final = 1
+"""The timeout that SQLite sees. It then sleeps once for a lock that it would wait for."""
+_SLEEP: Final = ctypes.CFUNCTYPE(ctypes.c_int, ctypes.c_void_p, ctypes.c_int)
+
+
+class _Vfs(ctypes.Structure):
+    """The start of `sqlite3_vfs`, the public table of functions by which SQLite calls the system."""
+
+    _fields_ = (
+        ("version_and_sizes", ctypes.c_int * 3),
+        ("next", ctypes.c_void_p),
+        ("name_data_and_other_functions", ctypes.c_void_p * 11),
+        ("sleep", _SLEEP),
+    )
+
+
+def _first_vfs(module: Any) -> int | None:
+    """Return the address of the default `sqlite3_vfs`, which begins the list of all."""
+    find = getattr(ctypes.PyDLL(getattr(module, "__file__", None)), "sqlite3_vfs_find", None)
+    if find is not None:
+        find.restype = ctypes.c_void_p
+        return int(find(None))
+    # A static build hides the symbol. The first field of a connection is its handle, and the first field of that is the table.
+    with closing(module.Connection(":memory:")) as connection:
+        return ctypes.POINTER(ctypes.c_void_p).from_address(id(connection) + object.__basicsize__).contents.value
 
 
 class SqliteLocks:
@@ -30,6 +59,11 @@ class SqliteLocks:
     def __init__(self, module: Any) -> None:
         self._module, self._connect = module, module.connect
         self._timeouts_ns: dict[int, int] = {}  # by address, because connections have no weak references
+        self._sleeps, self._sleep = 0, _SLEEP(self._count_sleep)
+        address = _first_vfs(module)
+        while address:
+            vfs = _Vfs.from_address(address)
+            vfs.sleep, address = self._sleep, vfs.next
         execute, many = module.Cursor.execute, module.Cursor.executemany
         commit, leave = module.Connection.commit, module.Connection.__exit__
 
@@ -66,18 +100,32 @@ class SqliteLocks:
     def connect(self, *arguments: Any, **named: Any) -> Any:
         """Open a connection, and take over its timeout."""
         connection = self._connect(*arguments, **named)
-        cursor = self._module.Cursor(connection)
-        self._timeouts_ns[id(connection)] = cursor.execute("pragma busy_timeout").fetchone()[0] * _MILLISECOND
-        cursor.execute("pragma busy_timeout = 0").close()
+        self._timeouts_ns.pop(id(connection), None)
+        self._take_timeout_ns(connection)
         return connection
 
+    def _take_timeout_ns(self, connection: Any) -> int:
+        """Return the timeout that the program has set last, in `connect` or by a pragma. Leave SQLite a short one."""
+        with closing(self._module.Cursor(connection)) as cursor:
+            if (timeout_ms := cursor.execute("pragma busy_timeout").fetchone()[0]) > _SHORT_TIMEOUT_MS:
+                self._timeouts_ns[id(connection)] = timeout_ms * _MILLISECOND
+                cursor.execute(f"pragma busy_timeout = {_SHORT_TIMEOUT_MS}")
+        return self._timeouts_ns.get(id(connection), _SHORT_TIMEOUT_MS * _MILLISECOND)
+
+    def _count_sleep(self, _vfs: int, microseconds: int) -> int:
+        self._sleeps += 1
+        return microseconds
+
     def _retry(self, connection: Any, call: Callable[[], Any]) -> Any:
-        deadline_ns = now_ns() + self._timeouts_ns.get(id(connection), 0)
+        began_ns = now_ns()
         while True:
+            sleeps = self._sleeps
             try:
                 return call()
             except self._module.OperationalError as error:
-                if getattr(error, "sqlite_errorname", "") != "SQLITE_BUSY" or now_ns() >= deadline_ns:
+                if getattr(error, "sqlite_errorname", "") != "SQLITE_BUSY" or self._sleeps == sleeps:
+                    raise
+                if now_ns() >= (deadline_ns := began_ns + self._take_timeout_ns(connection)):
                     raise
             block(lambda: False, min(deadline_ns, now_ns() + _RETRY_NS))
 
