@@ -298,9 +298,32 @@ class HostRuntime:
         """Handle the start of a peer, or the end of a pause or a slowdown, unless another pause is still active."""
         if self._now_ns >= peer.no_calls_before_ns:
             held, peer.held = peer.held, []
-            for entry in _last_sender_first(held) if peer.last_sender_first else held:
-                self._release(entry)
+            entries = _last_sender_first(held) if peer.last_sender_first else held
+            if hasattr(peer.host, "hold_input"):
+                self._release_together(peer, entries)
+            else:
+                for entry in entries:
+                    self._release(entry)
             self._notify_slowdown(peer)
+
+    def _release_together(self, peer: PeerState, entries: Sequence[Entry]) -> None:
+        """Let a host collect what a pause has delayed before it acts. With `last_sender_first`, it acts after each sender."""
+        host: Any = peer.host
+        batches: list[list[Entry]] = [[]]
+        sender = ""
+        for entry in entries:
+            for delivery in deliveries([entry]):
+                if peer.last_sender_first and sender not in ("", delivery.source):
+                    batches.append([])
+                sender = delivery.source
+            batches[-1].append(entry)
+        for batch in batches:
+            host.hold_input()
+            for entry in batch:
+                self._release(entry)
+            if self._now_ns >= peer.no_calls_before_ns:
+                self._current = peer
+                self._perform(peer, host.release_input(self._now_ns))
 
     def _release(self, entry: Entry) -> None:
         """Dispatch an entry that a pause has delayed."""

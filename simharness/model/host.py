@@ -314,6 +314,8 @@ class Host(Protocol):
     - `idle_ticks: IdleTicks`: tells the engine which ticks it may skip;
     - `last_events(now_ns: int, *, is_killed: bool) -> Sequence[RecordEvent]`: called before a kill of the peer, and at the end of
       the run (ruling H8);
+    - `hold_input() -> None` and `release_input(now_ns: int) -> Sequence[Action]`: called before and after the calls that a
+      pause has delayed, so that the host can act on all of them at once (ruling K2);
     - `close() -> None`: the last call, which frees resources. It comes when the peer is killed or rebuilt, and when the
       run ends, even with an error. A closed host is never used again: `peer_resurrect` builds a fresh one (ruling H4).
 

@@ -18,7 +18,7 @@ class SocketFaults:
         self._of_lookups: list[tuple[int, DnsFailure | DnsDelay]] = []
         """Each fault with the time of its end."""
 
-    def begin_turn(self, stack: Stack, turn: TurnStart, now_ns: int) -> None:
+    def begin_turn(self, stack: Stack, turn: TurnStart, now_ns: int, between_packets: Callable[[], None]) -> None:
         """Give the network the packets, the time and the faults of a turn. A fault may have begun earlier, during a pause."""
         origin_ns = now_ns - turn.now_ns
         for lookups in turn.faults:
@@ -26,7 +26,9 @@ class SocketFaults:
                 self._of_lookups.append((origin_ns + lookups.at_ns + lookups.duration_ns, lookups))
         if turn.resets_connections:
             stack.abort_remote_connections()
-        for source, packet in turn.packets:
+        for index, (source, packet) in enumerate(turn.packets):
+            if index:
+                between_packets()  # `epoll` reports sockets in the order in which they became ready
             stack.receive(source, packet, now_ns)
         stack.advance(now_ns)
         if (fault := turn.connection_fault) is not None and (connections := _connections_of(fault, stack)):

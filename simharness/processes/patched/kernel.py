@@ -161,6 +161,14 @@ class Kernel:
         """Address of each listening Unix domain socket, by path."""
         self._files: dict[int, OpenFile] = {}
         self._free: list[int] = []
+        self.arrival_order: dict[int, int] = {}
+        """The rank of each descriptor that was readable before the last packet of this turn."""
+
+    def note_arrivals(self) -> None:
+        """Rank the descriptors that have become readable."""
+        for descriptor, file in self._files.items():
+            if file.readiness() & READABLE:
+                self.arrival_order.setdefault(descriptor, len(self.arrival_order))
 
     def open(self, file: OpenFile) -> int:
         """Return a new descriptor: the lowest free one, as on a real system."""

@@ -216,6 +216,8 @@ class Epoll(OpenFile):
         if maxevents < -1 or maxevents == 0:
             raise ValueError(f"maxevents must be greater than 0, got {maxevents}")
         ready = _wait_for(self._ready, None if timeout is None or timeout < 0 else round(timeout * _SECOND))
+        if order := KERNEL.arrival_order:
+            ready.sort(key=lambda item: order.get(item[0], len(order)))
         if maxevents > 0:
             ready = ready[:maxevents]
         for number, _ in ready:
