@@ -1,7 +1,6 @@
 """Targets whose runs are scenarios: a scenario file with other seeds, and the examples of a property."""
 
 import hashlib
-import re
 from collections import Counter
 from collections.abc import Callable, Iterable
 from contextlib import AbstractContextManager
@@ -34,11 +33,11 @@ from simharness.run import Run, simulate
 from simharness.scenario.emit import emit
 from simharness.shrink.shrinker import Shrinker
 from simharness.sweep.process_comparison import Comparison, compare_processes
+from simharness.sweep.pytest_setup import has_setup
 from simharness.sweep.target import Case, Row, RunFile, ShrinkInterrupted, SweepTarget, Totals
 
 _SEEDS_TO_SEARCH: Final = 20
 """A bug or an option is refused if it applies to no peer of so many seeds."""
-_PYTEST_SETUP: Final = rb"autouse *= *True|usefixtures\(|def (setup_module|setUpModule|setUp|setUpClass)\("
 
 
 class ExampleTarget(SweepTarget):
@@ -201,14 +200,16 @@ class PropertyTarget(ExampleTarget):
 
     def __init__(self, name: str, overrides: Overrides) -> None:
         super().__init__(name, overrides)
-        self._files = _files_of_test(name)
+        self._files_with_setup: list[Path] = []
         if SEPARATOR not in name:
             self._examples = SeededExamples(name, property_named(name))
             return
         with self._session():
-            for conftest in self._files[:-1]:  # as pytest does, since they may change the code under test
-                load_reference(f"{conftest}:__name__")
+            files = _files_of_test(name)
+            # Each `conftest.py` comes first, as under pytest, since it may change the code under test.
+            self._files_with_setup += filter(_has_setup, files[:-1])
             self._examples = examples_of(name)
+            self._files_with_setup += filter(_has_setup, files[-1:])
 
     def draw(self, seed: int, case: Case) -> DrawnExample:
         """Return the example of a seed."""
@@ -233,11 +234,7 @@ class PropertyTarget(ExampleTarget):
 
     def goals(self) -> Goals:
         """Return a missed goal for each file with automatic fixtures or set-up functions, which a sweep cannot run."""
-        return {
-            Goal(GoalKind.SETUP, file.name): False
-            for file in self._files
-            if re.search(_PYTEST_SETUP, file.read_bytes())
-        }
+        return {Goal(GoalKind.SETUP, file.name): False for file in self._files_with_setup}
 
     def requires_effect(self, kind: str) -> bool:
         """Tell whether `--sim-coverage` requires an effect of this kind of fault, once it is injected."""
@@ -246,6 +243,10 @@ class PropertyTarget(ExampleTarget):
     def coverage_gaps(self, totals: Totals) -> list[str]:
         """Return the counters that `--sim-coverage` requires and that stayed zero."""
         return [f"no {name}" for name in self._examples.test.required(totals.faults) if not totals.counters[""][name]]
+
+
+def _has_setup(file: Path) -> bool:
+    return has_setup(load_reference(f"{file}:__dict__"))
 
 
 def _files_of_test(test_id: str) -> list[Path]:
