@@ -6,6 +6,7 @@ result cannot decide. The code does: a function asserts if it can fail an assert
 
 import dis
 import inspect
+import re
 from collections.abc import Iterator
 from functools import partial
 from itertools import pairwise, takewhile
@@ -16,6 +17,8 @@ from simharness.processes.python.frames import SourceLine
 
 _COMPARISONS: Final = ("COMPARE_OP", "CONTAINS_OP", "IS_OP")
 _LOADS_OF_NAMES: Final = ("LOAD_GLOBAL", "LOAD_DEREF")
+_ASSERTING_NAME: Final = re.compile(r"assert[_A-Z]")
+"""Such as `assert_called` or `assertEqual`, but not `assertions`."""
 _MAX_DEPTH: Final = 5
 """How many helpers deep an assertion may be. It also ends the search in functions that call each other."""
 
@@ -29,7 +32,12 @@ def only_asserts(function: object, depth: int = _MAX_DEPTH) -> bool:
     if plain.__code__.co_name == "<lambda>":
         # Such as `lambda: check(order)`. Without a branch, the first name is the function whose result is returned.
         is_one_call = code[-2].opname.startswith("CALL") and not any(step.opcode in dis.hasjrel for step in code)
-        return is_one_call and only_asserts(next(_named_objects(plain, code), None), depth - 1)
+        first = next((step.opname for step in code if step.opname.startswith(("LOAD_", "BUILD_"))), "")
+        return (
+            is_one_call
+            and first in _LOADS_OF_NAMES
+            and only_asserts(next(_named_objects(plain, code), None), depth - 1)
+        )
     if any(_returns_value(*pair) or _drops_comparison(*pair) for pair in pairwise(code)):
         return False
     return any(map(_is_assertion, code)) or any(only_asserts(other, depth - 1) for other in _named_objects(plain, code))
@@ -60,7 +68,7 @@ def _is_assertion(step: dis.Instruction) -> bool:
     if step.opname == "LOAD_COMMON_CONSTANT":  # from Python 3.14 on
         return "AssertionError" in step.argrepr
     return step.opname == "LOAD_ASSERTION_ERROR" or (
-        step.opcode in dis.hasname and (step.argval == "AssertionError" or step.argval.startswith("assert"))
+        step.opcode in dis.hasname and (step.argval == "AssertionError" or bool(_ASSERTING_NAME.match(step.argval)))
     )
 
 
@@ -77,7 +85,7 @@ def _named_objects(function: FunctionType, code: list[dis.Instruction]) -> Itera
             except (KeyError, ValueError):  # a builtin, or a variable that has no value yet
                 value = None
             attributes = [load.argval for load in takewhile(_loads_attribute, code[index + 1 :])]
-            yield _own_helper(value, attributes) if attributes else value
+            yield value if _is_assertion(step) and not attributes else _own_helper(value, attributes)
 
 
 def _loads_attribute(step: dis.Instruction) -> bool:
