@@ -9,6 +9,13 @@ from typing import Any
 from simharness.services.rejections import raise_first, rejection_of
 
 
+def sleep(seconds: float) -> None:
+    """Sleep, also while `time.sleep` is a mock. The replacement of gevent or eventlet is used, so that other greenlets run."""
+    current = vars(time)["sleep"]  # `time.sleep` is the original here; see `unmocked.py`
+    is_cooperative = str(getattr(current, "__module__", "")).startswith(("gevent.", "eventlet."))
+    (current if is_cooperative else time.sleep)(seconds)
+
+
 def growing_pauses(seconds: float, first: float = 0.05) -> Iterator[float]:
     """Yield growing pauses until the time is over. Each attempt costs real time, and a pause almost none."""
     deadline, pause = time.monotonic() + seconds, first
@@ -62,7 +69,7 @@ class Attempts:
                     return self._run_async(result)
                 if self._is_good(result):
                     return result
-            time.sleep(self._next_pause(result))
+            sleep(self._next_pause(result))
 
     async def _run_async(self, first: Awaitable[Any] | None) -> Any:
         while True:

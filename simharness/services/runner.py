@@ -35,7 +35,7 @@ from simharness.processes.python.hooks import before
 from simharness.processes.python.stall_gate import STALL_GATE
 from simharness.properties._hypothesis import aimed_draws
 from simharness.services.rejections import rejection_of
-from simharness.services.world import World, call, record, record_return
+from simharness.services.world import World, call, ignore_mocks, record, record_return
 
 
 class _RewritingLoader(importlib.machinery.SourceFileLoader):
@@ -122,8 +122,11 @@ def main() -> None:
     global_random = _GlobalRandom()  # before a module can call `random.seed`, or bind it
     module_name, _, name = declared.function.partition(":")
     if declared.pytest is not None:
-        getattr(importlib.import_module(module_name), name)(declared.pytest, global_random.begin_example)
+        run_session = getattr(importlib.import_module(module_name), name)
+        ignore_mocks()
+        run_session(declared.pytest, global_random.begin_example)
         return
+    ignore_mocks()
     sys.meta_path.insert(0, _RewritingFinder(module_name))
     module = importlib.import_module(module_name)
     test = getattr(module, name).service_test

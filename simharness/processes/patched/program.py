@@ -40,6 +40,7 @@ from simharness.processes.python import (
     randomness,
     real,
     unhandled,
+    unmocked,
     waiters,
 )
 from simharness.processes.python.debugger import Debugger
@@ -86,6 +87,7 @@ class Program:
         output.install(self.log)
         unhandled.install(self._failures)
         deadlocks.install(threading.get_ident)
+        unmocked.protect_modules()
 
     def run(self, channel: Channel) -> NoReturn:
         """Run the program that the engine names. When it has ended, the process continues as the machine's kernel."""

@@ -124,9 +124,9 @@ class GuestStalls(stall_points.StallPoints):
                 self.stop_watching(frames.frames_of(sys._getframe(1)), all_threads=True)
         elif longest_ns:
             timers_ns = None if loop is None else stall_points.timers_of(loop, monotonic_ns() + longest_ns)
-            name = waiters.name_of(
-                "thread" if loop is None else "the event loop of thread", threading.current_thread().name
-            )
+            # `current_thread` would call a mock of `get_ident`. Only greenlets and threads of C code need it.
+            thread = vars(threading)["_active"].get(threading.get_ident()) or threading.current_thread()
+            name = waiters.name_of("thread" if loop is None else "the event loop of thread", thread.name)
             delay_ns = request("stall", {"thread": name, "line": label, "code": line.quoted()}, timers_ns)
             stall_points.store_locals(profiled)
             self.sleep(delay_ns)

@@ -19,7 +19,7 @@ from pathlib import Path
 from typing import Any
 
 from simharness.processes.host.event_log import EventLog
-from simharness.processes.python import deadlocks, frames, output, unhandled, waiters
+from simharness.processes.python import deadlocks, frames, output, unhandled, unmocked, waiters
 from simharness.processes.python.debugger import Debugger
 from simharness.processes.python.debugger_protocol import DebuggerAnswer, DebuggerRequest
 from simharness.processes.python.failures import Failures
@@ -90,6 +90,7 @@ class PythonProcess:
         LIBC.signal(INTERRUPT_GUEST, self._c_handler)
         # The tracer takes the text. With `chain` the handler then raises the signal again, and that call marks the end.
         faulthandler.register(DUMP_GUEST, file=2, all_threads=False, chain=True)
+        unmocked.protect_modules()
 
     def _configure(self, start: Mapping[str, Any]) -> None:
         self._failures.tolerate = start["tolerate"]

@@ -1,0 +1,94 @@
+"""Keeps the mocks of a test away from the simulator's code in the same process.
+
+Our hooks run in the middle of the user's code, where `json.dumps` or `time.sleep` may be a mock. A hook that called it would
+fail, or use up its `side_effect`. So in a peer, a name such as `os` in our modules refers to a *view* of that module. A view
+keeps the functions and classes from before the program's start. Variables such as `sys.stdout`, and all assignments, go to the
+module itself. Our modules also get their own references to the builtins.
+
+`from os import stat` is not enough: it may run before the stand-ins are installed, freezegun replaces such names too, and
+`realpath` would still call a mock of `os.lstat`. Removing the mocks during a hook would remove them for other threads too.
+"""
+
+import builtins
+import logging
+import sys
+from functools import cache, partial
+from types import FunctionType, MethodType, ModuleType
+from typing import Any, Final
+
+_VIEWED: Final = (
+    *("asyncio", "gc", "inspect", "json", "linecache", "logging", "os", "posixpath", "signal", "socket", "sys"),
+    *("threading", "time", "traceback", "warnings"),
+)
+_OUR_PACKAGES: Final = ("simharness.processes.", "simharness.services.", "simharness.pytest_plugin.")
+_SOURCE_READERS: Final = ("linecache", "traceback")
+"""Our hooks quote lines of code with these modules, so they get views too."""
+_COPIED: Final = ("posixpath", "genericpath", "socket")
+"""Their functions call others that tests mock, such as `os.stat`. The program must see its mocks there, so we call copies."""
+_MARK: Final = "_ignores_mocks"
+_views: Final[dict[str, object]] = {}
+
+
+def protect_modules() -> None:
+    """Make our loaded modules ignore later mocks. Call this only in a peer, after the stand-ins and hooks are installed."""
+    for name, module in list(sys.modules.items()):
+        if (name.startswith(_OUR_PACKAGES) or name in _SOURCE_READERS) and name != __name__:
+            _protect(vars(module))
+
+
+def protect_logger(logger: logging.Logger) -> None:
+    """Make `info` of a logger ignore later mocks of its class, and of the clock, thread and process that a record reads."""
+    names = dict(vars(logging))
+    _protect(names)
+    initialise = _with_globals(logging.LogRecord.__init__, names)
+    names["_logRecordFactory"] = type("LogRecord", (logging.LogRecord,), {"__init__": initialise})
+    for name in ("info", "isEnabledFor", "_log", "handle", "filter", "callHandlers"):
+        setattr(logger, name, getattr(logger, name))
+    vars(logger)["makeRecord"] = MethodType(_with_globals(logging.Logger.makeRecord, names), logger)
+
+
+def _protect(names: dict[str, Any]) -> None:
+    if _MARK not in names:
+        names[_MARK] = True
+        own = {name: _unmocked(value) for name, value in names.items()}
+        names.update({name: value for name, value in vars(builtins).items() if not name.startswith("_")} | own)
+
+
+def _unmocked(value: object) -> Any:
+    """Return the view of a module, the copy of a function of `_COPIED`, or else the value."""
+    if type(value) is ModuleType and value.__name__ in _VIEWED:
+        return _view(value.__name__)
+    if type(value) is FunctionType and (module := value.__globals__.get("__name__")) in _COPIED:
+        names = _copied_globals(module)
+        _protect(names)
+        return _with_globals(value, names)
+    return value
+
+
+@cache
+def _copied_globals(module: str) -> dict[str, Any]:
+    return dict(vars(sys.modules[module]))
+
+
+def _view(name: str) -> object:
+    if name not in _views:
+        module = sys.modules[name]
+        # None of these runs Python code, which the search for stall points would see.
+        forwarding = {
+            "__getattr__": staticmethod(partial(getattr, module)),
+            "__setattr__": staticmethod(partial(setattr, module)),
+            "__dict__": vars(module),
+        }
+        kind = type(name, (), {"__slots__": (), **forwarding})
+        _views[name] = kind()  # before it is filled, because `os` and `os.path` refer to each other
+        for key, value in list(vars(module).items()):
+            is_constant = callable(value) or (name, key) in (("os", "path"), ("sys", "platform"))
+            if is_constant and not key.endswith(("__", "hook")):  # a program is meant to replace `excepthook`
+                setattr(kind, key, staticmethod(_unmocked(value)))
+    return _views[name]
+
+
+def _with_globals(function: Any, names: dict[str, Any]) -> FunctionType:
+    copy = FunctionType(function.__code__, names, None, function.__defaults__, function.__closure__)
+    copy.__kwdefaults__ = function.__kwdefaults__
+    return copy
