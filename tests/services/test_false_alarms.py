@@ -43,6 +43,10 @@ def test_arguments_settings_retry_and_eventually(case) -> None:
     assert errors_of(case("passes")) == []
 
 
+def test_the_world_calls_no_mock(case) -> None:
+    assert errors_of(case("uses_the_world_with_mocks")) == []
+
+
 def test_a_refused_write_is_no_failure_and_is_listed(case) -> None:
     run = sim.simulate(scenario_of(case("writes_where_only_root_may")))
     assert not run.trace.of_kind("ProgramFailed")
@@ -158,6 +162,14 @@ def test_an_assertion_may_be_in_an_attribute() -> None:
 
     assert all(map(only_asserts, [lambda: helpers.has_order("b"), uses_a_module]))
     assert [only_asserts(lambda: Orders.check(orders)), only_asserts(lambda: Orders.find(orders))] == [True, False]
+
+
+def test_a_lookalike_is_no_assertion() -> None:
+    def reads_assertions(report=None):
+        report.assertions.get("a")
+
+    feed = asyncio.StreamReader.feed_data  # it has an `assert` for itself
+    assert not any(map(only_asserts, [reads_assertions, lambda: feed(), lambda found=ORDERS: found.get(has_order)]))  # noqa: PLW0108  # the form under test
 
 
 def test_none_is_a_success_only_for_a_function_that_asserts() -> None:

@@ -19,6 +19,7 @@ from hypothesis import strategies as st
 from hypothesis.errors import UnsatisfiedAssumption
 
 import simharness as sim
+from tests.processes.apps.like_linux import OF_LOG_RECORDS, OTHERS, never_called
 from tests.services.apps.cases import counter, fails, get
 
 
@@ -126,3 +127,11 @@ def fails_despite_tolerate(world):
 @sim.test(sim.system(api=counter(), test={"files": {"/var/lib/app/seed.env": "variables.env"}}))
 def reads_its_own_file(world):
     assert "FILE" in Path("/var/lib/app/seed.env").read_text()
+
+
+@in_both_runtimes()
+def uses_the_world_with_mocks(world):
+    with never_called(*OF_LOG_RECORDS, *OTHERS):
+        world.eventually([True, False].pop)
+        world.logs("api")
+        world.restart("api")

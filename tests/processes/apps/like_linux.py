@@ -1,0 +1,108 @@
+"""Programs for the locks of SQLite, for pauses and for mocks."""
+
+import logging
+import os
+import select
+import socket
+import sqlite3
+import threading
+import time
+from contextlib import ExitStack, closing, contextmanager, suppress
+from unittest import mock
+
+
+def meets_a_writer(path, mode, statements):
+    """Tell whether the last statement waits for a writer. That holds its lock for a second."""
+    one, other = (sqlite3.connect(path, timeout=600, isolation_level=None, check_same_thread=False) for _ in range(2))
+    with closing(one), closing(other):
+        one.executescript(
+            f"pragma journal_mode = {mode}; create table jobs (id); insert into jobs values (1), (2), (3)"
+        )
+        other.execute("begin immediate")
+        writer = threading.Timer(1, other.execute, ["rollback"])
+        writer.start()
+        try:
+            _open_cursors = [one.execute(statement) for statement in statements]
+        except sqlite3.OperationalError:
+            return False
+        finally:
+            writer.cancel()
+            writer.join()
+        return True
+
+
+def meets_writers():
+    write, read = "delete from jobs", "select * from jobs"
+    for mode, statements, waits in (
+        ("wal", ["begin", write], True),
+        ("wal", ["begin", read, write], False),
+        ("delete", ["begin", read, write], False),
+        ("wal", [read, write], False),
+        ("delete", ["pragma journal_mode = wal"], False),
+        ("wal", ["pragma busy_timeout = 0", write], False),
+        ("wal", ["pragma busy_timeout = 100", write], False),
+        ("delete", ["pragma busy_timeout = 5000", write], True),
+    ):
+        assert meets_a_writer("db", mode, statements) == waits, (mode, statements)
+        os.remove("db")
+    print("done")
+
+
+def _two_connections():
+    """Peer `b` answers at 2 s on the second connection, and then twice on the first."""
+    if socket.gethostname() == "b":
+        server = socket.create_server(("", 8000))
+        first, second = server.accept()[0], server.accept()[0]
+        time.sleep(1.5)
+        for connection in (second, first, first):
+            connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+            connection.sendall(b"x")
+            time.sleep(0.1)
+        time.sleep(100)
+    time.sleep(0.5)
+    return [socket.create_connection(("b", 8000), timeout=3) for _ in range(2)]
+
+
+def waits_for_a_reply():
+    first, _second = _two_connections()
+    threading.Timer(1, int).start()  # it expires before the reply arrives
+    print(first.recv(2).decode())
+
+
+def polls_two_replies():
+    descriptors = [connection.detach() for connection in _two_connections()]
+    poll = select.epoll()
+    for descriptor in descriptors:
+        poll.register(descriptor, select.EPOLLIN)
+    print([descriptors.index(descriptor) for descriptor, _ in poll.poll()])
+
+
+OF_LOG_RECORDS = ("threading.current_thread", "threading.get_ident", "time.time", "time.time_ns", "os.getpid")
+OTHERS = (
+    *("threading.enumerate", "time.monotonic", "time.sleep", "json.dumps", "json.loads", "socket.socket"),
+    *("os.stat", "os.lstat", "os.getcwd", "os.readlink", "os.path.exists", "os.path.join", "os.path.abspath"),
+    *("builtins.open", "builtins.print", "builtins.max", "logging.Logger.info", "logging.getLogger", "sys.exit"),
+)
+
+
+@contextmanager
+def never_called(*names):
+    with ExitStack() as stack:
+        mocks = [stack.enter_context(mock.patch(name)) for name in names]
+        yield
+    called = [name for name, made in zip(names, mocks, strict=True) if made.called]
+    assert not called, called
+
+
+def works_with_mocks():
+    sleep, show, open_file, logger = time.sleep, print, open, logging.getLogger("app")
+    with never_called(*OTHERS):
+        logger.warning("logged")
+        with never_called(*OF_LOG_RECORDS):
+            for _ in range(3):
+                with open_file("file", "w") as file, suppress(FileExistsError):
+                    file.write("x")
+                    os.mkdir("folder")
+                sleep(0.5)
+            show('{"kind": "Printed"}')
+    print("done")

@@ -1,0 +1,44 @@
+"""The locks of SQLite, pauses and mocks act as they do without the simulator."""
+
+import _sqlite3
+import sys
+from types import SimpleNamespace
+
+import pytest
+
+from simharness.model.mutations import PeerPause, Stall
+from simharness.processes.patched.sqlite import _first_vfs
+from tests.processes.running import MS, S
+from tests.processes.runtimes import Run
+
+PAUSE = PeerPause(at_ns=S, peer="a", duration_ns=5 * S)
+
+
+def test_sqlite_decides_which_statements_wait(run: Run) -> None:
+    """An executable runs SQLite unchanged, so it checks the expected results."""
+    ran = run("like_linux:meets_writers")
+    assert ran.printed() == ["done"], ran.failures()
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="only there are the symbols of a module local")
+def test_the_table_of_sqlite_is_found_without_its_symbol() -> None:
+    assert _first_vfs(SimpleNamespace(Connection=_sqlite3.Connection)) == _first_vfs(_sqlite3)
+
+
+def test_a_reply_during_a_pause_comes_before_its_timeout(run: Run) -> None:
+    """K2."""
+    ran = run("like_linux:waits_for_a_reply", peers=("a", "b"), mutations=(PAUSE,))
+    assert ran.printed() == ["xx"], ran.failures()
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="needs epoll")
+def test_epoll_has_the_order_of_arrival_after_a_pause(run: Run) -> None:
+    ran = run("like_linux:polls_two_replies", peers=("a", "b"), mutations=(PAUSE,))
+    assert ran.printed() == ["[1, 0]"], ran.failures()
+
+
+def test_hooks_call_no_mock(run: Run) -> None:
+    stall = Stall(at_ns=700 * MS, peer="a", duration_ns=S, delay_ns=MS, prob_ppm=1_000_000)
+    ran = run("like_linux:works_with_mocks", mutations=(stall,))
+    assert ran.printed() == ["done"], ran.failures()
+    assert all(ran.of("a", kind) for kind in ("Printed", "ProgramLogged", "ProgramStalled"))
