@@ -12,8 +12,9 @@ module itself. Our modules also get their own references to the builtins.
 import builtins
 import logging
 import sys
+import threading
 from functools import cache, partial
-from types import FunctionType, MethodType, ModuleType
+from types import FunctionType, MethodType, ModuleType, SimpleNamespace
 from typing import Any, Final
 
 _VIEWED: Final = (
@@ -40,6 +41,8 @@ def protect_logger(logger: logging.Logger) -> None:
     """Make `info` of a logger ignore later mocks of its class, and of the clock, thread and process that a record reads."""
     names = dict(vars(logging))
     _protect(names)
+    # `current_thread` would call a mock of `get_ident`, and an event does not name its thread.
+    names["threading"] = SimpleNamespace(get_ident=threading.get_ident, current_thread=threading.main_thread)
     initialise = _with_globals(logging.LogRecord.__init__, names)
     names["_logRecordFactory"] = type("LogRecord", (logging.LogRecord,), {"__init__": initialise})
     for name in ("info", "isEnabledFor", "_log", "handle", "filter", "callHandlers"):
