@@ -6,14 +6,8 @@ from collections.abc import Awaitable, Callable, Generator, Iterator, Sequence
 from inspect import isawaitable
 from typing import Any
 
+from simharness.processes.python.unmocked import sleep
 from simharness.services.rejections import raise_first, rejection_of
-
-
-def sleep(seconds: float) -> None:
-    """Sleep, also while `time.sleep` is a mock. The replacement of gevent or eventlet is used, so that other greenlets run."""
-    current = vars(time)["sleep"]  # `time.sleep` is the original here; see `unmocked.py`
-    is_cooperative = str(getattr(current, "__module__", "")).startswith(("gevent.", "eventlet."))
-    (current if is_cooperative else time.sleep)(seconds)
 
 
 def growing_pauses(seconds: float, first: float = 0.05) -> Iterator[float]:

@@ -1,8 +1,9 @@
 """Finds the set-up that pytest would run around a test, and that a sweep cannot run."""
 
 from collections.abc import Mapping
-from inspect import getattr_static
+from inspect import getattr_static, getmembers_static
 from typing import Any, Final
+from unittest import TestCase
 
 from simharness.model.code_reference import load_reference
 
@@ -18,12 +19,17 @@ def has_setup(module: Mapping[str, Any]) -> bool:
     """Tell whether the globals of a module declare set-up: themselves, in a test or a class, or in their `pytest_plugins`."""
     plugins = module.get("pytest_plugins", ())
     plugins = plugins.split(",") if isinstance(plugins, str) else plugins
-    classes = [base for value in module.values() if issubclass(type(value), type) for base in value.__mro__]
+    classes = [value for value in module.values() if issubclass(type(value), type)]
     return (
         _declares_setup(module)
-        or any(_declares_setup(vars(base)) for base in classes if base.__module__ != "unittest.case")
+        or any(_declares_setup(_members(kind)) for kind in classes)
         or any(has_setup(load_reference(f"{name}:__dict__")) for name in plugins if name != "pytester")
     )
+
+
+def _members(kind: type) -> dict[str, Any]:
+    """Return the members of a class, without the empty methods that it inherits from `TestCase`."""
+    return {name: value for name, value in getmembers_static(kind) if value is not getattr_static(TestCase, name, None)}
 
 
 def _declares_setup(names: Mapping[str, Any]) -> bool:

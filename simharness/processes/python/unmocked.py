@@ -13,6 +13,7 @@ import builtins
 import logging
 import sys
 import threading
+import time
 from functools import cache, partial
 from types import FunctionType, MethodType, ModuleType, SimpleNamespace
 from typing import Any, Final
@@ -27,7 +28,7 @@ _SOURCE_READERS: Final = ("linecache", "traceback")
 _COPIED: Final = ("posixpath", "genericpath", "socket")
 """Their functions call others that tests mock, such as `os.stat`. The program must see its mocks there, so we call copies."""
 _MARK: Final = "_ignores_mocks"
-_views: Final[dict[str, object]] = {}
+_views: Final[dict[str, Any]] = {}
 
 
 def protect_modules() -> None:
@@ -48,6 +49,12 @@ def protect_logger(logger: logging.Logger) -> None:
     for name in ("info", "isEnabledFor", "_log", "handle", "filter", "callHandlers"):
         setattr(logger, name, getattr(logger, name))
     vars(logger)["makeRecord"] = MethodType(_with_globals(logging.Logger.makeRecord, names), logger)
+
+
+def sleep(seconds: float) -> None:
+    """Sleep, also while `time.sleep` is a mock. The replacement of gevent or eventlet is used, so that other greenlets run."""
+    is_cooperative = str(getattr(time.sleep, "__module__", "")).startswith(("gevent.", "eventlet."))
+    (time if is_cooperative else _views.get("time", time)).sleep(seconds)
 
 
 def _protect(names: dict[str, Any]) -> None:
