@@ -6,6 +6,7 @@ from collections.abc import Awaitable, Callable, Generator, Iterator, Sequence
 from inspect import isawaitable
 from typing import Any
 
+from simharness.processes.python.unmocked import sleep
 from simharness.services.rejections import raise_first, rejection_of
 
 
@@ -62,7 +63,7 @@ class Attempts:
                     return self._run_async(result)
                 if self._is_good(result):
                     return result
-            time.sleep(self._next_pause(result))
+            sleep(self._next_pause(result))
 
     async def _run_async(self, first: Awaitable[Any] | None) -> Any:
         while True:
