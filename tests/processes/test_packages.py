@@ -1,9 +1,15 @@
-"""Packages from PyPI run as they are, and the same way twice. Those that are not installed are skipped."""
+"""Packages from PyPI run as they are, and the same way twice. Those that are not installed are skipped.
+
+`.ci/nightly packages` installs all of them, and forbids skips.
+"""
 
 import importlib.util
+import re
 
 import pytest
 
+from simharness.extension import UnavailableError
+from tests.documents import ROOT
 from tests.processes.running import run
 
 
@@ -52,9 +58,17 @@ from tests.processes.running import run
 )
 def test_a_package_runs_unmodified(program: str, package: str, peers: int, line: str) -> None:
     if importlib.util.find_spec(package) is None:
-        pytest.skip(f"{package} is not installed")
+        raise UnavailableError(f"{package} is not installed")
     names = tuple(f"n{number}" for number in range(peers))
-    ran = run(program, peers=names, seconds=15)
+    config = {"max_busy_calls": 2_000_000} if package == "irc" else {}  # its server polls without a pause
+    ran = run(program, peers=names, seconds=15, **config)
     assert ran.failures() == []
     assert line in [text for name in names for text in ran.printed(name)]
-    assert run(program, peers=names, seconds=15).digest == ran.digest
+    assert run(program, peers=names, seconds=15, **config).digest == ran.digest
+
+
+def test_the_nightly_job_installs_the_documented_versions() -> None:
+    page = ROOT.joinpath("docs/systems/tested_software.md").read_text("utf-8").partition("## Servers")[0]
+    listed = {f"{name.lower()}=={version}" for name, version in re.findall(r"[|,] ([\w-]+) (\d[\d.]+)", page)}
+    assert listed
+    assert listed <= set(ROOT.joinpath("tests/processes/apps/requirements.txt").read_text("utf-8").split())
