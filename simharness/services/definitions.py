@@ -200,7 +200,7 @@ def service(
         ready_seconds: The test fails if the service is not ready after so many virtual seconds.
         executable: Run the system as Linux executables. Pass True if Python code starts processes or has sockets in C.
         install: How to install the command. With this text, a missing command skips the test; without it, the test fails.
-        settings: Settings of programs and executables: `files`, `tolerate`, `power_loss`, `stop_signal` and others.
+        settings: Settings of programs and executables: `files`, `tolerate`, `outage_errors`, `power_loss` and others.
 
     Raises:
         InputError: If an argument has a wrong type or value.
@@ -247,7 +247,7 @@ def service(
 
 
 _SETTINGS: Final = (
-    *("files", "tolerate", "power_loss", "stop_signal"),
+    *("files", "tolerate", "outage_errors", "power_loss", "stop_signal"),
     *("preload", "writable", "thread_order", "turn_seconds", "max_busy_calls", "decoder"),
 )
 _COMPOSE_NAMES: Final = {"depends_on": "after", "environment": "env", "healthcheck": "ready", "volumes": "files"}
@@ -276,8 +276,8 @@ def system(
             during the start, such as two replicas that both run a migration.
         timeout_seconds: The test fails if its function has not returned after so many virtual seconds, from the start on.
         test: Settings of the peer that runs the test function, with the names that `service` has for them: `env`, `env_file`,
-            `files`, `writable`, `tolerate`, `preload`, `thread_order`, `turn_seconds`, `max_busy_calls`, `decoder`, `executable`
-            and `faults`.
+            `files`, `writable`, `tolerate`, `preload`, `thread_order`, `turn_seconds`, `max_busy_calls`, `decoder`, `executable`,
+            `outage_errors` and `faults`.
         services: The results of `service`, or of a preset such as `postgres`. A test of a library has none.
 
     Raises:

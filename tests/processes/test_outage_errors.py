@@ -1,34 +1,42 @@
 """Which errors an outage can cause (ruling SV4)."""
 
 import errno
+import gzip
 import json
+import multiprocessing
 import pickle
 import socket
 import sqlite3
 from contextlib import closing
-from urllib.error import HTTPError
+from urllib.error import HTTPError, URLError
 
 import pytest
 
 from simharness.model.mutations import ClockOffset, DiskFull, GiveCommand, PeerPause
 from simharness.model.program_events import Symptom
 from simharness.processes.host.outages import Outages
-from simharness.processes.python.outage_errors import is_disk_error, is_outage_error
+from simharness.processes.python.outage_errors import (
+    declare_outage_errors,
+    is_disk_error,
+    is_exit_after_bug,
+    is_outage_error,
+    unknown_class,
+)
 from tests.services.apps import cases
 from tests.services.test_runs import scenario_of
 
 
-class DatabaseError(Exception):
-    """The classes of a driver, as PEP 249 names them."""
+class Error(Exception):
+    """Stand-ins for the classes of psycopg. `tests/outages/` has the real ones."""
 
     sqlstate = None
 
 
-class OperationalError(DatabaseError):
+class OperationalError(Error):
     pass
 
 
-class IntegrityError(DatabaseError):
+class IntegrityError(Error):
     pass
 
 
@@ -40,8 +48,20 @@ class PoolTimeoutError(Exception):
     pass
 
 
-for _kind in (DatabaseError, OperationalError, IntegrityError, ConnectorError, PoolTimeoutError):
-    _kind.__module__ = "pytest"  # any installed package
+for _kind in (Error, OperationalError, IntegrityError, ConnectorError, PoolTimeoutError):
+    _kind.__module__ = "psycopg"
+MySQLError = type("OperationalError", (Exception,), {"__module__": "pymysql"})
+KombuError = type("OperationalError", (Exception,), {"__module__": "kombu.exceptions"})
+
+LIBRARY = """
+def wraps(error):
+    try:
+        raise error
+    except Exception:
+        raise ConnectionError
+"""
+library = {}
+exec(compile(LIBRARY, pytest.__file__, "exec"), library)  # noqa: S102  # as part of an installed package
 
 
 class IncompleteOrderError(Exception):
@@ -96,6 +116,25 @@ def recovers(recovery, *args):
         recovery(*args)
 
 
+def handles(error, handler, *args):
+    try:
+        throw(error)
+    except type(error):
+        handler(*args)
+
+
+def member_from_group():
+    member = TimeoutError()
+    return caused(member, ExceptionGroup("", [member]))
+
+
+def reads_closed_pipe():
+    reader, writer = multiprocessing.Pipe()
+    writer.close()
+    with reader:
+        reader.recv()
+
+
 def wrong_column():
     with closing(sqlite3.connect(":memory:")) as database, pytest.raises(sqlite3.OperationalError) as raised:
         database.execute("select missing")
@@ -108,20 +147,33 @@ OUTAGES = {
     "full disk": lambda: OSError(errno.ENOSPC, ""),
     "full disk of PostgreSQL": lambda: caused(ConnectorError(), with_state(OperationalError, "53100")),
     "lookup": socket.gaierror,
-    "class of a client": PoolTimeoutError,
+    "wrapper alone": KombuError,
+    "source in an attribute": lambda: URLError(TimeoutError()),
+    "reply that is cut off": lambda: caught(library["wraps"], ValueError()),
+    "after a cache miss": lambda: caught(handles, KeyError(), library["wraps"], OSError()),
+    "member that is raised from its group": member_from_group,
     "own class with a real base": PaymentsDownError,
     "503": lambda: HTTPError("", 503, "", None, None),
-    "closed by the peer": lambda: caught(throw, EOFError()),
+    "closed by the peer": lambda: caught(reads_closed_pipe),
     "lost by a driver": OperationalError,
     "shutdown of PostgreSQL": lambda: with_state(OperationalError, "57P01"),
-    "lost by MySQL": lambda: OperationalError(2013, ""),
+    "lost by MySQL": lambda: MySQLError(2013, ""),
     "wrapped": lambda: caused(ConnectorError(), OperationalError()),
-    "503 of an own client": lambda: UpstreamError(503),
     "from a group": lambda: caused(RuntimeError(), ExceptionGroup("", [TimeoutError()])),
     "translated": lambda: caught(translates),
 }
 BUGS = {
     "plain": RuntimeError,
+    "unknown class of a client": PoolTimeoutError,
+    "503 of an unknown client": lambda: UpstreamError(503),
+    "torn gzip": lambda: caught(gzip.decompress, gzip.compress(b"data")[:-9]),
+    "wrapper of an unknown error": lambda: caused(KombuError(), RuntimeError()),
+    "wrapped mistake of a library": lambda: caught(library["wraps"], UnboundLocalError()),
+    "mistake between outages": lambda: caused(ConnectionError(), caused(TypeError(), TimeoutError())),
+    "mistake as an argument": lambda: ConnectionError(AttributeError()),
+    "mistake in a wrapped group": lambda: caused(ConnectionError(), ExceptionGroup("", [TimeoutError(), NameError()])),
+    "mistake that a helper wraps": lambda: caught(handles, KeyError(), throw, ConnectionError()),
+    "mistake before a failed rollback": lambda: caught(handles, TypeError(), library["wraps"], OSError()),
     "own status": LedgerError,
     "from a group with a bug": lambda: caused(RuntimeError(), ExceptionGroup("", [TimeoutError(), KeyError()])),
     "missing file": lambda: OSError(errno.ENOENT, ""),
@@ -134,7 +186,7 @@ BUGS = {
     "duplicate key": IntegrityError,
     "serialization": lambda: with_state(OperationalError, "40001"),
     "column of SQLite": wrong_column,
-    "column of MySQL": lambda: OperationalError(1054, ""),
+    "column of MySQL": lambda: MySQLError(1054, ""),
     "wrapped column": lambda: caused(OperationalError(), wrong_column()),
     "wrapped duplicate": lambda: caused(ConnectorError(), IntegrityError()),
     "wrapped mistake": lambda: caused(ConnectionError(), caught(throw, KeyError())),
@@ -147,6 +199,26 @@ BUGS = {
 @pytest.mark.parametrize("name", [*OUTAGES, *BUGS])
 def test_an_error_is_judged_by_its_class_its_code_and_its_source(name: str) -> None:
     assert is_outage_error((OUTAGES | BUGS)[name]()) is (name in OUTAGES)
+
+
+def test_a_declared_class_excuses_no_bad_request_and_no_mistake() -> None:
+    declare_outage_errors([unknown_class(caused(ConnectorError(), UpstreamError(503))), "builtins.KeyError"])
+    try:
+        assert is_outage_error(UpstreamError(503))
+        others = [UpstreamError(404), ConnectorError(), caused(UpstreamError(503), NameError()), KeyError()]
+        assert not any(map(is_outage_error, others))
+    finally:
+        declare_outage_errors([])
+
+
+@pytest.mark.parametrize("name", ["plain", "torn JSON", "serialization", "wrapped mistake"])
+def test_no_class_is_suggested_for_a_known_bug(name: str) -> None:
+    assert unknown_class(BUGS[name]()) == ""
+
+
+def test_an_exit_for_a_mistake_of_a_library_is_a_bug() -> None:
+    assert is_exit_after_bug(caught(library["wraps"], UnboundLocalError()).__context__)
+    assert not is_exit_after_bug(caught(library["wraps"], RuntimeError()).__context__)
 
 
 def test_the_errors_of_a_disk_are_told_from_other_outages() -> None:

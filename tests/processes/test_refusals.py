@@ -73,6 +73,7 @@ def test_a_program_that_cannot_be_loaded_is_refused(entry: str, message: str) ->
         ({"entry": "json.tool", "writable": ["/no/such/place"]}, "writable[0]", "there is no file or directory"),
         ({"entry": "json.tool", "turn_seconds": 0}, "turn_seconds", "must be an integer from 1 to 3600"),
         ({"entry": "json.tool", "decoder": "json.tool:main"}, "decoder", "is imported outside the simulation"),
+        ({"entry": "json.tool", "outage_errors": ["Down"]}, "outage_errors[0]", "must name a class with its module"),
         ({"entry": "json.tool", "decoder": "json"}, "decoder", "must name a function"),
         ({"entry": "json.tool", "entri": ""}, "entri", "unknown field"),
     ],

@@ -81,6 +81,9 @@ class Outages:
             return dict(failure)
         symptom = Symptom(failure["symptom"]) if failure.get("symptom") in list(Symptom) else None
         if objection := self._objection(peer, symptom, faults, mutations, now_ns):
+            name = failure.get("unknown_class")
+            if name and not self._objection(peer, Symptom.OUTAGE_ERROR, faults, mutations, now_ns):
+                objection = f'its class is not a known outage error. If it is one, give {peer} outage_errors=["{name}"]'
             return {**failure, "not_excused": objection}
         return {**failure, "kind": PROGRAM_ERROR_TOLERATED, "excuse": Excuse.OUTAGE.value}
 

@@ -84,6 +84,7 @@ class ProgramHost(MachineHost):
             seed=seed,
             thread_order=config["thread_order"],
             tolerate=tuple(config["tolerate"]),
+            outage_errors=tuple(config.get("outage_errors") or ()),
             instance=context.instance,
             now_ns=now_ns,
             boot_ns=boot_ns,

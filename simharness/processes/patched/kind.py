@@ -18,7 +18,7 @@ from simharness.model.program_events import (
     PROGRAM_KIND,
 )
 from simharness.processes.host import measured_coverage
-from simharness.processes.host.machine_config import MachineConfig
+from simharness.processes.host.machine_config import MachineConfig, check_outage_errors
 from simharness.processes.host.machine_host import MachineKind, check_forwarded_ports, check_real_paths
 from simharness.processes.host.module_search import (
     SEARCHED,
@@ -97,6 +97,7 @@ def _wrong_code_names(config: Mapping[str, Any]) -> Iterator[tuple[str, str]]:
 def _errors(config: Mapping[str, Any]) -> Iterator[tuple[str, str]]:
     """Yield (field, rule) for each name or path that is wrong."""
     yield from check_real_paths(config)
+    yield from check_outage_errors(config)
     yield from _wrong_code_names(config)
     for index, name in enumerate(config["tolerate"]):
         if not _TOLERATED.fullmatch(name):

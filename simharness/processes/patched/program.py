@@ -46,7 +46,7 @@ from simharness.processes.python.debugger import Debugger
 from simharness.processes.python.failures import Failures
 from simharness.processes.python.frames import CodeOrigin, SourceLine
 from simharness.processes.python.inspection import Reason, inspect_process
-from simharness.processes.python.outage_errors import is_exit_after_bug
+from simharness.processes.python.outage_errors import declare_outage_errors, is_exit_after_bug
 from simharness.processes.python.thread_tracing import trace_threads
 
 _SIGNAL_STATUS: Final = 128
@@ -113,6 +113,7 @@ class Program:
         frames.set_entry(start.entry)
         sys.path[:0] = start.python_path
         self._failures.tolerate = start.tolerate
+        declare_outage_errors(start.outage_errors)
         self._turns.add_stalls = ProgramStalls(self._scheduler, self.log, stalls).add
         self._turns.reseed = partial(self._reseed, order, stalls)
         self._turns.at_last_turn = self._inspect

@@ -10,7 +10,7 @@ from simharness.processes.host.event_log import EventLog
 from simharness.processes.python import frames
 from simharness.processes.python.error_marks import ErrorMark, add_mark, has_mark
 from simharness.processes.python.frames import CodeOrigin, SourceLine
-from simharness.processes.python.outage_errors import is_disk_error, is_exit_after_bug, is_outage_error
+from simharness.processes.python.outage_errors import is_disk_error, is_exit_after_bug, is_outage_error, unknown_class
 
 _UNREAD: Final = " (unread)"
 
@@ -67,6 +67,7 @@ class Failures:
             traceback=(f"{context}\n" if context else "") + _traceback(error, at),
             tolerate=_signature(cause, at),  # the whole class could hide other errors
             **symptom_field(_symptom(cause)),
+            **({"unknown_class": name} if (name := unknown_class(cause)) else {}),
         )
         self.after_error(cause, self._log.text(signature))
 

@@ -1,121 +1,165 @@
 """Tells the errors that an outage causes, such as a lost connection, from those that show a bug (ruling SV4).
 
-It imports no client. It reads what clients have in common: error codes, and the words in the names of their classes.
+An error often arrives in wrappers, so it is judged together with its sources: the errors that it was raised from. It is an
+outage error if `outage_table.py` lists one of them as an outage, and none is a bad request or a programming error.
+A class that the table lacks excuses nothing. Its name or message would only be a guess: `httpx.TransportError` covers a bad URL.
 """
 
-import errno
-import re
-import socket
 import sys
-from collections.abc import Sequence
-from contextlib import suppress
+from collections.abc import Iterator, Mapping, Sequence
 from dis import opmap
-from http import HTTPStatus
 from types import TracebackType
-from typing import Final
+from typing import Final, TypeVar
 
 from simharness.model.service_test import MISTAKES
 from simharness.processes.python.frames import CodeOrigin, SourceLine, lines_of
+from simharness.processes.python.outage_table import (
+    OUTAGE_TABLE,
+    SOURCE_ATTRIBUTES,
+    Meaning,
+    declared_by_user,
+    is_transient_status,
+)
+from simharness.processes.python.outage_table import grpc_status as grpc_status  # noqa: PLC0414  # exported
+from simharness.processes.python.outage_table import http_status as http_status  # noqa: PLC0414  # exported
 
-_DISK_ERRNOS: Final = (errno.ENOSPC, errno.EIO)
-_ERRNOS: Final = (
-    *(errno.ENETDOWN, errno.ENETUNREACH, errno.ENETRESET, errno.EHOSTDOWN, errno.EHOSTUNREACH, errno.ENOTCONN),
-    errno.EADDRINUSE,  # the port of the last process
-    *_DISK_ERRNOS,
-)
-_CLASS_NAME: Final = re.compile(
-    r"Connect(?!or)|Disconnect|Timeout|TimedOut|Deadline|Unavailable|Unreachable|Network|Transport|Incomplete|SSLEOF|ClusterDown"
-)
-"""Such as `redis.ConnectionError`, `httpx.TransportError` or `psycopg_pool.PoolTimeout`. A `Connector` wraps any error."""
-_HTTP_STATUSES: Final = (HTTPStatus.REQUEST_TIMEOUT, HTTPStatus.TOO_MANY_REQUESTS)
-"""The two errors of a client after which the same request may succeed."""
-_GRPC_STATUSES: Final = ("UNAVAILABLE", "DEADLINE_EXCEEDED", "CANCELLED")
-_DB_API_BASES: Final = ("DatabaseError", "InterfaceError")
-_DB_API_OUTAGES: Final = ("OperationalError", *_DB_API_BASES)
-"""The classes of PEP 249 that drivers raise for a lost connection."""
-_SQLSTATES: Final = ("08", "53", "57", "58", "25P03", "25006", "55P03")
-"""Connection, resources, shutdown or cancellation, I/O; an idle transaction's timeout, a read-only standby, a lock's timeout."""
-_DISK_SQLSTATES: Final = ("53100", "58030")
-"""A full disk, and an I/O error."""
-_DISK_SQLITE_CODES: Final = ("SQLITE_IOERR", "SQLITE_FULL")
-_SQLITE_CODES: Final = ("SQLITE_BUSY", "SQLITE_LOCKED", *_DISK_SQLITE_CODES)
-_MYSQL_CODES: Final = (1040, 1053, 1205, 2002, 2003, 2006, 2013)
-"""Too many connections, shutdown, a lock's timeout; a connection that is refused or lost."""
+_Row = TypeVar("_Row")
 _RAISE: Final = opmap["RAISE_VARARGS"]
+_PARSE_ERRORS: Final = (ValueError, LookupError)
+"""A client may get these from a reply that is cut off."""
+_MISSES: Final = (*_PARSE_ERRORS, AttributeError, ImportError, NotImplementedError)
+"""Correct code catches these and does something else, such as a query after a cache miss."""
+_declared: list[str] = []
+
+
+def declare_outage_errors(names: Sequence[str]) -> None:
+    """Apply the setting `outage_errors` to this process."""
+    _declared[:] = names
 
 
 def is_outage_error(error: BaseException) -> bool:
     """Tell whether an error, or one that it was raised from, says that a peer, the network or the disk was not available."""
-    chain = _chain_of(error)
-    if type(error) in MISTAKES or any(map(_is_own_mistake, chain)):
-        return False
-    try:
-        return _says_outage(chain)
-    except Exception:  # noqa: BLE001  # the attributes of an error may be properties that fail
-        return False
+    return _judge(error) in (Meaning.OUTAGE, Meaning.DISK)
 
 
 def is_disk_error(error: BaseException) -> bool:
-    """Tell whether an outage error, or one that it was raised from, says that a disk is full or fails."""
-    with suppress(Exception):  # the attributes of an error may be properties that fail
-        return any(
-            (isinstance(link, OSError) and link.errno in _DISK_ERRNOS)
-            or _sqlstate(link) in _DISK_SQLSTATES
-            or getattr(link, "sqlite_errorname", "").startswith(_DISK_SQLITE_CODES)
-            for link in _chain_of(error)
-        )
-    return False
+    """Tell whether an error is an outage error that says that a disk is full or fails."""
+    return _judge(error) is Meaning.DISK
 
 
-def _chain_of(error: BaseException) -> list[BaseException]:
-    """Return an error and those that it was raised from, the innermost last."""
-    chain = [error]
-    while (source := _source_of(chain[-1])) is not None and all(source is not known for known in chain):
-        chain.append(source)
-    return chain
-
-
-def _library_class_names(error: BaseException) -> list[str]:
-    """Return the names of an error's class and bases, without the program's own. `IncompleteOrderError` is no outage."""
-    return [kind.__name__ for kind in type(error).__mro__ if _is_from_library(kind)]
-
-
-def _is_from_library(kind: type) -> bool:
-    package = kind.__module__.partition(".")[0]
-    if package == "__main__":  # the entry of the program, even if the simulator has loaded it
-        return False
-    # A class of C code may name a module that does not exist, or one without a file.
-    for name in (kind.__module__, package):
-        if file := getattr(sys.modules.get(name), "__file__", None):
-            return not SourceLine(file, 0, "").is_own
-    return package in sys.stdlib_module_names
+def unknown_class(error: BaseException) -> str:
+    """Return the entry of `outage_errors` that would make this an outage error; an empty string if there is none to suggest."""
+    if _judge(error) is not Meaning.UNKNOWN:
+        return ""
+    # The innermost class is the narrowest. One of the standard library, such as `RuntimeError`, would excuse too much.
+    names = [qualified_names(type(link))[0] for link in reversed(_chain_of(error))]
+    return next((name for name in names if name.partition(".")[0] not in sys.stdlib_module_names), "")
 
 
 def is_exit_after_bug(error: BaseException | None) -> bool:
-    """Tell whether a process exits for an error of the project that no outage causes. `error` is the one that it is handling.
+    """Tell whether a process exits for a bug. `error` is the one that it is handling.
 
     Many a `main` catches every error, logs it and exits with 1. That must not excuse what would fail without the handler.
-    The errors of libraries do not count: gunicorn raises one of its own when a worker cannot reach the database.
+    In libraries only programming errors count: gunicorn raises an error of its own when a worker cannot reach the database.
     """
     while isinstance(error, SystemExit):
         error = error.__context__
     if not isinstance(error, Exception):
         return False
+    if _has_mistake(error):
+        return True
     return any(line.origin is CodeOrigin.PROJECT for line in lines_of(error)) and not is_outage_error(error)
 
 
-def _is_own_mistake(error: BaseException) -> bool:
-    """Tell whether an error is a bug, whatever wraps it. A library may get a `ValueError` from a reply that is cut off."""
-    is_own = any(line.is_own for line in lines_of(error)[-1:])
-    return isinstance(error, ImportError) or (type(error) in MISTAKES and is_own)
+def asks_for_retry(value: object) -> bool:
+    """Tell whether a response, or an error of an HTTP client, has a status after which a client tries again."""
+    return is_transient_status(http_status(value))
 
 
-def _says_outage(chain: Sequence[BaseException]) -> bool:
-    # The driver's error is the innermost. SQLAlchemy and Django wrap it in a class of the same name, but without its code.
-    for link in reversed(chain):
-        if _has_code(link) or any(name in _DB_API_BASES for name in _library_class_names(link)):
-            return _is_database_outage(link)
-    return any(map(_is_outage, chain))
+def qualified_names(kind: type) -> list[str]:
+    """Return the name of a class in its module, and then in each parent package that exports it."""
+    module = str(kind.__module__)
+    names = [f"{module}.{kind.__qualname__}"]
+    while module := module.rpartition(".")[0]:
+        # `getattr` of the name could make a lazy package import something.
+        if getattr(sys.modules.get(module), "__dict__", {}).get(kind.__name__) is kind:
+            names.append(f"{module}.{kind.__name__}")
+    return names
+
+
+def _find_row(error: BaseException, *tables: Mapping[str, _Row]) -> _Row | None:
+    """Return the row of the nearest class of an error. For one class, the first table wins."""
+    classes = map(qualified_names, type(error).__mro__)
+    return next((table[name] for names in classes for table in tables for name in names if name in table), None)
+
+
+def _judge(error: BaseException, groups: Sequence[BaseException] = ()) -> Meaning:
+    """Return what an error and its sources say together. A member of one of the enclosing `groups` may be raised from it."""
+    if _has_mistake(error):
+        return Meaning.BAD_REQUEST
+    meanings = [_meaning_of(link, groups) for link in _chain_of(error) if not _is_among(link, groups)]
+    for meaning in (Meaning.BAD_REQUEST, Meaning.DISK, Meaning.OUTAGE):
+        if meaning in meanings:
+            return meaning
+    return Meaning.OUTAGE if meanings[-1:] == [Meaning.WRAPPER] else Meaning.UNKNOWN
+
+
+def _meaning_of(error: BaseException, groups: Sequence[BaseException]) -> Meaning:
+    if isinstance(error, BaseExceptionGroup):  # each member must be an outage error
+        members = [_judge(member, [*groups, error]) for member in error.exceptions]
+        return min(members, key=(Meaning.BAD_REQUEST, Meaning.UNKNOWN, Meaning.DISK, Meaning.OUTAGE).index)
+    rule = _find_row(error, dict.fromkeys(_declared, declared_by_user), OUTAGE_TABLE) or Meaning.UNKNOWN
+    try:
+        return rule if isinstance(rule, Meaning) else rule(error)
+    except Exception:  # noqa: BLE001  # the attributes of an error may be missing, or properties that fail
+        return Meaning.UNKNOWN
+
+
+def _has_mistake(error: BaseException) -> bool:
+    """Tell whether an error is, wraps or has replaced a programming error."""
+    found = [error]
+    for outer in found:  # the list grows during the loop
+        found += [inner for inner in _unhandled_in(outer) if not _is_among(inner, found)]
+    return any(map(_is_mistake, found))
+
+
+def _is_mistake(error: BaseException) -> bool:
+    return type(error) in (*MISTAKES, SyntaxError) or isinstance(error, ImportError | NameError)
+
+
+def _unhandled_in(error: BaseException) -> Iterator[BaseException]:
+    """Yield the errors that this one wraps or has replaced, except those that correct code expects."""
+    if isinstance(error, BaseExceptionGroup):
+        yield from error.exceptions
+    wrapped = [inner for inner in (_source_of(error), *error.args) if isinstance(inner, BaseException)]
+    yield from (inner for inner in wrapped if not (isinstance(inner, _PARSE_ERRORS) and _stays_in_library(inner)))
+    context = error.__context__
+    if context is None or _is_among(context, wrapped):
+        return
+    # The code of an `except` or `finally` block has failed. If that is a `raise` of the program, it may be a helper that wraps.
+    raised_at = _raise_statement(error)
+    may_wrap = error.__traceback__ is None or (raised_at is not None and SourceLine.of(raised_at.tb_frame).is_own)
+    is_miss = isinstance(context, _MISSES) and (bool(wrapped) or not may_wrap)
+    if not is_miss and not (isinstance(context, (*_MISSES, TypeError)) and _stays_in_library(context)):
+        yield context
+
+
+def _stays_in_library(error: BaseException) -> bool:
+    """Tell whether a library has both raised and caught an error."""
+    lines = lines_of(error)
+    return bool(lines) and not any(line.is_own for line in lines)
+
+
+def _is_among(error: BaseException, errors: Sequence[BaseException]) -> bool:
+    return any(error is other for other in errors)
+
+
+def _chain_of(error: BaseException) -> list[BaseException]:
+    """Return an error and those that it was raised from, the innermost last."""
+    chain = [error]
+    while (source := _source_of(chain[-1])) is not None and not _is_among(source, chain):
+        chain.append(source)
+    return chain
 
 
 def _source_of(error: BaseException) -> BaseException | None:
@@ -123,6 +167,9 @@ def _source_of(error: BaseException) -> BaseException | None:
 
     Other errors in such a block have a context too. But they are bugs of the recovery code, such as a failed import.
     """
+    kept = vars(error).get(_find_row(error, SOURCE_ATTRIBUTES) or "")
+    if error.__cause__ is None and isinstance(kept, BaseException):
+        return kept
     context, raised_at = error.__context__, _raise_statement(error)
     if error.__cause__ is not None or context is None or context.__traceback__ is None or raised_at is None:
         return error.__cause__
@@ -135,67 +182,3 @@ def _raise_statement(error: BaseException) -> TracebackType | None:
     while entry is not None and entry.tb_next is not None:
         entry = entry.tb_next
     return entry if entry is not None and entry.tb_frame.f_code.co_code[entry.tb_lasti] == _RAISE else None
-
-
-def _is_outage(error: BaseException) -> bool:
-    if isinstance(error, BaseExceptionGroup):
-        return all(map(is_outage_error, error.exceptions))
-    if http_status(error) >= HTTPStatus.BAD_REQUEST and not _has_fixed_status(error):
-        return asks_for_retry(error)
-    if name := grpc_status(error):
-        return name in _GRPC_STATUSES
-    raised_at = _raise_statement(error)
-    if type(error) is EOFError:  # protocols raise it for a closed connection; the C code of `pickle` for a torn file
-        return raised_at is not None
-    if type(error) is OSError and error.errno is None:  # asyncio and anyio, if all addresses of a name have failed
-        return raised_at is not None and not SourceLine.of(raised_at.tb_frame).is_own
-    if isinstance(error, socket.gaierror) or (isinstance(error, OSError) and error.errno in _ERRNOS):
-        return True
-    return any(map(_CLASS_NAME.search, _library_class_names(error)))
-
-
-def _has_fixed_status(error: BaseException) -> bool:
-    """Tell whether a class of the project sets a status. Its server answers with that status; no other server has sent it."""
-    own = [vars(kind) for kind in type(error).__mro__ if not _is_from_library(kind)]
-    return any(isinstance(fields.get("status_code", fields.get("status")), int) for fields in own)
-
-
-def _has_code(error: BaseException) -> bool:
-    return bool(_sqlstate(error)) or hasattr(error, "sqlite_errorname")
-
-
-def _sqlstate(error: BaseException) -> str:
-    """Return the SQLSTATE of psycopg, asyncpg or pg8000; an empty text if the error does not come from a server."""
-    fields = error.args[0] if error.args and isinstance(error.args[0], dict) else {}
-    code = getattr(error, "sqlstate", None) or getattr(error, "pgcode", None) or fields.get("C")
-    return code if isinstance(code, str) else ""
-
-
-def _is_database_outage(error: BaseException) -> bool:
-    """Judge by the code if there is one. In SQLite and MySQL, an unknown column is an `OperationalError` too."""
-    if name := getattr(error, "sqlite_errorname", ""):
-        return name.startswith(_SQLITE_CODES)
-    if error.args and isinstance(error.args[0], int):
-        return error.args[0] in _MYSQL_CODES
-    if code := _sqlstate(error):
-        return code.startswith(_SQLSTATES)
-    return type(error).__name__ in _DB_API_OUTAGES or "OperationalError" in _library_class_names(error)
-
-
-def http_status(value: object) -> int:
-    """Return the status of a response, or of an error of an HTTP client; 0 if it has none."""
-    response = getattr(value, "response", value)
-    status = getattr(response, "status_code", getattr(response, "status", None))
-    return status if isinstance(status, int) else 0
-
-
-def asks_for_retry(value: object) -> bool:
-    """Tell whether a response, or an error of an HTTP client, has a status after which a client tries again."""
-    status = http_status(value)
-    return status >= HTTPStatus.INTERNAL_SERVER_ERROR or status in _HTTP_STATUSES
-
-
-def grpc_status(error: BaseException) -> str:
-    """Return the name of the status of an error of gRPC; an empty text for other errors."""
-    code = getattr(error, "code", None)
-    return getattr(code(), "name", "") if callable(code) else ""

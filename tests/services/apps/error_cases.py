@@ -12,11 +12,11 @@ import simharness as sim
 COMMAND = "python -m tests.services.apps.troubled"
 
 
-def in_both_runtimes(**commands):
+def in_both_runtimes(options=(), **commands):
     def define(function):
         for runtime in ("program", "executable"):
             services = {
-                name: sim.service(command, ready=80, executable=runtime == "executable")
+                name: sim.service(command, ready=80, executable=runtime == "executable", **dict(options))
                 for name, command in {"api": COMMAND, **commands}.items()
             }
 
@@ -44,6 +44,18 @@ def outage(world):
     world.start("db")
     world.start("api")
     get("offline", "handled")
+
+
+@in_both_runtimes()
+def unknown_class(world):
+    world.restart("api")
+    get("pay")
+
+
+@in_both_runtimes({"outage_errors": ["__main__.GatewayTimeoutError"]})
+def declared_class(world):
+    world.restart("api")
+    get("pay")
 
 
 @in_both_runtimes()

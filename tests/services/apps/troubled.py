@@ -51,6 +51,14 @@ def offline():
     raise ConnectionError("the database is down")
 
 
+class GatewayTimeoutError(Exception):
+    pass
+
+
+def pay():
+    raise GatewayTimeoutError
+
+
 def print_event():
     logger = logging.getLogger("json")
     logger.addHandler(logging.StreamHandler(sys.stdout))
@@ -75,6 +83,7 @@ ACTIONS = {
     "event": lambda: logging.info({"kind": "Charged"}),
     "db": lambda: urlopen("http://db/", timeout=1).close(),
     "offline": offline,
+    "pay": pay,
     "json": print_event,
     "exit": lambda: os._exit(3),
     "column": lambda: sqlite3.connect(":memory:").execute("select missing"),

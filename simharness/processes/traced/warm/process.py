@@ -26,6 +26,7 @@ from simharness.processes.python.failures import Failures
 from simharness.processes.python.frames import COMMAND_CODE
 from simharness.processes.python.hooks import before
 from simharness.processes.python.inspection import Inspection, Reason, inspect_process
+from simharness.processes.python.outage_errors import declare_outage_errors
 from simharness.processes.python.thread_tracing import trace_threads
 from simharness.processes.traced.guest import CALL_GUEST, DUMP_GUEST, INTERRUPT_GUEST, LIBC, ThreadState, request
 from simharness.processes.traced.warm import guest_coverage, guest_random, lock_holders, process_end
@@ -93,6 +94,7 @@ class PythonProcess:
 
     def _configure(self, start: Mapping[str, Any]) -> None:
         self._failures.tolerate = start["tolerate"]
+        declare_outage_errors(start["outage_errors"])
         guest_random.offer()
         process_end.watch(start["stop_signal"], self._inspect)
         debugger = Debugger(_ask_engine, _time_stopped)
