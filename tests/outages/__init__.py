@@ -1,0 +1,1 @@
+"""The table of outage errors, checked against real clients and servers."""
