@@ -14,6 +14,7 @@ from simharness.model.service_test import TEST_PEER, TEST_REJECTED, Rejection
 
 _NOTES: Final[Mapping[str, str]] = {
     Rejection.ASSUME: "`assume` rejects this example",
+    Rejection.NOTHING_TO_JUDGE: "a checker has nothing to judge: {}",
     Rejection.SKIP: "the test function skips: {}",
     Rejection.XFAIL: "the test function expects to fail: {}",
     Rejection.EXIT: "the test function ends pytest: {}",

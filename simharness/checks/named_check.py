@@ -7,6 +7,7 @@ import msgspec
 
 from simharness.checks.checker import Checker, EvidenceRef
 from simharness.model.assertions import Assertion, SafetyAssertion
+from simharness.model.checker_results import CheckerResults, mark_read
 from simharness.model.checks import SAFETY_MARK, CheckResult, Event, Trace
 from simharness.model.code_reference import reference_of
 from simharness.model.errors import ArgumentError, InputError
@@ -66,8 +67,9 @@ class NamedCheck(Assertion, frozen=True, kw_only=True, tag=False, tag_field=None
         """
         function: Any = import_check(self.kind)
         try:
-            with side_effects_limited():
+            with side_effects_limited(), CheckerResults().tracking() as results:
                 result: Any = function(Trace(trace.scenario, list(trace.events)), **self.parameters)
+                mark_read(result)
         except BaseException as error:  # `SystemExit` included: a check must not end the command
             if isinstance(error, InputError) or is_interrupt(error):
                 raise
@@ -77,6 +79,8 @@ class NamedCheck(Assertion, frozen=True, kw_only=True, tag=False, tag_field=None
             if isinstance(getattr(result, "violations", None), CheckResult):
                 rule = "returned a CheckResult inside a CheckResult; write `return sim.unique_per_key(...)`"
             raise ArgumentError(self.kind, rule)
+        if results.problem and result.checked and not result.violations:
+            raise ArgumentError(self.kind, results.problem)
         return CheckResult(*result)
 
 

@@ -7,6 +7,7 @@ from typing import Any, Final, NamedTuple, TypeVar, overload
 
 import msgspec
 
+from simharness.model.checker_results import mark_read, must_be_read
 from simharness.model.fault_ends import active_after, over_ns
 from simharness.model.mutations import GiveCommand, Mutation
 from simharness.model.scenario import Scenario
@@ -83,6 +84,35 @@ class CheckResult(NamedTuple):
     checked: int
     violations: Sequence[Event]
 
+    def __bool__(self) -> bool:
+        """Refuse `assert result`, which would hold for any tuple."""
+        raise TypeError(
+            "a CheckResult has no truth value. Return it from a check, or write `assert not result.violations`"
+        )
+
+
+class _TrackedResult(CheckResult):
+    """Notes each way to read the violations."""
+
+    def __getattribute__(self, name: str) -> Any:
+        if name == "violations":
+            mark_read(self)
+        return super().__getattribute__(name)
+
+    def __iter__(self) -> Any:
+        return iter((self.checked, self.violations))
+
+    def __getitem__(self, index: Any) -> Any:
+        return (*self,)[index]
+
+    def __repr__(self) -> str:
+        return repr(CheckResult._make(super().__iter__()))
+
+
+def tracked_result(checked: int, violations: Sequence[Event]) -> CheckResult:
+    """Return the result of a built-in check. An example that calls the check must read it."""
+    return must_be_read(_TrackedResult(checked, violations))
+
 
 def unique_per_key(
     events: Sequence[Event], *, key: Callable[[Event], Any], value: Callable[[Event], Any]
@@ -107,7 +137,7 @@ def unique_per_key(
         before = first.setdefault(key(event), event)
         if value(before) != value(event):
             violations += [event, before]
-    return CheckResult(len(events), violations)
+    return tracked_result(len(events), violations)
 
 
 Function = TypeVar("Function", bound=Callable[..., CheckResult])

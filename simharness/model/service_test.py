@@ -50,6 +50,8 @@ class Rejection(StrEnum):
     """Why a test stops without a verdict."""
 
     ASSUME = "assume"
+    NOTHING_TO_JUDGE = "nothing to judge"
+    """A checker has had nothing to judge. This counts as a failed `assume`."""
     SKIP = "skip"
     XFAIL = "xfail"
     EXIT = "exit"

@@ -4,7 +4,7 @@ from collections.abc import Callable
 
 from simharness.checks.histories.consistency import MAX_STEPS, Judgement, is_linearizable, is_sequentially_consistent
 from simharness.checks.histories.operations import EVENT, read_operations
-from simharness.model.checks import CheckResult, Trace, check
+from simharness.model.checks import CheckResult, Trace, check, tracked_result
 
 
 @check(safety=True)
@@ -42,11 +42,11 @@ def _judge_run(run: Trace, judge: Callable[..., Judgement], model: str, max_step
     operations = read_operations((event.host, event.event) for event in events)
     judgement = judge(operations, model, max_steps=max_steps)
     if judgement.outcome == "Inconclusive":
-        return CheckResult(0, ())
+        return tracked_result(0, ())
     indices = sorted(index for cited in judgement.operations for index in (cited.start, cited.end) if index is not None)
     # The last answer shows the violation, so it is the time of the failure. Its call comes next: a terminal shows few lines.
     first = indices[-1:] + [cited.start for cited in judgement.operations if cited.end == indices[-1]]
-    return CheckResult(
+    return tracked_result(
         sum(operation.end is not None for operation in operations),
         [events[index] for index in dict.fromkeys(first + indices)],
     )

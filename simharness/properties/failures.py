@@ -21,6 +21,7 @@ from simharness.model.interactions import Site
 from simharness.model.kind import PeerFacts
 from simharness.model.mutations import Stall, as_table, kind_of
 from simharness.model.program_events import PROCESS_KINDS, PROGRAM_FAILED, failure_title, program_report
+from simharness.model.raised import Raised
 from simharness.model.records import CALL_INTERRUPTED, EventRecord, Record
 from simharness.model.safe_repr import file_and_line, printable, responsible_frame, without_controls
 from simharness.model.scenario import PeerDecl, Scenario, mutation_counts
@@ -76,6 +77,8 @@ class Failure(msgspec.Struct, frozen=True, kw_only=True):
     label: str = ""
     """Its name in the header of its file; empty if one run does not show it."""
     evidence: tuple[str, ...] = ()
+    raised: Raised | None = None
+    """What `xfail(raises=...)` is matched against, unless a step has failed. An abort and lost determinism have none."""
     is_explained: bool = False
     """Whether `evidence` is the whole explanation. A guess at what led to the failure would then only distract."""
     claim: str = ""
@@ -166,6 +169,20 @@ def failure_error(failure: Failure, session: Session) -> PropertyFailedError:
     return failed_class(failure.kind)(failure, describe(failure, session))
 
 
+def exception_of(failure: Failure) -> BaseException | None:
+    """Return the exception behind a failure, or a stand-in for one from another process."""
+    if failure.kind == RULES_HOLD and (replayed := _replayed(failure)) and replayed.error:
+        return replayed.error.error
+    return None if failure.raised is None else failure.raised.stand_in()
+
+
+def _replayed(failure: Failure) -> Replayed | None:
+    scenario = failure.scenario
+    if failure.replayed is None and failure.kind == RULES_HOLD:
+        return next(claim.replayed(scenario) for claim in scenario.assertions if isinstance(claim, RulesHold))
+    return failure.replayed
+
+
 def describe(failure: Failure, session: Session, history: Sequence[str] = (), *, has_page: bool = True) -> str:
     """Return the text of a failure: the claim, the evidence, the steps as Python, its `history`, its file, how to replay it."""
     scenario, file = failure.scenario, f"{folder(failure, session)}/scenario.toml"
@@ -174,9 +191,7 @@ def describe(failure: Failure, session: Session, history: Sequence[str] = (), *,
     is_function = scenario.test is not None  # it has no steps, may inject faults by hand, and ends by itself
     has_steps = failure.machine and failure.kind != SHARED_STATE and not is_function
     size = ", ".join(counted[:1] if is_function else [*counted, milliseconds(scenario.duration_ns)])
-    replayed = failure.replayed
-    if replayed is None and failure.kind == RULES_HOLD:
-        replayed = next(claim.replayed(scenario) for claim in scenario.assertions if isinstance(claim, RulesHold))
+    replayed = _replayed(failure)
     lines = [
         failure.headline,
         *([f"  claim: {failure.claim}"] if failure.claim else []),
@@ -365,8 +380,11 @@ def of_verdicts(verdicts: Sequence[Verdict], records: Sequence[Record], **fields
         return Failure(kind=failed.kind, headline=headline, **fields)
     about = ", ".join(f"{key}={value}" for key, value in failed.parameters.items() if key != "kind")
     when = f"at {milliseconds(failed.failed_at_ns)} in {fields['property_name']}"
-    if lines := explanation_of(failed):
-        headline = f"{failed.kind}: {lines[0]} {when}"
+    lines = explanation_of(failed)
+    message = f"{failed.kind}: {lines[0]}" if lines else f"{failed.kind}({about}) is Fail"
+    fields["raised"] = Raised.of(AssertionError(message)) if error is None else _raised_in(error)
+    if lines:
+        headline = f"{message} {when}"
         return Failure(kind=failed.kind, headline=headline, evidence=tuple(lines[1:]), is_explained=True, **fields)
     events = [record for record in records if isinstance(record, EventRecord)]
     if error is not None:  # the run goes on, and later failures of programs mostly follow from the first
@@ -380,7 +398,7 @@ def of_verdicts(verdicts: Sequence[Verdict], records: Sequence[Record], **fields
         if error.host_id == TEST_PEER and scenario.test is not None:
             headline = shorten(failure_title(error.event), _MAX_COMMENT)
         return Failure(kind=failed.kind, headline=headline, evidence=(*report, *notes), **fields)
-    headline, shown = f"{failed.kind}({about}) is Fail {when}", failed.evidence_near_failure(_MAX_LINES)
+    headline, shown = f"{message} {when}", failed.evidence_near_failure(_MAX_LINES)
     return Failure(
         kind=failed.kind,
         headline=headline,
@@ -388,6 +406,14 @@ def of_verdicts(verdicts: Sequence[Verdict], records: Sequence[Record], **fields
         claim=claim_of(failed),
         **fields,
     )
+
+
+def _raised_in(failure: EventRecord) -> Raised:
+    """Return the exception of a program. A failure without one, such as a deadlock, counts as a plain `Exception`."""
+    try:
+        return msgspec.convert(failure.event.get("raised"), Raised)
+    except msgspec.ValidationError:
+        return Raised.of(Exception(failure.event.get("error")))
 
 
 def _program_failure(failed: Verdict, records: Sequence[Record]) -> EventRecord | None:

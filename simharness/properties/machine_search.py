@@ -14,6 +14,7 @@ from simharness.properties.judge import Judge
 from simharness.properties.search import ExampleRunner, Keep, Searchable, search
 from simharness.properties.settings import OwnSettings, SearchSettings, SettingError, changed_settings, sizes_of
 from simharness.properties.steps.rules_hold import reference_to
+from simharness.properties.steps.runner import tracking_checkers
 
 MIN_STEPS: Final = 8
 """The fewest steps of time in one example. Faults come between them."""
@@ -67,7 +68,14 @@ def searchable_machine(
         chosen = search_settings.hypothesis
         if machine._is_scripted:  # noqa: SLF001  # kept for this module
             chosen = settings(chosen, stateful_step_count=1 + MIN_STEPS)
-        return _hypothesis.example_runner(build, chosen, **options)
+        run_steps = _hypothesis.example_runner(build, chosen, **options)
+
+        def run_example(data: Any) -> None:
+            __tracebackhide__ = True
+            with tracking_checkers():
+                run_steps(data)
+
+        return run_example
 
     return Searchable(
         name=machine.name,

@@ -6,7 +6,8 @@ from collections.abc import Awaitable, Callable, Generator, Iterator, Sequence
 from inspect import isawaitable
 from typing import Any
 
-from simharness.services.rejections import raise_first, rejection_of
+from simharness.model.checker_results import current_results
+from simharness.services.rejections import NothingToJudge, raise_first, rejection_of
 
 
 def growing_pauses(seconds: float, first: float = 0.05) -> Iterator[float]:
@@ -49,6 +50,8 @@ class Attempts:
     ) -> None:
         self._function, self._is_good, self._is_fatal, self._failure = function, is_good, is_fatal, failure
         self._seconds, self._pauses = seconds, growing_pauses(seconds)
+        self._unread_before = list(current_results().unread)
+        self._rejection: NothingToJudge | None = None
 
     def run(self) -> Any:
         """Return the good result, or a coroutine if the function returns one."""
@@ -60,7 +63,7 @@ class Attempts:
             else:
                 if is_pending(result):
                     return self._run_async(result)
-                if self._is_good(result):
+                if self._accepts(result):
                     return result
             time.sleep(self._next_pause(result))
 
@@ -72,11 +75,23 @@ class Attempts:
             except Exception as error:  # noqa: BLE001  # as above
                 result = error
             else:
-                if self._is_good(result):
+                if self._accepts(result):
                     return result
             await asyncio.sleep(self._next_pause(result))
 
+    def _accepts(self, result: object) -> bool:
+        try:
+            return self._is_good(result)
+        except NothingToJudge as rejection:
+            self._rejection = rejection
+            return False
+
     def _next_pause(self, last: object) -> float:
+        # A failed attempt may end before it has read all its checkers.
+        current_results().keep_only(self._unread_before)
+        last, self._rejection = self._rejection or last, None
+        if isinstance(last, NothingToJudge) and (pause := next(self._pauses, None)) is not None:
+            return pause  # a later attempt may have something to judge
         error = last if isinstance(last, Exception) else None
         if error is not None and (rejection_of(error) or self._is_fatal(error)):
             raise error

@@ -8,6 +8,10 @@ from hypothesis.errors import UnsatisfiedAssumption
 from simharness.model.service_test import Rejection
 
 
+class NothingToJudge(UnsatisfiedAssumption):
+    """Rejects an example in which a checker has nothing to judge. Its message is the note of the checker."""
+
+
 def rejection_of(error: BaseException) -> tuple[Rejection, BaseException] | None:
     """Return why an exception stops the test without a verdict, and the exception that says so; None if it is an error.
 
@@ -16,7 +20,10 @@ def rejection_of(error: BaseException) -> tuple[Rejection, BaseException] | None
     if isinstance(error, BaseExceptionGroup):
         members = [rejection_of(member) for member in error.exceptions]
         return members[0] if all(members) else None
-    causes: dict[type, Rejection] = {UnsatisfiedAssumption: Rejection.ASSUME}
+    causes: dict[type, Rejection] = {
+        NothingToJudge: Rejection.NOTHING_TO_JUDGE,
+        UnsatisfiedAssumption: Rejection.ASSUME,
+    }
     # These modules are slow to import, and a test that uses one has done so.
     if unittest := sys.modules.get("unittest"):
         causes[unittest.SkipTest] = Rejection.SKIP

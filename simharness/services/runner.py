@@ -22,6 +22,7 @@ from typing import Any
 from _pytest.assertion.rewrite import rewrite_asserts  # pytest has no public way to rewrite outside a session
 from hypothesis.configuration import set_hypothesis_home_dir
 
+from simharness.model.checker_results import CheckerResults
 from simharness.model.plain_values import decode
 from simharness.model.service_test import (
     TEST_BEGAN,
@@ -31,10 +32,11 @@ from simharness.model.service_test import (
     ServiceTestDecl,
 )
 from simharness.model.world_requests import BeginExample, GetTest
+from simharness.processes.python.failures import Failures
 from simharness.processes.python.hooks import before
 from simharness.processes.python.stall_gate import STALL_GATE
 from simharness.properties._hypothesis import aimed_draws
-from simharness.services.rejections import rejection_of
+from simharness.services.rejections import NothingToJudge, rejection_of
 from simharness.services.world import World, call, record, record_return
 
 
@@ -113,6 +115,13 @@ class _GlobalRandom:
             random.seed()  # from the random bytes of the system, which now depend on the example
 
 
+def _finish(results: CheckerResults) -> None:
+    if results.problem:
+        Failures.of_process.add("unread result", results.problem)
+    else:
+        record_return()
+
+
 def main() -> None:
     """Run a test. An error of its function ends this program, which fails the run."""
     STALL_GATE.is_open = False  # the world opens it
@@ -135,6 +144,7 @@ def main() -> None:
     positional = (world,) if test.takes_world else ()
     world._start_all()  # noqa: SLF001  # no API for users
     _watch_threads(world)
+    CheckerResults.current = results = CheckerResults(NothingToJudge)
     try:
         # `assume` and `note` need draws. Both functions have one event loop, because an async client is bound to its loop.
         with aimed_draws(notes), closing(asyncio.Runner()) as loop:
@@ -161,7 +171,7 @@ def main() -> None:
     if result is not None:
         raise TypeError(f"{name} returns {result!r}, which nothing checks; write `assert ...`")
     world._check_blocks()  # noqa: SLF001  # as above
-    atexit.register(record_return)  # Python first waits for the threads of the test, which may still fail
+    atexit.register(_finish, results)  # Python first waits for the threads of the test, which may still fail
 
 
 if __name__ == "__main__":

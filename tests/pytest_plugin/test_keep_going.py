@@ -77,7 +77,7 @@ def test_ctrl_c_reports_all_failures_so_far(tmp_path: Path) -> None:
 
 @pytest.mark.slow
 def test_an_expected_failure_does_not_end_the_first_search(tmp_path: Path) -> None:
-    marker = "pytest.mark.xfail(raises=pytest.RaisesExc(AssertionError, match='Error: frequent'))(TwoBugs)"
+    marker = "pytest.mark.xfail(raises=pytest.RaisesExc(AssertionError, match='^frequent'))(TwoBugs)"
     code, text = session(tmp_path, more=marker)
     assert (code, "Error: rare" in text, "Error: frequent" in text, records(tmp_path)) == (1, True, False, 2), text
 
@@ -90,7 +90,7 @@ import pytest
 from hypothesis import strategies as st
 import simharness as sim
 
-@pytest.mark.xfail(raises=pytest.RaisesExc(AssertionError, match="Error: known"))
+@pytest.mark.xfail(raises=pytest.RaisesExc(AssertionError, match="^known"))
 @sim.test(number=st.integers(0, 1000))
 def test_small(number):
     assert number == 0, "known" if number < 3 else "other"
@@ -99,12 +99,6 @@ def test_small(number):
     assert (done.returncode, "Error: other" in done.stdout) == (1, True), done.stdout
     (file,) = tmp_path.glob(".simharness/failures/*/scenario.toml")
     assert "# reproduces: AssertionError: other" in file.read_text("utf-8")
-
-
-@pytest.mark.slow
-def test_a_marker_that_would_accept_any_failure_is_refused(tmp_path: Path) -> None:
-    code, text = session(tmp_path, more="pytest.mark.xfail(raises=AssertionError)(TwoBugs)")
-    assert (code, "Name the failure" in text) == (1, True), text
 
 
 def test_a_failure_with_further_faults_is_a_repeat() -> None:

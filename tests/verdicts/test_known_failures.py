@@ -215,7 +215,7 @@ _EXPECTED = """
         assert self.now_ns < 0
 
 import pytest
-pytest.mark.xfail(raises=pytest.RaisesExc(AssertionError, match="^holds fails"))(NothingLost)
+pytest.mark.xfail(raises=AssertionError)(NothingLost)
 """
 
 

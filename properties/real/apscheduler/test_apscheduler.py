@@ -2,6 +2,7 @@ import time
 from urllib.request import urlopen
 
 import pytest
+from apscheduler.jobstores.base import JobLookupError
 from apscheduler.schedulers.background import BackgroundScheduler
 from settings import options
 
@@ -19,8 +20,8 @@ background = system_of("python background.py", ready=8000)
 blocking = system_of("python blocking.py", ready="starting")
 
 
-def known(message):
-    return pytest.mark.xfail(raises=pytest.RaisesExc(AssertionError, match=message), strict=False, reason="findings/")
+def known(message, error=AssertionError):
+    return pytest.mark.xfail(raises=pytest.RaisesExc(error, match=message), strict=False, reason="findings/")
 
 
 def post(path):
@@ -51,7 +52,7 @@ def test_jobs_go_on_after_errors_of_the_store(world):
     assert_jobs_still_run(world)
 
 
-@known("^JobLookupError")
+@known("^.No job by the id", JobLookupError)
 @sim.test(background)
 def test_a_date_job_runs_once_across_shutdowns(world):
     """A job with the trigger `date` runs just once, and `shutdown` waits for running jobs.
@@ -69,7 +70,7 @@ def test_a_date_job_runs_once_across_shutdowns(world):
     assert sim.total_queue(names, runs(world), exactly_once=True), "a job is lost or repeated"
 
 
-@known("it has got its stop signal, and has not ended")
+@known("it has got its stop signal, and has not ended", Exception)
 @sim.test(background)
 def test_shutdown_ends_when_the_running_jobs_do(world):
     """`shutdown` waits until the running jobs have finished, and then returns.
@@ -83,7 +84,7 @@ def test_shutdown_ends_when_the_running_jobs_do(world):
     assert_jobs_still_run(world)
 
 
-@known("it has got its stop signal, and has not ended")
+@known("it has got its stop signal, and has not ended", Exception)
 @sim.test(blocking)
 def test_stored_jobs_survive_a_restart(world):
     """Jobs in a persistent store survive restarts of the scheduler.

@@ -36,7 +36,7 @@ def ends(world, result):
 
 
 @pytest.mark.xfail(
-    raises=pytest.RaisesExc(AssertionError, match="^AssertionError: (the body of a chord|a message is lost)"),
+    raises=pytest.RaisesExc(AssertionError, match="^(the body of a chord|a message is lost)"),
     strict=False,
     reason="findings/chord_claim_abandoned, findings/message_lost_after_brpop",
 )
@@ -60,7 +60,7 @@ def test_a_chord_ends(world):
 
 
 @pytest.mark.xfail(
-    raises=pytest.RaisesExc(AssertionError, match="^AssertionError: (a chord never ends)"),
+    raises=pytest.RaisesExc(AssertionError, match="^(a chord never ends)"),
     strict=False,
     reason="findings/chord_lost_with_pool_process",
 )

@@ -21,8 +21,8 @@ system = sim.system(
 )
 
 
-def known(message):
-    return pytest.mark.xfail(raises=pytest.RaisesExc(AssertionError, match=message), strict=False, reason="findings/")
+def known(message, error=AssertionError):
+    return pytest.mark.xfail(raises=pytest.RaisesExc(error, match=message), strict=False, reason="findings/")
 
 
 def post(path):

@@ -35,7 +35,7 @@ system = sim.system(
 
 
 @pytest.mark.xfail(
-    raises=pytest.RaisesExc(AssertionError, match="^AssertionError: an update is lost"),
+    raises=pytest.RaisesExc(AssertionError, match="^an update is lost"),
     strict=False,
     reason="findings/if_match_lost_update",
 )
@@ -59,7 +59,7 @@ def test_if_match_loses_no_update(world):
 
 
 @pytest.mark.xfail(
-    raises=pytest.RaisesExc(AssertionError, match="^AssertionError: (an acknowledged record|a failed batch) is"),
+    raises=pytest.RaisesExc(AssertionError, match="^(an acknowledged record|a failed batch) is"),
     strict=False,
     reason="findings/batch_acknowledges_rollback",
 )
@@ -90,7 +90,7 @@ def test_a_batch_is_one_transaction(world):
 
 
 @pytest.mark.xfail(
-    raises=pytest.RaisesExc(AssertionError, match="^AssertionError: a change is never synchronised"),
+    raises=pytest.RaisesExc(AssertionError, match="^a change is never synchronised"),
     strict=False,
     reason="findings/since_misses_change",
 )

@@ -13,7 +13,7 @@ single = sim.system(db=sim.mongodb(power_loss=True), prepare=create_collection)
 
 
 @pytest.mark.xfail(
-    raises=pytest.RaisesExc(AssertionError, match="^AssertionError: an acknowledged write is lost"),
+    raises=pytest.RaisesExc(AssertionError, match="^an acknowledged write is lost"),
     strict=False,
     reason="findings/majority_write_lost",
 )

@@ -26,7 +26,7 @@ def deployment(arguments, replicas=1):
 
 
 def known_bug(message, finding):
-    raises = pytest.RaisesExc(AssertionError, match=f"^AssertionError: {message}")
+    raises = pytest.RaisesExc(AssertionError, match=f"^{message}")
     return pytest.mark.xfail(raises=raises, strict=False, reason=f"findings/{finding}")
 
 

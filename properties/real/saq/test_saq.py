@@ -23,7 +23,7 @@ system = sim.system(
 
 
 def known_bug(message, *findings):
-    raises = pytest.RaisesExc(AssertionError, match=f"^AssertionError: {message}")
+    raises = pytest.RaisesExc(AssertionError, match=f"^{message}")
     return pytest.mark.xfail(raises=raises, strict=False, reason=", ".join(f"findings/{name}" for name in findings))
 
 

@@ -30,7 +30,7 @@ async def keep_busy(seconds):
 
 
 @pytest.mark.xfail(
-    raises=pytest.RaisesExc(AssertionError, match="^AssertionError: (a result is lost|a task waits)"),
+    raises=pytest.RaisesExc(AssertionError, match="^(a result is lost|a task waits)"),
     strict=False,
     reason="findings/result_lost, findings/idle_worker_never_claims",
 )
@@ -64,7 +64,7 @@ async def send(name):
 
 
 @pytest.mark.xfail(
-    raises=pytest.RaisesExc(AssertionError, match="^AssertionError: (a scheduled task never runs)"),
+    raises=pytest.RaisesExc(AssertionError, match="^(a scheduled task never runs)"),
     strict=False,
     reason="findings/schedule_not_sent_again",
 )
@@ -90,7 +90,7 @@ async def schedule_hourly(world):
 
 
 @pytest.mark.xfail(
-    raises=pytest.RaisesExc(AssertionError, match="^AssertionError: (an hourly task runs again)"),
+    raises=pytest.RaisesExc(AssertionError, match="^(an hourly task runs again)"),
     strict=False,
     reason="findings/interval_forgotten",
 )

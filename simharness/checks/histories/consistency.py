@@ -2,7 +2,7 @@
 
 from collections.abc import Iterable, Sequence
 from operator import attrgetter
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -11,6 +11,7 @@ from simharness.checks.histories.models import Model, ModelState, resolve_model,
 from simharness.checks.histories.operations import Operation, normalize_history
 from simharness.checks.histories.search import GaveUpError, Search, bits
 from simharness.model.assertions import Outcome
+from simharness.model.checker_results import current_results, mark_read, must_be_read
 
 MAX_STEPS: Final = 300_000
 """Steps of the search for each key: about a second."""
@@ -20,6 +21,9 @@ _MAX_SHOWN: Final = 20
 
 class Judgement(Struct, frozen=True):
     """The verdict on a history. It is true only for `Pass`, and its text explains it.
+
+    A simulated test fails if it reads neither the truth value nor the `outcome`. If there was nothing to judge, reading it
+    rejects the example, as `assume` does. In a property only the truth value does that, so an invariant can compare `outcome`.
 
     Example:
         >>> write = sim.Operation(client="a", call="write", argument=1, start=0, end=1)
@@ -35,17 +39,34 @@ class Judgement(Struct, frozen=True):
     """One sentence with the reason."""
     operations: tuple[Operation, ...] = ()
     """After `Fail`: a few operations, by their starts. In every possible order, the result of at least one of them is wrong."""
+    is_vacuous: bool = False
+    """Whether it is `Inconclusive` because there was nothing to judge."""
 
     def __bool__(self) -> bool:
         """Tell whether the outcome is `Pass`."""
+        self._read(may_reject=True)
         return self.outcome == "Pass"
+
+    if not TYPE_CHECKING:  # else a type checker would accept any attribute
+
+        def __getattribute__(self, name: str) -> object:
+            """Note each read of the outcome."""
+            if name == "outcome":
+                self._read(may_reject=not current_results().may_inspect)
+            return object.__getattribute__(self, name)
+
+    def _read(self, *, may_reject: bool) -> None:
+        mark_read(self)
+        if self.is_vacuous and may_reject and (rejection := current_results().rejection):
+            raise rejection(self.note)
 
     def __str__(self) -> str:
         """Return the outcome, the reason, and a line for each of the last operations."""
         lines = [f"  {operation}  [{operation.start} to {operation.end}]" for operation in self.operations]
         if len(lines) > _MAX_SHOWN:
             lines[:-_MAX_SHOWN] = [f"  ({len(lines) - _MAX_SHOWN} earlier operations)"]
-        return "\n".join([f"{self.outcome}: {self.note}", *lines])
+        outcome = object.__getattribute__(self, "outcome")  # printing a judgement does not check it
+        return "\n".join([f"{outcome}: {self.note}", *lines])
 
     def __repr__(self) -> str:
         """Return the text in one line, which pytest shows for a plain `assert`."""
@@ -81,7 +102,7 @@ def is_linearizable(
           b: read() -> None  [2 to 3]
     """
     searches = _searches_by_key(normalize_history(history), resolve_model(model), by_client=False)
-    return _judge(searches, max_steps, by_client=False)
+    return must_be_read(_judge(searches, max_steps, by_client=False))
 
 
 def is_sequentially_consistent(
@@ -103,9 +124,10 @@ def is_sequentially_consistent(
     operations = normalize_history(history)
     searches = _searches_by_key(operations, resolve_model(model), by_client=True)
     alone = _judge(searches, max_steps, by_client=True)
-    if not alone or len(searches) == 1:
-        return alone
-    return _judge([Search(operations, by_client=True, model=_together(searches))], max_steps, by_client=True)
+    if alone.is_vacuous or not alone or len(searches) == 1:
+        return must_be_read(alone)
+    together = Search(operations, by_client=True, model=_together(searches))
+    return must_be_read(_judge([together], max_steps, by_client=True))
 
 
 def _searches_by_key(operations: Sequence[Operation], model: Model, *, by_client: bool) -> list[Search]:
@@ -150,7 +172,9 @@ def _judge(searches: Sequence[Search], max_steps: int, *, by_client: bool) -> Ju
         note = f"{max_steps} steps neither found nor ruled out an order of {len(undecided[0].operations)} operations"
         return Judgement("Inconclusive", f"{note}. Raise max_steps, or use more keys or fewer clients")
     if not any(_could_fail(search) for search in searches):
-        return Judgement("Inconclusive", "no read was answered, so nothing was tested. Read each key at the end")
+        return Judgement(
+            "Inconclusive", "no read was answered, so nothing was tested. Read each key at the end", is_vacuous=True
+        )
     return Judgement("Pass", "a valid order explains all operations")
 
 

@@ -5,6 +5,7 @@ from collections.abc import Hashable, Iterable, Mapping
 from typing import Final
 
 from simharness.checks.histories.consistency import Judgement
+from simharness.model.checker_results import must_be_read
 
 _MAX_SHOWN: Final = 10
 
@@ -46,10 +47,12 @@ def total_queue(
         "duplicated": [item for item in seen - allowed if exactly_once and item in allowed],
     }
     if reasons := [f"{reason}: {_list_items(items)}" for reason, items in wrong.items() if items]:
-        return Judgement("Fail", "; ".join(reasons))
+        return must_be_read(Judgement("Fail", "; ".join(reasons)))
     if not required:
-        return Judgement("Inconclusive", "nothing was acknowledged, so nothing was tested")
-    return Judgement("Pass", f"none of {required.total()} acknowledged items is lost")
+        return must_be_read(
+            Judgement("Inconclusive", "nothing was acknowledged, so nothing was tested", is_vacuous=True)
+        )
+    return must_be_read(Judgement("Pass", f"none of {required.total()} acknowledged items is lost"))
 
 
 def total_set(

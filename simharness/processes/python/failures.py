@@ -6,6 +6,7 @@ from collections.abc import Callable, Sequence
 from typing import ClassVar, Final
 
 from simharness.model.program_events import PROGRAM_ERROR_TOLERATED, PROGRAM_FAILED, Excuse, Symptom, symptom_field
+from simharness.model.raised import Raised
 from simharness.processes.host.event_log import EventLog
 from simharness.processes.python import frames
 from simharness.processes.python.error_marks import ErrorMark, add_mark, has_mark
@@ -67,6 +68,7 @@ class Failures:
             traceback=(f"{context}\n" if context else "") + _traceback(error, at),
             tolerate=_signature(cause, at),  # the whole class could hide other errors
             **symptom_field(_symptom(cause)),
+            **({"raised": Raised.of(error).as_table()} if fatal and not tolerated else {}),
         )
         self.after_error(cause, self._log.text(signature))
 

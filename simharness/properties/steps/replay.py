@@ -10,7 +10,7 @@ from simharness.model.errors import EngineAbort
 from simharness.model.interrupts import is_interrupt
 from simharness.model.scenario import Scenario
 from simharness.properties._hypothesis import REJECTED, Draws, aimed_draws, is_possible
-from simharness.properties.steps.runner import StepRunner
+from simharness.properties.steps.runner import StepRunner, tracking_checkers
 from simharness.properties.steps.saved import SavedStep
 from simharness.properties.steps.step import CHECK, TEARDOWN, Replayed, Step, StepError, is_skip, is_step_error
 from simharness.properties.steps.values import MissingValueError, StepValues
@@ -31,7 +31,7 @@ def replay(
         draws: The source of their arguments. None takes the choices or the saved values of each step, and collects notes.
     """
     notes: list[str] = []
-    with aimed_draws(notes) if draws is None else nullcontext(draws) as source:
+    with aimed_draws(notes) if draws is None else nullcontext(draws) as source, tracking_checkers():
         machine = factory()
         source.serve(machine)
         try:

@@ -1,12 +1,14 @@
 """`StepRunner`: chooses the rules of a machine, checks its invariants, and records the steps of a user's code."""
 
 from collections.abc import Callable, Coroutine, Generator, Sequence
-from contextlib import suppress
+from contextlib import AbstractContextManager, suppress
 from functools import partial
 from typing import Any
 
 from hypothesis import strategies as st
+from hypothesis.errors import UnsatisfiedAssumption
 
+from simharness.model.checker_results import CheckerResults, current_results
 from simharness.model.errors import ArgumentError, EngineAbort
 from simharness.model.safe_repr import shown
 from simharness.properties import _hypothesis
@@ -14,6 +16,11 @@ from simharness.properties._hypothesis import Draws, Rules, is_possible
 from simharness.properties.simulation import Simulation
 from simharness.properties.steps.step import CHECK, TEARDOWN, Step, is_step_error
 from simharness.properties.strategies import pick
+
+
+def tracking_checkers() -> AbstractContextManager[object]:
+    """Track the results of the checkers that the steps of one example call."""
+    return CheckerResults(UnsatisfiedAssumption, may_inspect=True).tracking()
 
 
 class StepRunner:
@@ -92,6 +99,8 @@ class StepRunner:
         if type(self.machine).teardown in self.own_code:
             self._open(TEARDOWN)
             self._refuse_result(TEARDOWN, self.tear_down())
+        if problem := current_results().problem:
+            raise ArgumentError(self.machine.name, problem)
 
     # --- every run -------------------------------------------------------------------------------------------------
 
@@ -154,5 +163,5 @@ class StepRunner:
             try:
                 self.tear_down()
             except BaseException as error:
-                if not (is_step_error(error) or isinstance(error, EngineAbort)):
+                if not (is_step_error(error) or isinstance(error, EngineAbort | UnsatisfiedAssumption)):
                     raise

@@ -1,0 +1,93 @@
+"""Refuses a test that uses soft assertions, such as those of pytest-check (ruling SV8).
+
+A soft assertion stores its failure, and a hook of its plugin fails the test later. No hook runs in the peer of the test, so the
+failure would be lost. Hence a test may not use any plugin with a hook that can change a verdict. An import alone is allowed,
+because the other tests of the module may need it.
+"""
+
+import inspect
+import re
+import sys
+from collections.abc import Collection, Iterator
+from contextlib import suppress
+from functools import partial
+from importlib.metadata import entry_points
+from types import CodeType, FunctionType, MethodType, ModuleType
+from typing import Any, Final
+
+from simharness.model.errors import ArgumentError
+from simharness.processes.python.frames import SourceLine
+
+_VERDICT_HOOKS: Final = (
+    "pytest_runtest_call",
+    "pytest_runtest_makereport",
+    "pytest_pyfunc_call",
+    "pytest_runtest_teardown",
+)
+_REQUIRES_PYTEST: Final = re.compile(r"pytest(?![\w.-])(?!.*extra)")
+"""Tells a plugin from a library that only comes with one, such as anyio."""
+
+
+def refuse_soft_assertions(*functions: Any) -> None:
+    """Raise an `ArgumentError` if a function, or the project's code that it names, uses such a plugin."""
+    for function in filter(None, functions):
+        if plugin := verdict_plugin_among(list(_modules_used_by(function))):
+            rule = f"uses {plugin}, whose hooks do not run in the peer of the test, so a failure would be lost. Use `assert`"
+            raise ArgumentError(getattr(function, "__name__", "prepare"), rule)
+
+
+def verdict_plugin_among(modules: Collection[str]) -> str:
+    """Return the name of a plugin that can change a verdict and has one of these modules; empty if there is none."""
+    packages = {module.partition(".")[0] for module in modules} - {"simharness"}
+    for entry in entry_points(group="pytest11"):
+        if entry.module.partition(".")[0] in packages and entry.dist is not None:
+            needs_pytest = any(map(_REQUIRES_PYTEST.match, entry.dist.requires or ()))
+            if needs_pytest and any(hasattr(entry.load(), hook) for hook in _VERDICT_HOOKS):
+                return entry.dist.name
+    return ""
+
+
+def _modules_used_by(function: object) -> Iterator[str]:
+    """Yield the module of each object that a function names, directly or through the project's functions and classes."""
+    pending: list[Any] = [function]
+    seen: set[object] = set()
+    while pending:
+        value = pending.pop()
+        if type(value) is partial:
+            pending += [value.func, *value.args]
+        elif type(value) in (MethodType, staticmethod, classmethod):
+            pending.append(value.__func__)
+        elif not issubclass(type(value), type | FunctionType):  # `isinstance` would evaluate a lazy proxy
+            pending.append(type(value))
+        elif value not in seen:
+            seen.add(value)
+            if isinstance(value, type):
+                yield str(value.__module__)
+                pending += [*value.__bases__, *vars(value).values()]
+                continue
+            yield (module := value.__globals__.get("__name__", ""))
+            pending.append(inspect.unwrap(value))
+            is_own = SourceLine(value.__code__.co_filename, 0, "").is_own and not module.startswith("simharness.")
+            if is_own or value is function:
+                names = _names_in(value.__code__)
+                yield from names  # those of its own imports are among them
+                pending += [*(value.__defaults__ or ()), *_values_of(names, value)]
+
+
+def _names_in(code: CodeType) -> list[str]:
+    inner = [name for constant in code.co_consts if isinstance(constant, CodeType) for name in _names_in(constant)]
+    return [*code.co_names, *inner]
+
+
+def _values_of(names: list[str], function: FunctionType) -> list[object]:
+    """Return what the names may stand for: variables, modules, and attributes of those modules."""
+    values = [scope[name] for scope in (function.__globals__, sys.modules) for name in names if name in scope]
+    for cell in function.__closure__ or ():
+        with suppress(ValueError):  # the variable has no value yet
+            values.append(cell.cell_contents)
+    modules: set[ModuleType] = set()
+    for value in values:
+        if type(value) is ModuleType and value not in modules:
+            modules.add(value)
+            values += [vars(value)[name] for name in names if name in vars(value)]
+    return values
