@@ -91,13 +91,15 @@ class Host:
 
 KIND = sim.JsonKind("test_all:KIND", Host)
 
-class Dropped(sim.SimulationMachine):
+class Base(sim.SimulationMachine):
     scenarios, faults, max_duration_ms = sim.meshes(KIND, peers=1), sim.faults(sim.RESTART), 100
+
+class Dropped(Base):
     @invariant()
     def holds(self): sim.unique_per_key([], key=str, value=str)
 
 @xfail(raises=Late, reason="late")
-class Raises(Dropped):
+class Raises(Base):
     @invariant()
     def holds(self): raise Late
 """
@@ -116,18 +118,22 @@ _OUTCOMES = {
     "Dropped": ("failure", "nothing reads"),
     "Raises": ("skipped", "late"),
 }
+_QUICK = ["test_subclass", "test_soft", "test_printed", "Dropped", "Raises"]
+_OTHERS = [name for name in _OUTCOMES if name not in _QUICK]
 
 
 @pytest.mark.slow
-def test_each_test_has_its_outcome(tmp_path: Path) -> None:
+@pytest.mark.parametrize("names", [_QUICK, pytest.param(_OTHERS, marks=pytest.mark.nightly)], ids=["quick", "others"])
+def test_each_test_has_its_outcome(tmp_path: Path, names: list[str]) -> None:
     project(tmp_path, test_all=_TESTS, soft="def expect(value): pass\ndef pytest_runtest_makereport(): pass")
     (metadata := tmp_path / "pytest_soft-1.dist-info").mkdir()
     metadata.joinpath("METADATA").write_text("Name: pytest-soft\nVersion: 1\nRequires-Dist: pytest>=7\n")
     metadata.joinpath("entry_points.txt").write_text("[pytest11]\nsoft = soft\n")
     options = ("--sim-examples=2", "--sim-shrink-seconds=0", "--sim-jobs=1", "--hypothesis-seed=1")
-    output = run_pytest(tmp_path, *options, "--junitxml=out.xml").stdout
+    output = run_pytest(tmp_path, *options, "-k", " or ".join(names), "--junitxml=out.xml").stdout
     cases = list(ET.parse(tmp_path / "out.xml").iter("testcase"))  # noqa: S314  # pytest has written it
-    for name, wanted in _OUTCOMES.items():
+    for name in names:
+        wanted = _OUTCOMES[name]
         (case,) = [case for case in cases if name in f"{case.get('classname')} {case.get('name')}"]
         found = [(item.tag, item.get("message", "")) for item in case if item.tag != "properties"]
         assert [tag for tag, _ in found] == ([wanted[0]] if wanted else []), f"{name}\n{output}"

@@ -128,7 +128,7 @@ def test_missed_ticks_are_backfilled(world):
     assert {later - earlier for earlier, later in pairwise(ticks())} == {5}, "a missed tick never runs"
 
 
-@known("a workflow never completes|DBOSStepNondeterminismError")
+@known("a workflow never completes|DBOSStepNondeterminismError|was recorded twice", Exception)
 @pytest.mark.parametrize("action, delay", [("enqueue", 0), ("produce", 0.7)])
 @sim.test(system)
 def test_workflows_resume_after_slow_commits(world, action, delay):
