@@ -5,7 +5,7 @@ from functools import partial
 from typing import Any
 
 import pytest
-from _pytest.skipping import Xfail, evaluate_xfail_marks, xfailed_key  # pytest has no public API for these
+from _pytest.skipping import evaluate_xfail_marks  # pytest has no public way to evaluate a marker
 
 from simharness.properties.failures import PropertyFailedError, exception_of
 
@@ -16,12 +16,15 @@ def expectation_of(item: pytest.Item | None) -> Callable[[BaseException], bool] 
     return None if item is None or marker is None or marker.raises is None else partial(_matches, item, marker.raises)
 
 
-def apply_marker(item: pytest.Item, error: BaseException) -> None:
-    """Decide whether the marker expects the failure or the refusal of a search. pytest then reports that decision."""
-    if (expects := expectation_of(item)) is not None and (marker := evaluate_xfail_marks(item)) is not None:
-        item.stash[xfailed_key] = (
-            Xfail(marker.reason, marker.run, marker.strict, type(error)) if expects(error) else None
-        )
+def apply_marker(item: pytest.Item, report: pytest.TestReport, error: BaseException) -> None:
+    """Correct the outcome that pytest has given to a search that has failed or was refused."""
+    if (expects := expectation_of(item)) is None or (marker := evaluate_xfail_marks(item)) is None:
+        return
+    if expects(error):
+        report.outcome, report.wasxfail = "skipped", marker.reason
+    elif hasattr(report, "wasxfail"):
+        report.outcome = "failed"
+        del report.wasxfail
 
 
 def _matches(item: pytest.Item, raises: Any, error: BaseException) -> bool:

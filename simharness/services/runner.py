@@ -118,8 +118,7 @@ class _GlobalRandom:
 def _finish(results: CheckerResults) -> None:
     if results.problem:
         Failures.of_process.add("unread result", results.problem)
-    else:
-        record_return()
+    record_return()
 
 
 def main() -> None:
