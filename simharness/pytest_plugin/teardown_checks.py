@@ -51,7 +51,7 @@ class _Teardown:
         self.test = ""
         self._first_lines: dict[CodeType, int] = {}
         """The line at which each function has begun. A generator resumes at its `yield`."""
-        self._modules: set[str] = set()
+        self._modules: list[str] = []
         self._tracer: Any = None
 
     def begin(self) -> None:
@@ -63,7 +63,7 @@ class _Teardown:
         if _is_own(frame):
             self._first_lines.setdefault(frame.f_code, frame.f_lineno)
         elif frame.f_back is not None and _is_own(frame.f_back):
-            self._modules.add(frame.f_globals.get("__name__", ""))
+            self._modules.append(frame.f_globals.get("__name__", ""))
 
     def end(self) -> None:
         if not self.test:
