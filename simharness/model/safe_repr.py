@@ -7,6 +7,8 @@ import os
 import re
 from typing import TYPE_CHECKING, Any, Final
 
+from simharness.model.project import installed_module, is_library_file
+
 if TYPE_CHECKING:
     from traceback import FrameSummary
 
@@ -18,7 +20,6 @@ _HARNESS: Final = __file__.removesuffix("model/safe_repr.py")
 _SYSTEMS: Final = f"{_HARNESS}systems/"
 _STANDARD: Final = (os.__file__.removesuffix("os.py"), "<frozen ")
 """Files of the standard library have names that start with one of these."""
-_INSTALLED: Final = ("site-packages", "dist-packages")
 _CONTROL: Final = (
     r"\x1b\[(?:31;1|33;1|32)m(?:Fail|Abort|Inconclusive|Pass) *\x1b\[0m"  # the outcomes of runs have colours
     r"|[\x00-\x08\x0b-\x1f\x7f-\x9f\u200e\u200f\u2028-\u202e\u2066-\u2069\ud800-\udfff]"
@@ -120,18 +121,14 @@ def frames_of(error: BaseException) -> "list[FrameSummary]":
 
 
 def _is_standard(file: str) -> bool:
-    return file.startswith(_STANDARD) and not _is_installed(file)
-
-
-def _is_installed(file: str) -> bool:
-    return any(part in _INSTALLED for part in file.split("/"))
+    return file.startswith(_STANDARD) and installed_module(file) is None
 
 
 def _is_under_test(file: str) -> bool:
-    """Tell whether a file belongs neither to an installed package nor to the harness. The systems are code under test."""
+    """Tell whether a file belongs neither to a library nor to the harness. The systems are code under test."""
     if file.startswith(_HARNESS):
         return file.startswith(_SYSTEMS)
-    return not _is_installed(file)
+    return not is_library_file(file)
 
 
 def describe_exception(error: BaseException) -> str:

@@ -34,6 +34,7 @@ from simharness.model.units import NS_PER_S
 from simharness.model.world_requests import BeginExample
 from simharness.processes.python import stall_points
 from simharness.processes.python.failures import Failures
+from simharness.processes.python.frames import CodeOrigin, SourceLine
 from simharness.processes.python.stall_gate import STALL_GATE
 from simharness.pytest_plugin import plugin
 from simharness.pytest_plugin.inner_options import reset_outer_options, run_once
@@ -216,8 +217,9 @@ class _Session:
         STALL_GATE.is_open = False
 
 
-def _is_installed(module: str) -> bool:
-    return "-packages/" in str(getattr(sys.modules.get(module), "__file__", ""))
+def _is_library(module: str) -> bool:
+    file = str(getattr(sys.modules.get(module), "__file__", ""))
+    return SourceLine(file, 0, "").origin in (CodeOrigin.ENTRY_PACKAGE, CodeOrigin.PACKAGE)
 
 
 def _fail(summary: str, text: str, error: BaseException | None) -> NoReturn:
@@ -239,8 +241,8 @@ def _runner_paths(config: pytest.Config) -> Iterator[str]:
     modules = list(_RUNNERS)
     for loaded, distribution in config.pluginmanager.list_plugin_distinfo():
         name = getattr(loaded, "__name__", type(loaded).__module__)
-        # A plugin that is not among the installed packages is the project under test.
-        if _is_installed(name):
+        # A plugin that is not a library is the project under test.
+        if _is_library(name):
             modules.append(name.partition(".")[0] if "pytest" in distribution.project_name.lower() else name)
     for spec in filter(None, map(find_spec, modules)):
         yield from spec.submodule_search_locations or [str(spec.origin)]

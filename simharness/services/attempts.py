@@ -37,7 +37,7 @@ async def gather_all(awaitables: Sequence[Awaitable[Any]]) -> list[Any]:
 
 
 class Attempts:
-    """Calls a plain or an async function until its result is good."""
+    """Calls a plain or an async function until its result is good. `on_retry` gets each error or result that is discarded."""
 
     def __init__(
         self,
@@ -46,7 +46,10 @@ class Attempts:
         is_fatal: Callable[[Exception], bool],
         seconds: float,
         failure: type[Exception],
+        *,
+        on_retry: Callable[[object], None],
     ) -> None:
+        self._on_retry = on_retry
         self._function, self._is_good, self._is_fatal, self._failure = function, is_good, is_fatal, failure
         self._seconds, self._pauses = seconds, growing_pauses(seconds)
 
@@ -83,6 +86,7 @@ class Attempts:
         pause = next(self._pauses, None)
         if pause is None:
             raise self._failure(f"no success in {self._seconds} s; the last call {_describe(last)}") from error
+        self._on_retry(last)
         return pause
 
 

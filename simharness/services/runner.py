@@ -162,6 +162,7 @@ def main() -> None:
         raise TypeError(f"{name} returns {result!r}, which nothing checks; write `assert ...`")
     world._check_blocks()  # noqa: SLF001  # as above
     atexit.register(record_return)  # Python first waits for the threads of the test, which may still fail
+    atexit.register(world._wait_for_replacements)  # noqa: SLF001  # the last handler runs first
 
 
 if __name__ == "__main__":

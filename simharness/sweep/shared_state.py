@@ -23,6 +23,7 @@ from simharness.model.execution import Limits
 from simharness.model.host import Action, HostContext, HostMessage, Received, Send
 from simharness.model.kind import Kind, accepted_mutations
 from simharness.model.mutations import Restart
+from simharness.model.project import installed_module, is_library_file
 from simharness.model.scenario import Scenario
 from simharness.registry import Kinds
 from simharness.run import simulate
@@ -36,7 +37,7 @@ _REMEDY: Final = "Keep state in attributes that `__init__` sets, and write to `c
 
 
 class _Project:
-    """The modules that get copies: those that are not installed, and the packages of the host kinds, even if they are."""
+    """The modules that get copies: those of the project, and the packages of the host kinds."""
 
     def __init__(self, load_kinds: Callable[[], Kinds]) -> None:
         self.load_kinds = load_kinds
@@ -50,8 +51,8 @@ class _Project:
         if name in self._loaded_before or package == "simharness" or not issubclass(type(module), ModuleType):
             return False
         file = str(module.__dict__.get("__file__") or next(iter(module.__dict__.get("__path__", ())), ""))
-        is_installed = "-packages" in file or file.startswith(self._standard_library)
-        return bool(file) and not file.endswith(".so") and (package in self.packages or not is_installed)
+        is_library = is_library_file(file) if installed_module(file) else file.startswith(self._standard_library)
+        return bool(file) and not file.endswith(".so") and (package in self.packages or not is_library)
 
 
 class _Modules:

@@ -10,6 +10,8 @@ from itertools import takewhile
 from pathlib import Path
 from typing import Final, NamedTuple
 
+from simharness.model.project import installed_module, is_library_file
+
 SEARCHED: Final = "in the working directory or on the Python path"
 _OWN_PACKAGE: Final = f"{Path(__file__).parents[2]}{os.sep}"
 """It counts as installed in a checkout too."""
@@ -78,7 +80,7 @@ class ProgramImports(NamedTuple):
 def imports_of(module: str, settings: Settings | None = None) -> ProgramImports:
     """Return the imports of a program.
 
-    A module belongs to the program if it is outside the Python installation. `packages` also has the attributes of installed
+    A module belongs to the program if it is part of the project. `packages` also has the attributes of installed
     modules that the program uses, such as `websockets.connect`: some packages import a submodule on the first use of an attribute.
 
     `packages` ends where the program changes its environment, because the modules after that point must see the change.
@@ -178,12 +180,14 @@ def has_distributions(directory: Path) -> bool:
 
 
 def _is_of_project(module: str) -> bool:
-    """Tell whether a module exists outside the Python installation."""
+    """Tell whether a module exists and belongs to the project."""
     spec = _find(module, search_path())
     return spec is not None and not _is_installed(spec)
 
 
 def _is_installed(spec: ModuleSpec) -> bool:
+    if spec.origin is not None and spec.origin.endswith(".py") and installed_module(spec.origin):
+        return is_library_file(spec.origin)
     prefixes = (f"{sys.prefix}{os.sep}", f"{sys.base_prefix}{os.sep}", _OWN_PACKAGE)
     if spec.origin is None or not spec.origin.endswith(".py") or spec.origin.startswith(prefixes):
         return True

@@ -122,6 +122,12 @@ class Outages:
         return now_ns <= end_ns + _RECOVERY_NS
 
 
+def as_lost_worker(failure: Mapping[str, Any]) -> dict[str, Any]:
+    """Return a failure that an outage had excused, with the reason why it counts after all."""
+    reason = "it has ended a long-lived thread or task that nothing replaced. Catch the error inside the loop"
+    return {**failure, "not_excused": reason}
+
+
 def _symptoms_of(fault: Mutation) -> tuple[Symptom, ...]:
     """Return the failures that a fault can cause in a correct service.
 

@@ -17,6 +17,7 @@ from simharness.model.host import (
     HostContext,
 )
 from simharness.model.program_events import PROGRAM_FILES_UNSEEN, PROGRAM_KIND, data_lost_event
+from simharness.model.project import project_packages
 from simharness.processes.host import measured_coverage
 from simharness.processes.host.disk_calls import BeforeChange, ProgramDisk
 from simharness.processes.host.machine_host import ESCAPED, Boots, MachineHost
@@ -84,6 +85,7 @@ class ProgramHost(MachineHost):
             seed=seed,
             thread_order=config["thread_order"],
             tolerate=tuple(config["tolerate"]),
+            project_packages=project_packages(),
             instance=context.instance,
             now_ns=now_ns,
             boot_ns=boot_ns,

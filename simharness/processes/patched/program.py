@@ -110,6 +110,7 @@ class Program:
         if start.thread_order == "drawn":
             self._scheduler.draw = lambda count: order.getrandbits(32) % count
         self.log.directory = start.directory
+        frames.set_project(start.project_packages)
         frames.set_entry(start.entry)
         sys.path[:0] = start.python_path
         self._failures.tolerate = start.tolerate

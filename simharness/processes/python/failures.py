@@ -5,7 +5,15 @@ import traceback
 from collections.abc import Callable, Sequence
 from typing import ClassVar, Final
 
-from simharness.model.program_events import PROGRAM_ERROR_TOLERATED, PROGRAM_FAILED, Excuse, Symptom, symptom_field
+from simharness.model.program_events import (
+    PROGRAM_ERROR_TOLERATED,
+    PROGRAM_FAILED,
+    PROGRAM_WORKER,
+    Excuse,
+    Symptom,
+    WorkerState,
+    symptom_field,
+)
 from simharness.processes.host.event_log import EventLog
 from simharness.processes.python import frames
 from simharness.processes.python.error_marks import ErrorMark, add_mark, has_mark
@@ -41,6 +49,7 @@ class Failures:
         *,
         at: Sequence[SourceLine] = (),
         tolerated: bool = False,
+        if_excusable: Callable[[str], None] = lambda _signature: None,
     ) -> None:
         """Record an error that no code of the program handles, once.
 
@@ -49,6 +58,7 @@ class Failures:
             context: A line that says where it appeared, if its traceback does not.
             at: Its stack, if it has no traceback. Or the line that has started the code of its traceback.
             tolerated: Tolerate it, whatever the setting says.
+            if_excusable: Called with the signature if the error is a failure that an outage may excuse.
         """
         if has_mark(error, ErrorMark.RECORDED):
             return
@@ -68,7 +78,18 @@ class Failures:
             tolerate=_signature(cause, at),  # the whole class could hide other errors
             **symptom_field(_symptom(cause)),
         )
+        if fatal and not (bugs or tolerated) and (is_held or not self._log.is_closed):
+            if_excusable(signature)
         self.after_error(cause, self._log.text(signature))
+
+    def add_worker(self, state: WorkerState, signature: str) -> None:
+        """Record what has become of a long-lived thread or task, after the error with this signature."""
+        self._log.add_even_if_closed(PROGRAM_WORKER, state=state, signature=signature)
+
+    def add_retried_status(self, status: int) -> None:
+        """Record an HTTP response after which the test tries again. It fails nothing, but a Pass lists it."""
+        name = f"HTTP {status}"
+        self._log.add(PROGRAM_ERROR_TOLERATED, error=name, signature=name, traceback="", excuse=Excuse.RETRIED)
 
     def add_verdict(self, summary: str, text: str, error: BaseException | None) -> None:
         """Record that pytest has failed an existing test, with its text. Some failures have no error, such as a strict `xfail`."""
@@ -77,16 +98,14 @@ class Failures:
         if error is not None:
             self.after_error(error, signature)
 
-    def add_logged_error(self, error: BaseException, at: Sequence[SourceLine] = ()) -> None:
-        """Record an error that is handled and whose traceback is written, once. It fails nothing, but a Pass lists it."""
+    def add_handled_error(self, error: BaseException, excuse: Excuse, at: Sequence[SourceLine] = ()) -> None:
+        """Record an error that is logged or retried, once. It fails nothing, but a Pass lists it."""
         if not has_mark(error, ErrorMark.RECORDED) and not has_mark(error, ErrorMark.LISTED):
             add_mark(error, ErrorMark.LISTED)
             summary = "".join(traceback.format_exception_only(error)).strip()
             signature = _signature(_leaf_exceptions(error)[0], at)
             text = _traceback(error, at)
-            self._log.add(
-                PROGRAM_ERROR_TOLERATED, error=summary, signature=signature, traceback=text, excuse=Excuse.LOGGED
-            )
+            self._log.add(PROGRAM_ERROR_TOLERATED, error=summary, signature=signature, traceback=text, excuse=excuse)
             self.after_error(error, self._log.text(signature))
 
     def add_background_error(self, error: BaseException | None, context: str = "", **options: object) -> None:

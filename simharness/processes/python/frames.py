@@ -10,12 +10,15 @@ from pathlib import Path
 from types import FrameType
 from typing import Final, NamedTuple
 
+from simharness.model.project import installed_module, is_in_packages
+
 _STANDARD: Final = (f"{Path(os.__file__).parent}/", "<")
 """Starts of the file names of the standard library. Code made at run time, as by `dataclasses`, counts as part of it."""
 _SIMULATOR: Final = (f"{Path(__file__).parents[1]}/", f"{Path(__file__).parents[2]}/services/")
 COMMAND_CODE: Final = "<command>"
 """The file name of the code of `python -c`. Python's own name for it, `<string>`, is also that of generated code."""
 _entry_package = [""]
+_project_packages: list[str] = []
 
 
 class CodeOrigin(IntEnum):
@@ -27,6 +30,11 @@ class CodeOrigin(IntEnum):
     PACKAGE = 2
     STANDARD_LIBRARY = 3
     SIMULATOR = 4
+
+
+def set_project(packages: Sequence[str]) -> None:
+    """Count these installed packages as the project's code. The engine finds them with `project_packages`."""
+    _project_packages[:] = packages
 
 
 def set_entry(entry: str) -> None:
@@ -53,10 +61,10 @@ class SourceLine(NamedTuple):
             return CodeOrigin.SIMULATOR
         if self.file == COMMAND_CODE:
             return CodeOrigin.PROJECT
-        for directory in ("/site-packages/", "/dist-packages/"):
-            if directory in self.file:
-                package = self.file.rpartition(directory)[2].partition("/")[0].removesuffix(".py")
-                return CodeOrigin.ENTRY_PACKAGE if package == _entry_package[0] else CodeOrigin.PACKAGE
+        if (module := installed_module(self.file)) is not None:
+            if is_in_packages(module, _project_packages):
+                return CodeOrigin.PROJECT
+            return CodeOrigin.ENTRY_PACKAGE if is_in_packages(module, _entry_package) else CodeOrigin.PACKAGE
         return CodeOrigin.STANDARD_LIBRARY if self.file.startswith(_STANDARD) else CodeOrigin.PROJECT
 
     @property

@@ -3,7 +3,7 @@
 from collections.abc import Sequence
 from typing import Any, Literal, NamedTuple, TypeAlias
 
-from simharness.processes.python import deadlocks, unhandled, waiters
+from simharness.processes.python import deadlocks, long_lived, unhandled, waiters
 from simharness.processes.python.failures import Failures
 from simharness.processes.python.waiters import Threads
 
@@ -21,11 +21,12 @@ class Inspection(NamedTuple):
 
 
 def inspect_process(failures: Failures, reason: Reason, threads: Threads, futures: Sequence[Any]) -> Inspection:
-    """Record the failures that only the end shows: errors that no code has read, and a deadlock."""
+    """Record the failures that only the end shows: errors that no code has read, lost workers, and a deadlock."""
     if reason != "end":
         unhandled.add_unread_errors(failures, futures, is_killed=reason == "kill")
     all_waiters = threads.waiters + waiters.tasks_of(futures)
     deadlocks.add_deadlock(failures, all_waiters, is_idle=threads.is_idle)
     if reason != "end":
         return Inspection([], holds_errors=False)
+    long_lived.add_lost_workers()
     return Inspection(waiters.describe(all_waiters), bool(unhandled.hold_unread_errors(failures, futures)))

@@ -14,6 +14,7 @@ import traceback
 from collections.abc import Callable, Sequence
 from typing import Any, Final
 
+from simharness.model.program_events import Excuse
 from simharness.processes.python import frames
 from simharness.processes.python.failures import Failures
 from simharness.processes.python.frames import CodeOrigin, SourceLine
@@ -36,7 +37,7 @@ def install(failures: Failures) -> None:
         if is_severe and _is_unhandled(error, stack, writer):
             failures.add_background_error(error, f"{writer.function} caught this error and only logged it:", at=at)
         else:
-            failures.add_logged_error(error, at)
+            failures.add_handled_error(error, Excuse.LOGGED, at)
 
     _watch_logging(written)
     _watch_printing(written)

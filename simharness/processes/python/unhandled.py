@@ -21,7 +21,7 @@ from collections.abc import Callable, Iterable
 from types import CoroutineType
 from typing import Any, Final
 
-from simharness.processes.python import frames, logged_errors, real, start_lines
+from simharness.processes.python import frames, logged_errors, long_lived, real, start_lines
 from simharness.processes.python.failures import Failures
 from simharness.processes.python.frames import SourceLine
 from simharness.processes.python.hooks import after_import, before, replace
@@ -48,6 +48,7 @@ _NETWORK_ERRORS: Final = (OSError, EOFError)
 def install(failures: Failures) -> None:
     """Record the unhandled errors of this process from now on."""
     start_lines.install()
+    long_lived.install()
     _watch_last_resorts(failures)
     _watch_coroutines(failures)
     logged_errors.install(failures)
@@ -56,12 +57,24 @@ def install(failures: Failures) -> None:
     _watch_abandoned_work()
 
 
+def _add_death(
+    failures: Failures, work: object, error: BaseException | None, context: str = "", **options: object
+) -> None:
+    """Record the error that has ended a thread, a task or a job."""
+
+    def note(signature: str) -> None:
+        if error is not None and long_lived.classify(work, error, all_futures):
+            long_lived.note_death(work, signature)
+
+    failures.add_background_error(error, context, if_excusable=note, **options)
+
+
 # --- hooks of last resort --------------------------------------------------------------------------------------------
 
 
 def _watch_last_resorts(failures: Failures) -> None:
     def thread_failed(failure: threading.ExceptHookArgs) -> None:
-        failures.add_background_error(failure.exc_value, at=started_at(failure.thread))
+        _add_death(failures, failure.thread, failure.exc_value, at=started_at(failure.thread))
 
     def unraisable(failure: Any) -> None:
         # The finalizers of libraries often fail after their event loop is closed. The program cannot prevent that.
@@ -234,7 +247,7 @@ def _add_unread(failures: Failures, future: Any, error: BaseException | None, **
         holder = "a pool's job"
     else:
         holder, stack = "a future", [*started_at(future), getattr(future, _SET_AT)]
-    failures.add_background_error(error, f"No code read this error of {holder}:", at=stack, **options)
+    _add_death(failures, future, error, f"No code read this error of {holder}:", at=stack, **options)
 
 
 def all_futures() -> list[Any]:
@@ -248,8 +261,9 @@ def hold_unread_errors(failures: Failures, futures: Iterable[Any]) -> list[tuple
     """Return the tasks and futures that hold an unread error, each with that error, and mark the errors as held."""
     unread = [(future, error) for future in futures if (error := _unread_error(future)) is not None]
     unread = [(future, error) for future, error in unread if _is_reported(future)]
-    for _, error in unread:
+    for future, error in unread:
         failures.mark_held(error)
+        long_lived.classify(future, error, lambda: futures)  # now, because its starter may end while it runs alone
     return unread
 
 
@@ -262,6 +276,8 @@ def add_unread_errors(failures: Failures, futures: Iterable[Any], *, is_killed: 
     for future, error in sorted(unread, key=lambda pair: frames.lines_of(pair[1])):
         if not _is_about_to_be_read(future):
             _add_unread(failures, future, error, tolerated=is_killed and isinstance(error, _NETWORK_ERRORS))
+    if not is_killed:
+        long_lived.add_lost_workers()
 
 
 def _is_about_to_be_read(future: Any) -> bool:

@@ -92,6 +92,7 @@ class PythonProcess:
         faulthandler.register(DUMP_GUEST, file=2, all_threads=False, chain=True)
 
     def _configure(self, start: Mapping[str, Any]) -> None:
+        frames.set_project(start["project_packages"])
         self._failures.tolerate = start["tolerate"]
         guest_random.offer()
         process_end.watch(start["stop_signal"], self._inspect)
