@@ -79,6 +79,7 @@ def install() -> None:
 
     before(threading.Thread, "start", lambda thread: _note_start(thread, vars(thread).get("_target") or thread.run))
     watch(asyncio.BaseEventLoop, "create_task")
+    after_import("uvloop", lambda module: watch(module.Loop, "create_task"))
     after_import("concurrent.futures.thread", lambda module: watch(module.ThreadPoolExecutor, "submit"))
     os.register_at_fork(after_in_child=forked)
 
