@@ -174,6 +174,7 @@ def main() -> None:
         raise TypeError(f"{name} returns {result!r}, which nothing checks; write `assert ...`")
     world._check_blocks()  # noqa: SLF001  # as above
     atexit.register(_finish, results)  # Python first waits for the threads of the test, which may still fail
+    atexit.register(world._wait_for_replacements)  # noqa: SLF001  # the last handler runs first
 
 
 if __name__ == "__main__":

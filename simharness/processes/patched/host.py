@@ -18,6 +18,7 @@ from simharness.model.host import (
     HostContext,
 )
 from simharness.model.program_events import PROGRAM_FILES_UNSEEN, PROGRAM_KIND, data_lost_event
+from simharness.model.project import project_packages
 from simharness.processes.host import measured_coverage
 from simharness.processes.host.disk_calls import BeforeChange, ProgramDisk
 from simharness.processes.host.env_files import variables_of
@@ -90,6 +91,7 @@ class ProgramHost(MachineHost):
             thread_order=config["thread_order"],
             tolerate=tuple(config["tolerate"]),
             outage_errors=tuple(config.get("outage_errors") or ()),
+            project_packages=project_packages(),
             instance=context.instance,
             now_ns=now_ns,
             boot_ns=boot_ns,

@@ -90,6 +90,7 @@ class PythonProcess:
         unmocked.protect_modules()
 
     def _configure(self, start: Mapping[str, Any]) -> None:
+        frames.set_project(start["project_packages"])
         self._failures.tolerate = start["tolerate"]
         declare_outage_errors(start["outage_errors"])
         guest_random.offer()
