@@ -35,7 +35,15 @@ from simharness.engine.queue import (
 from simharness.model.disk import DISK_FAULT_ERRORS, CrashableDisk
 from simharness.model.errors import EngineAbort, SimharnessError
 from simharness.model.execution import DeliveryObserver, LiveEvaluator, Network, RecordSink, Termination
-from simharness.model.host import Host, HostMessage, ProcessExited, TerminationRequested, TimerFired, WorkerExited
+from simharness.model.host import (
+    Host,
+    HostMessage,
+    ProcessExited,
+    RequestLoss,
+    TerminationRequested,
+    TimerFired,
+    WorkerExited,
+)
 from simharness.model.interrupts import is_interrupt
 from simharness.model.kind import Kind
 from simharness.model.mutations import (
@@ -484,6 +492,9 @@ class Engine(HostRuntime):
 
     def _mutate(self, mutation: Mutation, index: int) -> None:  # noqa: C901  # the order of its steps is the point
         """Record a mutation, then apply it: first dropped messages, then link notices, then the effect on the host."""
+        if isinstance(mutation, RequestLoss):  # its crash has the record
+            self._apply_to_peer(self._peers[mutation.peer], mutation, index)
+            return
         peer = self._peers[mutation.peer] if isinstance(mutation, AimedMutation) else None
         if peer is not None:
             self._check_aim(mutation, index, peer)

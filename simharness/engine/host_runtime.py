@@ -43,6 +43,7 @@ from simharness.model.host import (
     HostMessage,
     Received,
     RecordEvent,
+    RequestLoss,
     ScheduleTimer,
     Send,
     SendFailed,
@@ -50,7 +51,7 @@ from simharness.model.host import (
     TimerFired,
     Wire,
 )
-from simharness.model.interactions import INTERACTION, Site, interaction_of
+from simharness.model.interactions import INTERACTION, Interaction, Site, interaction_of
 from simharness.model.interrupts import is_interrupt
 from simharness.model.kind import Kind
 from simharness.model.mutations import (
@@ -167,7 +168,7 @@ class HostRuntime:
         self._killed: set[int] = set()  # messages whose relay notices were cancelled, because their relay was killed
         self._current: PeerState | None = None
         self.event_counts = EventCounts()
-        self._latest_ports: dict[Site, int | None] = {}
+        self._latest_visits: dict[Site, Interaction] = {}
         self._triggers: list[tuple[Triggered, range]] = []
         """The mutations that wait for an event, each with its sequence numbers: one for every peer that it may hit."""
         self._without_target: list[Triggered] = []
@@ -434,7 +435,7 @@ class HostRuntime:
     def _count_visit(self, host_id: str, event: dict[str, Any]) -> None:
         """Count an interaction for its site too, because a fault can wait for a visit of that site."""
         if (interaction := interaction_of(event)) is not None:
-            self._latest_ports[interaction.site] = interaction.tcp_port
+            self._latest_visits[interaction.site] = interaction
             self.event_counts.add(interaction.site, host_id, self._now_ns)
             self._enqueue_triggered(host_id, interaction.site)
 
@@ -472,13 +473,18 @@ class HostRuntime:
         fault, site = triggered.mutation, triggered.after.site
         # Ports change with the arguments of a test. So a file names the visit, and the port is looked up in each run.
         if isinstance(fault, ConnectionFault) and site is not None and fault.other is not None and fault.port is None:
-            fault = replace(fault, port=self._latest_ports[site])
+            fault = replace(fault, port=self._latest_visits[site].tcp_port)
         mutations = resolve_targets(fault, event_ns + triggered.after.delay_ns, host_id, kinds)
         if not mutations:
             self._without_target.append(triggered)
         for number, mutation in zip(numbers, mutations, strict=False):
             heappush(self._heap, (mutation.at_ns, number, MUTATE, mutation, -1))
             self._aimed.append((triggered, mutation))
+        if isinstance(fault, ProcessExit | Restart) and fault.loses_request and site is not None:
+            visit, at_ns = self._latest_visits[site], event_ns + triggered.after.delay_ns
+            if visit.tcp_port is not None:
+                loss = RequestLoss(at_ns=at_ns, peer=visit.other_peer, other=host_id, port=visit.tcp_port)
+                heappush(self._heap, (at_ns, numbers[-1], MUTATE, loss, -1))
 
     def _mutate_later(self, mutation: Mutation) -> None:
         """Enqueue a mutation that the scenario does not declare."""

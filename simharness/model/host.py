@@ -6,7 +6,7 @@ from typing import Any, Literal, Protocol
 import msgspec
 
 from simharness.model.disk import Disk
-from simharness.model.mutations import ConnectionFault, HostFault
+from simharness.model.mutations import ConnectionFault, ConnectionReset, HostFault
 from simharness.model.rng import HostRng
 from simharness.model.scenario import PeerDecl
 
@@ -95,6 +95,10 @@ class SlowedDown(msgspec.Struct, frozen=True, gc=False):
     """
 
     factor_x100: int
+
+
+class RequestLoss(ConnectionReset, frozen=True, kw_only=True, tag="request_loss"):
+    """Makes the receiver discard a request, for `ProcessExit.loses_request`. It is part of that crash, and has no record."""
 
 
 class ProcessExited(msgspec.Struct, frozen=True, gc=False):

@@ -290,6 +290,8 @@ class ProcessExit(_Mutation, frozen=True, kw_only=True, tag="process_exit"):
     """
 
     peer: str
+    loses_request: bool | None = None
+    """After the site of a request: the sender dies before that request leaves, so it never arrives."""
 
 
 class ProcessSignal(_Mutation, frozen=True, kw_only=True, tag="process_signal"):
@@ -381,6 +383,8 @@ class Restart(_Mutation, frozen=True, kw_only=True, tag="restart"):
     peers: tuple[str, ...]
     down_ns: int
     gap_ns: int = 0
+    loses_request: bool | None = None
+    """As in `ProcessExit`."""
 
     @property
     def total_ns(self) -> int:

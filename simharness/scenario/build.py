@@ -330,6 +330,7 @@ def _mutations(
         valid, written = valid and after_valid, dict(values)
         if cls in (Partition, OneWayCut):
             _check_partition(values, complain)
+        _check_lost_request(values, after, complain)
         if after is not None:
             named = {peer: kind_of[peer].kind_tag for peer in after.peers or () if peer in kind_of}
             values = _with_peers(cls, values, _sample(values, kind_of, peers_by_kind) | named, named, complain)
@@ -479,6 +480,15 @@ def _check_partition(values: dict[str, Any], complain: Complain) -> None:
     for index, name in enumerate(values.get("peers_b", ())):
         if name in side:
             complain(f"peers_b[{index}]", f"peer {quote_text(name)} is in both groups")
+
+
+def _check_lost_request(values: dict[str, Any], after: After | None, complain: Complain) -> None:
+    """Report `loses_request` on a crash that does not hit the sender of a request."""
+    follows_request = after is not None and after.site is not None and after.site.type == "request"
+    if values.get("loses_request") and not (
+        follows_request and values.get("peers", (values.get("peer"),)) == (RECORDER,)
+    ):
+        complain("loses_request", f"needs a request as `after.site`, and {RECORDER} as the only peer")
 
 
 def _check_stall(values: dict[str, Any], complain: Complain) -> None:

@@ -19,7 +19,6 @@ from simharness.model.mutations import (
     After,
     ConnectionDrop,
     ConnectionFault,
-    ConnectionReset,
     Mutation,
     PeerPause,
     Triggered,
@@ -112,8 +111,8 @@ class _Strike(NamedTuple):
     """A pair whose fault was injected."""
 
     pair: Pair
-    faults: list[Mutation]
-    """With their times and targets."""
+    fault: Mutation
+    """With its time and target."""
     ends: tuple[str, str]
     over_ns: int
 
@@ -169,15 +168,13 @@ class FaultsAtSites(FaultPlan):
             self._run.forget_waiting()
 
     def findings(self, run: Run, effects: Effects) -> Findings:
-        """Return what the finished run has shown. A pair counts as tried only if its faults have had an effect."""
+        """Return what the finished run has shown. A pair counts as tried only if its fault has had an effect."""
         counters, findings = count(run.records, run.scenario, (), effects), self._findings
         findings.tried = [
             strike.pair
             for strike in self._strikes
-            if all(
-                fault.at_ns <= run.termination.at_ns and FAULTS[kind_of(fault)].effect(fault, effects)
-                for fault in strike.faults
-            )
+            if strike.fault.at_ns <= run.termination.at_ns
+            and FAULTS[kind_of(strike.fault)].effect(strike.fault, effects)
         ]
         findings.has_effect = any(counters[kind] for kind in world.FAULTS)
         return findings
@@ -248,7 +245,7 @@ class FaultsAtSites(FaultPlan):
             self._waiting[aim] -= 1
             if self._waiting[aim] < 0:
                 entries = self._armed.pop(aim)
-                self._add_strike(aim, visit, [entries[0].mutation], entries)
+                self._add_strike(aim, visit, entries)
 
     def _is_free(self, aim: Aim, visit: Interaction) -> bool:
         """Tell whether a pair may strike now. While another one lasts at the same peers, each would hide the other."""
@@ -262,16 +259,15 @@ class FaultsAtSites(FaultPlan):
     def _strike(self, aim: Aim, visit: Interaction) -> None:
         """Inject the fault of a pair while the message of a visit is in flight."""
         fault, duration_ns = self._draw_fault(aim.way.kind, visit.other_peer, aim.way.end), self._duration_ns(aim)
-        faults = [replace(fault, duration_ns=duration_ns) if isinstance(fault, PeerPause | ConnectionDrop) else fault]
+        if isinstance(fault, PeerPause | ConnectionDrop):
+            fault = replace(fault, duration_ns=duration_ns)
         if aim.way.loses_message:
-            faults.append(ConnectionReset(at_ns=0, peer=visit.other_peer, other=RECORDER))
+            fault = replace(fault, loses_request=True)
         self._note_hit(aim.way.kind, aim.way.target(visit))
-        after = self._after(visit, _IN_FLIGHT_NS)
-        entries = [entry for fault in faults for entry in self._inject(fault, after, duration_ns)]
-        self._add_strike(aim, visit, faults, entries)
+        self._add_strike(aim, visit, self._inject(fault, self._after(visit, _IN_FLIGHT_NS), duration_ns))
 
-    def _add_strike(self, aim: Aim, visit: Interaction, faults: list[Mutation], entries: list[Triggered]) -> None:
-        """Note that the faults of a pair follow a visit of this instant. `entries` has them with their ends."""
+    def _add_strike(self, aim: Aim, visit: Interaction, entries: list[Triggered]) -> None:
+        """Note that the fault of a pair follows a visit of this instant. `entries` has it, then its ends."""
         del self._waiting[aim]
         event_ns, kinds = self._run.now_ns - 1, {peer.id: peer.kind for peer in self._run.base.peers}
         timed = {
@@ -279,7 +275,7 @@ class FaultsAtSites(FaultPlan):
             for entry in entries
         }
         ends, end_ns = (visit.peer, visit.other_peer), max(map(over_ns, timed.values()))
-        self._strikes.append(_Strike(aim.pair, [timed[fault] for fault in faults], ends, end_ns))
+        self._strikes.append(_Strike(aim.pair, timed[entries[0].mutation], ends, end_ns))
         if len(self._strikes) >= _MAX_AIMED:
             self.disarm()
 

@@ -36,10 +36,7 @@ class Way(NamedTuple):
     kind: str
     end: End
     loses_message: bool = False
-    """Whether the receiver also resets the connection, so that the message does not arrive.
-
-    That is a part of the sender's death, so the block need not allow resets.
-    """
+    """Whether the sender dies before the message leaves; see `ProcessExit.loses_request`."""
 
     def target(self, visit: Interaction) -> str:
         """Return the peer that the fault is aimed at."""

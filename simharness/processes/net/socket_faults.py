@@ -3,6 +3,7 @@
 from collections.abc import Callable
 from functools import partial
 
+from simharness.model.host import RequestLoss
 from simharness.model.mutations import ConnectionDrop, ConnectionFault, DnsDelay, DnsFailure, kind_of
 from simharness.model.program_events import PROGRAM_SOCKET_FAULT
 from simharness.processes.host.process_protocol import TurnStart
@@ -39,7 +40,8 @@ class SocketFaults:
                 stack.drop_packets(connection, origin_ns + fault.at_ns + fault.duration_ns, on_first_loss=record)
             else:
                 stack.reset_both_ends(connection)
-                record()
+                if not isinstance(fault, RequestLoss):
+                    record()
 
     def look_up(self, name: str, now_ns: int) -> tuple[int, bool]:
         """Return how long the name server takes for a lookup, and whether it fails."""
