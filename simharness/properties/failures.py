@@ -35,6 +35,7 @@ from simharness.registry import GROUP, KINDS, Kinds
 from simharness.run import in_bundle_order
 from simharness.scenario.emit import emit
 from simharness.scenario.kind_config import resolve_config
+from simharness.shrink.origin import Provenance
 from simharness.shrink.signature import failure_label
 
 VIEW: Final = "view.html"
@@ -55,9 +56,9 @@ _MISSING_IN_PEER: Final = (
     "note:     if it needs a server on localhost or a variable, list it in `simharness_services` or `simharness_env`"
 )
 _KNOWN: Final = (
-    "known:    found earlier; this is the saved file, with the settings, arguments, faults and assertions of that time.\n"
+    "known:    found earlier; this is the saved example, with the current settings and fault kinds of the test.\n"
     "          The seed below is that of the search that found it.\n"
-    "          It runs first until it passes, even if the test no longer allows them. To forget it, remove {}"
+    "          It runs first until it passes. To forget it, remove {}"
 )
 SHARED_STATE: Final = "shared_state"
 """The failure kind of hosts that keep state outside their instances."""
@@ -89,6 +90,8 @@ class Failure(msgspec.Struct, frozen=True, kw_only=True):
     """The digest of the events; empty if the run did not finish."""
     limits: Limits = DEFAULT_LIMITS
     """The limits that its run has exceeded, which a replay needs too."""
+    provenance: Provenance | None = None
+    """How its scenario was drawn."""
     known_from: str = ""
     """The file in which an earlier session has stored it; empty if this session found it."""
     runtime: str = ""

@@ -188,7 +188,9 @@ class MachineExample:
             declared=machine.assertions,
             # A subclass that limits faults by its own `may` can rely on its peers. Without choices, the base stays.
             choices=() if self._setup.has_own_may else self._base_choices,
+            fixed_choices=self._base_choices,
             base=self.base,
+            durations_ms=(machine.max_duration_ms, machine.quiet_ms),
             faults=replace(machine.faults, kinds=of_rules),
             is_whole=machine.max_duration_ms is None and not self._runs_on,
             quiet_from_ns=None if timeline is None else timeline.run.quiet_from_ns,

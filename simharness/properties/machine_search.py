@@ -11,6 +11,7 @@ from hypothesis import settings
 from simharness.model.execution import Limits
 from simharness.properties import _hypothesis
 from simharness.properties.judge import Judge
+from simharness.properties.saved_examples import update_for_property
 from simharness.properties.search import ExampleRunner, Keep, Searchable, search
 from simharness.properties.settings import OwnSettings, SearchSettings, SettingError, changed_settings, sizes_of
 from simharness.properties.steps.rules_hold import reference_to
@@ -85,6 +86,7 @@ def searchable_machine(
         faults=machine.faults,
         requires=None if machine.requires is None else tuple(machine.requires),
         class_name=cls.__name__,
+        update_saved=partial(update_for_property, machine),
     )
 
 

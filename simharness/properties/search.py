@@ -25,7 +25,7 @@ from simharness.properties.judge_run import Example
 from simharness.properties.session_options import PropertyStats
 from simharness.properties.settings import OwnSettings, SearchSettings, choose_settings
 from simharness.properties.steps.step import is_skip
-from simharness.shrink.origin import Origin
+from simharness.shrink.origin import Origin, Provenance
 
 EXAMPLE_DISPATCHES: Final = 500_000
 EXAMPLE_PENDING: Final = 10_000
@@ -39,6 +39,8 @@ ExampleRunner = Callable[[st.DataObject], object]
 """Draws one example and runs it."""
 Keep = Callable[[Example, Callable[[], Origin]], object]
 """Takes an example and its origin in place of a `Judge`. A sweep gives the verdict itself."""
+UpdateSaved = Callable[[Scenario, Provenance | None], Scenario]
+"""Rewrites the scenario of a known failure as an example of the current test, or raises `OutdatedError`."""
 
 
 class Rounds(Protocol):
@@ -79,8 +81,8 @@ class Searchable:
     """The class of a property, for the code in the report of a failure."""
     runtime: str = ""
     """For reports on a service test: the runtime that was chosen for it, and why."""
-    update_saved: Callable[[Scenario], Scenario] = lambda scenario: scenario
-    """Brings the scenario of a known failure up to date, before it runs again."""
+    update_saved: UpdateSaved
+    """Runs before each replay of a known failure."""
     start: Hashable | None = None
     """Searches with equal values have the same start. They share its snapshot, and the second runs that check it."""
 

@@ -37,7 +37,7 @@ from simharness.model.program_events import EXECUTABLE_KIND
 from simharness.model.scenario import Scenario, ShrinkLimits, faults_of
 from simharness.model.snapshots import using_snapshots
 from simharness.model.units import NS_PER_MS
-from simharness.properties._hypothesis import Draws, draw_from, shrink_choices
+from simharness.properties._hypothesis import Draws, draw_from, encode_choices, shrink_choices
 from simharness.properties.declared_assertions import Declared, bound, deadline_ns
 from simharness.properties.distinct_failures import is_expected
 from simharness.properties.failures import Failure, of_verdicts
@@ -52,8 +52,9 @@ from simharness.properties.steps.step import CHECK, TEARDOWN, Replayed, Step, wi
 from simharness.properties.strategies import POOL
 from simharness.registry import KINDS
 from simharness.run import kinds_of, simulate
+from simharness.scenario.emit import emit
 from simharness.shrink import passes
-from simharness.shrink.origin import Candidate, Choices, Origin
+from simharness.shrink.origin import Candidate, Choices, Origin, Provenance, fingerprint
 from simharness.shrink.shrinker import NOT_CONFIRMED, Progress, Shrinker, Shrunk
 
 _NUMBERS: Final = {
@@ -91,6 +92,10 @@ class MachineOrigin(Origin):
     is_whole: bool
     """Whether an example lasts as long as its base says."""
     quiet_from_ns: int | None = None
+    durations_ms: tuple[int | None, ...] = ()
+    """`max_duration_ms` and `quiet_ms` of the property."""
+    fixed_choices: Choices = ()
+    """The choices of a base that must not shrink, and so has no `choices`."""
     factory: "partial[Any] | None" = None
     """Builds the machine, to run `steps` again. None if the example has no machine, and so no steps."""
     steps: tuple[Step, ...] = ()
@@ -220,6 +225,22 @@ class MachineOrigin(Origin):
             return False
 
         shrink_choices((*self.choices, *[choice for step in self.steps for choice in step.choices]), fails)
+
+    def provenance(self, scenario: Scenario) -> Provenance:
+        """Return what a later session needs to draw a scenario again."""
+        choices = encode_choices(self.choices or self.fixed_choices)
+        if self.factory is None:
+            return Provenance(choices=choices)
+        return Provenance(
+            choices=choices,
+            base=fingerprint(emit(self.base)),
+            scripted=fingerprint(faults_of(self.base)),
+            assertions=tuple(map(fingerprint, replace(self, replayed=None).assertions(scenario))),
+            fault_kinds=tuple([kind for kind in self.faults.kinds if kind not in map(kind_of, self.injected)]),
+            fault_peers=self.faults.peers,
+            durations=(self.base.duration_ns, *self.durations_ms),
+            quiet_from_ns=self.quiet_from_ns,
+        )
 
     def with_limits(self, scenario: Scenario) -> Scenario:
         """Allow to remove the kinds of faults that no assertion is made from. A file cannot make its assertions again."""
@@ -381,7 +402,8 @@ def shrink_failure(failure: Failure, origin: Origin, session: Session, limits: L
         nonlocal best
         if progress.best != best.scenario:
             # New evidence would cost one more run for each step. Only the last scenario gets it.
-            best = structs.replace(best, scenario=progress.best, evidence=(), digest="")
+            provenance = progress.origin.provenance(progress.best)
+            best = structs.replace(best, scenario=progress.best, provenance=provenance, evidence=(), digest="")
         observer.shrinking(best, progress.percent)
 
     def finish(shrunk: Shrunk) -> Failure:
@@ -395,6 +417,7 @@ def shrink_failure(failure: Failure, origin: Origin, session: Session, limits: L
             blob=failure.blob,
             examples=failure.examples,
             number=failure.number,
+            provenance=failure.provenance if cold is failure else shrinker.best.origin.provenance(cold.scenario),
             can_shrink_more=failure.shown_by_file and not shrunk.complete,
         )
         # The steps run once more, outside Hypothesis' shrinker, which drops the notes.

@@ -2,8 +2,8 @@
 
 The file runs first because it is small. A file that passes proves little, since a change of timing is enough for that.
 
-Nothing can tell whether an edited test could still draw an old file. To skip a file that fails could hide a bug. So it fails its
-test, and the report says that it is a saved file, and how to forget it.
+The test may have been edited since. To skip the file could hide a bug, and to run it unchanged would fail a corrected test. So the
+test first rewrites it as one of its current examples, and faults that its blocks no longer allow are removed.
 """
 
 import os
@@ -17,20 +17,25 @@ from msgspec.structs import replace
 
 from simharness.bundle.files import write_file
 from simharness.model.errors import InputError, RefusedError
+from simharness.model.fault_blocks import forbidden_faults
 from simharness.processes.host.env_files import env_file_notes
 from simharness.properties.distinct_failures import DistinctFailures, goes_on_after, is_expected
 from simharness.properties.failures import Failure, failure_error, file_name
-from simharness.properties.judge_run import add_to_stats, judge_first_run, run_example, without_debugger
+from simharness.properties.judge_run import Example, add_to_stats, judge_first_run, run_example, without_debugger
+from simharness.properties.saved_examples import OutdatedError, read_saved
 from simharness.properties.search import Searchable, run_examples
 from simharness.properties.session_options import PROFILES, ROOT, Options, Session
 from simharness.properties.settings import choose_settings
+from simharness.scenario.emit import emit
 from simharness.scenario.loader import loads
+from simharness.shrink.origin import Provenance
+from simharness.shrink.passes import without_each
 
 _SWITCHED_OFF: Final = "`@seed`, `@reproduce_failure`, `database` or `phases` switches the record off"
 _FORGOTTEN: Final = "that search passed, so the known failure is forgotten"
 _REPEATED_AND_FORGOTTEN: Final = "this search includes the one that failed earlier, so the known failure is forgotten"
 _STAYS: Final = (
-    "the known failure {} stays: its file does not fail, but {} has left out the search that found it. "
+    "the known failure {} stays: {}, but {} has left out the search that found it. "
     "To repeat that search, leave the option out, or replace it with {}"
 )
 
@@ -44,6 +49,7 @@ class _Record(msgspec.Struct, frozen=True, kw_only=True):
     examples: int | None = None
     """The size of the search, if an option has set it."""
     all_faults: bool = False
+    provenance: Provenance | None = None
 
     def __post_init__(self) -> None:
         if self.profile not in PROFILES:
@@ -114,7 +120,9 @@ class KnownFailures:
             self._stats.notes.append(f"the known failure {self._shown_path} did not run: {_SWITCHED_OFF}")
 
     def run(self, announce: Callable[[str], None]) -> None:
-        """Run each record: its scenario file and, unless that fails, its search. A limit on the command line allows no such search.
+        """Run each record: its scenario file and, unless that fails, its search.
+
+        A limit on the command line allows no such search, unless the file cannot run. Nothing else would check that failure.
 
         Args:
             announce: Shows a line before an additional search.
@@ -124,14 +132,22 @@ class KnownFailures:
         """
         __tracebackhide__ = True
         session, own = self._session, self._session.options
-        passed: list[_Record] = []
+        passed: dict[_Record, str] = {}
+        not_run: list[_Record] = []
         for record in self._records:
             session.options = record.search_options(own)  # the report says how to find the failure again
-            passed += [] if self._still_fails(record) else [record]
-        if own.examples or own.seconds:
-            session.options = self._within_limit(passed, own)
-            return
-        self._repeated = list(dict.fromkeys(record.search_options(own) for record in passed))
+            try:
+                example = self._run_file(record) if record.scenario else None
+            except (RefusedError, OutdatedError) as error:
+                reason = " ".join(str(error).split())
+                self._stats.notes.append(f"the file of the known failure {self._shown_path} cannot run: {reason}")
+                not_run.append(record)
+            else:
+                result = "no file shows it" if example is None else self._judge(example)
+                passed |= {} if result is None else {record: result}
+        is_limited = own.examples or own.seconds
+        due = not_run if is_limited else [*not_run, *passed]
+        self._repeated = list(dict.fromkeys(record.search_options(own) for record in due))
         # If any seed will do, the session takes that of a failure, and saves one search.
         if own.seed == own.random_seed and session.expects is None:
             own = next((other for other in self._repeated if replace(other, seed=own.seed) == own), own)
@@ -144,19 +160,19 @@ class KnownFailures:
                 run_examples(self._test)
                 for failure in list(self._distinct.by_number.values()):  # their reports name the search that found them
                     self._distinct.store(replace(failure, options=failure.options or options))
-        session.options = own
+        session.options = self._within_limit(passed, own) if is_limited else own
 
-    def _within_limit(self, passed: list[_Record], own: Options) -> Options:
+    def _within_limit(self, passed: dict[_Record, str], own: Options) -> Options:
         """Return the options of the only search of a session with a limit, and note the searches that are left out."""
         limit = "--sim-seconds" if own.seconds else "--sim-examples"
-        for record in passed:
+        for record, result in passed.items():
             words = " ".join(record.search_options(own).words())
-            self._left_out[record] = _STAYS.format(self._shown_path, limit, words)
+            self._left_out[record] = _STAYS.format(self._shown_path, result, limit, words)
         self._stats.notes += dict.fromkeys(self._left_out.values())
         self._examples_before = self._stats.examples
         # If any seed will do, take that of a search that may fit. With one that cannot, each session would run the same examples.
         fitting = [record for record in passed if not own.examples or own.examples >= self._size(record)]
-        if fitting and own.seed == own.random_seed and self._session.expects is None:
+        if fitting and own not in self._repeated and own.seed == own.random_seed and self._session.expects is None:
             return replace(own, seed=fitting[0].seed)
         return own
 
@@ -166,24 +182,15 @@ class KnownFailures:
             self._test.settings, record.search_options(self._session.options)
         ).hypothesis.max_examples
 
-    def _still_fails(self, record: _Record) -> bool:
-        """Run the scenario file of a record. Raise a failure that ends the test."""
+    def _judge(self, example: Example) -> str | None:
+        """Return the result of a file in words, or None if it still fails. Raise a failure that ends the test."""
         __tracebackhide__ = True
         session = self._session
-        if not record.scenario:
-            return False
-        try:
-            saved = loads(record.scenario, session.kinds)
-            self._stats.notes += env_file_notes(saved)
-            scenario = self._test.update_saved(saved)
-            example = run_example(scenario, session.kinds, self._test.limits)
-        except RefusedError:  # it names code or a setting that is gone, so the seed decides
-            return False
-        example = without_debugger(example, session.kinds, example.run.scenario)
         # A second run would add nothing: if the file fails, it has failed in two processes.
         result = judge_first_run(example, session.kinds, test_id=session.test_id)
         if result.failure is None:
-            return False
+            notes = [verdict.note or verdict.kind for verdict in result.verdicts if verdict.outcome == "Inconclusive"]
+            return f"its file is inconclusive ({notes[0]})" if notes else "its file does not fail in the current test"
         failure = replace(
             result.failure,
             known_from=self._shown_path,
@@ -198,7 +205,27 @@ class KnownFailures:
             self._distinct.store(failure)
         if not goes_on_after(failure, session):
             raise failure_error(failure, session)
-        return True
+        return None
+
+    def _run_file(self, record: _Record) -> Example:
+        """Run the file of a record as an example of the current test.
+
+        Raises:
+            OutdatedError: If the test has no such example.
+            RefusedError: If it does not load.
+        """
+        kinds = self._session.kinds
+        saved = read_saved(record.scenario)
+        if saved.test is None and record.provenance is None:  # it cannot be drawn again, so it needs its own settings
+            saved = loads(record.scenario, kinds, name=self._shown_path)
+        self._stats.notes += env_file_notes(saved)
+        scenario = loads(emit(self._test.update_saved(saved, record.provenance)), kinds, name=self._shown_path)
+        while True:  # without one fault, another may occur in a different block
+            example = without_debugger(run_example(scenario, kinds, self._test.limits), kinds, scenario)
+            forbidden = list(forbidden_faults(scenario, example.run.records, example.run.termination.at_ns))
+            if (allowed := without_each(scenario, forbidden)) == scenario:
+                return example
+            scenario = allowed
 
     def remember(self, failure: Failure | None) -> None:
         """Store a failure of this session, in place of its earlier form; None for one that has no scenario.
@@ -219,6 +246,7 @@ class KnownFailures:
             scenario=failure.toml() if failure is not None and failure.shown_by_file else "",
             test_id=session.test_id,
             all_faults=options.all_faults,
+            provenance=None if failure is None else failure.provenance,
         )
         self._write()
 

@@ -11,7 +11,7 @@ from simharness.model.errors import InputError
 from simharness.model.links import LinkOverrides, LinkPolicy, RelayDecl
 from simharness.model.mutations import After, Mutation, Triggered
 from simharness.model.safe_repr import shown
-from simharness.model.scenario import LinkDecl, MeshDecl, PeerDecl, Scenario, SnapshotDecl
+from simharness.model.scenario import LinkDecl, MeshDecl, PeerDecl, Scenario, ShrinkLimits, SnapshotDecl
 from simharness.model.service_test import ServiceTestDecl
 from simharness.registry import assertion_class
 from simharness.scenario.schema import by_reference
@@ -38,6 +38,7 @@ class _ResolvedFile(msgspec.Struct):
     snapshots: tuple[SnapshotDecl, ...] = ()
     assertions: tuple[dict[str, Any], ...] = ()
     test: ServiceTestDecl | None = None
+    shrink: ShrinkLimits = ShrinkLimits()
 
 
 def read_resolved(text: str) -> Scenario:
@@ -66,6 +67,7 @@ def read_resolved(text: str) -> Scenario:
         snapshots=document.snapshots,
         assertions=tuple(map(read_assertion, document.assertions)),
         test=document.test,
+        shrink=document.shrink,
     )
 
 

@@ -132,11 +132,6 @@ def _searchable(test: ExistingTest, check: Callable[[Run, Events], Events]) -> S
     def with_seed(seed: int) -> Scenario:
         return structs.replace(base, test=structs.replace(declared, seed=seed))
 
-    def update_saved(saved: Scenario) -> Scenario:
-        if saved.test is None or [peer.id for peer in saved.peers] != [peer.id for peer in base.peers]:
-            return saved
-        return structs.replace(saved, peers=base.peers, test=with_seed(saved.test.seed).test)
-
     examples = Examples(
         name=name,
         function=name,
@@ -149,4 +144,4 @@ def _searchable(test: ExistingTest, check: Callable[[Run, Events], Events]) -> S
         start=test.session,
     )
     own = OwnSettings(values={"max_examples": DEFAULT_EXAMPLES})
-    return searchable_of(examples, own, runtime, update_saved)
+    return searchable_of(examples, own, runtime, {})

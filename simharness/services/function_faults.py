@@ -6,6 +6,7 @@ from typing import Any, Final
 import msgspec
 from hypothesis import strategies as st
 
+from simharness.model.fault_blocks import STALL_AS_CLIENT_NS
 from simharness.model.fault_names import PEER_PAUSE, STALL
 from simharness.model.interactions import Site
 from simharness.model.mutations import PeerPause, Stall
@@ -26,7 +27,6 @@ _TOTAL_ALONE_MS: Final = 4_000
 """How long faults may delay a function that is all there is to hit. That is less than the usual timeout of five seconds."""
 _TOTAL_AS_CLIENT_MS: Final = 500
 """The same beside services. Another thread can finish several requests in it, and a timeout of a second does not expire."""
-_STALL_AS_CLIENT_MS: Final = 100
 _PAUSES_MS: Final = st.sampled_from((100, 300, 600, 1_100, 2_100, 3_100))
 """Each is a little more than a common period or timeout."""
 _KINDS_ALONE: Final = st.sampled_from((None, *[STALL] * 11, *[PEER_PAUSE] * 4))
@@ -97,7 +97,7 @@ class FunctionFaults(FaultPlan):
         if kind == STALL and is_alone:
             self._stall(self._draws(_STALLS_MS) * NS_PER_MS, _TOTAL_ALONE_MS)
         elif kind == STALL:
-            self._stall(_STALL_AS_CLIENT_MS * NS_PER_MS, _TOTAL_AS_CLIENT_MS)
+            self._stall(STALL_AS_CLIENT_NS, _TOTAL_AS_CLIENT_MS)
         elif kind == PEER_PAUSE:
             self._pauses = WorkSchedule(self._draws)
 

@@ -94,15 +94,6 @@ def scenarios_of(test: ServiceTest, arguments: Mapping[str, st.SearchStrategy[An
     return scenarios()
 
 
-def with_current_system(test: ServiceTest, saved: Scenario) -> Scenario:
-    """Return a saved scenario with the commands and settings that the test has now. The fix of a failure may be in them."""
-    _, configs, runtime = _resolve(test)
-    peers = _peers(test.system, configs, runtime)
-    if saved.test is None or {peer.id for peer in saved.peers} != {peer.id for peer in peers}:
-        return saved  # its faults may name a peer that is gone, and the runner rejects it
-    return replace(saved, peers=peers, test=replace(saved.test, services=services_of(test.system)))
-
-
 def peers_of_pytest(system: ServiceSystem, folder: str, runtime: Runtime) -> tuple[PeerDecl, ...]:
     """Return the peers of an existing test. Threads run in their usual order until a stall changes it.
 

@@ -5,7 +5,10 @@ run. So shrinking changes only what the origin is known to allow.
 """
 
 from collections.abc import Callable, Iterator
+from hashlib import sha256
 from typing import Any, NamedTuple
+
+from msgspec import Struct
 
 from simharness.model.assertions import Assertion, ReplayingAssertion
 from simharness.model.errors import RefusedError
@@ -14,6 +17,28 @@ from simharness.shrink.signature import counts_program_failures
 
 Choices = tuple[Any, ...]
 """The random choices from which a strategy builds a scenario. Numbers nearer to 0 give simpler ones."""
+
+
+class Provenance(Struct, frozen=True, kw_only=True):
+    """What a known failure stores of its origin, to compare it with an edited test. A service test needs only `choices`."""
+
+    choices: str
+    """The encoded choices of the base scenario."""
+    base: str = ""
+    scripted: str = ""
+    assertions: tuple[str, ...] = ()
+    """The fingerprints of the base, of its own faults, and of each declared assertion."""
+    fault_kinds: tuple[str, ...] = ()
+    fault_peers: tuple[str, ...] = ()
+    """What the built-in rules could inject, and where."""
+    durations: tuple[int | None, ...] = ()
+    """`duration_ns` of the base, then `max_duration_ms` and `quiet_ms` of the property."""
+    quiet_from_ns: int | None = None
+
+
+def fingerprint(value: object) -> str:
+    """Return a hash of plain data that is the same in each process."""
+    return sha256(repr(value).encode()).hexdigest()[:16]
 
 
 class Origin:
@@ -70,6 +95,11 @@ class Origin:
     def assertions(self, scenario: Scenario) -> tuple[Assertion, ...]:
         """Return the assertions that must hold in a changed scenario. They may depend on its peers and faults."""
         return scenario.assertions
+
+    def provenance(self, scenario: Scenario) -> Provenance | None:
+        """Return what a later session needs to draw a scenario again; None if it cannot."""
+        del scenario
+        return None
 
     def with_limits(self, scenario: Scenario) -> Scenario:
         """Return the scenario with the `[shrink]` table that its file needs."""

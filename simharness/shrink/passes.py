@@ -93,6 +93,12 @@ def without(scenario: Scenario, gone: Iterable[FaultIndices]) -> Scenario:
     return with_mutations(scenario, [injected[index] for index in sorted(kept)])
 
 
+def without_each(scenario: Scenario, gone: Container[Mutation | Triggered]) -> Scenario:
+    """Return the scenario without the given faults and their ends."""
+    injected = faults_of(scenario)
+    return without(scenario, [fault for fault in faults_with_ends(scenario) if injected[fault[0]] in gone])
+
+
 def with_mutations(scenario: Scenario, injected: Sequence[Mutation | Triggered]) -> Scenario:
     """Return the scenario with other mutations."""
     return replace(

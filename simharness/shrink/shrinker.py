@@ -133,6 +133,8 @@ class Progress(NamedTuple):
     best: Scenario
     percent: int
     """How much of the limit is used."""
+    origin: Origin = Origin()
+    """That of `best`."""
 
 
 class Shrinker:
@@ -451,9 +453,11 @@ class Shrinker:
                 self._known[text] = self._first_failure(loads(text, self._kinds))
             if self._progress is not None:
                 used = max(self._runs * 100 // self._max_runs, self._dispatches * 100 // self._max_total_dispatches)
-                self._progress(Progress(self._runs, self._written, min(used, 100)))
+                self._progress(Progress(self._runs, self._written, min(used, 100), self.best.origin))
         failure, wanted = self._known.get(text), self.failure
         if failure is None or failure.signature.error != wanted.signature.error:
+            return None
+        if failure.has_forbidden_fault and not wanted.has_forbidden_fault:  # a handwritten file may have any fault
             return None
         if failure.assertion is None or wanted.assertion is None:
             return failure if failure.signature == wanted.signature else None

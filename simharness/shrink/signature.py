@@ -13,6 +13,7 @@ from simharness.engine.engine import Engine
 from simharness.model.assertions import Assertion, Verdict
 from simharness.model.errors import EngineAbort
 from simharness.model.execution import DEFAULT_LIMITS, Limits, Termination
+from simharness.model.fault_blocks import BLOCK_EVENTS, forbidden_faults
 from simharness.model.kind import KindRegistry
 from simharness.model.mutations import Mutation, Triggered, as_table, kind_of
 from simharness.model.program_events import PROGRAM_FAILED, PROGRAM_STALLED
@@ -67,6 +68,8 @@ class Reproduction(NamedTuple):
     """The stalls of programs until the failure."""
     identity: Identity | None = None
     """That of the assertion that failed."""
+    has_forbidden_fault: bool = False
+    """Whether a fault has occurred that its block of `world.faults` does not allow."""
     label: str = ""
     """Its name in the header of a file; see `failure_label`."""
 
@@ -138,7 +141,7 @@ def first_failure(
     judge, engine = _Judge(scenario), None
     try:
         wanted = judge.evaluator.wanted_events()  # hosts need not build the others (ruling H7)
-        wanted = None if wanted is None else wanted | {PROGRAM_STALLED}
+        wanted = None if wanted is None else wanted | {PROGRAM_STALLED} | BLOCK_EVENTS
         engine = engine_for(scenario, kinds, judge, evaluator=judge, root=root, limits=limits, wanted_events=wanted)
         end = drive(engine)
     except EngineAbort as abort:
@@ -151,6 +154,7 @@ def first_failure(
             aimed=() if engine is None else engine.aimed_triggers(),
             stalls=tuple(judge.stalls),
             label=abort_label(abort, scenario),
+            has_forbidden_fault=any(forbidden_faults(scenario, judge.of_blocks, at_ns)),
         )
     judge.all_final(end.at_ns)
     verdicts = judge.evaluator.close(end.at_ns, cut=end.reason == "early")
@@ -172,6 +176,7 @@ def first_failure(
         aimed=engine.aimed_triggers(),
         stalls=tuple(judge.stalls),
         identity=identity_of(assertion, scenario),
+        has_forbidden_fault=any(forbidden_faults(scenario, judge.of_blocks, end.at_ns)),
         label=failure_label(verdict, event if getattr(assertion, "max", None) == 0 else None),
     )
 
@@ -190,17 +195,20 @@ class _Judge:
         self.observe = self.evaluator.observe
         self.first_failed: int | None = None
         self.stalls: list[EventRecord] = []
+        self.of_blocks: list[EventRecord] = []
         self.errors: dict[str, Mapping[str, Any]] = {}
         """The event of each failure of a program, by the reference that evidence has for its event."""
 
     def write_record(self, record: Record) -> None:
-        """Store no record, but note the failures and the stalls of programs."""
+        """Store only the failures and the stalls of programs, and the events of fault blocks."""
         if type(record) is SnapshotRecord:
             snapshot_object(record)  # aborts as a bundle does, even if no assertion reads the snapshot
         elif type(record) is EventRecord and record.event.get("kind") == PROGRAM_FAILED:
             self.errors[f"record:{record.sequence}"] = record.event
         elif type(record) is EventRecord and record.event.get("kind") == PROGRAM_STALLED:
             self.stalls.append(record)
+        elif type(record) is EventRecord and record.event.get("kind") in BLOCK_EVENTS:
+            self.of_blocks.append(record)
 
     def all_final(self, now_ns: int) -> bool:
         """Tell whether an assertion has failed. A run in which all have passed continues, because it may still abort."""

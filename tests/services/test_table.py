@@ -60,11 +60,3 @@ def test_a_file_with_other_parameters_than_the_code_is_no_failure() -> None:
     verdicts = sim.simulate(replace(scenario, test=replace(scenario.test, arguments={"old": "1"}))).verdicts
     assert [verdict.outcome for verdict in verdicts] == ["Pass", "Inconclusive"]
     assert "other parameters than the file" in verdicts[-1].note
-
-
-def test_a_known_failure_runs_with_the_current_settings_of_its_services() -> None:
-    """V22."""
-    scenario = scenario_of(cases.sends_one_request)
-    api, test = scenario.peers
-    saved = replace(scenario, peers=(replace(api, kind_config={**api.kind_config, "env": {"OLD": "1"}}), test))
-    assert cases.sends_one_request.searchable().update_saved(saved) == scenario

@@ -88,23 +88,32 @@ def test_a_known_failure_runs_before_the_other_tests(tmp_path: Path) -> None:
     assert "written: " in session(tmp_path, "", "-x")[1]
 
 
-def test_a_file_that_the_property_no_longer_draws_says_how_to_forget_it(tmp_path: Path) -> None:
-    """The fix may be a setting, which the old file lacks. Only the user knows that the failure is gone."""
+def test_a_corrected_property_passes(tmp_path: Path) -> None:
     assert session(tmp_path, "", "--hypothesis-seed=1")[0] == 1
     fix = "scenarios = sim.meshes(KIND, peers=1, config=dict(bug=False))"
-    code, text = session(tmp_path, fix)
-    assert (code, "this is the saved file, with the settings" in text) == (1, True), text
-    tmp_path.joinpath(re.search(r"To forget it, remove (\S+)", text)[1]).unlink()
     assert (session(tmp_path, fix)[0], known(tmp_path)) == (0, [])
 
 
 @pytest.mark.nightly
-def test_a_file_that_no_longer_loads_leaves_the_verdict_to_its_seed(tmp_path: Path) -> None:
+def test_the_file_of_a_property_follows_its_edits(tmp_path: Path) -> None:
     assert session(tmp_path, "", "--hypothesis-seed=1")[0] == 1
-    (path,) = known(tmp_path)
-    path.write_text(path.read_text("utf-8").replace("test_lost:KIND", "test_lost:RENAMED"), "utf-8")
-    code, text = session(tmp_path, "", "--hypothesis-seed=2")
+    wider = "scenarios = sim.meshes(KIND, peers=1, config=dict(bug=False)) | scenarios"
+    for change, expected in (
+        (wider, "found earlier"),
+        ("max_duration_ms = 3_000", "found earlier"),
+        ("faults = sim.faults(sim.PEER_PAUSE)", "does not fail in the current test"),
+        ('assertions = (sim.EventCount(event_kind="Lost", max=1),)', "does not fail in the current test"),
+    ):
+        assert expected in session(tmp_path, change, "--sim-examples=1")[1], change
+
+
+@pytest.mark.nightly
+def test_a_file_that_cannot_run_repeats_its_search_despite_a_limit(tmp_path: Path) -> None:
+    assert session(tmp_path, "", "--hypothesis-seed=1")[0] == 1
+    change = "scenarios = sim.meshes(KIND, peers=2, config=dict(bug=True))"
+    code, text = session(tmp_path, change, "--hypothesis-seed=2", "--sim-examples=1")
     assert (code, "found earlier" in text, "failed earlier: --hypothesis-seed=1 " in text) == (1, False, True), text
+    assert ("cannot run: the property now has other peers" in text, "does not fail" in text) == (True, False)
 
 
 def test_the_failure_of_a_planted_bug_is_known_only_with_that_bug(tmp_path: Path) -> None:

@@ -1,0 +1,47 @@
+"""Turns the scenario of a known failure into an example of the current service test (ruling V22)."""
+
+from collections.abc import Mapping
+
+from hypothesis import strategies as st
+from msgspec.structs import replace
+
+from simharness.model.scenario import Scenario, faults_of
+from simharness.properties.saved_examples import OutdatedError, choices_of, nearest, redrawn
+from simharness.shrink import passes
+from simharness.shrink.origin import Provenance
+
+
+def update_for_test(
+    scenarios: st.SearchStrategy[Scenario],
+    drawn: Mapping[str, st.SearchStrategy[str]],
+    saved: Scenario,
+    then: Provenance | None,
+) -> Scenario:
+    """Return a saved example with the current services, timeout and parameters. Only a run shows which faults are still allowed.
+
+    An argument keeps its value if its strategy in `drawn` still draws it, or if no choices were saved to check that.
+
+    Raises:
+        OutdatedError: If the test has no such example.
+    """
+    choices = choices_of(then)
+    base = nearest(scenarios, choices)
+    if saved.test is None or base.test is None:
+        raise OutdatedError("it is not the file of a service test")
+    kept = {
+        name: source
+        for name, source in saved.test.arguments.items()
+        if name in drawn and (not choices or source in redrawn(drawn[name], choices))
+    }
+    test = replace(
+        base.test, seed=saved.test.seed, latency_ns=saved.test.latency_ns, arguments=base.test.arguments | kept
+    )
+    # The faults of a replica that is gone move to the first replica of its service, if that service still exists.
+    services = test.service_by_peer()
+    first = {service: peer for peer, service in reversed(services.items())}
+    ids = {peer: first.get(service) for peer, service in saved.test.service_by_peer().items() if peer not in services}
+    scenario = passes.without_each(
+        saved, [fault for fault in faults_of(saved) if not passes.rename_peers([fault], ids)]
+    )
+    scenario = passes.with_mutations(scenario, passes.rename_peers(faults_of(scenario), ids))
+    return passes.cut_at(replace(scenario, peers=base.peers, test=test), base.duration_ns)
