@@ -22,6 +22,7 @@ from simharness.model.errors import SimharnessError
 from simharness.model.fault_ends import is_end
 from simharness.model.fault_targets import peers_hit
 from simharness.model.mutations import Mutation, Restart, Triggered, kind_of, mutation_of
+from simharness.model.program_events import PROGRAM_KIND
 from simharness.model.scenario import Scenario, faults_of
 from simharness.properties._hypothesis import decode_choices, draw_ahead, draw_from
 from simharness.properties.declared_assertions import bound
@@ -124,10 +125,12 @@ def read_saved(text: str) -> Scenario:
         OutdatedError: If it is not a scenario of this version.
     """
     try:
-        has_link = "default_link" in tomllib.loads(text)  # a brief file leaves out the default
-        return read_resolved(text if has_link else f'{text}\n[default_link]\noccupancy = "wire"')
+        tables = tomllib.loads(text)  # the file is brief: it omits the default link, and may share one `[program]`
+        saved = read_resolved(text if "default_link" in tables else f'{text}\n[default_link]\noccupancy = "wire"')
     except ValueError as error:
         raise OutdatedError(str(error)) from None
+    peers = [replace(peer, kind_config=tables.get(PROGRAM_KIND, peer.kind_config)) for peer in saved.peers]
+    return replace(saved, peers=tuple(peers))
 
 
 def _is_decided_at_end(claim: Assertion) -> bool:

@@ -216,8 +216,6 @@ class KnownFailures:
         """
         kinds = self._session.kinds
         saved = read_saved(record.scenario)
-        if saved.test is None and record.provenance is None:  # it cannot be drawn again, so it needs its own settings
-            saved = loads(record.scenario, kinds, name=self._shown_path)
         self._stats.notes += env_file_notes(saved)
         scenario = loads(emit(self._test.update_saved(saved, record.provenance)), kinds, name=self._shown_path)
         while True:  # without one fault, another may occur in a different block
