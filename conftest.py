@@ -6,8 +6,8 @@ from pathlib import Path
 import pytest
 from hypothesis import settings
 
-from simharness.properties import session_options
 from simharness.pytest_plugin import plugin, session_state
+from simharness.search import session_options
 
 _REAL = Path(__file__).resolve().parent / "properties" / "real"
 """The tests of other people's software. Each folder is a project of its own, which needs other packages."""

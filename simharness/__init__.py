@@ -20,6 +20,10 @@ if TYPE_CHECKING:
     from simharness.checks.histories.totals import total_queue as total_queue
     from simharness.checks.histories.totals import total_set as total_set
     from simharness.checks.named_check import with_parameters as with_parameters
+    from simharness.draws.numbers import ints as ints
+    from simharness.draws.numbers import seeds as seeds
+    from simharness.fault_kinds.kinds import after_events as after_events
+    from simharness.fault_kinds.kinds import faults as faults
     from simharness.model import mutations as mutations
     from simharness.model.assertions import Verdict as Verdict
     from simharness.model.checks import CheckResult as CheckResult
@@ -101,26 +105,22 @@ if TYPE_CHECKING:
     from simharness.model.units import NS_PER_S as NS_PER_S
     from simharness.properties.consistency import linearizable as linearizable
     from simharness.properties.consistency import sequentially_consistent as sequentially_consistent
-    from simharness.properties.faults.kinds import after_events as after_events
-    from simharness.properties.faults.kinds import faults as faults
     from simharness.properties.machine import SimulationMachine as SimulationMachine
     from simharness.properties.machine import peers as peers
     from simharness.properties.seeded_examples import scenarios as scenarios
     from simharness.properties.strategies import chains as chains
-    from simharness.properties.strategies import declare_peers as declare_peers
-    from simharness.properties.strategies import ints as ints
-    from simharness.properties.strategies import links as links
     from simharness.properties.strategies import meshes as meshes
     from simharness.properties.strategies import peer_ids as peer_ids
     from simharness.properties.strategies import relayed as relayed
     from simharness.properties.strategies import relays as relays
     from simharness.properties.strategies import rings as rings
-    from simharness.properties.strategies import seeds as seeds
     from simharness.properties.strategies import space as space
     from simharness.properties.strategies import stars as stars
     from simharness.run import Run as Run
     from simharness.run import load as load
     from simharness.run import simulate as simulate
+    from simharness.search.scenario_parts import declare_peers as declare_peers
+    from simharness.search.scenario_parts import links as links
     from simharness.services.decorator import test as test
     from simharness.services.definitions import Service as Service
     from simharness.services.definitions import ServiceSystem as ServiceSystem

@@ -22,6 +22,8 @@ if TYPE_CHECKING:
     from simharness.checks.checker import whole_stream as whole_stream
     from simharness.checks.templates import Facts as Facts
     from simharness.checks.templates import Template as Template
+    from simharness.draws.numbers import Number as Number
+    from simharness.draws.numbers import value_of as value_of
     from simharness.model.assertions import Assertion as Assertion
     from simharness.model.assertions import Outcome as Outcome
     from simharness.model.assertions import SafetyAssertion as SafetyAssertion
@@ -42,8 +44,6 @@ if TYPE_CHECKING:
     from simharness.model.scenario import MeshShape as MeshShape
     from simharness.model.topology import Topology as Topology
     from simharness.properties.conformance import HostKindConformance as HostKindConformance
-    from simharness.properties.strategies import Number as Number
-    from simharness.properties.strategies import value_of as value_of
     from simharness.scenario.kind_config import resolve_config as resolve_config
     from simharness.sweep.planted_bugs import PlantedBug as PlantedBug
     from simharness.sweep.target import SweepTarget as SweepTarget

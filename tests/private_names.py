@@ -13,9 +13,9 @@ from pathlib import Path
 
 import hypothesis
 
-ADAPTER = "properties/_hypothesis.py"
-"""The module that handles the internal objects of Hypothesis. Each attribute that it reads counts, also without an underscore."""
-_USERS = ("properties/", "services/", "pytest_plugin/", "cli/")
+ADAPTER = "_hypothesis.py"
+"""The modules of this name handle the internals of Hypothesis. Each attribute that they read counts, also without an underscore."""
+_USERS = (ADAPTER, "draws/", "fault_kinds/", "search/", "properties/", "services/", "pytest_plugin/", "cli/")
 """The parts that may import Hypothesis or pytest."""
 _TOP_LEVEL = (*hypothesis.__all__, "strategies", "stateful")  # older versions do not list their submodules
 _PUBLIC_IMPORTS = {
@@ -88,7 +88,9 @@ def _used(tree: ast.AST, known: set[str], *, is_adapter: bool) -> Iterator[str]:
 
 def private_names(sources: Mapping[str, str]) -> set[tuple[str, str]]:
     """Return each use as (file, name). An attribute begins with a dot. `sources` has the text of each file of the package."""
-    trees = {file: ast.parse(text) for file, text in sources.items() if file.startswith(_USERS)}
+    adapters = "\n".join(text for file, text in sources.items() if file.endswith(ADAPTER))
+    joined = {file: text for file, text in sources.items() if not file.endswith(ADAPTER)} | {ADAPTER: adapters}
+    trees = {file: ast.parse(text) for file, text in joined.items() if file.startswith(_USERS)}
     ours = {file: set(_defined(tree)) for file, tree in trees.items()}
     found = set()
     for file, tree in trees.items():

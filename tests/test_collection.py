@@ -14,8 +14,8 @@ from properties.real import environments
 from properties.real.entries import COLLECTION, ROOT, Entry, count_lines, read_entries, read_folder
 from properties.real.tables import table_of_entries, table_of_findings
 from simharness.model.errors import InputError
-from simharness.properties.scenario_header import header_of
 from simharness.scenario.requirements import requirements_of
+from simharness.search.scenario_header import header_of
 from simharness.services.presets import PRESETS
 
 FOLDERS = sorted(file.parent.name for file in COLLECTION.glob("*/pyproject.toml"))

@@ -9,8 +9,8 @@ from pathlib import Path
 import pytest
 
 import simharness as sim
-from simharness.properties.faults.allowed import Faults
-from simharness.properties.faults.kinds import _FaultOptions
+from simharness.fault_kinds.allowed import Faults
+from simharness.fault_kinds.kinds import _FaultOptions
 from simharness.properties.strategies import _MeshOptions
 
 ROOT = Path(__file__).parent.parent

@@ -10,12 +10,12 @@ import pytest
 import simharness as sim
 from simharness.bundle.event_encoding import encode_line
 from simharness.bundle.manifest import Manifest
+from simharness.fault_kinds.kinds import FAULTS
 from simharness.model.execution import MAX_MESSAGES
 from simharness.model.links import LinkPolicy, RelayDecl
 from simharness.model.mutations import MUTATION_TYPES, kind_of
 from simharness.model.records import ENGINE_EVENTS
 from simharness.model.scenario import LinkDecl, MeshDecl, PeerDecl, SnapshotDecl
-from simharness.properties.faults.kinds import FAULTS
 from simharness.registry import Kinds
 from simharness.run import run_to_bundle, simulate
 from simharness.scenario.emit import emit

@@ -3,7 +3,7 @@
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from simharness.properties import session_options
+from simharness.search import session_options
 from simharness.systems.supervisor.world.fault_modes import LASTING
 from simharness.systems.supervisor.world.lasting_faults import NEEDS, Action, DrivenJob
 from simharness.systems.supervisor.world.params import SHAPES, Shape

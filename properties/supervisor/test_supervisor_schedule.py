@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, precondition, rule, run_state_machine_as_test
 
 from simharness.model.units import NS_PER_S
-from simharness.properties import session_options
+from simharness.search import session_options
 from simharness.systems.supervisor.config import NO_BUGS, Bugs
 from simharness.systems.supervisor.world import settling_phase
 from simharness.systems.supervisor.world.params import SHAPES, WorldProfile, draw, table

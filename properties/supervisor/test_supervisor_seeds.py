@@ -6,7 +6,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from simharness.bundle.files import write_file
-from simharness.properties import session_options
+from simharness.search import session_options
 from simharness.systems.supervisor.world.minimise import minimise, regression
 from simharness.systems.supervisor.world.params import SHAPES, Shape
 from simharness.systems.supervisor.world.runner import run

@@ -9,11 +9,12 @@ from hypothesis import strategies as st
 
 import simharness as sim
 from simharness.checks.templates import Facts, Template
+from simharness.draws.numbers import seeds
 from simharness.model.assertions import Assertion
 from simharness.model.links import LinkRef
 from simharness.model.mutations import Heal, LossBurst, Mutation, Partition, RelayPeerConnDown
 from simharness.model.units import NS_PER_MS, NS_PER_S
-from simharness.properties.strategies import Numbers, seeds
+from simharness.properties.strategies import Numbers
 from simharness.registry import KINDS
 from simharness.run import simulate
 from simharness.scenario.emit import emit

@@ -7,9 +7,9 @@ from hypothesis import strategies as st
 
 import simharness as sim
 from simharness.checks.templates import Facts, Template
+from simharness.fault_kinds.allowed import Faults
 from simharness.model.assertions import Assertion
 from simharness.model.units import NS_PER_MS
-from simharness.properties.faults.allowed import Faults
 from simharness.systems.training.assertions import TrainProgress
 from simharness.systems.training.strategies import SIX_INVARIANTS, training_jobs
 

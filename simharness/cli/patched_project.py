@@ -22,8 +22,8 @@ from simharness.cli import formatting, progress
 from simharness.cli.exit_codes import ABORTED, BAD_INPUT, FAILED, PASSED
 from simharness.model.errors import InputError, Problem, RefusedError, UsageError
 from simharness.model.units import NS_PER_S
-from simharness.properties.failures import VIEW
 from simharness.pytest_plugin.artefacts import not_written, put_folder
+from simharness.search.failures import VIEW
 
 _SUFFIXES: Final = (".patch", ".diff")
 _FAILED: Final = re.compile(r"^(?:FAILED|ERROR) (.+?)(?: - .*)?$", re.MULTILINE)

@@ -98,6 +98,10 @@ class ReplayingAssertion(Assertion, frozen=True, kw_only=True):
         """Tell whether the code injects this mutation. Removing it from the scenario then has no effect."""
         raise NotImplementedError
 
+    def replayed(self, scenario: Any) -> Any:
+        """Run the code under the faults of a `Scenario`, and return its steps and its error."""
+        raise NotImplementedError
+
     def rewritten(self, scenario: Any) -> Any:
         """Return a changed `Scenario` with the mutations that the code injects now, up to its failure."""
         raise NotImplementedError

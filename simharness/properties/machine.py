@@ -17,6 +17,11 @@ from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, pr
 from msgspec.structs import replace
 
 from simharness import registry
+from simharness.draws._hypothesis import Draws, composite, current_draws
+from simharness.draws.numbers import pick
+from simharness.fault_kinds.allowed import Faults
+from simharness.fault_kinds.effects import Effects
+from simharness.fault_kinds.kinds import FAULTS
 from simharness.model.canonical_json import unwritable
 from simharness.model.code_reference import load_reference
 from simharness.model.errors import ArgumentError, InputError, choose
@@ -27,30 +32,27 @@ from simharness.model.mutations import GiveCommand, Mutation, Triggered, in_file
 from simharness.model.safe_repr import shown
 from simharness.model.scenario import Scenario
 from simharness.model.units import NS_PER_MS
-from simharness.properties import _hypothesis, session_options
-from simharness.properties._hypothesis import Draws, Rules, composite, rules_of
-from simharness.properties.declared_assertions import Declared
-from simharness.properties.effects import Effects
-from simharness.properties.failures import of_verdicts
-from simharness.properties.faults.after_events import triggered
-from simharness.properties.faults.allowed import Faults
-from simharness.properties.faults.kinds import FAULTS
-from simharness.properties.goals import Goal, GoalKind
-from simharness.properties.judge import Judge
+from simharness.properties import _hypothesis
+from simharness.properties._hypothesis import Rules, rules_of
+from simharness.properties.fault_plans.after_events import triggered
 from simharness.properties.machine_example import AssertionFailedError, MachineExample, Setup
 from simharness.properties.machine_search import MIN_STEPS, limits_of, search_machine, test_case_of
 from simharness.properties.read_only import Hosts
-from simharness.properties.search import EXAMPLE_DISPATCHES, EXAMPLE_PENDING, Keep
-from simharness.properties.session_options import DEFAULT_MAX_EXAMPLES
-from simharness.properties.settings import DEFAULT_MAX_STEPS
-from simharness.properties.simulation import Simulation
 from simharness.properties.steps.rules_hold import RulesHold
 from simharness.properties.steps.runner import StepRunner
-from simharness.properties.strategies import pick
 from simharness.properties.timeline import Timeline
-from simharness.properties.vacuity import add_goals, can_fail
 from simharness.properties.validate_property import first_error
 from simharness.run import load
+from simharness.search import session_options
+from simharness.search.declared_assertions import Declared
+from simharness.search.failures import of_verdicts
+from simharness.search.goals import Goal, GoalKind
+from simharness.search.judge import Judge
+from simharness.search.loop import EXAMPLE_DISPATCHES, EXAMPLE_PENDING, Keep
+from simharness.search.session_options import DEFAULT_MAX_EXAMPLES
+from simharness.search.settings import DEFAULT_MAX_STEPS
+from simharness.search.simulation import Simulation
+from simharness.search.vacuity import add_goals, can_fail
 
 _UNTIL_OTHERS: Final = st.just(0)
 """A fault that lasts until another rule ends it, or until the quiet phase."""
@@ -397,7 +399,7 @@ class SimulationMachine(RuleBasedStateMachine):
     @initialize()
     def _begin(self) -> None:
         """Draw a scenario and a fault plan, and start the run."""
-        draws, cls = _hypothesis.current_draws(), type(self)
+        draws, cls = current_draws(), type(self)
         self.teardown = self._end_example  # type: ignore[method-assign]  # so a subclass need not call `super().teardown()`
         setup = Setup(
             kinds=self._session.kinds,

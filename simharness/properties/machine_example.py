@@ -9,6 +9,11 @@ from hypothesis import strategies as st
 from hypothesis.errors import UnsatisfiedAssumption
 from msgspec.structs import replace
 
+from simharness.draws._hypothesis import Draws
+from simharness.fault_kinds.allowed import Faults
+from simharness.fault_kinds.effects import Effects
+from simharness.fault_kinds.kinds import FAULTS, suited_to
+from simharness.fault_kinds.state import FaultState
 from simharness.model.assertions import worst_outcome
 from simharness.model.errors import ArgumentError, EngineAbort
 from simharness.model.execution import Limits
@@ -19,26 +24,21 @@ from simharness.model.safe_repr import describe_exception
 from simharness.model.scenario import Scenario, faults_of
 from simharness.model.units import NS_PER_MS
 from simharness.properties import _hypothesis
-from simharness.properties._hypothesis import Draws
-from simharness.properties.coverage import needs_observer
-from simharness.properties.declared_assertions import Declared
-from simharness.properties.effects import Effects
-from simharness.properties.faults.allowed import Faults
-from simharness.properties.faults.kinds import FAULTS, suited_to
-from simharness.properties.faults.policy import Policy
-from simharness.properties.faults.state import FaultState
-from simharness.properties.faults.while_working import is_one_program, let_program_end
-from simharness.properties.goals import CLAIM, EFFECT, Goal, GoalKind, Goals
-from simharness.properties.judge import Judge
-from simharness.properties.judge_run import Example, run_example
-from simharness.properties.search import RUNS_TWICE, Keep, hand_over
-from simharness.properties.shrinking import MachineOrigin
+from simharness.properties.fault_plans.policy import Policy
+from simharness.properties.machine_origin import MachineOrigin
 from simharness.properties.steps.rules_hold import with_rules_hold
 from simharness.properties.steps.runner import StepRunner
-from simharness.properties.steps.step import StepError, is_step_error
 from simharness.properties.timeline import Timeline
-from simharness.properties.vacuity import goals_of_faults
 from simharness.run import kinds_of
+from simharness.search.coverage import needs_observer
+from simharness.search.declared_assertions import Declared
+from simharness.search.goals import CLAIM, EFFECT, Goal, GoalKind, Goals
+from simharness.search.judge import Judge
+from simharness.search.judge_run import Example, run_example
+from simharness.search.loop import RUNS_TWICE, Keep, hand_over
+from simharness.search.step import StepError, is_step_error
+from simharness.search.vacuity import goals_of_faults
+from simharness.search.while_working import is_one_program, let_program_end
 
 
 class AssertionFailedError(AssertionError):

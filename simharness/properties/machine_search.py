@@ -8,14 +8,15 @@ from unittest import TestCase
 
 from hypothesis import settings
 
+from simharness.draws._hypothesis import EXAMPLES, REPRODUCE_FAILURE, SEED
 from simharness.model.execution import Limits
 from simharness.properties import _hypothesis
-from simharness.properties.judge import Judge
 from simharness.properties.saved_examples import update_for_property
-from simharness.properties.search import ExampleRunner, Keep, Searchable, search
-from simharness.properties.settings import OwnSettings, SearchSettings, SettingError, changed_settings, sizes_of
 from simharness.properties.steps.rules_hold import reference_to
 from simharness.properties.steps.runner import tracking_checkers
+from simharness.search.judge import Judge
+from simharness.search.loop import ExampleRunner, Keep, Searchable, search
+from simharness.search.settings import OwnSettings, SearchSettings, SettingError, changed_settings, sizes_of
 
 MIN_STEPS: Final = 8
 """The fewest steps of time in one example. Faults come between them."""
@@ -37,7 +38,7 @@ def search_machine(machine: Any, factory: Callable[[], Any], given: settings | N
     __tracebackhide__ = True
     members = [member for owner in _class_of(machine).__mro__ for member in owner.__dict__.values()]
     functions = [member for member in members if isinstance(member, FunctionType)]
-    if any(hasattr(item, _hypothesis.EXAMPLES) for item in (factory, machine, *functions)):
+    if any(hasattr(item, EXAMPLES) for item in (factory, machine, *functions)):
         raise SettingError(f"{machine.name}: {_NO_EXAMPLES}")
     search(searchable_machine(machine, factory, given, **options))
 
@@ -127,8 +128,8 @@ def _own_settings(machine: Any, factory: object = None, given: settings | None =
 
     return OwnSettings(
         values={**machine._own_settings, **attributes, **of_search},  # noqa: SLF001  # kept for this module
-        seed=decorated(_hypothesis.SEED),
-        reproduce_failure=decorated(_hypothesis.REPRODUCE_FAILURE),
+        seed=decorated(SEED),
+        reproduce_failure=decorated(REPRODUCE_FAILURE),
     )
 
 

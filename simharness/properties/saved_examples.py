@@ -1,16 +1,7 @@
-"""Turns the scenario of a known failure into an example of the current test (ruling V22).
+"""Turns the scenario of a known failure into an example of the current property (ruling V22)."""
 
-A failure counts only if the test can still produce it, but a strategy cannot tell whether it contains a value. So we draw again
-from the saved choices, as Hypothesis' database does. That alone would lose the bug whenever an edit shifts the choices, as a new
-parameter or a wider range does. So we first look for the saved value among similar choices.
-"""
-
-import tomllib
 from collections.abc import Iterator, Sequence
-from itertools import chain, islice
-from typing import Final, TypeVar
 
-from hypothesis import strategies as st
 from msgspec.structs import replace
 
 from simharness.checks.applies import Applies
@@ -18,70 +9,19 @@ from simharness.checks.counts import EventCount
 from simharness.checks.named_check import NamedCheck
 from simharness.checks.templates import Facts
 from simharness.model.assertions import Assertion
-from simharness.model.errors import SimharnessError
 from simharness.model.fault_ends import is_end
 from simharness.model.fault_targets import peers_hit
 from simharness.model.mutations import Mutation, Restart, Triggered, kind_of, mutation_of
 from simharness.model.scenario import Scenario, faults_of
-from simharness.properties._hypothesis import decode_choices, draw_ahead, draw_from
-from simharness.properties.declared_assertions import bound
 from simharness.properties.machine_example import Property
 from simharness.properties.steps.rules_hold import RulesHold
-from simharness.properties.steps.step import TEARDOWN, ErrorSignature
 from simharness.scenario.emit import emit
-from simharness.scenario.resolved import read_resolved
+from simharness.search.declared_assertions import bound
+from simharness.search.saved_examples import OutdatedError, choices_of, nearest, redrawn
+from simharness.search.step import TEARDOWN, ErrorSignature
 from simharness.shrink import passes
-from simharness.shrink.origin import Choices, Provenance, fingerprint
+from simharness.shrink.origin import Provenance, fingerprint
 from simharness.shrink.signature import identity_of
-
-_T = TypeVar("_T")
-
-_MAX_EDITS: Final = 1_000
-_SAMPLES: Final = 200
-_SMALL_CHOICES: Final = range(8)
-
-
-class OutdatedError(SimharnessError):
-    """The current test has no example that corresponds to a saved scenario."""
-
-
-def redrawn(strategy: st.SearchStrategy[_T], choices: Choices) -> Iterator[_T]:
-    """Yield the value of some choices, then those of similar choices, then a fixed sample."""
-    places = range(len(choices) + 1)
-    edits = chain(
-        (choices[index:] for index in places),
-        (choices[:index] + choices[index + 1 :] for index in places),
-        (
-            (*choices[:kept], value, *choices[rest:])
-            for value in _SMALL_CHOICES
-            for index in places
-            for kept, rest in ((0, index), (index, index), (index, index + 1))
-        ),
-    )
-    for edited in islice(edits, _MAX_EDITS):
-        for value, used in draw_from(strategy, edited):
-            yield value
-            if not used:  # it has no other value
-                return
-    for seed in range(_SAMPLES):
-        if (sample := draw_ahead(lambda draws: draws(strategy), str(seed))[0]) is not None:
-            yield sample
-
-
-def nearest(scenarios: st.SearchStrategy[Scenario], choices: Choices) -> Scenario:
-    """Return the first scenario of `redrawn`.
-
-    Raises:
-        OutdatedError: If there is none.
-    """
-    for scenario in redrawn(scenarios, choices):
-        return scenario
-    raise OutdatedError("the strategies of the test reject it")
-
-
-def choices_of(provenance: Provenance | None) -> Choices:
-    """Return the saved choices; none if they are missing or damaged."""
-    return () if provenance is None else decode_choices(provenance.choices) or ()
 
 
 def update_for_property(machine: Property, saved: Scenario, then: Provenance | None) -> Scenario:
@@ -115,19 +55,6 @@ def update_for_property(machine: Property, saved: Scenario, then: Provenance | N
         successors = [new for old in saved.assertions for new in _successors(old, claims, base)]
         scenario = passes.cut_at(passes.with_assertions(scenario, successors, claims), saved.duration_ns)
     return scenario
-
-
-def read_saved(text: str) -> Scenario:
-    """Read a saved file without validating it. Its paths may be relative to another directory, and its programs may be gone.
-
-    Raises:
-        OutdatedError: If it is not a scenario of this version.
-    """
-    try:
-        has_link = "default_link" in tomllib.loads(text)  # a brief file leaves out the default
-        return read_resolved(text if has_link else f'{text}\n[default_link]\noccupancy = "wire"')
-    except ValueError as error:
-        raise OutdatedError(str(error)) from None
 
 
 def _is_decided_at_end(claim: Assertion) -> bool:

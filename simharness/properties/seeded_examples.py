@@ -8,6 +8,7 @@ from typing import Any, Final, NamedTuple
 
 from hypothesis import strategies as st
 
+from simharness.draws._hypothesis import sampler
 from simharness.model.code_reference import load_reference, reference_of
 from simharness.model.errors import ArgumentError, InputError, SimharnessError
 from simharness.model.execution import DEFAULT_LIMITS, Limits
@@ -15,14 +16,13 @@ from simharness.model.interrupts import is_interrupt, runner_exceptions
 from simharness.model.process import side_effects_limited
 from simharness.model.safe_repr import describe_exception
 from simharness.model.scenario import Scenario
-from simharness.properties import session_options
-from simharness.properties._hypothesis import sampler
-from simharness.properties.goals import Goal
-from simharness.properties.judge_run import Example
 from simharness.properties.machine import SimulationMachine
 from simharness.properties.machine_search import searchable_machine
-from simharness.properties.search import Keep, Searchable
-from simharness.properties.settings import choose_settings
+from simharness.search import session_options
+from simharness.search.goals import Goal
+from simharness.search.judge_run import Example
+from simharness.search.loop import Keep, Searchable
+from simharness.search.settings import choose_settings
 from simharness.shrink.origin import Origin
 
 SEPARATOR: Final = "::"

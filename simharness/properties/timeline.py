@@ -6,8 +6,8 @@ from simharness.model.fault_ends import end_of
 from simharness.model.host import Answer
 from simharness.model.mutations import Mutation, kind_of
 from simharness.model.units import NS_PER_MS
-from simharness.properties.faults.plan import FaultPlan, ScriptedPlan
-from simharness.properties.simulation import Simulation
+from simharness.search.fault_plan import FaultPlan, ScriptedPlan
+from simharness.search.simulation import Simulation
 
 
 class Timeline:

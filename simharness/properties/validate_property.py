@@ -9,10 +9,10 @@ from typing import Any, ClassVar, Final
 from hypothesis import strategies as st
 
 from simharness.checks.templates import Template
+from simharness.fault_kinds.allowed import Faults
 from simharness.model.assertions import Assertion
 from simharness.model.mutations import kind_of
 from simharness.model.safe_repr import shown
-from simharness.properties.faults.allowed import Faults
 from simharness.registry import assertion_class
 
 _NEAR_PERCENT: Final = 80

@@ -10,16 +10,16 @@ from simharness.model.errors import RefusedError, UnavailableError
 from simharness.model.safe_repr import printable
 from simharness.model.source_watch import watching_sources
 from simharness.processes.host.env_files import env_file_notes
-from simharness.properties import session_options
-from simharness.properties.coverage import check_counter
-from simharness.properties.failures import Failure
-from simharness.properties.judge_run import ExampleResult, judge_example, run_example
 from simharness.properties.machine import SimulationMachine
-from simharness.properties.scenario_header import Header, header_of
-from simharness.properties.session_options import with_session_options
 from simharness.pytest_plugin.reports import Reports
 from simharness.scenario.loader import load
 from simharness.scenario.requirements import unmet_requirements
+from simharness.search import session_options
+from simharness.search.coverage import check_counter
+from simharness.search.failures import Failure
+from simharness.search.judge_run import ExampleResult, judge_example, run_example
+from simharness.search.scenario_header import Header, header_of
+from simharness.search.session_options import with_session_options
 
 
 class ScenarioFailed(Exception):  # noqa: N818  # named like the outcome it reports

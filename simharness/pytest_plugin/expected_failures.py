@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 from _pytest.skipping import evaluate_xfail_marks  # pytest has no public way to evaluate a marker
 
-from simharness.properties.failures import PropertyFailedError, exception_of
+from simharness.search.failures import PropertyFailedError, exception_of
 
 
 def expectation_of(item: pytest.Item | None) -> Callable[[BaseException], bool] | None:

@@ -22,12 +22,12 @@ from simharness.model.safe_repr import without_controls
 from simharness.model.scenario import Scenario, mutation_counts
 from simharness.model.service_test import is_test_event
 from simharness.model.units import NS_PER_S
-from simharness.properties.failures import Failure
-from simharness.properties.session_options import Observer, PropertyStats, Session
 from simharness.pytest_plugin.reports import Reports
+from simharness.search.failures import Failure
+from simharness.search.session_options import Observer, PropertyStats, Session
 
 if TYPE_CHECKING:
-    from simharness.pytest_plugin.known_failures import KnownFailures
+    from simharness.search.known_failures import KnownFailures
 
 _MAX_EVENTS: Final = 4
 _RECORDS_PER_LINE: Final = 1_000_000

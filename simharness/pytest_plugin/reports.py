@@ -8,9 +8,9 @@ from typing import Final, NamedTuple
 from simharness.bundle.files import write_file
 from simharness.model.errors import OutsideError, RefusedError
 from simharness.model.safe_repr import without_controls
-from simharness.properties.failures import VIEW, Failure, describe, folder, folder_name, replay_lines
-from simharness.properties.session_options import Session
 from simharness.pytest_plugin import artefacts
+from simharness.search.failures import VIEW, Failure, describe, folder, folder_name, replay_lines
+from simharness.search.session_options import Session
 
 SMALLER: Final = "smaller.toml"
 """The smallest scenario of a shrink that has not ended. It is in the folder of the failure that the shrink began with."""

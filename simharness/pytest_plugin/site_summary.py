@@ -2,7 +2,7 @@
 
 import msgspec
 
-from simharness.properties.faults.site_list import Outcome, Rank, SiteList
+from simharness.search.site_list import Outcome, Rank, SiteList
 
 
 class SiteSummary(msgspec.Struct, frozen=True, kw_only=True):

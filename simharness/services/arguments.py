@@ -9,10 +9,10 @@ from hypothesis import Phase, Verbosity, find, settings
 from hypothesis import strategies as st
 from hypothesis.errors import NoSuchExample, Unsatisfiable
 
+from simharness.draws._hypothesis import current_draws
+from simharness.draws.numbers import seeds
 from simharness.model.errors import ArgumentError, InputError
 from simharness.model.plain_values import NotPlainError, encode
-from simharness.properties._hypothesis import current_draws
-from simharness.properties.strategies import seeds
 from simharness.services.definitions import ServiceTest
 from simharness.services.drawn_data import DrawnData
 

@@ -10,6 +10,7 @@ import pytest
 from hypothesis import strategies as st
 from msgspec import structs
 
+from simharness.draws.numbers import seeds
 from simharness.model.errors import UnavailableError
 from simharness.model.links import LinkPolicy
 from simharness.model.program_events import EXECUTABLE_KIND, PROGRAM_FAILED, PROGRAM_KIND, is_verdict, program_output
@@ -26,10 +27,9 @@ from simharness.model.service_test import (
 )
 from simharness.model.units import NS_PER_S
 from simharness.processes.traced.tracer_process import tracer
-from simharness.properties.search import Searchable, search
-from simharness.properties.settings import OwnSettings
-from simharness.properties.strategies import seeds
 from simharness.run import Run
+from simharness.search.loop import Searchable, search
+from simharness.search.settings import OwnSettings
 from simharness.services.definitions import ServiceSystem
 from simharness.services.runtime import Runtime
 from simharness.services.scenarios import peers_of_pytest, services_of

@@ -7,6 +7,12 @@ from typing import Any, Final, NamedTuple
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
+from simharness.draws._hypothesis import Draws
+from simharness.draws.numbers import POOL, logarithmic
+from simharness.fault_kinds.allowed import Faults
+from simharness.fault_kinds.effects import Effects
+from simharness.fault_kinds.kinds import FAULTS
+from simharness.fault_kinds.state import FaultState
 from simharness.model.errors import ArgumentError
 from simharness.model.fault_ends import end_of, over_ns
 from simharness.model.fault_names import PROCESS_SIGNAL
@@ -29,17 +35,11 @@ from simharness.model.records import EventRecord, MutationRecord
 from simharness.model.scenario import Scenario
 from simharness.model.service_test import FAULTS_BEGAN, FAULTS_ENDED, TEST_PEER
 from simharness.model.units import NS_PER_MS
-from simharness.properties._hypothesis import Draws
-from simharness.properties.coverage import count
-from simharness.properties.effects import Effects
-from simharness.properties.faults.allowed import Faults
-from simharness.properties.faults.kinds import FAULTS
-from simharness.properties.faults.plan import FaultPlan
-from simharness.properties.faults.site_list import Outcome, Pair, Rank
-from simharness.properties.faults.state import FaultState
-from simharness.properties.simulation import Simulation
-from simharness.properties.strategies import POOL, logarithmic
 from simharness.run import Run, kinds_of
+from simharness.search.coverage import count
+from simharness.search.fault_plan import FaultPlan
+from simharness.search.simulation import Simulation
+from simharness.search.site_list import Outcome, Pair, Rank
 from simharness.services import world
 from simharness.services.outcomes import AT_LINE, WAYS, End, rank_of, ways_at
 from simharness.services.planner import Aim, Assignment, Findings, Sighting

@@ -6,6 +6,8 @@ from typing import Any, Final
 import msgspec
 from hypothesis import strategies as st
 
+from simharness.draws._hypothesis import Draws
+from simharness.fault_kinds.allowed import Faults
 from simharness.model.fault_blocks import STALL_AS_CLIENT_NS
 from simharness.model.fault_names import PEER_PAUSE, STALL
 from simharness.model.interactions import Site
@@ -14,12 +16,10 @@ from simharness.model.program_events import PROGRAM_STALLED
 from simharness.model.records import EventRecord, Record
 from simharness.model.service_test import FAULTS_BEGAN, FAULTS_ENDED, LINES_VISITED, TEST_PEER, VisitedLine
 from simharness.model.units import NS_PER_MS, PPM
-from simharness.properties._hypothesis import Draws
-from simharness.properties.faults.allowed import Faults
-from simharness.properties.faults.plan import FaultPlan
-from simharness.properties.faults.site_list import Outcome, Pair
-from simharness.properties.faults.while_working import WorkSchedule
-from simharness.properties.simulation import Simulation
+from simharness.search.fault_plan import FaultPlan
+from simharness.search.simulation import Simulation
+from simharness.search.site_list import Outcome, Pair
+from simharness.search.while_working import WorkSchedule
 from simharness.services.outcomes import AT_LINE, rank_of_line
 from simharness.services.planner import Assignment, Findings, Sighting
 

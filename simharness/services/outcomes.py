@@ -18,7 +18,7 @@ from simharness.model.fault_names import (
 )
 from simharness.model.interactions import Interaction
 from simharness.model.service_test import VisitedLine
-from simharness.properties.faults.site_list import Outcome, Pair, Rank
+from simharness.search.site_list import Outcome, Pair, Rank
 
 
 class End(Enum):

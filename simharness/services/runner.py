@@ -22,6 +22,7 @@ from typing import Any
 from _pytest.assertion.rewrite import rewrite_asserts  # pytest has no public way to rewrite outside a session
 from hypothesis.configuration import set_hypothesis_home_dir
 
+from simharness.draws._hypothesis import aimed_draws
 from simharness.model.checker_results import CheckerResults
 from simharness.model.plain_values import decode
 from simharness.model.service_test import (
@@ -35,7 +36,6 @@ from simharness.model.world_requests import BeginExample, GetTest
 from simharness.processes.python.failures import Failures
 from simharness.processes.python.hooks import before
 from simharness.processes.python.stall_gate import STALL_GATE
-from simharness.properties._hypothesis import aimed_draws
 from simharness.services.rejections import NothingToJudge, rejection_of
 from simharness.services.world import World, call, ignore_mocks, record, record_return
 

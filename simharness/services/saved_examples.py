@@ -6,7 +6,7 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 
 from simharness.model.scenario import Scenario, faults_of
-from simharness.properties.saved_examples import OutdatedError, choices_of, nearest, redrawn
+from simharness.search.saved_examples import OutdatedError, choices_of, nearest, redrawn
 from simharness.shrink import passes
 from simharness.shrink.origin import Provenance
 

@@ -10,6 +10,7 @@ from typing import Any, Final, NamedTuple
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
+from simharness.draws.numbers import ints, seeds
 from simharness.model.errors import ArgumentError, Problem, ScenarioError, UnavailableError
 from simharness.model.links import LinkPolicy
 from simharness.model.program_events import PROGRAM_KIND
@@ -20,12 +21,12 @@ from simharness.processes.host import module_search
 from simharness.processes.host.env_files import fingerprint, read_variables
 from simharness.processes.net.names import service_of
 from simharness.processes.traced.command import find_program
-from simharness.properties.strategies import declare_peers, ints, links, seeds
+from simharness.search.scenario_parts import declare_peers, links
 from simharness.services.arguments import argument_text, require_plain_arguments
 from simharness.services.definitions import Service, ServiceSystem, ServiceTest, as_tuple, words_of
 from simharness.services.runtime import Runtime, as_program, choose_runtime
 
-_RUNNER_IMPORTS: Final = ["_pytest.assertion.rewrite", "simharness.properties._hypothesis", "simharness.services.world"]
+_RUNNER_IMPORTS: Final = ["_pytest.assertion.rewrite", "simharness.draws._hypothesis", "simharness.services.world"]
 """A template does not look into the imports of an installed program."""
 _SCRIPT_IN_SHELL: Final = re.compile(r"\A#.*|(\bpython3? +)([\w.][\w./-]*\.py)\b")
 """A comment in the first line is the title of the command, and stays as it is."""

@@ -9,7 +9,7 @@ from msgspec import DecodeError, msgpack
 
 from simharness.model.errors import InputError
 from simharness.model.interactions import Site
-from simharness.properties.faults.site_list import Pair, SiteList
+from simharness.search.site_list import Pair, SiteList
 from simharness.services.outcomes import Way
 from simharness.services.planner import Findings, Plan, Planner, Sighting
 

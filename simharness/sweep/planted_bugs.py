@@ -14,11 +14,11 @@ from simharness.model.code_reference import load_reference
 from simharness.model.scenario import Scenario
 from simharness.model.units import U63_MAX
 from simharness.overrides import without_bugs
-from simharness.properties.judge_run import judge_example, run_example
-from simharness.properties.shrinking import MAX_RUNS, MAX_TOTAL_DISPATCHES
 from simharness.registry import KINDS
 from simharness.run import simulate
 from simharness.scenario.loader import loads
+from simharness.search.judge_run import judge_example, run_example
+from simharness.search.shrinking import MAX_RUNS, MAX_TOTAL_DISPATCHES
 from simharness.sweep.run_seeds import Task
 from simharness.sweep.scenario_targets import PropertyTarget
 from simharness.sweep.target import FAILING, Row, SweepTarget

@@ -18,11 +18,11 @@ from simharness.model.process import signals_blocked
 from simharness.model.program_events import PROCESS_KINDS
 from simharness.model.safe_repr import describe_exception
 from simharness.model.scenario import Scenario
-from simharness.properties.failures import kinds_only_this_process_knows
 from simharness.registry import KINDS, Kinds
 from simharness.run import simulate
 from simharness.scenario.emit import emit
 from simharness.scenario.loader import loads
+from simharness.search.failures import kinds_only_this_process_knows
 from simharness.sweep.shared_state import shared_state
 from simharness.worker_process import HASH_SEED, WorkerProcess, WorkerSetup, result_of
 

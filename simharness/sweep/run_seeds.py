@@ -13,9 +13,9 @@ from simharness.model.plugin import Plugin
 from simharness.model.safe_repr import printable
 from simharness.model.source_watch import SourceWatch, watching_sources
 from simharness.overrides import Overrides
-from simharness.properties.search import Rounds
 from simharness.properties.seeded_examples import SEPARATOR
 from simharness.scenario.loader import load
+from simharness.search.loop import Rounds
 from simharness.sweep import dask_cluster
 from simharness.sweep.process_pool import parallel_map
 from simharness.sweep.row_file import Header, RowFile, read_rows

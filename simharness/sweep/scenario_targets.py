@@ -19,18 +19,18 @@ from simharness.model.mutations import kind_of
 from simharness.model.scenario import Scenario, mutation_counts
 from simharness.model.snapshots import using_snapshots
 from simharness.overrides import Overrides
-from simharness.properties import session_options
-from simharness.properties.coverage import injected_kinds
-from simharness.properties.failures import run_command
-from simharness.properties.goals import Goal, GoalKind, Goals
-from simharness.properties.judge_run import ExampleResult, judge_example, label_of_run, run_example
 from simharness.properties.machine import property_named
-from simharness.properties.search import Rounds
 from simharness.properties.seeded_examples import SEPARATOR, DrawnExample, SeededExamples, examples_of
-from simharness.properties.shrinking import runs_differ
 from simharness.registry import KINDS
 from simharness.run import Run, simulate
 from simharness.scenario.emit import emit
+from simharness.search import session_options
+from simharness.search.coverage import injected_kinds
+from simharness.search.failures import run_command
+from simharness.search.goals import Goal, GoalKind, Goals
+from simharness.search.judge_run import ExampleResult, judge_example, label_of_run, run_example
+from simharness.search.loop import Rounds
+from simharness.search.shrinking import runs_differ
 from simharness.shrink.shrinker import Shrinker
 from simharness.sweep.process_comparison import Comparison, compare_processes
 from simharness.sweep.pytest_setup import has_setup

@@ -14,8 +14,8 @@ from simharness.model.safe_repr import printable
 from simharness.model.scenario import Scenario
 from simharness.model.units import U63_MAX
 from simharness.overrides import BUG, Overrides
-from simharness.properties.goals import KEY_PATTERN, Goal, Goals
-from simharness.properties.vacuity import add_goals, missed_goals
+from simharness.search.goals import KEY_PATTERN, Goal, Goals
+from simharness.search.vacuity import add_goals, missed_goals
 from simharness.sweep.process_comparison import Comparison
 
 Row = dict[str, Any]

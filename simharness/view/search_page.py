@@ -3,9 +3,9 @@
 from collections.abc import Callable
 from typing import Final, NamedTuple
 
-from simharness.properties.failures import Failure
-from simharness.properties.faults.site_list import Entry, Outcome, Pair, Rank
-from simharness.properties.session_options import PropertyStats
+from simharness.search.failures import Failure
+from simharness.search.session_options import PropertyStats
+from simharness.search.site_list import Entry, Outcome, Pair, Rank
 from simharness.view.templating import render
 
 _HEADINGS: Final = {

@@ -21,10 +21,10 @@ from typing import Final, NamedTuple
 
 import pytest
 
-from simharness.properties import session_options
-from simharness.properties.failures import Failure
 from simharness.registry import Kinds
 from simharness.scenario.loader import load
+from simharness.search import session_options
+from simharness.search.failures import Failure
 from simharness.shrink.passes import faults_with_ends
 from simharness.systems.raft.planted_bugs import BUGS
 from tests.properties.running import ANY_SHRINK_TIME

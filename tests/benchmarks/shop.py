@@ -30,9 +30,9 @@ import pytest
 
 from simharness.model.mutations import kind_of, mutation_of
 from simharness.model.scenario import faults_of
-from simharness.properties import session_options
 from simharness.registry import KINDS
 from simharness.scenario.loader import load
+from simharness.search import session_options
 from simharness.shrink.passes import faults_with_ends
 from tests.benchmarks.searches import processor_seconds
 

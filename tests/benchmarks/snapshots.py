@@ -28,7 +28,7 @@ from typing import Any, Final
 
 from pytest import ExitCode  # noqa: PT013
 
-from simharness.properties.failures import NOT_IN_A_RUN
+from simharness.search.failures import NOT_IN_A_RUN
 from tests.benchmarks.shop import SHOP, say
 
 _HERE: Final = Path(__file__).parent

@@ -57,7 +57,7 @@ class Timing:
         return {"processor_s": self.clock(), "real_s": time.monotonic() - self.began}
 
     def pytest_collection_finish(self) -> None:
-        from simharness.properties import session_options
+        from simharness.search import session_options
 
         observer = session_options.current().observer
         show, report = observer.searching, observer.failed

@@ -2,7 +2,7 @@
 
 import pytest
 
-from simharness.properties.session_options import PROFILES
+from simharness.search.session_options import PROFILES
 from tests.documents import ROOT
 from tests.generated_pages import PAGES, PART, commands, help_texts, parts, pytest_options, regenerated
 

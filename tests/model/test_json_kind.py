@@ -10,8 +10,8 @@ from msgspec.structs import replace
 
 import simharness as sim
 from simharness.model.kind import JsonKind
-from simharness.properties.session_options import KINDS
 from simharness.run import simulate
+from simharness.search.session_options import KINDS
 
 JSON = st.recursive(
     st.none() | st.booleans() | st.integers(-(2**53), 2**53) | st.text(max_size=9),

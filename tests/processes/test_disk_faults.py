@@ -10,7 +10,7 @@ from simharness.model.mutations import DiskCrash, DiskFull, DiskSyncFailure, Res
 from simharness.model.program_events import program_report
 from simharness.model.units import PPM
 from simharness.processes.patched.template_process import TemplateKey, warm_template
-from simharness.properties.session_options import Profile
+from simharness.search.session_options import Profile
 from tests.processes.running import MS, S, run
 from tests.properties.running import explore
 

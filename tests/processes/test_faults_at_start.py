@@ -4,7 +4,7 @@ import pytest
 
 import simharness as sim
 from simharness.model.mutations import DiskCrash, DiskFull, DiskSyncFailure, DnsFailure, Restart
-from simharness.properties.session_options import Profile
+from simharness.search.session_options import Profile
 from tests.processes.running import MS, S, run
 from tests.properties.running import explore
 

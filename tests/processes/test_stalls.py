@@ -9,7 +9,7 @@ import simharness as sim
 from simharness.model.mutations import Restart, Stall
 from simharness.processes.python.frames import SourceLine
 from simharness.processes.python.stall_points import label_of
-from simharness.properties.faults.policy import Policy
+from simharness.properties.fault_plans.policy import Policy
 from simharness.properties.seeded_examples import SeededExamples
 from simharness.registry import Kinds
 from simharness.scenario.emit import emit

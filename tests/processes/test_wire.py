@@ -3,6 +3,8 @@
 import pytest
 from msgspec.structs import replace
 
+from simharness.fault_kinds.effects import Effects
+from simharness.fault_kinds.kinds import FAULTS
 from simharness.model.mutations import (
     ConnectionDrop,
     ConnectionReset,
@@ -14,8 +16,6 @@ from simharness.model.mutations import (
     kind_of,
 )
 from simharness.model.records import EventRecord
-from simharness.properties.effects import Effects
-from simharness.properties.faults.kinds import FAULTS
 from simharness.run import simulate
 from tests.processes.running import LINK, MS, S, run, scenario_of
 

@@ -7,11 +7,11 @@ from importlib.metadata import entry_points
 from pathlib import Path
 
 import simharness as sim
-from simharness.properties import session_options
-from simharness.properties.failures import PropertyFailedError
 from simharness.properties.machine_search import searchable_machine
-from simharness.properties.session_options import DEV, Options, PropertyStats
-from simharness.properties.settings import SearchSettings, choose_settings
+from simharness.search import session_options
+from simharness.search.failures import PropertyFailedError
+from simharness.search.session_options import DEV, Options, PropertyStats
+from simharness.search.settings import SearchSettings, choose_settings
 
 REPO = Path(__file__).parents[2]
 ANY_SHRINK_TIME = "--sim-shrink-seconds=86400"

@@ -6,10 +6,10 @@ import simharness as sim
 from simharness import LOSS_BURST, MESSAGE_DELAY, SimulationMachine, after_events, faults, ints, meshes
 from simharness.checks.counts import EventCount
 from simharness.properties.seeded_examples import SeededExamples
-from simharness.properties.session_options import FIX
 from simharness.registry import KINDS
 from simharness.run import simulate
 from simharness.scenario.loader import loads
+from simharness.search.session_options import FIX
 from tests.properties.running import explore
 from tests.properties.toy import StreamKind
 

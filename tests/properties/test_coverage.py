@@ -6,6 +6,9 @@ from hypothesis import find
 
 from simharness import SimulationMachine, faults, ints, links, meshes, relays
 from simharness.checks.bounds import MessageSizeBounded
+from simharness.fault_kinds.effects import Effects
+from simharness.fault_kinds.kinds import FAULTS
+from simharness.fault_kinds.state import FaultState
 from simharness.model.errors import InputError
 from simharness.model.links import LinkRef
 from simharness.model.mutations import (
@@ -38,13 +41,6 @@ from simharness.model.mutations import (
     kind_of,
 )
 from simharness.model.units import NS_PER_MS, NS_PER_S
-from simharness.properties.coverage import check_counter, count, fixed_counters, needs_observer
-from simharness.properties.effects import Effects
-from simharness.properties.faults.kinds import FAULTS
-from simharness.properties.faults.state import FaultState
-from simharness.properties.session_options import PropertyStats
-from simharness.properties.simulation import Simulation
-from simharness.properties.vacuity import missed_goals
 from simharness.pytest_plugin.summary import (
     added_up,
     often_inconclusive,
@@ -54,6 +50,10 @@ from simharness.pytest_plugin.summary import (
 )
 from simharness.registry import KINDS
 from simharness.run import kinds_of
+from simharness.search.coverage import check_counter, count, fixed_counters, needs_observer
+from simharness.search.session_options import PropertyStats
+from simharness.search.simulation import Simulation
+from simharness.search.vacuity import missed_goals
 from tests.properties.running import explore
 from tests.properties.toy import QuietKind, StoringKind, StreamKind
 

@@ -9,10 +9,10 @@ from simharness import HEAL, PARTITION, PEER_KILL, PEER_RESURRECT, SimulationMac
 from simharness.checks.counts import EventCount
 from simharness.model.mutations import Heal, Partition, PeerKill, PeerResurrect
 from simharness.model.units import NS_PER_MS
-from simharness.properties import session_options
-from simharness.properties.judge import Judge
-from simharness.properties.session_options import Options
 from simharness.scenario.emit import emit
+from simharness.search import session_options
+from simharness.search.judge import Judge
+from simharness.search.session_options import Options
 from tests.properties.running import explore
 from tests.properties.toy import StreamKind
 

@@ -5,13 +5,13 @@ from hypothesis import find
 from hypothesis import strategies as st
 
 import simharness as sim
+from simharness.fault_kinds.effects import Effects
 from simharness.model.mutations import Heal, Partition, Restart
-from simharness.properties.effects import Effects
-from simharness.properties.faults.plan import ScriptedPlan
-from simharness.properties.faults.rounds import Round, RoundsPlan, Schedule, has_rounds
+from simharness.properties.fault_plans.rounds import Round, RoundsPlan, Schedule, has_rounds
 from simharness.properties.seeded_examples import SeededExamples
-from simharness.properties.simulation import Simulation
 from simharness.registry import KINDS
+from simharness.search.fault_plan import ScriptedPlan
+from simharness.search.simulation import Simulation
 from tests.properties.test_few_peers import Sender
 
 MS = sim.NS_PER_MS

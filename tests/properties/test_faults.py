@@ -10,6 +10,9 @@ from hypothesis import strategies as st
 from hypothesis.stateful import RULE_MARKER
 
 from simharness import SimulationMachine, faults, meshes, relayed
+from simharness.fault_kinds.allowed import ENDS, Faults
+from simharness.fault_kinds.kinds import FAULTS
+from simharness.fault_kinds.state import FaultState
 from simharness.model.errors import InputError
 from simharness.model.mutations import (
     MUTATION_TYPES,
@@ -27,9 +30,6 @@ from simharness.model.mutations import (
     kind_of,
 )
 from simharness.model.records import MutationRecord
-from simharness.properties.faults.allowed import ENDS, Faults
-from simharness.properties.faults.kinds import FAULTS
-from simharness.properties.faults.state import FaultState
 from simharness.properties.seeded_examples import SeededExamples
 from simharness.registry import KINDS
 from simharness.run import kinds_of, simulate

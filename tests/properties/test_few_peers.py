@@ -3,8 +3,8 @@
 import pytest
 
 import simharness as sim
-from simharness.properties.goals import GoalKind
-from simharness.properties.vacuity import missed_goals
+from simharness.search.goals import GoalKind
+from simharness.search.vacuity import missed_goals
 from tests.properties.running import explore
 
 

@@ -5,9 +5,9 @@ from itertools import pairwise
 import pytest
 
 import simharness as sim
-from simharness.properties.judge_run import judge_example, run_example
 from simharness.registry import Kinds
 from simharness.scenario.loader import loads
+from simharness.search.judge_run import judge_example, run_example
 from simharness.view.run_page import history_of
 from simharness.view.run_view import record_run
 from tests.documents import block

@@ -15,9 +15,9 @@ from hypothesis import strategies as st
 
 from simharness import LOSS_BURST, SimulationMachine, chains, faults, ints, links, meshes, relayed, rings, stars
 from simharness.checks.counts import EventCount
-from simharness.properties.faults.kinds import FAULTS
-from simharness.properties.session_options import FIX
+from simharness.fault_kinds.kinds import FAULTS
 from simharness.properties.strategies import relays
+from simharness.search.session_options import FIX
 from tests.properties.running import REPO, STREAM_PROPERTY, explore, project, run_pytest
 from tests.properties.toy import StoringKind, StreamHost, StreamKind
 
@@ -86,7 +86,7 @@ def test_law_1_sees_a_difference(monkeypatch):
     """A file that leaves out one fault is found out: the law is no tautology."""
     import msgspec
 
-    from simharness.properties import judge_run
+    from simharness.search import judge_run
 
     real = judge_run.emit
     monkeypatch.setattr(judge_run, "emit", lambda scenario: real(msgspec.structs.replace(scenario, mutations=())))
@@ -114,7 +114,7 @@ def test_law_4_an_earlier_run_changes_nothing():
 def _few():
     import msgspec
 
-    from simharness.properties.session_options import DEV
+    from simharness.search.session_options import DEV
 
     return msgspec.structs.replace(DEV, limit=10)
 

@@ -23,11 +23,11 @@ from simharness.model.mutations import LossBurst, Triggered
 from simharness.model.scenario import faults_of
 from simharness.model.units import NS_PER_MS
 from simharness.overrides import Overrides
-from simharness.properties.failures import describe, folder_name, replay_lines
-from simharness.properties.session_options import CI, FIX, NIGHTLY, Options, Session
 from simharness.registry import KINDS
 from simharness.run import simulate
 from simharness.scenario.loader import loads
+from simharness.search.failures import describe, folder_name, replay_lines
+from simharness.search.session_options import CI, FIX, NIGHTLY, Options, Session
 from simharness.systems.swim.assertions import ConvergenceAfter, NoFlapWhileProbesOk, SelfIncarnationBounded
 from simharness.systems.swim.strategies import swim_meshes
 from tests.properties.running import explore, settings_of
@@ -317,7 +317,7 @@ def test_two_machines_at_once_do_not_meet():
     from hypothesis import find
 
     from simharness.model.mutations import PeerKill
-    from simharness.properties import session_options
+    from simharness.search import session_options
 
     bases = [find(meshes(kind=QuitsKind(), peers=count), lambda _: True) for count in (3, 4)]
 
@@ -344,7 +344,7 @@ def test_profiles_scale_the_budget():
     """`fix` tries 25 examples at most. Hypothesis does not shrink, and nothing has a deadline or a health check of speed."""
     from hypothesis import HealthCheck, Phase
 
-    from simharness.properties import session_options
+    from simharness.search import session_options
 
     counts = {}
     for profile in (FIX, CI, NIGHTLY):

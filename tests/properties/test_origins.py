@@ -17,9 +17,9 @@ from simharness.model.mutations import LossBurst, PeerPause, mutation_of
 from simharness.model.scenario import Scenario, ShrinkLimits, faults_of
 from simharness.model.units import NS_PER_MS, NS_PER_S
 from simharness.properties.machine import property_named
-from simharness.properties.session_options import FIX
 from simharness.registry import KINDS
 from simharness.scenario.loader import loads
+from simharness.search.session_options import FIX
 from simharness.shrink.shrinker import Shrinker
 from simharness.shrink.signature import first_failure
 from simharness.systems.swim.outbox import Outbox

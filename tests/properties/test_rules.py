@@ -11,11 +11,11 @@ from hypothesis.stateful import Bundle, consumes, initialize, invariant, precond
 import simharness as sim
 from simharness.model.errors import InputError
 from simharness.model.mutations import GiveCommand, PeerKill, kind_of
-from simharness.properties.session_options import FIX
-from simharness.properties.vacuity import can_fail, missed_goals
 from simharness.pytest_plugin.summary import often_abandoned, summary_of
 from simharness.registry import KINDS
 from simharness.scenario.loader import loads
+from simharness.search.session_options import FIX
+from simharness.search.vacuity import can_fail, missed_goals
 from tests.properties.replicated_store import REPLICA
 from tests.properties.running import explore
 

@@ -10,11 +10,11 @@ from simharness.checks.named_check import NamedCheck, with_parameters
 from simharness.model.errors import InputError
 from simharness.model.execution import Termination
 from simharness.model.mutations import PeerKill, PeerResurrect, kind_of
-from simharness.properties.session_options import DEV, FIX
-from simharness.properties.simulation import Simulation
 from simharness.properties.steps.rules_hold import RulesHold
 from simharness.registry import KINDS
 from simharness.run import Run
+from simharness.search.session_options import DEV, FIX
+from simharness.search.simulation import Simulation
 from simharness.shrink.shrinker import Shrinker
 from simharness.systems.swim.assertions import ConvergenceAfter, PeerDetectedDeadWithin
 from simharness.systems.swim.strategies import swim_meshes

@@ -9,10 +9,10 @@ from hypothesis import strategies as st
 from hypothesis.stateful import Bundle, consumes, initialize, multiple, rule
 
 import simharness as sim
-from simharness.properties.session_options import DEV, FIX
-from simharness.properties.steps.saved import parse_step
 from simharness.registry import KINDS
 from simharness.scenario.loader import loads
+from simharness.search.saved_step import parse_step
+from simharness.search.session_options import DEV, FIX
 from tests.properties.running import explore
 
 

@@ -8,9 +8,9 @@ from hypothesis import strategies as st
 
 from simharness import LOSS_BURST, SimulationMachine, faults, meshes
 from simharness.checks.counts import EventCount
-from simharness.properties import judge, judge_run, session_options, shrinking
-from simharness.properties.failures import Failure, PropertyFailedError, folder_name
-from simharness.properties.session_options import Observer, Options
+from simharness.search import judge, judge_run, session_options, shrinking
+from simharness.search.failures import Failure, PropertyFailedError, folder_name
+from simharness.search.session_options import Observer, Options
 from tests.properties.running import explore
 from tests.properties.toy import StreamKind
 

@@ -10,16 +10,16 @@ from simharness.bundle.diff import first_divergence
 from simharness.bundle.digest import event_lines
 from simharness.checks.counts import EventCount
 from simharness.checks.named_check import NamedCheck
+from simharness.fault_kinds.kinds import FAULTS
 from simharness.model.mutations import Partition, PeerKill, PeerResurrect, kind_of
 from simharness.model.units import NS_PER_MS, NS_PER_S
-from simharness.properties.faults.kinds import FAULTS
 from simharness.properties.machine import property_named
 from simharness.properties.seeded_examples import SeededExamples
-from simharness.properties.simulation import Simulation
 from simharness.registry import KINDS
 from simharness.run import simulate
 from simharness.scenario.emit import emit
 from simharness.scenario.loader import loads
+from simharness.search.simulation import Simulation
 from simharness.systems.swim.assertions import AllAliveAt, ConvergenceAfter, NoFlapWhileProbesOk, PeerDetectedDeadWithin
 from simharness.systems.swim.strategies import swim_meshes
 from tests.properties.running import whole_scenarios

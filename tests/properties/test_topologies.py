@@ -18,18 +18,18 @@ from simharness import (
     rings,
     stars,
 )
+from simharness.fault_kinds.kinds import FAULTS
 from simharness.model.errors import InputError, ScenarioError
 from simharness.model.mutations import PeerKill
 from simharness.model.topology import Topology
 from simharness.model.units import NS_PER_MS
 from simharness.overrides import Overrides
-from simharness.properties import session_options
-from simharness.properties.faults.kinds import FAULTS
-from simharness.properties.session_options import Options
 from simharness.properties.strategies import peer_ids
 from simharness.registry import KINDS
 from simharness.scenario.emit import emit
 from simharness.scenario.loader import loads
+from simharness.search import session_options
+from simharness.search.session_options import Options
 from simharness.systems.swim.assertions import NoFlapWhileProbesOk
 from simharness.systems.swim.strategies import swim_meshes
 from tests.properties.running import whole_scenarios

@@ -8,12 +8,12 @@ from simharness.bundle.reader import Bundle
 from simharness.checks.counts import EventCount
 from simharness.model.canonical_json import parse
 from simharness.model.errors import InputError
-from simharness.properties.failures import folder_name
-from simharness.properties.scenario_header import header_of
-from simharness.properties.session_options import Options, Session
 from simharness.pytest_plugin.artefacts import put_folder, write_failure, write_rows
 from simharness.registry import KINDS
 from simharness.scenario.loader import load
+from simharness.search.failures import folder_name
+from simharness.search.scenario_header import header_of
+from simharness.search.session_options import Options, Session
 from tests.properties.running import explore
 
 

@@ -30,7 +30,7 @@ _WEB = "import time\nprint('up', flush=True)\ntime.sleep(3600)\n"
 _HOLD = """
 import time
 from pathlib import Path
-from simharness.properties import judge_run
+from simharness.search import judge_run
 from simharness.pytest_plugin import artefacts
 from simharness.pytest_plugin.progress import TerminalObserver as Observer
 from simharness.worker_process import WorkerProcess

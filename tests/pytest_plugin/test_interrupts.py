@@ -12,8 +12,8 @@ from hypothesis.stateful import rule, run_state_machine_as_test
 
 import simharness as sim
 from simharness.model.errors import InputError
-from simharness.properties import session_options
-from simharness.properties.failures import PropertyFailedError
+from simharness.search import session_options
+from simharness.search.failures import PropertyFailedError
 from tests.properties.running import project, run_pytest
 
 STRIKES: dict[str, Callable[[], object]] = {}

@@ -10,9 +10,9 @@ from msgspec.structs import replace
 import simharness as sim
 from simharness.model.interactions import INTERACTION, Site
 from simharness.model.mutations import After, Triggered
-from simharness.properties.distinct_failures import DistinctFailures
-from simharness.properties.failures import Failure
-from simharness.properties.session_options import Options, Session
+from simharness.search.distinct_failures import DistinctFailures
+from simharness.search.failures import Failure
+from simharness.search.session_options import Options, Session
 from tests.properties.running import project, run_pytest
 
 _TWO_BUGS = """

@@ -19,9 +19,9 @@ from hypothesis import find
 import simharness
 from simharness import meshes
 from simharness.model.process import ended_by_signals
-from simharness.properties.failures import Failure, folder, look_lines, replay_lines
-from simharness.properties.session_options import Options, Session
 from simharness.pytest_plugin import session_hooks
+from simharness.search.failures import Failure, folder, look_lines, replay_lines
+from simharness.search.session_options import Options, Session
 from tests.properties.running import REPO, STREAM_PROPERTY, project, pytest_command, run_pytest
 
 HEADER = "# x\n#\n# reproduces: nothing\n# expected: {}\n# extends: none\n\n"

@@ -12,9 +12,9 @@ from hypothesis import find
 
 from simharness import meshes
 from simharness.model.progress import announce, listening
-from simharness.properties.failures import Failure, folder
-from simharness.properties.session_options import Options, PropertyStats, Session
 from simharness.pytest_plugin.progress import TerminalObserver
+from simharness.search.failures import Failure, folder
+from simharness.search.session_options import Options, PropertyStats, Session
 
 
 class Screen(io.StringIO):

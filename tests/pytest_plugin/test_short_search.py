@@ -4,14 +4,14 @@ from pathlib import Path
 
 import pytest
 
-from simharness.properties.goals import EFFECT, INJECTED, Goals
-from simharness.properties.vacuity import missed_goals
+from simharness.search.goals import EFFECT, INJECTED, Goals
+from simharness.search.vacuity import missed_goals
 from tests.properties.running import project, run_pytest
 
 _ENDLESS = """
 import time
 import simharness as sim
-from simharness.properties import search
+from simharness.search import loop as search
 
 search.GRACE_SECONDS = 0
 system = sim.system(api=sim.service("python api.py", ready="up", max_busy_calls=10**12), timeout_seconds=3000)

@@ -11,11 +11,11 @@ from msgspec.structs import replace
 import simharness as sim
 from simharness.model.interactions import INTERACTION, Site
 from simharness.model.mutations import After, Triggered
-from simharness.properties.failures import Failure
-from simharness.properties.faults.site_list import MAX_MISSES, Outcome, Pair, Rank, SiteList
-from simharness.properties.session_options import PropertyStats
 from simharness.pytest_plugin.site_summary import summarize_sites
 from simharness.pytest_plugin.summary import PropertySummary, tried
+from simharness.search.failures import Failure
+from simharness.search.session_options import PropertyStats
+from simharness.search.site_list import MAX_MISSES, Outcome, Pair, Rank, SiteList
 from simharness.view.search_page import cell_of
 from tests.properties.running import explore, project, run_pytest
 from tests.properties.toy import StreamKind

@@ -8,10 +8,10 @@ from simharness.model import canonical_json
 from simharness.model.assertions import Verdict
 from simharness.model.records import EventRecord, SnapshotRecord
 from simharness.model.scenario import Scenario
-from simharness.properties.scenario_header import Header, header_of
 from simharness.registry import Kinds
 from simharness.run import Run, simulate
 from simharness.scenario.loader import load
+from simharness.search.scenario_header import Header, header_of
 from tests.lint.check import ROOT
 
 LIBRARY: Final = ROOT / "scenarios"

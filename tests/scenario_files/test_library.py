@@ -8,14 +8,14 @@ from typing import Any, Final
 import msgspec
 import pytest
 
+from simharness.fault_kinds.effects import Effects
 from simharness.model.mutations import kind_of
 from simharness.model.scenario import Scenario
-from simharness.properties.coverage import count
-from simharness.properties.effects import Effects
 from simharness.registry import Kinds
 from simharness.run import run_to_bundle, simulate
 from simharness.scenario.emit import emit
 from simharness.scenario.loader import load, loads
+from simharness.search.coverage import count
 from tests.scenario_files.library import FILES, KINDS, declared, finished, header, path_of, records
 
 every_file = pytest.mark.parametrize("name", FILES)

@@ -6,13 +6,13 @@ from typing import NamedTuple
 
 import pytest
 
-from simharness.properties import session_options
-from simharness.properties.failures import PropertyFailedError
-from simharness.properties.faults.site_list import SiteList
 from simharness.pytest_plugin.site_summary import summarize_sites
 from simharness.registry import KINDS
 from simharness.run import simulate
 from simharness.scenario.emit import emit
+from simharness.search import session_options
+from simharness.search.failures import PropertyFailedError
+from simharness.search.site_list import SiteList
 from simharness.services.planner import Planner
 from simharness.services.sweep_rounds import decode_plan
 from simharness.sweep.row_file import RowFile
@@ -39,7 +39,7 @@ def from_workers(monkeypatch: pytest.MonkeyPatch) -> list[str]:
 
 @pytest.mark.slow
 def test_two_cores_find_and_shrink_what_one_does(from_workers: list[str], monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("simharness.properties.shrinking.MAX_RUNS", 10)
+    monkeypatch.setattr("simharness.search.shrinking.MAX_RUNS", 10)
     results = []
     for jobs in (1, 2):
         with session_options.using(session_options.Options(seed=0, jobs=jobs)) as session:
@@ -67,7 +67,7 @@ def test_a_sweep_follows_the_list_alike_on_one_core_on_two_and_when_resumed(tmp_
 def test_a_list_that_is_done_ends_no_search_early_and_no_time_means_no_shrink(monkeypatch: pytest.MonkeyPatch) -> None:
     """V27, V29."""
     monkeypatch.setattr(SiteList, "is_done", True)
-    monkeypatch.delattr("simharness.properties.judge.shrink_failure")
+    monkeypatch.delattr("simharness.search.judge.shrink_failure")
     options = session_options.Options(all_faults=True, shrink_seconds=0)
     with session_options.using(options), pytest.raises(PropertyFailedError):
         planned.sells_two_seats()

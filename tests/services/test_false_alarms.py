@@ -11,11 +11,11 @@ from msgspec.structs import replace
 
 import simharness as sim
 from simharness.extension import UnavailableError
+from simharness.fault_kinds.effects import Effects
 from simharness.model.mutations import After, PeerKill, PeerResurrect, ProcessExit, Restart, Triggered
 from simharness.model.program_events import program_report
-from simharness.properties import session_options
-from simharness.properties.coverage import count, ignored_counts
-from simharness.properties.effects import Effects
+from simharness.search import session_options
+from simharness.search.coverage import count, ignored_counts
 from simharness.services.asserting import only_asserts
 from tests.processes.traced.support import what_is_missing
 from tests.services.apps import false_alarms

@@ -9,13 +9,13 @@ import pytest
 from msgspec.structs import replace
 
 import simharness as sim
+from simharness.draws._hypothesis import draw_from
 from simharness.model.interactions import INTERACTION, Interaction, Site, Writes, interaction_of
 from simharness.model.mutations import After, PeerResurrect, ProcessExit, Stall, Triggered
 from simharness.model.scenario import Scenario
-from simharness.properties import session_options
-from simharness.properties._hypothesis import draw_from
-from simharness.properties.failures import Failure, PropertyFailedError
-from simharness.properties.faults.site_list import Outcome, SiteList
+from simharness.search import session_options
+from simharness.search.failures import Failure, PropertyFailedError
+from simharness.search.site_list import Outcome, SiteList
 from simharness.services.outcomes import rank_of, ways_at
 from simharness.services.planner import Assignment, Findings, Planner, Sighting
 from simharness.services.scenarios import scenarios_of
@@ -111,7 +111,7 @@ def test_a_site_that_is_never_seen_again_is_given_up() -> None:
 
 
 def test_new_sites_do_not_keep_the_list_open(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("simharness.properties.faults.site_list.MAX_SITES", 5)
+    monkeypatch.setattr("simharness.search.site_list.MAX_SITES", 5)
     sites, _ = plan(lambda number: [request(f"PUT {number}")], 30)
     assert sites.is_done
     assert (len(sites.sites), len(sites.unlisted)) == (5, 25)

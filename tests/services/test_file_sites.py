@@ -4,6 +4,7 @@ import pytest
 from msgspec.structs import replace
 
 import simharness as sim
+from simharness.fault_kinds.effects import Effects
 from simharness.model.errors import UnavailableError
 from simharness.model.interactions import INTERACTION, Site, interaction_of
 from simharness.model.mutations import RECORDER, After, ProcessExit, Restart, Triggered
@@ -12,12 +13,11 @@ from simharness.processes.host.file_names import without_values
 from simharness.processes.host.file_sites import FileSites
 from simharness.processes.patched.host import ProgramHost
 from simharness.processes.patched.template_process import TemplateKey, warm_template
-from simharness.properties.coverage import count
-from simharness.properties.effects import Effects
 from simharness.pytest_plugin.summary import PropertySummary, covered
 from simharness.registry import KINDS
 from simharness.scenario.emit import emit
 from simharness.scenario.resolved import read_resolved
+from simharness.search.coverage import count
 from simharness.view.failure_history import fault_lines
 from simharness.view.run_page import history_of
 from simharness.view.run_view import record_run

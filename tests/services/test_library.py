@@ -4,8 +4,8 @@ import pytest
 
 import simharness as sim
 from simharness.model.mutations import PeerPause, Stall
-from simharness.properties import session_options
 from simharness.properties.seeded_examples import SeededExamples
+from simharness.search import session_options
 from tests.services.apps import library
 from tests.services.test_false_alarms import errors_of, require_tracer
 

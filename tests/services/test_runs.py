@@ -4,14 +4,14 @@ import pytest
 from msgspec.structs import replace
 
 import simharness as sim
+from simharness.draws._hypothesis import draw_from
 from simharness.model.interactions import INTERACTION, Site
 from simharness.model.mutations import After, PeerPause, PeerResurrect, ProcessExit, ProcessSignal, Triggered
-from simharness.properties._hypothesis import draw_from
-from simharness.properties.goals import EFFECT
-from simharness.properties.vacuity import goals_of_run
 from simharness.registry import KINDS
 from simharness.scenario.emit import emit
 from simharness.scenario.resolved import read_resolved
+from simharness.search.goals import EFFECT
+from simharness.search.vacuity import goals_of_run
 from simharness.services.scenarios import scenarios_of
 from simharness.shrink.passes import after_requests
 from tests.services.apps import cases

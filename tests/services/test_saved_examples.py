@@ -8,15 +8,15 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 
 import simharness as sim
+from simharness.draws._hypothesis import draw_from
 from simharness.model.errors import ScenarioError
 from simharness.model.fault_blocks import forbidden_faults
 from simharness.model.interactions import INTERACTION, Site
 from simharness.model.mutations import RECORDER, After, ConnectionReset, PeerPause, ProcessExit, Triggered
-from simharness.properties._hypothesis import draw_from
-from simharness.properties.saved_examples import read_saved, redrawn
 from simharness.registry import KINDS
 from simharness.scenario.emit import emit
 from simharness.scenario.loader import loads
+from simharness.search.saved_examples import read_saved, redrawn
 from simharness.shrink import passes
 from simharness.shrink.origin import Origin
 from simharness.shrink.shrinker import Shrinker

@@ -15,11 +15,11 @@ import simharness as sim
 from simharness.model.errors import RefusedError
 from simharness.model.execution import Limits
 from simharness.model.fault_ends import over_ns
-from simharness.properties import session_options
-from simharness.properties.failures import PropertyFailedError
-from simharness.properties.goals import EFFECT, Goal, GoalKind
 from simharness.properties.seeded_examples import SeededExamples
-from simharness.properties.vacuity import missed_goals
+from simharness.search import session_options
+from simharness.search.failures import PropertyFailedError
+from simharness.search.goals import EFFECT, Goal, GoalKind
+from simharness.search.vacuity import missed_goals
 from tests.documents import ROOT, block, play
 from tests.services.apps import cases
 
@@ -266,7 +266,7 @@ def test_the_starter_finds_its_bug_and_passes_without_it(tmp_path) -> None:
 
 def test_an_example_that_another_version_has_recorded_runs_as_a_new_one(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(
-        "simharness.properties._hypothesis.Draws.recorded", lambda _: zlib.compress(msgpack.encode(([], [])))
+        "simharness.draws._hypothesis.Draws.recorded", lambda _: zlib.compress(msgpack.encode(([], [])))
     )
     with pytest.raises(pytest.skip.Exception, match="not today"):
         cases.skips()

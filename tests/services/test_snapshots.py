@@ -7,12 +7,12 @@ from simharness.model.errors import EngineAbort
 from simharness.model.snapshots import NO_SNAPSHOTS, SnapshotUse, drop_snapshots, using_snapshots
 from simharness.processes.traced.protocol import Boot
 from simharness.processes.traced.tracer_process import TracerProcess
-from simharness.properties import judge_run
-from simharness.properties.judge_run import judge_example, run_example
-from simharness.properties.session_options import PropertyStats
 from simharness.pytest_plugin.site_summary import summarize_sites
 from simharness.registry import KINDS
 from simharness.run import Run, simulate
+from simharness.search import judge_run
+from simharness.search.judge_run import judge_example, run_example
+from simharness.search.session_options import PropertyStats
 from tests.processes.traced.support import scenario_of as executables
 from tests.processes.traced.support import shell, what_is_missing
 from tests.services.apps import copied, prepared

@@ -9,9 +9,9 @@ from simharness.model.interactions import Site
 from simharness.model.mutations import Stall
 from simharness.model.service_test import ServiceTestDecl
 from simharness.model.units import NS_PER_MS
-from simharness.properties.faults.site_list import Rank
 from simharness.pytest_plugin.site_summary import summarize_sites
 from simharness.scenario.emit import emit
+from simharness.search.site_list import Rank
 from simharness.services.example_job import ExampleJob
 from tests.services.apps import stalled_lines
 from tests.services.test_false_alarms import require_tracer

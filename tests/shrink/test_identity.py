@@ -6,9 +6,9 @@ import simharness as sim
 from simharness.checks.checker import Checker
 from simharness.checks.counts import EventCount
 from simharness.model.scenario import Scenario
-from simharness.properties.vacuity import goals_of_run, missed_goals
 from simharness.registry import KINDS
 from simharness.scenario.loader import loads
+from simharness.search.vacuity import goals_of_run, missed_goals
 from simharness.shrink.signature import identity_of, signature_of
 
 SCENARIO = loads(

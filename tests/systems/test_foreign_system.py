@@ -10,7 +10,7 @@ import pytest
 
 import simharness as sim
 from simharness import registry
-from simharness.properties.failures import kinds_only_this_process_knows
+from simharness.search.failures import kinds_only_this_process_knows
 from tests.cli.support import EARLY, Terminal
 from tests.documents import ROOT, block, pattern, typed
 from tests.installed import install

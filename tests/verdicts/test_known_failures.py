@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from properties.real.libraries.known_bugs import ENTRIES, known_bug
-from simharness.properties.failures import Failure, PropertyFailedError
+from simharness.search.failures import Failure, PropertyFailedError
 from tests.properties.running import project, run_pytest
 
 pytestmark = pytest.mark.slow

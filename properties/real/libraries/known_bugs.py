@@ -8,7 +8,7 @@ from typing import Final
 import pytest
 
 from properties.real.entries import read_folder
-from simharness.properties.failures import PropertyFailedError
+from simharness.search.failures import PropertyFailedError
 from simharness.scenario.requirements import unmet_requirements
 
 

@@ -6,15 +6,16 @@ from typing import Any, Final
 
 from msgspec.structs import replace
 
+from simharness.draws._hypothesis import REJECTED, Draws, aimed_draws
 from simharness.model.errors import EngineAbort
 from simharness.model.interrupts import is_interrupt
 from simharness.model.scenario import Scenario
-from simharness.properties._hypothesis import REJECTED, Draws, aimed_draws, is_possible
+from simharness.properties._hypothesis import is_possible
 from simharness.properties.steps.runner import StepRunner, tracking_checkers
-from simharness.properties.steps.saved import SavedStep
-from simharness.properties.steps.step import CHECK, TEARDOWN, Replayed, Step, StepError, is_skip, is_step_error
 from simharness.properties.steps.values import MissingValueError, StepValues
 from simharness.properties.timeline import Timeline
+from simharness.search.saved_step import SavedStep
+from simharness.search.step import CHECK, TEARDOWN, Replayed, Step, StepError, is_skip, is_step_error
 
 _ABORTED: Final = "the run of the steps is aborted: {}"
 

@@ -17,8 +17,8 @@ from simharness.model.process import side_effects_limited
 from simharness.model.safe_repr import describe_exception, responsible_frame, shown
 from simharness.model.scenario import Scenario
 from simharness.properties.steps.replay import replay
-from simharness.properties.steps.saved import SavedStep, parse_step
-from simharness.properties.steps.step import (
+from simharness.search.saved_step import SavedStep, parse_step
+from simharness.search.step import (
     TEARDOWN,
     ErrorSignature,
     Replayed,

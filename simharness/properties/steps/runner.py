@@ -8,14 +8,15 @@ from typing import Any
 from hypothesis import strategies as st
 from hypothesis.errors import UnsatisfiedAssumption
 
+from simharness.draws._hypothesis import Draws, aimed_draws, current_draws
+from simharness.draws.numbers import pick
 from simharness.model.checker_results import CheckerResults, current_results
 from simharness.model.errors import ArgumentError, EngineAbort
 from simharness.model.safe_repr import shown
 from simharness.properties import _hypothesis
-from simharness.properties._hypothesis import Draws, Rules, is_possible
-from simharness.properties.simulation import Simulation
-from simharness.properties.steps.step import CHECK, TEARDOWN, Step, is_step_error
-from simharness.properties.strategies import pick
+from simharness.properties._hypothesis import Rules, is_possible
+from simharness.search.simulation import Simulation
+from simharness.search.step import CHECK, TEARDOWN, Step, is_step_error
 
 
 def tracking_checkers() -> AbstractContextManager[object]:
@@ -80,7 +81,7 @@ class StepRunner:
         return chosen, arguments
 
     def _open(self, name: str, first_choice: int | None = None) -> None:
-        first = len(_hypothesis.current_draws().choices) if first_choice is None else first_choice
+        first = len(current_draws().choices) if first_choice is None else first_choice
         self._open_step = Step(self.machine.now_ns, name), first
         self.running, self.called[name] = name, None
 
@@ -88,7 +89,7 @@ class StepRunner:
         """Record the step that is running. It includes the invariants after it, because they may draw too."""
         if self._open_step is not None:
             step, first = self._open_step
-            choices = _hypothesis.current_draws().choices[first:]
+            choices = current_draws().choices[first:]
             self.taken.append(step._replace(choices=choices, end_ns=self.machine.now_ns))
         self._open_step, self.running = None, ""
 
@@ -109,7 +110,7 @@ class StepRunner:
         step = partial(getattr(type(self.machine), name), self.machine, *args, **kwargs)
         if self.running:  # a rule calls another
             return step()
-        with _hypothesis.aimed_draws():  # `note`, `event` and `assume` need a context
+        with aimed_draws():  # `note`, `event` and `assume` need a context
             self.running = name
             try:
                 result = step()

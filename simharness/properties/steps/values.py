@@ -13,12 +13,12 @@ from typing import Any, Final
 from hypothesis import note
 from hypothesis import strategies as st
 
+from simharness.draws._hypothesis import Draws
 from simharness.model.plain_values import NotPlainError, decode, encode
 from simharness.model.rng import siphash
 from simharness.properties import _hypothesis
-from simharness.properties._hypothesis import Draws
-from simharness.properties.steps.saved import DATA, Chosen, FromBundle, Plain, SavedStep, Target, Value
-from simharness.properties.steps.step import Step
+from simharness.search.saved_step import DATA, Chosen, FromBundle, Plain, SavedStep, Target, Value
+from simharness.search.step import Step
 
 _ADDRESS: Final = re.compile(r" at 0x[0-9a-f]+")
 _NO_DATA: Final = (type, ModuleType, FunctionType, FrameType, Enum)
@@ -215,7 +215,9 @@ def _parts(values: Iterable[object]) -> Iterator[object]:
     seen, left = dict[int, object](), list(values)
     while left:
         part = left.pop()
-        is_tool = str(type(part).__module__).startswith(("simharness.properties.", "hypothesis."))
+        is_tool = str(type(part).__module__).startswith(
+            ("simharness.properties.", "simharness.search.", "simharness.draws.", "hypothesis.")
+        )
         if not (id(part) in seen or is_tool or part is None or isinstance(part, _NO_DATA)):
             seen[id(part)] = part
             left += gc.get_referents(part)

@@ -11,10 +11,10 @@ from simharness.model.mutations import kind_of
 from simharness.model.process import rare_collections
 from simharness.model.records import MutationRecord
 from simharness.model.units import NS_PER_S
-from simharness.properties.judge_run import ExampleResult
 from simharness.properties.seeded_examples import DrawnExample
 from simharness.registry import KINDS
 from simharness.run import Run, simulate
+from simharness.search.judge_run import ExampleResult
 from simharness.sweep.scenario_targets import ExampleTarget
 from simharness.sweep.target import Case, Row, Totals
 from simharness.systems.training.assertions import TrainUpdateMatchesReference

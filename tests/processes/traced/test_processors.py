@@ -9,8 +9,8 @@ import simharness as sim
 from simharness.processes.traced.abi import aarch64
 from simharness.processes.traced.abi.auxvec import AT_HWCAP, AT_HWCAP2
 from simharness.processes.traced.abi.native import CALL_NUMBERS, IS_ARM
-from simharness.properties import session_options
-from simharness.properties.failures import PropertyFailedError
+from simharness.search import session_options
+from simharness.search.failures import PropertyFailedError
 from tests.documents import ROOT
 from tests.processes.running import MS
 from tests.processes.traced.support import needs, python, run

@@ -11,11 +11,11 @@ from properties.swim.test_stage_death import StageDeath
 from simharness.model.mutations import PeerKill
 from simharness.model.units import NS_PER_MS
 from simharness.overrides import Overrides
-from simharness.properties import session_options
 from simharness.properties.seeded_examples import SeededExamples
-from simharness.properties.session_options import Options
 from simharness.registry import KINDS
 from simharness.run import Run, simulate
+from simharness.search import session_options
+from simharness.search.session_options import Options
 
 
 @pytest.mark.slow

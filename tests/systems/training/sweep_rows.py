@@ -1,9 +1,9 @@
 """The row that the sweep of training jobs has for a run."""
 
-from simharness.properties.effects import Effects
-from simharness.properties.judge_run import Example, judge_example
+from simharness.fault_kinds.effects import Effects
 from simharness.registry import KINDS
 from simharness.run import Run
+from simharness.search.judge_run import Example, judge_example
 from simharness.sweep.target import Row
 from simharness.systems.training.sweep import Jobs
 

@@ -5,12 +5,12 @@ from typing import Any
 import msgspec
 import pytest
 
+from simharness.draws.numbers import ints
 from simharness.properties.machine import property_named
-from simharness.properties.session_options import FIX
-from simharness.properties.strategies import ints
 from simharness.registry import KINDS
 from simharness.run import simulate
 from simharness.scenario.loader import loads
+from simharness.search.session_options import FIX
 from simharness.shrink.shrinker import Shrinker
 from simharness.sweep.planted_bugs import SearchResult, with_file
 from simharness.systems.training.strategies import HUB, SIX_INVARIANTS, training_job, training_jobs, workers_named

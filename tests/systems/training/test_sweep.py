@@ -12,11 +12,11 @@ from simharness.cli.main import main
 from simharness.model.canonical_json import parse
 from simharness.model.records import EventRecord
 from simharness.model.scenario import Scenario
-from simharness.properties.judge_run import ExampleResult
 from simharness.registry import Kinds
 from simharness.run import simulate
 from simharness.scenario.emit import emit
 from simharness.scenario.loader import load, loads
+from simharness.search.judge_run import ExampleResult
 from simharness.sweep.target import Row, Totals
 from simharness.systems.training import sweep
 from simharness.systems.training.assertions import TrainProgress

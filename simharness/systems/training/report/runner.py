@@ -11,10 +11,10 @@ from simharness.model.errors import InputError
 from simharness.model.kind import KindRegistry
 from simharness.model.scenario import Scenario
 from simharness.overrides import bugs_switched_on
-from simharness.properties.scenario_header import Header, header_of
 from simharness.run import simulate
 from simharness.scenario.build import Reconfigure
 from simharness.scenario.loader import Loaded
+from simharness.search.scenario_header import Header, header_of
 from simharness.systems.training.checkers.job_facts import TrainingFacts, job_of
 from simharness.systems.training.checkers.samples import orphans_in
 from simharness.systems.training.config import HUB_KIND, STRATEGY_OF, WORKER_KIND, TrainingBug

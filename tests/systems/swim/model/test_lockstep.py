@@ -4,8 +4,8 @@ import msgspec
 import pytest
 
 import simharness as sim
-from simharness.properties.failures import of_verdicts
 from simharness.properties.machine import property_named
+from simharness.search.failures import of_verdicts
 from simharness.systems.swim.assertions import SwimRulesHold
 from simharness.systems.swim.messages import Ack
 from simharness.systems.swim.model import lockstep

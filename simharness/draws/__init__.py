@@ -1,0 +1,1 @@
+"""Drawing values with Hypothesis: strategies for numbers, and draws outside its loop."""

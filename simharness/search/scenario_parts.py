@@ -1,0 +1,132 @@
+"""The links and peers of a drawn scenario, for properties and service tests alike."""
+
+from collections.abc import Mapping
+from typing import Any, Final
+
+from hypothesis import strategies as st
+
+from simharness.draws.numbers import Number, ints, value_of
+from simharness.model.errors import ArgumentError, Problem, ScenarioError
+from simharness.model.kind import Kind, PeerFacts, describe_invalid_kind
+from simharness.model.links import LinkPolicy, Occupancy
+from simharness.model.safe_repr import shown
+from simharness.model.scenario import PeerDecl
+from simharness.model.units import NS_PER_MS
+from simharness.registry import KINDS
+from simharness.scenario.kind_config import resolve_config
+from simharness.search.session_options import with_session_options
+
+
+def use_kind(kind: Kind | str) -> Kind:
+    """Return a kind given as an object or by name; an object is registered, so that scenarios may name it.
+
+    Raises:
+        InputError: If the name is unknown, or an object is not a host kind.
+    """
+    if isinstance(kind, str):
+        registered = KINDS.get(kind)
+        if registered is None:
+            rule = f"unknown host kind {kind!r}; choose from {', '.join(KINDS.names())}"
+            raise ArgumentError("kind", rule)
+        return registered
+    if (why := describe_invalid_kind(kind)) is not None:
+        raise ArgumentError("kind", f"{shown(kind)} is not a host kind: {why}")
+    KINDS.register(kind)
+    return kind
+
+
+SOME_REORDERING: Final = ints(0, 200_000, step=50_000)
+"""How many messages a link delays until the next one has overtaken them, in ppm."""
+
+
+@st.composite
+def links(
+    draw: st.DrawFn,
+    *,
+    latency_ms: Number = 5,
+    jitter_ms: Number = 0,
+    loss_ppm: Number = 0,
+    reorder_ppm: Number = SOME_REORDERING,
+    bandwidth_bps: Number = 25_000_000,
+    cold_dial_ms: Number = 0,
+    warm_after_ms: Number = 0,
+    idle_ms: Number = 10_000,
+    dial_timeout_ms: Number = 0,
+    dial_failure_ppm: Number = 0,
+    dial_retries: Number = 0,
+    occupancy: Occupancy = "wire",
+) -> LinkPolicy:
+    """Return a strategy for a `LinkPolicy`. Each number may be a strategy.
+
+    Some messages overtake others, as with UDP. For a protocol that uses one TCP connection to each peer, set `reorder_ppm` to 0.
+
+    Args:
+        draw: Given by Hypothesis.
+        latency_ms: The one-way latency.
+        jitter_ms: The standard deviation of the latency.
+        loss_ppm: The probability that a message is lost.
+        reorder_ppm: The probability that the next message overtakes a message. By default it is drawn, up to 20 %.
+        bandwidth_bps: The bandwidth, in bytes per second.
+        cold_dial_ms: The extra delay of a message that must open a connection.
+        warm_after_ms: The time after a dial until the connection is warm, so that messages pay no such delay.
+        idle_ms: The time without messages after which the connection is cold again.
+        dial_timeout_ms: The duration of a dial that fails.
+        dial_failure_ppm: The probability that a dial fails.
+        dial_retries: How often a failed dial is repeated.
+        occupancy: When the link is free for the next message; see `Occupancy`.
+
+    Example:
+        >>> wan = sim.links(latency_ms=sim.ints(20, 200), jitter_ms=5, loss_ppm=10_000)
+        >>> class OverWan(Store):
+        ...     scenarios = sim.meshes({SERVER: 1, CLIENT: 2}, link=wan)
+    """
+    return LinkPolicy(
+        latency_ns=value_of(draw, latency_ms) * NS_PER_MS,
+        jitter_stddev_ns=value_of(draw, jitter_ms) * NS_PER_MS,
+        loss_prob_ppm=value_of(draw, loss_ppm),
+        reorder_prob_ppm=value_of(draw, reorder_ppm),
+        bandwidth_bps=value_of(draw, bandwidth_bps),
+        cold_dial_penalty_ns=value_of(draw, cold_dial_ms) * NS_PER_MS,
+        cache_warm_after_ns=value_of(draw, warm_after_ms) * NS_PER_MS,
+        cache_invalidate_after_idle_ns=value_of(draw, idle_ms) * NS_PER_MS,
+        dial_timeout_ns=value_of(draw, dial_timeout_ms) * NS_PER_MS,
+        dial_failure_prob_ppm=value_of(draw, dial_failure_ppm),
+        dial_retries=value_of(draw, dial_retries),
+        occupancy=occupancy,
+    )
+
+
+def declare_peers(
+    peers: Mapping[str, tuple[Kind | str, Mapping[str, Any]]], *, tick_ns: int, initial_state: str | None = None
+) -> tuple[PeerDecl, ...]:
+    """Return the `peers` of a `Scenario` that a strategy builds by hand. Each kind validates and resolves its configuration.
+
+    The bugs and options of the test session are applied too.
+
+    Args:
+        peers: The kind and the `kind_config` of each peer, by its id.
+        tick_ns: Their tick period.
+        initial_state: Their initial state; by default that of each kind.
+
+    Raises:
+        ScenarioError: If a kind refuses a peer. The error lists every mistake of the first such peer.
+
+    Example:
+        >>> kinds = {"server": (SERVER, {}), "alice": (CLIENT, {})}
+        >>> peers = sim.declare_peers(kinds, tick_ns=50 * MS)
+        >>> [(peer.id, peer.kind) for peer in peers]
+        [('server', 'kv:SERVER'), ('alice', 'kv:CLIENT')]
+    """
+    ids, declared, kinds = tuple(peers), list[PeerDecl](), dict[str, Kind]()
+    for index, (peer, (kind_or_name, raw)) in enumerate(peers.items()):
+        kind = use_kind(kind_or_name)
+        if kinds.setdefault(kind.kind_tag, kind) is not kind:
+            rule = f"two host kinds have the name {kind.kind_tag!r}; give each a different name"
+            raise ScenarioError([Problem(None, f"peers[{index}].kind", rule)])
+        state = initial_state or kind.initial_state
+        facts = PeerFacts(id=peer, initial_state=state, tick_period_ns=tick_ns, peer_ids=ids)
+        config, errors = resolve_config(kind, with_session_options(kind.kind_tag, raw), facts)
+        if errors:
+            raise ScenarioError(Problem(None, f"peers[{index}].{field}", rule) for field, rule in errors)
+        declared.append(PeerDecl(id=peer, kind=kind.kind_tag, initial_state=state, kind_config=config))
+    return tuple(declared)

@@ -1,0 +1,295 @@
+"""The options and results of one test session. The pytest plugin sets it, and `current` returns it."""
+
+from collections import Counter
+from collections.abc import Callable, Hashable, Iterator, Mapping
+from contextlib import AbstractContextManager, contextmanager, nullcontext
+from contextvars import ContextVar
+from functools import cached_property
+from typing import TYPE_CHECKING, Any, Final
+
+import msgspec
+from hypothesis import Phase, settings
+
+from simharness.draws._hypothesis import ANY_SPEED
+from simharness.model.rng import siphash
+from simharness.model.snapshots import SnapshotUse
+from simharness.overrides import Overrides
+from simharness.registry import KINDS
+from simharness.search.site_list import SiteList
+
+if TYPE_CHECKING:
+    from simharness.search.goals import Goals
+    from simharness.workers import Workers
+
+
+class Profile(msgspec.Struct, frozen=True, kw_only=True):
+    """One profile. A property's max_examples is multiplied by `factor`, then limited to `limit` examples."""
+
+    name: str
+    factor: int = 1
+    limit: int | None = None
+    derandomize: bool = False
+    shrinks: bool = True
+
+    def examples(self, max_examples: int) -> int:
+        """Return how many examples a property with this max_examples gets."""
+        count = max_examples * self.factor
+        return count if self.limit is None else min(count, self.limit)
+
+    def options(self, max_examples: int) -> dict[str, Any]:
+        """Return the Hypothesis settings of this profile."""
+        phases = Phase if self.shrinks else (Phase.explicit, Phase.generate)
+        # Hypothesis derandomizes by default where the environment has `CI`. There a seed would have no effect.
+        derandomized = {"derandomize": True, "database": None} if self.derandomize else {"derandomize": False}
+        # Phase.explain is left out. After the minimal example it runs more examples, only to annotate arguments.
+        kept = tuple(phase for phase in phases if phase is not Phase.explain)
+        return {**ANY_SPEED, "max_examples": self.examples(max_examples), "phases": kept, **derandomized}
+
+
+FIX: Final = Profile(name="fix", limit=25, derandomize=True, shrinks=False)
+DEV: Final = Profile(name="dev")
+CI: Final = Profile(name="ci", factor=2, derandomize=True)
+NIGHTLY: Final = Profile(name="nightly", factor=20)
+
+PROFILES: Final = {profile.name: profile for profile in (FIX, DEV, CI, NIGHTLY)}
+DEFAULT_MAX_EXAMPLES: Final = 100
+"""The max_examples of a property that sets none."""
+PROFILE_PREFIX: Final = "sim-"
+"""Hypothesis' profiles with such a name are for tests with `@given`. Properties take only their verbosity."""
+
+
+def register_profiles() -> None:
+    """Register every profile with Hypothesis, as `sim-<name>`, for tests that are not state machines."""
+    for profile in PROFILES.values():
+        settings.register_profile(PROFILE_PREFIX + profile.name, **profile.options(DEFAULT_MAX_EXAMPLES))
+
+
+ROOT: Final = ".simharness"
+"""The output directory of a session, relative to the working directory of pytest."""
+
+
+class Options(msgspec.Struct, frozen=True, kw_only=True):
+    """The session's settings; each has a command-line option of the same name."""
+
+    profile: Profile = DEV
+    has_profile: bool = False
+    """Whether `--sim-profile` was given."""
+    seconds: int | None = None
+    """`--sim-seconds`: each property searches for this long on the wall clock, in place of its number of examples."""
+    examples: int | None = None
+    """`--sim-examples`: the number of examples of each property, in place of its own."""
+    shrink_seconds: int | None = None
+    """`--sim-shrink-seconds`: the real time after which shrinking stops; 0 for none at all. Only pytest has a clock."""
+    jobs: int = 1
+    """`--sim-jobs`: how many processes may run the examples of a service test. No result depends on it."""
+    twice: bool = False
+    """Run every example twice and compare the digests."""
+    all_faults: bool = False
+    """A service test runs until its list of single faults is done. `seconds` and `examples` are then upper limits."""
+    keep_going: bool = False
+    """Go on after a failure, and report each distinct one."""
+    coverage: bool = False
+    overrides: Overrides = Overrides()
+    """`--bug` and `--sim-option`."""
+    seed: int | str | None = None
+    """`--hypothesis-seed`. While a test runs under pytest, the seed of its search, so that a report can name it."""
+    random_seed: int | None = None
+    """The seed of the searches that get no other; None lets Hypothesis choose. It has no option."""
+    hypothesis_profile: str = ""
+    """`--hypothesis-profile`."""
+    simulate: tuple[str, ...] = ()
+    """`--simulate`, with the options that an existing test runs under; empty without it."""
+    artefacts: str = ROOT
+    """The output directory, as messages show it."""
+    directory: str = "."
+    """The directory that `artefacts` is relative to."""
+
+    def words(self) -> list[str]:
+        """Return the command-line options that reproduce the same examples."""
+        words = [] if self.seed is None else [f"--hypothesis-seed={self.seed}"]
+        words.append(f"--sim-profile={self.profile.name}")
+        if self.seconds:
+            words.append(f"--sim-seconds={self.seconds}")
+        if self.examples:
+            words.append(f"--sim-examples={self.examples}")
+        if self.all_faults:
+            words.append("--sim-all-faults")
+        if self.keep_going:
+            words.append("--sim-keep-going")
+        if self.hypothesis_profile:
+            words.append(f"--hypothesis-profile={self.hypothesis_profile}")
+        if self.twice:
+            words.append("--sim-check-determinism")
+        return words + self.overrides.words("--sim-option")
+
+
+class PropertyStats:
+    """The results of one property: examples, verdicts, counters, and the failures of its latest search."""
+
+    def __init__(self) -> None:
+        self.examples = 0
+        self.reruns = 0
+        self.outcomes: Counter[str] = Counter()
+        self.counters: Counter[str] = Counter()
+        self.injected: set[str] = set()
+        """The kinds of faults in the scenarios of the examples, with or without an effect."""
+        self.goals: Goals = {}
+        """The goals of the examples, and whether one has reached each; see `vacuity`."""
+        self.sites = SiteList()
+        """For a service test: the single faults that the search has found and tried."""
+        self.rows: list[bytes] = []
+        self.bounded: dict[str, tuple[tuple[str, ...], bool]] = {}
+        """Event kinds that a Pass has limited, each with the kinds that hosts declare and whether that list is complete."""
+        self.failures: dict[int, Any] = {}
+        """Each distinct `Failure` by its number; see `distinct_failures`."""
+        self.failed_examples: dict[int, int] = {}
+        """The number of the failure of each failing example, by the number of the example."""
+        self.virtual_ns = 0
+        """The virtual time of all examples."""
+        self.records = 0
+        """The records of all examples."""
+        self.largest: tuple[int, Any] = 0, None
+        """The most records of one example, and its `Scenario`."""
+        self.abandoned = 0
+        """The examples that `assume` has ended."""
+        self.runtime = ""
+        """For a service test: the runtime that was chosen for it, and why."""
+        self.left_out = ""
+        """Why no example was compared between processes, if that is so."""
+        self.notes: list[str] = []
+        """Lines about known failures whose scenario file did not run, about an example that was stopped, and about snapshots."""
+        self.reused = 0
+        """The examples that began from the snapshot of an earlier one."""
+        self.not_copied = ""
+        """The first reason why a start had no snapshot."""
+
+    def add_snapshot_use(self, use: SnapshotUse) -> bool:
+        """Count an example. Return whether it is the first that has reused a snapshot: a cold run must confirm that one."""
+        if use.not_copied and not self.not_copied:
+            self.not_copied = use.not_copied
+            self.notes.append(f"examples are slower, because a snapshot of the start was refused: {use.not_copied}")
+        self.reused += use.is_reused
+        return use.is_reused and self.reused == 1
+
+    def start_sites(self) -> SiteList:
+        """Begin a new list and return it. One test may run the same search twice, and no list carries over."""
+        self.sites = SiteList()
+        return self.sites
+
+
+class Observer:
+    """Is notified of the progress of a property. This one does nothing."""
+
+    def stopwatch(self, seconds: int) -> Callable[[], bool]:
+        """Return a function that tells whether this time has passed. This observer has no clock, so it always has."""
+        del seconds
+        return lambda: True
+
+    def searching(self, name: str, max_examples: int, stats: PropertyStats) -> None:
+        """Handle the end of one example."""
+
+    def found(self, failure: Any) -> None:
+        """Handle a failing example, before anything runs again."""
+
+    def failed(self, failure: Any) -> None:
+        """Handle the same failure with the code of its steps, before its second run and before it shrinks."""
+
+    def shrinking(self, failure: Any, percent: int) -> None:
+        """Handle one run of a shrink: the smallest failure so far, and how much of the limit is used."""
+
+    def interrupted(self) -> None:
+        """Handle Ctrl-C during a shrink that has found a smaller failure. `shrunk` follows."""
+
+    def shrunk(self, failure: Any) -> None:
+        """Handle the result of a shrink."""
+
+    def withdrawn(self, failure: Any, earlier: Any) -> None:
+        """Handle a reported failure that has shrunk to a repeat of an earlier one."""
+
+
+class Session:
+    """One session: its options, the host kinds it knows, and a stats for each property."""
+
+    def __init__(self, options: Options) -> None:
+        self.options = options
+        self.kinds = KINDS
+        self.known_file = ""
+        """The file in which the running search remembers its failure, as a report names it; empty if it has none."""
+        self.observer = Observer()
+        self.around_search: Callable[[Any], AbstractContextManager[object]] = nullcontext
+        """Encloses each search. Under pytest it runs known failures first, and refuses a vacuous Pass afterwards."""
+        self.test_id = ""
+        """Node id of the running test, if pytest runs it."""
+        self.expects: Callable[[Exception], bool] | None = None
+        """Tells whether the `xfail` marker of the running test expects an error. None if no marker names one."""
+        self.applied_overrides: set[int] = set()
+        """The bugs and options that the running test has set in a peer, as indices of `Overrides.settings`."""
+        self.checked_starts: set[tuple[Hashable, bool]] = set()
+        """Starts of several searches that have had a second run, each with whether the first run has reused a snapshot."""
+        self._by_name: dict[str, dict[str, PropertyStats]] = {}
+
+    @cached_property
+    def workers(self) -> "Workers":
+        """The processes that run examples and candidates ahead."""
+        from simharness.workers import Workers  # noqa: PLC0415  # the peer of a test imports this module too, and needs none
+
+        return Workers(self.options.jobs)
+
+    def stats(self, name: str) -> PropertyStats:
+        """Return the stats of a property in the running test."""
+        return self._by_name.setdefault(self.test_id, {}).setdefault(name, PropertyStats())
+
+    def open_stats(self) -> dict[str, PropertyStats]:
+        """Return the statistics of the running test, by property name."""
+        return self._by_name.get(self.test_id, {})
+
+    def close_test(self) -> dict[str, PropertyStats]:
+        """Remove and return the statistics of the running test, by property name."""
+        return self._by_name.pop(self.test_id, {})
+
+    @property
+    def root(self) -> str:
+        """The output directory."""
+        path = self.options.artefacts
+        return path if path.startswith("/") else f"{self.options.directory}/{path}"
+
+
+def short(test_id: str) -> str:
+    """Return six hex digits that identify a test."""
+    return f"{siphash(test_id.encode()) & 0xFFFFFF:06x}"
+
+
+_CURRENT: Final[ContextVar[Session]] = ContextVar("simharness_session")
+
+
+def current() -> Session:
+    """Return the current session. If there is none, start one with default options."""
+    session = _CURRENT.get(None)
+    if session is None:
+        session = Session(Options())
+        _CURRENT.set(session)
+    return session
+
+
+def start(session: Session) -> None:
+    """Make `session` the current one."""
+    _CURRENT.set(session)
+
+
+@contextmanager
+def using(options: Options) -> Iterator[Session]:
+    """Run a block in a separate session, so that its results do not reach the outer session."""
+    token = _CURRENT.set(session := Session(options))
+    try:
+        yield session
+    finally:
+        session.workers.close()
+        _CURRENT.reset(token)
+
+
+def with_session_options(kind: str, raw: Mapping[str, Any]) -> Mapping[str, Any]:
+    """Return a raw `kind_config` with the session's bugs and options in it; for the loader's `reconfigure` too."""
+    session = current()
+    config = session.options.overrides.reconfigure(kind, raw)
+    session.applied_overrides.update(session.options.overrides.applied_to(kind, config))
+    return config
