@@ -24,7 +24,8 @@ from simharness.model.service_test import is_test_event
 from simharness.model.units import NS_PER_S
 from simharness.pytest_plugin.reports import Reports
 from simharness.search.failures import Failure
-from simharness.search.session_options import Observer, PropertyStats, Session
+from simharness.search.result import SearchResult
+from simharness.search.session_options import Observer, Session
 
 if TYPE_CHECKING:
     from simharness.search.known_failures import KnownFailures
@@ -51,7 +52,7 @@ class TerminalObserver(Observer):
         """Where the running test remembers its failure, also if it is interrupted."""
         self._has_terminal = True
         """Whether standard error is a terminal. While pytest captures it, the last known answer holds."""
-        self._searched: tuple[PropertyStats | None, int] = None, 0
+        self._searched: tuple[SearchResult | None, int] = None, 0
         """The running property, and the number of its lines in a log."""
         self._shrink_lines = 0
         self._shrink_began_s: int | None = None
@@ -96,7 +97,7 @@ class TerminalObserver(Observer):
         end = self._clock.get_time() - setting.waited_ms // 1000 + seconds
         return lambda: self._clock.get_time() - setting.waited_ms // 1000 >= end
 
-    def searching(self, name: str, max_examples: int, stats: PropertyStats) -> None:
+    def searching(self, name: str, max_examples: int, stats: SearchResult) -> None:
         """Show how many examples ran, and the rarest events that they reached."""
         seen = {
             name.removeprefix("event:"): count for name, count in stats.counters.items() if name.startswith("event:")

@@ -28,7 +28,8 @@ from simharness.search.judge_run import (
     judge_first_run,
     without_debugger,
 )
-from simharness.search.session_options import PropertyStats, Session
+from simharness.search.result import SearchResult
+from simharness.search.session_options import Session
 from simharness.search.shrinking import shrink_failure, with_steps
 from simharness.shrink.origin import Origin
 
@@ -56,7 +57,7 @@ class Judge:
     """As in `Searchable`."""
 
     @property
-    def _stats(self) -> PropertyStats:
+    def _stats(self) -> SearchResult:
         return self.session.stats(self.name)
 
     @property

@@ -25,7 +25,7 @@ from simharness.scenario.loader import loads
 from simharness.search.coverage import count
 from simharness.search.failures import SNAPSHOT_DIFFERS, Failure, of_verdicts
 from simharness.search.goals import Goal, Goals
-from simharness.search.session_options import PropertyStats
+from simharness.search.result import SearchResult
 from simharness.search.vacuity import add_goals, goals_of_run
 from simharness.shrink.signature import abort_label
 
@@ -214,7 +214,7 @@ def abort_failure(abort: EngineAbort, scenario: Scenario, *, test_id: str, limit
     )
 
 
-def add_to_stats(stats: PropertyStats, seed: int, result: ExampleResult) -> None:
+def add_to_stats(stats: SearchResult, seed: int, result: ExampleResult) -> None:
     """Add one run to the stats of its property: a row for each verdict, the outcomes, the counters."""
     for verdict in result.verdicts:
         stats.outcomes[verdict.outcome] += 1

@@ -23,7 +23,7 @@ from simharness.search.distinct_failures import deciding_failure, goes_on_after
 from simharness.search.failures import Failure, PropertyFailedError, failure_error
 from simharness.search.judge import Judge
 from simharness.search.judge_run import Example
-from simharness.search.session_options import PropertyStats
+from simharness.search.result import SearchResult
 from simharness.search.settings import OwnSettings, SearchSettings, choose_settings
 from simharness.search.step import is_skip
 from simharness.shrink.origin import Origin, Provenance
@@ -263,7 +263,7 @@ def _run_to_end(loop: Callable[[], object]) -> None:
             raise end.error from None
 
 
-def _is_list_done(stats: PropertyStats, examples_before: int, chosen: SearchSettings) -> bool:
+def _is_list_done(stats: SearchResult, examples_before: int, chosen: SearchSettings) -> bool:
     # A short list is done at once. The search must not be shorter for that than without `--sim-all-faults`.
     examples = stats.examples - examples_before
     return (

@@ -1,6 +1,5 @@
 """The options and results of one test session. The pytest plugin sets it, and `current` returns it."""
 
-from collections import Counter
 from collections.abc import Callable, Hashable, Iterator, Mapping
 from contextlib import AbstractContextManager, contextmanager, nullcontext
 from contextvars import ContextVar
@@ -12,13 +11,11 @@ from hypothesis import Phase, settings
 
 from simharness.draws._hypothesis import ANY_SPEED
 from simharness.model.rng import siphash
-from simharness.model.snapshots import SnapshotUse
 from simharness.overrides import Overrides
 from simharness.registry import KINDS
-from simharness.search.site_list import SiteList
+from simharness.search.result import SearchResult
 
 if TYPE_CHECKING:
-    from simharness.search.goals import Goals
     from simharness.workers import Workers
 
 
@@ -123,60 +120,6 @@ class Options(msgspec.Struct, frozen=True, kw_only=True):
         return words + self.overrides.words("--sim-option")
 
 
-class PropertyStats:
-    """The results of one property: examples, verdicts, counters, and the failures of its latest search."""
-
-    def __init__(self) -> None:
-        self.examples = 0
-        self.reruns = 0
-        self.outcomes: Counter[str] = Counter()
-        self.counters: Counter[str] = Counter()
-        self.injected: set[str] = set()
-        """The kinds of faults in the scenarios of the examples, with or without an effect."""
-        self.goals: Goals = {}
-        """The goals of the examples, and whether one has reached each; see `vacuity`."""
-        self.sites = SiteList()
-        """For a service test: the single faults that the search has found and tried."""
-        self.rows: list[bytes] = []
-        self.bounded: dict[str, tuple[tuple[str, ...], bool]] = {}
-        """Event kinds that a Pass has limited, each with the kinds that hosts declare and whether that list is complete."""
-        self.failures: dict[int, Any] = {}
-        """Each distinct `Failure` by its number; see `distinct_failures`."""
-        self.failed_examples: dict[int, int] = {}
-        """The number of the failure of each failing example, by the number of the example."""
-        self.virtual_ns = 0
-        """The virtual time of all examples."""
-        self.records = 0
-        """The records of all examples."""
-        self.largest: tuple[int, Any] = 0, None
-        """The most records of one example, and its `Scenario`."""
-        self.abandoned = 0
-        """The examples that `assume` has ended."""
-        self.runtime = ""
-        """For a service test: the runtime that was chosen for it, and why."""
-        self.left_out = ""
-        """Why no example was compared between processes, if that is so."""
-        self.notes: list[str] = []
-        """Lines about known failures whose scenario file did not run, about an example that was stopped, and about snapshots."""
-        self.reused = 0
-        """The examples that began from the snapshot of an earlier one."""
-        self.not_copied = ""
-        """The first reason why a start had no snapshot."""
-
-    def add_snapshot_use(self, use: SnapshotUse) -> bool:
-        """Count an example. Return whether it is the first that has reused a snapshot: a cold run must confirm that one."""
-        if use.not_copied and not self.not_copied:
-            self.not_copied = use.not_copied
-            self.notes.append(f"examples are slower, because a snapshot of the start was refused: {use.not_copied}")
-        self.reused += use.is_reused
-        return use.is_reused and self.reused == 1
-
-    def start_sites(self) -> SiteList:
-        """Begin a new list and return it. One test may run the same search twice, and no list carries over."""
-        self.sites = SiteList()
-        return self.sites
-
-
 class Observer:
     """Is notified of the progress of a property. This one does nothing."""
 
@@ -185,7 +128,7 @@ class Observer:
         del seconds
         return lambda: True
 
-    def searching(self, name: str, max_examples: int, stats: PropertyStats) -> None:
+    def searching(self, name: str, max_examples: int, stats: SearchResult) -> None:
         """Handle the end of one example."""
 
     def found(self, failure: Any) -> None:
@@ -226,7 +169,7 @@ class Session:
         """The bugs and options that the running test has set in a peer, as indices of `Overrides.settings`."""
         self.checked_starts: set[tuple[Hashable, bool]] = set()
         """Starts of several searches that have had a second run, each with whether the first run has reused a snapshot."""
-        self._by_name: dict[str, dict[str, PropertyStats]] = {}
+        self._by_name: dict[str, dict[str, SearchResult]] = {}
 
     @cached_property
     def workers(self) -> "Workers":
@@ -235,15 +178,15 @@ class Session:
 
         return Workers(self.options.jobs)
 
-    def stats(self, name: str) -> PropertyStats:
+    def stats(self, name: str) -> SearchResult:
         """Return the stats of a property in the running test."""
-        return self._by_name.setdefault(self.test_id, {}).setdefault(name, PropertyStats())
+        return self._by_name.setdefault(self.test_id, {}).setdefault(name, SearchResult())
 
-    def open_stats(self) -> dict[str, PropertyStats]:
+    def open_stats(self) -> dict[str, SearchResult]:
         """Return the statistics of the running test, by property name."""
         return self._by_name.get(self.test_id, {})
 
-    def close_test(self) -> dict[str, PropertyStats]:
+    def close_test(self) -> dict[str, SearchResult]:
         """Remove and return the statistics of the running test, by property name."""
         return self._by_name.pop(self.test_id, {})
 

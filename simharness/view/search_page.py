@@ -4,7 +4,7 @@ from collections.abc import Callable
 from typing import Final, NamedTuple
 
 from simharness.search.failures import Failure
-from simharness.search.session_options import PropertyStats
+from simharness.search.result import SearchResult
 from simharness.search.site_list import Entry, Outcome, Pair, Rank
 from simharness.view.templating import render
 
@@ -27,7 +27,7 @@ class Cell(NamedTuple):
     failures: tuple[Failure, ...] = ()
 
 
-def cell_of(entry: Entry, stats: PropertyStats) -> Cell:
+def cell_of(entry: Entry, stats: SearchResult) -> Cell:
     """Return the result of a pair."""
 
     def failures_in(examples: list[int]) -> tuple[Failure, ...]:
@@ -43,7 +43,7 @@ def cell_of(entry: Entry, stats: PropertyStats) -> Cell:
     return Cell("inconclusive", "not reached") if entry.is_unreached else Cell("none", "not tried")
 
 
-def draw_search(title: str, lines: list[str], stats: PropertyStats, link_to: Callable[[Failure], str]) -> str:
+def draw_search(title: str, lines: list[str], stats: SearchResult, link_to: Callable[[Failure], str]) -> str:
     """Return the page of a search.
 
     Args:

@@ -10,7 +10,8 @@ import simharness as sim
 from simharness.properties.machine_search import searchable_machine
 from simharness.search import session_options
 from simharness.search.failures import PropertyFailedError
-from simharness.search.session_options import DEV, Options, PropertyStats
+from simharness.search.result import SearchResult
+from simharness.search.session_options import DEV, Options
 from simharness.search.settings import SearchSettings, choose_settings
 
 REPO = Path(__file__).parents[2]
@@ -18,7 +19,7 @@ ANY_SHRINK_TIME = "--sim-shrink-seconds=86400"
 """With this option of pytest, a shrunk file is the same on a slow machine."""
 
 
-def explore(machine, *, profile=DEV, **options) -> tuple[PropertyStats, PropertyFailedError | None]:
+def explore(machine, *, profile=DEV, **options) -> tuple[SearchResult, PropertyFailedError | None]:
     """Run a machine with all its examples under a session of its own."""
     chosen = Options(profile=profile, **{"seed": 0, **options})
     with session_options.using(chosen) as own:

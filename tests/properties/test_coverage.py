@@ -51,7 +51,7 @@ from simharness.pytest_plugin.summary import (
 from simharness.registry import KINDS
 from simharness.run import kinds_of
 from simharness.search.coverage import check_counter, count, fixed_counters, needs_observer
-from simharness.search.session_options import PropertyStats
+from simharness.search.result import SearchResult
 from simharness.search.simulation import Simulation
 from simharness.search.vacuity import missed_goals
 from tests.properties.running import explore
@@ -304,7 +304,7 @@ def test_a_vacuous_property_is_noticed():
 )
 def test_many_examples_without_a_verdict_are_mentioned(decided, inconclusive, mentioned):
     """Faults may end an example before it is decided."""
-    stats = PropertyStats()
+    stats = SearchResult()
     stats.counters.update(
         {"precondition:my.checks:one_holder": decided, "inconclusive:my.checks:one_holder": inconclusive}
     )
@@ -339,7 +339,7 @@ def test_a_fault_counts_once():
 
 def test_workers_add_up():
     """One property seen by two workers is one row with the sums."""
-    one, two = PropertyStats(), PropertyStats()
+    one, two = SearchResult(), SearchResult()
     one.examples, two.examples = 3, 4
     one.counters.update(partition=2)
     two.counters.update(partition=1, heal=5)

@@ -14,6 +14,7 @@ import simharness as sim
 from simharness.model.errors import InputError
 from simharness.search import session_options
 from simharness.search.failures import PropertyFailedError
+from simharness.search.result import SearchResult
 from tests.properties.running import project, run_pytest
 
 STRIKES: dict[str, Callable[[], object]] = {}
@@ -54,7 +55,7 @@ class _Asks(sim.SimulationMachine):
         assert self.call("a", "ask").outcome == "ok"
 
 
-def search(error: type[BaseException]) -> session_options.PropertyStats:
+def search(error: type[BaseException]) -> SearchResult:
     with session_options.using(session_options.Options(profile=session_options.FIX)) as session, pytest.raises(error):
         run_state_machine_as_test(_Asks, settings=settings(max_examples=20))  # type: ignore[no-untyped-call]
     return session.stats(_Asks.name)

@@ -14,7 +14,8 @@ from simharness import meshes
 from simharness.model.progress import announce, listening
 from simharness.pytest_plugin.progress import TerminalObserver
 from simharness.search.failures import Failure, folder
-from simharness.search.session_options import Options, PropertyStats, Session
+from simharness.search.result import SearchResult
+from simharness.search.session_options import Options, Session
 
 
 class Screen(io.StringIO):
@@ -37,7 +38,7 @@ def test_progress_is_shown(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, is_t
     session = Session(Options(seed=1, directory=str(tmp_path)))
     config: Any = SimpleNamespace(pluginmanager=SimpleNamespace(getplugin=lambda _: None))
     observer = TerminalObserver(config, session)
-    stats = PropertyStats()
+    stats = SearchResult()
     stats.examples, stats.virtual_ns = 7, 9_000_000_000
     stats.counters.update({"event:Voted": 5, "event:BecameLeader": 2, "event:CacheStateChange": 1, "partition": 1})
     scenario = find(meshes("echo", peers=2), lambda _: True)
@@ -78,7 +79,7 @@ def test_a_log_gets_a_line_after_a_fixed_amount_of_work(tmp_path: Path, monkeypa
     screen = Screen(is_terminal=False)
     monkeypatch.setattr(sys, "stderr", screen)
     config: Any = SimpleNamespace(pluginmanager=SimpleNamespace(getplugin=lambda _: None))
-    observer, stats = TerminalObserver(config, Session(Options(directory=str(tmp_path)))), PropertyStats()
+    observer, stats = TerminalObserver(config, Session(Options(directory=str(tmp_path)))), SearchResult()
     for stats.examples in range(250):
         stats.records = 9_000 * stats.examples
         observer.searching("p", 250, stats)
@@ -99,7 +100,7 @@ def test_a_log_has_the_steps_of_programs_then_a_line_every_ten_seconds(
     screen, now = Screen(is_terminal=False), [0]
     monkeypatch.setattr(sys, "stderr", screen)
     config: Any = SimpleNamespace(pluginmanager=SimpleNamespace(getplugin=lambda _: None))
-    observer, stats = TerminalObserver(config, Session(Options(directory=str(tmp_path)))), PropertyStats()
+    observer, stats = TerminalObserver(config, Session(Options(directory=str(tmp_path)))), SearchResult()
     monkeypatch.setattr(observer._clock, "get_time", lambda: now[0])
     observer.begin("p")
     with listening(observer.step):

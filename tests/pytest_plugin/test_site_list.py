@@ -11,10 +11,10 @@ from msgspec.structs import replace
 import simharness as sim
 from simharness.model.interactions import INTERACTION, Site
 from simharness.model.mutations import After, Triggered
-from simharness.pytest_plugin.site_summary import summarize_sites
 from simharness.pytest_plugin.summary import PropertySummary, tried
 from simharness.search.failures import Failure
-from simharness.search.session_options import PropertyStats
+from simharness.search.fault_coverage import fault_coverage
+from simharness.search.result import SearchResult
 from simharness.search.site_list import MAX_MISSES, Outcome, Pair, Rank, SiteList
 from simharness.view.search_page import cell_of
 from tests.properties.running import explore, project, run_pytest
@@ -60,15 +60,15 @@ def test_pairs_that_were_not_reached_are_not_tried() -> None:
     sites.examples, sites.examples_with_effect, entries = 11, 9, list(sites)
     for entry in entries[:4]:
         entry.tried_in.append(2)
-    assert summarize_sites("x", sites).lines() == [
+    assert fault_coverage("x", sites).lines() == [
         "11 examples, 9 with a fault. Tried 4 of 8 single faults at 2 sites, and all 4 at writes.",
         "All of them need about 10 more examples (--sim-all-faults).",
     ]
-    (text,) = tried([PropertySummary(name="x", lists=(summarize_sites("x", sites),))])
+    (text,) = tried([PropertySummary(name="x", lists=(fault_coverage("x", sites),))])
     assert "Not tried: a crash between writes to a memory map" in text
     for entry in entries[4:]:
         entry.misses = MAX_MISSES
-    first, second = summarize_sites("x", sites).lines()
+    first, second = fault_coverage("x", sites).lines()
     assert ("Tried 4 of 8" in first, second.startswith("4 could not be reached")) == (True, True)
 
 
@@ -76,7 +76,7 @@ def test_a_fault_beside_the_cause_of_a_failure_is_tried_again() -> None:
     reply = Site(service="db", type="reply", other="api", summary="COMMIT")
     fault = Triggered(after=After(event=INTERACTION, site=reply), mutation=sim.mutations.Heal(at_ns=0))
     scenario = replace(sim.Scenario(name="x", seed=0, duration_ns=1, peers=(), default_link=None), triggered=(fault,))
-    stats = PropertyStats()
+    stats = SearchResult()
     stats.failures, stats.failed_examples = (
         {1: Failure(property_name="x", kind="k", headline="", scenario=scenario)},
         {2: 1},

@@ -6,12 +6,12 @@ from typing import NamedTuple
 
 import pytest
 
-from simharness.pytest_plugin.site_summary import summarize_sites
 from simharness.registry import KINDS
 from simharness.run import simulate
 from simharness.scenario.emit import emit
 from simharness.search import session_options
 from simharness.search.failures import PropertyFailedError
+from simharness.search.fault_coverage import fault_coverage
 from simharness.search.site_list import SiteList
 from simharness.services.planner import Planner
 from simharness.services.sweep_rounds import decode_plan
@@ -138,7 +138,7 @@ def test_a_long_search_has_few_starts_and_work_for_many_cores() -> None:
         findings = findings_of(plan.assignment, [request("COMMIT")])
         planner.merge(plan.assignment, findings, number)
     assert [len({plan.start for plan in plans[:count]}) for count in (17, 30, 1_000)] == [1, 2, 7]
-    assert "share 7 starts" in summarize_sites("x", sites).start_lines()[1]
+    assert "share 7 starts" in fault_coverage("x", sites).start_lines()[1]
     assert [ahead[number - 1] for number in (1, 2, 64, 1_000)] == [1, 4, 16, 32]
     assert [plan.seed == plans[1].seed for plan in plans[:6]] == [False, True, False, True, True, False]
 

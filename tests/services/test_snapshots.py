@@ -7,12 +7,12 @@ from simharness.model.errors import EngineAbort
 from simharness.model.snapshots import NO_SNAPSHOTS, SnapshotUse, drop_snapshots, using_snapshots
 from simharness.processes.traced.protocol import Boot
 from simharness.processes.traced.tracer_process import TracerProcess
-from simharness.pytest_plugin.site_summary import summarize_sites
 from simharness.registry import KINDS
 from simharness.run import Run, simulate
 from simharness.search import judge_run
+from simharness.search.fault_coverage import fault_coverage
 from simharness.search.judge_run import judge_example, run_example
-from simharness.search.session_options import PropertyStats
+from simharness.search.result import SearchResult
 from tests.processes.traced.support import scenario_of as executables
 from tests.processes.traced.support import shell, what_is_missing
 from tests.services.apps import copied, prepared
@@ -40,7 +40,7 @@ def test_a_search_starts_its_services_once_and_cold_runs_agree(monkeypatch: pyte
     assert (failure, stats.notes, stats.examples, stats.reused) == (None, [], 5, 4)
     assert stats.counters["process_exit"]
     assert len(starts) == 1 + stats.reruns  # the snapshot, and the second runs
-    assert summarize_sites("x", stats.sites).start_lines()[0].startswith("4 of 5 examples began from a snapshot.")
+    assert fault_coverage("x", stats.sites).start_lines()[0].startswith("4 of 5 examples began from a snapshot.")
 
 
 @pytest.mark.slow
@@ -83,6 +83,6 @@ def test_a_second_cold_run_tells_a_wrong_copy_from_a_nondeterministic_system(mon
 
 
 def test_the_first_reuse_runs_twice_and_a_refusal_is_named_once() -> None:
-    stats, refused, reused = PropertyStats(), SnapshotUse(not_copied="inotify"), SnapshotUse(is_reused=True)
+    stats, refused, reused = SearchResult(), SnapshotUse(not_copied="inotify"), SnapshotUse(is_reused=True)
     assert [stats.add_snapshot_use(use) for use in (refused, reused, refused, reused)] == [False, True, False, False]
     assert ["inotify" in note for note in stats.notes] == [True]

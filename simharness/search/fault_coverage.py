@@ -5,7 +5,7 @@ import msgspec
 from simharness.search.site_list import Outcome, Rank, SiteList
 
 
-class SiteSummary(msgspec.Struct, frozen=True, kw_only=True):
+class FaultCoverage(msgspec.Struct, frozen=True, kw_only=True):
     """The counts of one list, in the form that a worker sends to the controller."""
 
     name: str
@@ -69,10 +69,10 @@ class SiteSummary(msgspec.Struct, frozen=True, kw_only=True):
         return max(1, left * (self.examples - 1) // (self.tried + self.unreached))
 
 
-def summarize_sites(name: str, sites: SiteList) -> SiteSummary:
+def fault_coverage(name: str, sites: SiteList) -> FaultCoverage:
     """Count the entries of a list."""
     at_writes = [entry for entry in sites if entry.rank is Rank.WRITE]
-    return SiteSummary(
+    return FaultCoverage(
         name=name,
         examples=sites.examples,
         examples_with_fault=sites.examples_with_effect,

@@ -1,0 +1,64 @@
+"""`SearchResult`: what one search has run and found."""
+
+from collections import Counter
+from typing import TYPE_CHECKING, Any
+
+from simharness.model.snapshots import SnapshotUse
+from simharness.search.site_list import SiteList
+
+if TYPE_CHECKING:
+    from simharness.search.goals import Goals
+
+
+class SearchResult:
+    """The results of one property: examples, verdicts, counters, and the failures of its latest search."""
+
+    def __init__(self) -> None:
+        self.examples = 0
+        self.reruns = 0
+        self.outcomes: Counter[str] = Counter()
+        self.counters: Counter[str] = Counter()
+        self.injected: set[str] = set()
+        """The kinds of faults in the scenarios of the examples, with or without an effect."""
+        self.goals: Goals = {}
+        """The goals of the examples, and whether one has reached each; see `vacuity`."""
+        self.sites = SiteList()
+        """For a service test: the single faults that the search has found and tried."""
+        self.rows: list[bytes] = []
+        self.bounded: dict[str, tuple[tuple[str, ...], bool]] = {}
+        """Event kinds that a Pass has limited, each with the kinds that hosts declare and whether that list is complete."""
+        self.failures: dict[int, Any] = {}
+        """Each distinct `Failure` by its number; see `distinct_failures`."""
+        self.failed_examples: dict[int, int] = {}
+        """The number of the failure of each failing example, by the number of the example."""
+        self.virtual_ns = 0
+        """The virtual time of all examples."""
+        self.records = 0
+        """The records of all examples."""
+        self.largest: tuple[int, Any] = 0, None
+        """The most records of one example, and its `Scenario`."""
+        self.abandoned = 0
+        """The examples that `assume` has ended."""
+        self.runtime = ""
+        """For a service test: the runtime that was chosen for it, and why."""
+        self.left_out = ""
+        """Why no example was compared between processes, if that is so."""
+        self.notes: list[str] = []
+        """Lines about known failures whose scenario file did not run, about an example that was stopped, and about snapshots."""
+        self.reused = 0
+        """The examples that began from the snapshot of an earlier one."""
+        self.not_copied = ""
+        """The first reason why a start had no snapshot."""
+
+    def add_snapshot_use(self, use: SnapshotUse) -> bool:
+        """Count an example. Return whether it is the first that has reused a snapshot: a cold run must confirm that one."""
+        if use.not_copied and not self.not_copied:
+            self.not_copied = use.not_copied
+            self.notes.append(f"examples are slower, because a snapshot of the start was refused: {use.not_copied}")
+        self.reused += use.is_reused
+        return use.is_reused and self.reused == 1
+
+    def start_sites(self) -> SiteList:
+        """Begin a new list and return it. One test may run the same search twice, and no list carries over."""
+        self.sites = SiteList()
+        return self.sites
