@@ -19,9 +19,10 @@ from hypothesis.control import BuildContext, current_build_context
 from hypothesis.core import encode_failure
 from hypothesis.database import choices_from_bytes, choices_to_bytes
 from hypothesis.errors import StopTest, UnsatisfiedAssumption
+from hypothesis.internal.conjecture.choice import choice_permitted
 from hypothesis.internal.conjecture.data import ConjectureData
 from hypothesis.internal.conjecture.engine import ConjectureRunner
-from hypothesis.internal.conjecture.providers import AVAILABLE_PROVIDERS, HypothesisProvider
+from hypothesis.internal.conjecture.providers import AVAILABLE_PROVIDERS, GLOBAL_CONSTANTS, HypothesisProvider
 from hypothesis.internal.conjecture.shrinker import sort_key
 from hypothesis.reporting import with_reporter
 from hypothesis.stateful import (
@@ -76,6 +77,17 @@ class _WithoutConstants(HypothesisProvider):
         return None
 
 
+class _WithBuiltInConstants(HypothesisProvider):
+    """Also draws the same values in each process, but keeps the edge cases that come with Hypothesis, such as the string "NULL"."""
+
+    def _maybe_draw_constant(self, choice_type: Any, constraints: Any, *, p: Any = 0.05) -> Any:
+        rng = cast("Random", self._random)
+        if rng.random() > p:
+            return None
+        values = [value for value in GLOBAL_CONSTANTS.set_for_type(choice_type) if choice_permitted(value, constraints)]
+        return rng.choice(values) if values else None
+
+
 def _no_test() -> None:
     """Stand for the test function, which a `BuildContext` requires, outside a search."""
 
@@ -109,21 +121,6 @@ class Draws:
             self._data.prefix = (*self.choices, *choices, *_PADDING)
             self._data.max_choices = len(self._data.prefix)
 
-    def follow(self, choices: Choices) -> None:
-        """Begin the example with these choices, unless Hypothesis gives its own, as when it repeats an example."""
-        if not self._data.prefix:
-            self._data.prefix = choices
-
-    def recorded(self) -> bytes | None:
-        """Return what `record` has stored at this place, if Hypothesis repeats an example; else None."""
-        given_next = (self._data.prefix or ())[len(self.choices) :][:1]
-        return next((choice for choice in given_next if isinstance(choice, bytes)), None)
-
-    def record(self, value: bytes) -> None:
-        """Store a value among the choices. Then they repeat an example that has depended on earlier ones."""
-        self._data.max_length += 2 * len(value)  # an example that has run must not be discarded as too large
-        self._data.draw_bytes(forced=value)
-
     def serve(self, machine: RuleBasedStateMachine) -> None:
         """Make `st.runner()` and bundles draw from a machine."""
         self._data.hypothesis_runner = machine
@@ -144,15 +141,18 @@ def seeded_draws(seed: str | None) -> Draws:
     return Draws(data)
 
 
-def draw_ahead(draw: Callable[[Draws], _T], seed: str) -> tuple[_T | None, Choices]:
-    """Draw an example before Hypothesis asks for it. Return it, and the choices for `Draws.follow`.
+def draw_seeded(draw: Callable[[Draws], _T], seed: str | None) -> _T | None:
+    """Draw from a user's strategies outside `@given`. Return None if they reject the draw.
 
-    It is None if a strategy rejects it or raises an error. The same happens again in the example that follows its choices.
+    A seed gives the same values in each process, and None gives the simplest ones.
     """
-    data, value = ConjectureData(random=Random(seed)), None  # noqa: S311  # seeded
-    with suppress(StopTest, Exception), with_reporter(lambda _: None), BuildContext(data, wrapped_test=_no_test):
-        value = draw(Draws(data))
-    return value, tuple(data.choices)
+    if seed is None:
+        data = ConjectureData.for_choices((0,) * _BYTES)
+    else:
+        data = ConjectureData(random=Random(seed), provider=_WithBuiltInConstants)  # noqa: S311  # seeded
+    with suppress(*REJECTED), with_reporter(lambda _: None), BuildContext(data, wrapped_test=_no_test):
+        return draw(Draws(data))
+    return None
 
 
 @contextmanager
@@ -245,12 +245,6 @@ def loaded_profile() -> tuple[str, settings]:
     """Return the name and the settings of the loaded profile. Inside a test, `settings()` has those of the test."""
     name = settings.get_current_profile_name()
     return name, settings.get_profile(name)
-
-
-def report_if_verbose(line: str) -> None:
-    """Print a line if the verbosity of the running test is `verbose` or higher."""
-    if settings().verbosity >= Verbosity.verbose:
-        hypothesis.note(line)
 
 
 def draw_from(strategy: st.SearchStrategy[_T], choices: Choices) -> Iterator[tuple[_T, Choices]]:

@@ -35,6 +35,7 @@ from simharness.model.units import NS_PER_MS
 from simharness.properties import _hypothesis
 from simharness.properties._hypothesis import Rules, rules_of
 from simharness.properties.fault_plans.after_events import triggered
+from simharness.properties.hypothesis_loop import Keep
 from simharness.properties.machine_example import AssertionFailedError, MachineExample, Setup
 from simharness.properties.machine_search import MIN_STEPS, limits_of, search_machine, test_case_of
 from simharness.properties.read_only import Hosts
@@ -48,7 +49,7 @@ from simharness.search.declared_assertions import Declared
 from simharness.search.failures import of_verdicts
 from simharness.search.goals import Goal, GoalKind
 from simharness.search.judge import Judge
-from simharness.search.loop import EXAMPLE_DISPATCHES, EXAMPLE_PENDING, Keep
+from simharness.search.loop import EXAMPLE_DISPATCHES, EXAMPLE_PENDING
 from simharness.search.session_options import DEFAULT_MAX_EXAMPLES
 from simharness.search.settings import DEFAULT_MAX_STEPS
 from simharness.search.simulation import Simulation

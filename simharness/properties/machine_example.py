@@ -25,6 +25,7 @@ from simharness.model.scenario import Scenario, faults_of
 from simharness.model.units import NS_PER_MS
 from simharness.properties import _hypothesis
 from simharness.properties.fault_plans.policy import Policy
+from simharness.properties.hypothesis_loop import Keep, hand_over
 from simharness.properties.machine_origin import MachineOrigin
 from simharness.properties.steps.rules_hold import with_rules_hold
 from simharness.properties.steps.runner import StepRunner
@@ -35,7 +36,7 @@ from simharness.search.declared_assertions import Declared
 from simharness.search.goals import CLAIM, EFFECT, Goal, GoalKind, Goals
 from simharness.search.judge import Judge
 from simharness.search.judge_run import Example, run_example
-from simharness.search.loop import RUNS_TWICE, Keep, hand_over
+from simharness.search.loop import RUNS_TWICE
 from simharness.search.step import StepError, is_step_error
 from simharness.search.vacuity import goals_of_faults
 from simharness.search.while_working import is_one_program, let_program_end

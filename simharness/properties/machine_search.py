@@ -11,11 +11,12 @@ from hypothesis import settings
 from simharness.draws._hypothesis import EXAMPLES, REPRODUCE_FAILURE, SEED
 from simharness.model.execution import Limits
 from simharness.properties import _hypothesis
+from simharness.properties.hypothesis_loop import ExampleRunner, Keep, SearchableProperty
 from simharness.properties.saved_examples import update_for_property
 from simharness.properties.steps.rules_hold import reference_to
 from simharness.properties.steps.runner import tracking_checkers
 from simharness.search.judge import Judge
-from simharness.search.loop import ExampleRunner, Keep, Searchable, search
+from simharness.search.loop import search
 from simharness.search.settings import OwnSettings, SearchSettings, SettingError, changed_settings, sizes_of
 
 MIN_STEPS: Final = 8
@@ -45,7 +46,7 @@ def search_machine(machine: Any, factory: Callable[[], Any], given: settings | N
 
 def searchable_machine(
     machine: Any, factory: Callable[[], Any] | None = None, given: settings | None = None, **options: Any
-) -> Searchable:
+) -> SearchableProperty:
     """Return a property as a thing to search.
 
     Args:
@@ -79,7 +80,7 @@ def searchable_machine(
 
         return run_example
 
-    return Searchable(
+    return SearchableProperty(
         name=machine.name,
         settings=_own_settings(machine, new_machine, given),
         limits=limits_of(machine),

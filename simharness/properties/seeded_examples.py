@@ -2,26 +2,25 @@
 
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
-from functools import partial
 from types import FunctionType, MappingProxyType
 from typing import Any, Final, NamedTuple
 
 from hypothesis import strategies as st
 
 from simharness.draws._hypothesis import sampler
-from simharness.model.code_reference import load_reference, reference_of
+from simharness.model.code_reference import reference_of
 from simharness.model.errors import ArgumentError, InputError, SimharnessError
 from simharness.model.execution import DEFAULT_LIMITS, Limits
 from simharness.model.interrupts import is_interrupt, runner_exceptions
 from simharness.model.process import side_effects_limited
 from simharness.model.safe_repr import describe_exception
 from simharness.model.scenario import Scenario
+from simharness.properties.hypothesis_loop import SearchableProperty
 from simharness.properties.machine import SimulationMachine
 from simharness.properties.machine_search import searchable_machine
 from simharness.search import session_options
 from simharness.search.goals import Goal
 from simharness.search.judge_run import Example
-from simharness.search.loop import Keep, Searchable
 from simharness.search.settings import choose_settings
 from simharness.shrink.origin import Origin
 
@@ -31,8 +30,6 @@ SEPARATOR: Final = "::"
 
 _ATTEMPTS: Final = 100
 """So many examples of a seed may be abandoned, because a strategy rejects a draw."""
-_PLANNED_ATTEMPTS: Final = 10
-"""The later ones have no plan. Its faults may be the reason why `assume` rejects an example."""
 
 
 class DrawnExample(NamedTuple):
@@ -46,12 +43,10 @@ class DrawnExample(NamedTuple):
     """Its run, if it had to run to be drawn."""
     origin: Callable[[], Origin] = Origin
     """Returns what could have been drawn instead. Only a failing example needs it."""
-    findings: str = ""
-    """For the `Rounds` of its sweep, if it has followed a plan."""
 
 
 @contextmanager
-def _code_of_user(name: str, seed: int) -> Iterator[None]:
+def code_of_user(name: str, seed: int, what: str = "a strategy or rule of the property") -> Iterator[None]:
     """Turn any exception into a structured error."""
     with runner_exceptions():  # a sweep cannot skip, even if pytest has started it
         try:
@@ -60,49 +55,40 @@ def _code_of_user(name: str, seed: int) -> Iterator[None]:
         except BaseException as error:  # `SystemExit` included: a rule must not end the command
             if isinstance(error, SimharnessError) or is_interrupt(error):
                 raise
-            rule = f"a strategy or rule of the property raised {describe_exception(error)}"
+            rule = f"{what} raised {describe_exception(error)}"
             raise ArgumentError(f"{name}, seed {seed}", rule) from error
 
 
 class SeededExamples:
-    """The examples of a test, by seed. The test is a subclass of `SimulationMachine`, or a function with `@sim.test`."""
+    """The examples of a property, by seed."""
 
-    def __init__(self, name: str, test: Any) -> None:
-        self.name = name
-        self.test: Searchable = searchable_machine(test) if isinstance(test, type) else test.searchable()
+    def __init__(self, name: str, machine: type[SimulationMachine]) -> None:
+        self.name, self.test = name, searchable_machine(machine)
         self._sample = sampler(_examples(self.test))
 
-    def example(self, seed: int, plan: str = "") -> DrawnExample:
-        """Run an example and return it, with the faults that the rules of the property have injected, or those of a plan.
+    def example(self, seed: int) -> DrawnExample:
+        """Run an example and return it, with the faults that the rules of the property have injected.
 
         Raises:
             InputError: If the strategies of the property reject everything, or one of them raises an error.
         """
-        planned = sampler(_examples(self.test, plan)) if plan else self._sample
         for attempt in range(_ATTEMPTS):
-            sample = planned if attempt < _PLANNED_ATTEMPTS else self._sample
-            with _code_of_user(self.name, seed):
-                for example in sample(f"{seed} {attempt}"):
+            with code_of_user(self.name, seed):
+                for example in self._sample(f"{seed} {attempt}"):
                     return example
         raise ArgumentError(
             f"{self.name}.scenarios", f"gave no example in {_ATTEMPTS} attempts; a filter or `assume` rejects all"
         )
 
 
-def _examples(test: Searchable, plan: str = "") -> st.SearchStrategy[DrawnExample]:
+def _examples(test: SearchableProperty) -> st.SearchStrategy[DrawnExample]:
     """Return the examples of a test, without a verdict. Each one runs while it is drawn."""
     kept: list[DrawnExample] = []
 
-    def keep(findings: str, example: Example, origin: Callable[[], Origin]) -> None:
-        kept.append(DrawnExample(example.run.scenario, example.limits, ran=example, origin=origin, findings=findings))
+    def keep(example: Example, origin: Callable[[], Origin]) -> None:
+        kept.append(DrawnExample(example.run.scenario, example.limits, ran=example, origin=origin))
 
-    def keep_with(findings: str) -> Keep:
-        return partial(keep, findings)
-
-    if plan and test.planning is not None:
-        run_example = test.planning.runner(plan, keep_with)
-    else:
-        run_example = test.runner(keep_with(""), choose_settings(test.settings, session_options.current().options))
+    run_example = test.runner(keep, choose_settings(test.settings, session_options.current().options))
 
     @st.composite
     def examples(draw: st.DrawFn) -> DrawnExample:
@@ -116,15 +102,12 @@ def _examples(test: Searchable, plan: str = "") -> st.SearchStrategy[DrawnExampl
     return examples()
 
 
-def examples_of(target: str) -> SeededExamples:
-    """Return the examples of a test id such as `tests/test_store.py::StoreKeepsWrites`.
+def examples_of(target: str, test: Any) -> SeededExamples:
+    """Return the examples of the object that a test id names.
 
     Raises:
         InputError: If it names no property.
     """
-    test = load_reference(target.replace(SEPARATOR, ":", 1).partition(SEPARATOR)[0])
-    if hasattr(test, "service_test"):
-        return SeededExamples(target, test)
     machine = getattr(test, "machine", test)
     if not (isinstance(machine, type) and issubclass(machine, SimulationMachine)):
         raise InputError(

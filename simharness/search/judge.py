@@ -5,7 +5,7 @@ from dataclasses import dataclass
 from operator import itemgetter
 from typing import Final
 
-from hypothesis import event
+from hypothesis import currently_in_test_context, event
 from msgspec.structs import replace
 
 from simharness.checks.typo_hint import bounded_kind, recordable
@@ -39,7 +39,7 @@ _MIN_REJECTED: Final = 20
 
 @dataclass(frozen=True, kw_only=True)
 class Judge:
-    """Judges the examples of one search, inside a test of Hypothesis. All its state is in the statistics of the session."""
+    """Judges the examples of one search. All its state is in the statistics of the session."""
 
     name: str
     """The name of the property or the service test."""
@@ -49,6 +49,8 @@ class Judge:
     shrinks: bool = True
     prints_blob: bool = False
     """Whether the report of a failure has a line with `@reproduce_failure`."""
+    log: Callable[[str], object] = lambda _: None
+    """Gets one line about each example."""
     machine: str = ""
     """The name of the class, for the code in the report of a failure."""
     runtime: str = ""
@@ -88,7 +90,7 @@ class Judge:
             result = replace(result, failure=self._divergence(example, result, twice=twice))
         self._count(example, result)
         for counter in result.counters:
-            if counter in FAULTS:
+            if counter in FAULTS and currently_in_test_context():  # only a property has statistics of Hypothesis
                 event(f"{counter} had an effect")
         if result.failure is None:
             session.observer.searching(self.name, self.max_examples, stats)
@@ -140,7 +142,7 @@ class Judge:
         """Count an example that `assume` has ended, or a checker that had nothing to judge.
 
         Raises:
-            ArgumentError: If a whole search has had nothing to judge. Hypothesis would try hundreds of further examples.
+            ArgumentError: If a whole search has had nothing to judge. It would otherwise try hundreds of further examples.
         """
         stats = self._stats
         stats.abandoned += 1
@@ -152,7 +154,7 @@ class Judge:
         stats.examples += 1
         stats.injected.update(injected_kinds(scenario))
         stats.virtual_ns += example.run.termination.at_ns
-        _hypothesis.report_if_verbose(
+        self.log(
             f"example {stats.examples}: {len(scenario.peers)} peers, {len(scenario.mutations)} mutations, "
             f"{scenario.duration_ns // NS_PER_MS} ms: {'no failure' if failure is None else failure.headline}"
         )

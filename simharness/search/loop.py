@@ -1,19 +1,19 @@
 """The search for a failure, which is the same for a property and for a service test."""
 
+from abc import ABC, abstractmethod
 from collections import Counter
 from collections.abc import Callable, Hashable, Iterable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
-from typing import Any, Final, Protocol
+from typing import Final
 
-import hypothesis
+from hypothesis import Verbosity
 from hypothesis import strategies as st
 
-from simharness.draws import _hypothesis
 from simharness.fault_kinds.allowed import ENDS, Faults
 from simharness.fault_kinds.kinds import FAULTS
 from simharness.model.execution import Limits
-from simharness.model.interrupts import handlers_interrupting, is_interrupt
+from simharness.model.interrupts import handlers_interrupting
 from simharness.model.progress import at_checkpoints
 from simharness.model.scenario import Scenario
 from simharness.model.snapshots import drop_snapshots
@@ -22,11 +22,11 @@ from simharness.search import session_options
 from simharness.search.distinct_failures import deciding_failure, goes_on_after
 from simharness.search.failures import Failure, PropertyFailedError, failure_error
 from simharness.search.judge import Judge
-from simharness.search.judge_run import Example
 from simharness.search.result import SearchResult
+from simharness.search.session_options import DEFAULT_MAX_EXAMPLES, Session
 from simharness.search.settings import OwnSettings, SearchSettings, choose_settings
 from simharness.search.step import is_skip
-from simharness.shrink.origin import Origin, Provenance
+from simharness.shrink.origin import Provenance
 
 EXAMPLE_DISPATCHES: Final = 500_000
 EXAMPLE_PENDING: Final = 10_000
@@ -36,44 +36,70 @@ RUNS_TWICE: Final = st.sampled_from((False,) * 19 + (True,))
 GRACE_SECONDS: Final = 60
 """How long the last example may run on after `--sim-seconds`. In that time most examples end, and a busy peer reaches its limit."""
 
-ExampleRunner = Callable[[st.DataObject], object]
-"""Draws one example and runs it."""
-Keep = Callable[[Example, Callable[[], Origin]], object]
-"""Takes an example and its origin in place of a `Judge`. A sweep gives the verdict itself."""
 UpdateSaved = Callable[[Scenario, Provenance | None], Scenario]
 """Rewrites the scenario of a known failure as an example of the current test, or raises `OutdatedError`."""
 
 
-class Rounds(Protocol):
-    """Plans the examples of a sweep from the results of earlier ones. Plans and findings are texts, so that rows can hold them."""
-
-    def next_plan(self) -> str | None:
-        """Return the plan of one more example; None if that needs an earlier result first."""
-
-    def enter(self, findings: str) -> None:
-        """Enter what the oldest running example has found."""
+class _ExampleOverran(KeyboardInterrupt):
+    """Abandons the running example. As an interrupt, it passes through the engine without a verdict."""
 
 
-class Planning(Protocol):
-    """How a sweep runs a test whose examples depend on earlier ones."""
+class Budget:
+    """Tells when a search has used up its examples, its time or its list of faults."""
 
-    def rounds(self, first_seed: int) -> Rounds:
-        """Begin to plan a sweep."""
+    def __init__(self, session: Session, result: SearchResult, chosen: SearchSettings) -> None:
+        self._result, self._chosen, self._examples_before = result, chosen, result.examples
+        self._all_faults, seconds = session.options.all_faults, session.options.seconds
+        self.is_time_up = session.observer.stopwatch(seconds) if seconds else lambda: False
+        self._is_overrun = session.observer.stopwatch(seconds + GRACE_SECONDS) if seconds else lambda: False
+        self._turns: Counter[str] = Counter()
 
-    def runner(self, plan: str, keep: Callable[[str], Keep]) -> ExampleRunner:
-        """Return the function that runs an example under a plan. `keep` gets its findings, and returns what takes the example."""
+    @property
+    def examples(self) -> int:
+        """The examples that this search has judged."""
+        return self._result.examples - self._examples_before
+
+    def examples_left(self) -> int:
+        """Estimate how many examples are to come. A search without a fixed size probably goes on for as long again."""
+        return min(self._chosen.hypothesis.max_examples - self.examples, self.examples + DEFAULT_MAX_EXAMPLES)
+
+    def ends_early(self) -> bool:
+        """Tell whether `--sim-seconds` or `--sim-all-faults` ends the search now. Call this after each example."""
+        self._turns.clear()
+        return self.is_time_up() or (self._all_faults and self._is_list_done())
+
+    def _is_list_done(self) -> bool:
+        if not (sites := self._result.sites):
+            return self.examples >= self._chosen.examples_without_list
+        # A short list is done at once. The search must not be shorter for that than without `--sim-all-faults`.
+        return sites.is_done and self.examples >= self._chosen.usual_examples
+
+    @contextmanager
+    def stopping_overruns(self) -> Iterator[None]:
+        """End the block in the middle of an example that runs far beyond the time. Hosts have `max_dispatches` instead."""
+        __tracebackhide__ = True
+        try:
+            with at_checkpoints(self._count_turn):
+                yield
+        except _ExampleOverran:
+            self._result.notes.append(
+                f"the last example was stopped without a verdict, {GRACE_SECONDS} s after the time was up. "
+                f"Its busiest peer was {self._turns.most_common(1)[0][0]}. Raise --sim-seconds to let it end"
+            )
+
+    def _count_turn(self, peer: str) -> None:
+        self._turns[peer] += 1
+        if self._is_overrun():
+            raise _ExampleOverran
 
 
 @dataclass(frozen=True, kw_only=True)
-class Searchable:
-    """A property or a service test. This is all that searches, sweeps and the pytest plugin know of it."""
+class Searchable(ABC):
+    """A property or a service test. This is all that a search and the pytest plugin know of it."""
 
     name: str
     settings: OwnSettings
     limits: Limits
-    runner: Callable[[Judge | Keep, SearchSettings], ExampleRunner]
-    """Returns the function that runs its examples under some settings, and hands each one over."""
-    planning: Planning | None = None
     faults: Faults = Faults()  # noqa: RUF009  # it is frozen
     """The faults that it declares. A service test declares none: it names them while it runs."""
     requires: tuple[str, ...] | None = None
@@ -86,6 +112,10 @@ class Searchable:
     """Runs before each replay of a known failure."""
     start: Hashable | None = None
     """Searches with equal values have the same start. They share its snapshot, and the second runs that check it."""
+
+    @abstractmethod
+    def loop(self, judge: Judge, chosen: SearchSettings, budget: Budget) -> None:
+        """Run examples and let each be judged, until a failure ends the search or the budget is used up."""
 
     def required(self, injected: Iterable[str]) -> tuple[str, ...]:
         """Return the counters that must not stay zero, given the kinds of faults that were injected.
@@ -100,21 +130,6 @@ class Searchable:
             return listed
         planned = [kind for kind in injected if kind not in ENDS]  # the quiet phase adds ends to any scenario
         return tuple(dict.fromkeys((*self.faults.kinds, *planned, *listed)))
-
-
-def hand_over(judge: Judge | Keep, example: Example, origin: Callable[[], Origin], *, twice: bool) -> None:
-    """Give a finished example to the judge of a search, or to a sweep.
-
-    Raises:
-        PropertyFailedError: If the judge finds that it has failed.
-    """
-    __tracebackhide__ = True
-    if isinstance(judge, Judge):
-        # The example has ended, and may have failed, so it is not abandoned any more. Workers go on during its second run.
-        with at_checkpoints(judge.session.workers.serve):
-            judge.judge(example, origin, twice=twice)
-    else:
-        judge(example, origin)
 
 
 def search(test: Searchable) -> None:
@@ -160,126 +175,37 @@ def _raise_deciding(failures: Iterable[Failure]) -> None:
         raise failure_error(failure, session)
 
 
-class _ExampleOverran(KeyboardInterrupt):
-    """Abandons the running example. As an interrupt, it passes through the engine without a verdict."""
-
-
-class _SearchEnded(BaseException):
-    """Ends a search with a failure or an interrupt, or because its time is up. Hypothesis passes a `BaseException` on at once."""
-
-    def __init__(self, error: BaseException | None = None) -> None:
-        super().__init__()
-        self.error = error
-
-
-@contextmanager
-def _abandoned_when(is_overrun: Callable[[], bool], notes: list[str]) -> Iterator[None]:
-    """End the search in the middle of an example, after a turn of a process. Hosts have `max_dispatches` instead."""
-    __tracebackhide__ = True
-    turns: Counter[str] = Counter()
-
-    def count_turn(peer: str) -> None:
-        turns[peer] += 1
-        if is_overrun():
-            raise _ExampleOverran
-
-    try:
-        with at_checkpoints(count_turn):
-            yield
-    except _ExampleOverran:
-        notes.append(
-            f"the last example was stopped without a verdict, {GRACE_SECONDS} s after the time was up. "
-            f"Its busiest peer was {turns.most_common(1)[0][0]}. Raise --sim-seconds to let it end"
-        )
-        raise _SearchEnded from None
+def ends_search(failure: Failure, judge: Judge) -> bool:
+    """Tell whether a loop must stop at a failure. One that the judge has not stored would otherwise be lost."""
+    session = judge.session
+    return not (failure in session.stats(judge.name).failures.values() and goes_on_after(failure, session))
 
 
 @watching_sources()
 def run_examples(test: Searchable) -> None:
-    """Let Hypothesis draw examples, until a failure ends the search or their number, their time or their list is used up.
+    """Run examples, until a failure ends the search or their number, their time or their list is used up.
 
     Raises:
         PropertyFailedError: If a failure ends the search. The others are in the statistics.
     """
     __tracebackhide__ = True
     session = session_options.current()
-    chosen, seconds = choose_settings(test.settings, session.options), session.options.seconds
+    chosen = choose_settings(test.settings, session.options)
     judge = Judge(
         name=test.name,
         session=session,
         max_examples=chosen.hypothesis.max_examples,
         shrinks=chosen.shrinks,
-        prints_blob=chosen.prints_blob,
+        log=print if chosen.hypothesis.verbosity >= Verbosity.verbose else lambda _: None,
         machine=test.class_name,
         runtime=test.runtime,
         start=test.start,
     )
-    stats = session.stats(test.name)
-    run_example, has_failed = test.runner(judge, chosen), False
-    is_time_up = session.observer.stopwatch(seconds) if seconds else lambda: False
-    is_overrun = session.observer.stopwatch(seconds + GRACE_SECONDS) if seconds else lambda: False
-
-    examples_before = stats.examples
-
-    def example(data: st.DataObject) -> None:
-        __tracebackhide__ = True
-        nonlocal has_failed
-        try:
-            with _abandoned_when(lambda: not has_failed and is_overrun(), stats.notes):
-                run_example(data)
-        except PropertyFailedError as error:
-            # The judge has repeated and shrunk it. Hypothesis would run it twice more, and call lost determinism flaky.
-            if not (error.failure in stats.failures.values() and goes_on_after(error.failure, session)):
-                raise _SearchEnded(error) from None
-        except BaseException as error:
-            if (has_failed or stats.failures) and is_skip(error):  # the examples after a failure must not hide it
-                hypothesis.reject()
-            if is_interrupt(error):  # Hypothesis would repeat and shrink `pytest.xfail` and `pytest.exit`
-                raise _SearchEnded(error) from None
-            has_failed |= not isinstance(error, _hypothesis.REJECTED)
-            if has_failed or not is_time_up():  # the limit also holds if `assume` rejects every example
-                raise
-        # Hypothesis repeats an example with another error. If that passes, it must still report the first run.
-        if not has_failed and (
-            is_time_up() or (session.options.all_faults and _is_list_done(stats, examples_before, chosen))
-        ):
-            raise _SearchEnded
-
+    budget = Budget(session, session.stats(test.name), chosen)
     try:
-        _run_to_end(_as_hypothesis_test(example, test, chosen))
+        with budget.stopping_overruns():
+            test.loop(judge, chosen, budget)
     finally:
         if test.start is None:
             drop_snapshots()
         session.workers.forget()
-
-
-def _run_to_end(loop: Callable[[], object]) -> None:
-    """Run Hypothesis' loop, and raise the failure or the interrupt that has ended it early."""
-    __tracebackhide__ = True
-    try:
-        loop()
-    except _SearchEnded as end:
-        if end.error is not None:
-            raise end.error from None
-
-
-def _is_list_done(stats: SearchResult, examples_before: int, chosen: SearchSettings) -> bool:
-    # A short list is done at once. The search must not be shorter for that than without `--sim-all-faults`.
-    examples = stats.examples - examples_before
-    return (
-        stats.sites.is_done and examples >= chosen.usual_examples
-        if stats.sites
-        else examples >= chosen.examples_without_list
-    )
-
-
-def _as_hypothesis_test(example: Callable[[st.DataObject], None], test: Searchable, chosen: SearchSettings) -> Any:
-    """Return Hypothesis' loop over a function, with the settings and the decorators of a test."""
-    example.__name__ = test.name
-    setattr(example, _hypothesis.DATABASE_KEY, test.name.encode())
-    loop: Any = chosen.hypothesis(hypothesis.given(st.data())(example))
-    if chosen.seed is not None:
-        loop = hypothesis.seed(chosen.seed)(loop)
-    if test.settings.reproduce_failure is not None:
-        loop = hypothesis.reproduce_failure(*test.settings.reproduce_failure)(loop)
-    return loop

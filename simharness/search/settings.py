@@ -61,9 +61,10 @@ class SearchSettings:
     """Whether failures run first in later sessions."""
     prints_blob: bool
 
-    def seed_number(self) -> int:
-        """Return a number for `seed`, which may be any value. Without a seed it is a random one."""
-        return Random(self.seed).getrandbits(64)  # noqa: S311  # no secret
+
+def seed_number(seed: Any) -> int:
+    """Return a number for the seed of a search, which may be any value. For None it is a random one."""
+    return Random(seed).getrandbits(64)  # noqa: S311  # no secret
 
 
 def choose_settings(own: OwnSettings, options: Options) -> SearchSettings:

@@ -3,7 +3,7 @@
 from collections import defaultdict
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
-from functools import cache
+from functools import cache, partial
 from typing import Any, Final
 
 import pytest
@@ -32,8 +32,9 @@ from simharness.search.loop import Searchable, search
 from simharness.search.settings import OwnSettings
 from simharness.services.definitions import ServiceSystem
 from simharness.services.runtime import Runtime
+from simharness.services.saved_examples import update_for_test
 from simharness.services.scenarios import peers_of_pytest, services_of
-from simharness.services.search import Events, Examples, searchable_of
+from simharness.services.search import Events, SearchableService
 
 DEFAULT_EXAMPLES: Final = 30
 """A suite has hundreds of tests, and each has far fewer sites than a system of services."""
@@ -132,16 +133,18 @@ def _searchable(test: ExistingTest, check: Callable[[Run, Events], Events]) -> S
     def with_seed(seed: int) -> Scenario:
         return structs.replace(base, test=structs.replace(declared, seed=seed))
 
-    examples = Examples(
+    scenarios = st.builds(with_seed, seeds())
+    return SearchableService(
         name=name,
+        settings=OwnSettings(values={"max_examples": DEFAULT_EXAMPLES}),
+        runtime=str(runtime),
+        update_saved=partial(update_for_test, scenarios, {}),
         function=name,
         system=test.system,
-        scenarios=st.builds(with_seed, seeds()),
+        scenarios=scenarios,
         kind=runtime.kind,
         check=check,
         goals={},
         needs_effect=False,  # a test with one thread has one schedule
         start=test.session,
     )
-    own = OwnSettings(values={"max_examples": DEFAULT_EXAMPLES})
-    return searchable_of(examples, own, runtime, {})

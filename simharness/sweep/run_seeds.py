@@ -15,11 +15,12 @@ from simharness.model.source_watch import SourceWatch, watching_sources
 from simharness.overrides import Overrides
 from simharness.properties.seeded_examples import SEPARATOR
 from simharness.scenario.loader import load
-from simharness.search.loop import Rounds
+from simharness.services.planner import Planner, Trial
 from simharness.sweep import dask_cluster
 from simharness.sweep.process_pool import parallel_map
 from simharness.sweep.row_file import Header, RowFile, read_rows
-from simharness.sweep.scenario_targets import FileTarget, PropertyTarget
+from simharness.sweep.scenario_targets import FileTarget, PropertyTarget, load_test
+from simharness.sweep.service_target import ServiceTarget, findings_of, trial_of
 from simharness.sweep.target import Case, Row, SweepTarget
 
 TWICE_EVERY: Final = 20
@@ -33,8 +34,8 @@ class RunId(NamedTuple):
 
     seed: int
     case: Case
-    plan: str = ""
-    """For a service test; see `Rounds`."""
+    trial: Trial | None = None
+    """For a service test: what its planner has chosen."""
 
     def __str__(self) -> str:
         """Return the seed and the values of the case."""
@@ -42,7 +43,7 @@ class RunId(NamedTuple):
 
     def has(self, row: Row) -> bool:
         """Tell whether a row is that of this run."""
-        return (row["seed"], row["case"]) == self[:2] and self.plan in ("", row.get("plan"))
+        return (row["seed"], row["case"]) == self[:2] and self.trial in (None, trial_of(row))
 
 
 class Task(NamedTuple):
@@ -82,21 +83,21 @@ class Task(NamedTuple):
         """Return the row of a run."""
         target, twice = self.target(), self.twice or run.seed % TWICE_EVERY == 0
         with watching_sources(_source_watch(self)):
-            if run.plan and isinstance(target, PropertyTarget):
-                return target.planned_row(run.seed, run.plan, twice=twice)
+            if run.trial and isinstance(target, ServiceTarget):
+                return target.trial_row(run.seed, run.trial, twice=twice)
             return target.row(run.seed, run.case, twice=twice)
 
 
 class _PlannedRuns(Iterator[RunId]):
-    """Gives each run its plan. It has no next run while that needs an earlier row, and goes on once the row is entered."""
+    """Gives each run its trial. It has no next run while that needs an earlier row, and goes on once the row is entered."""
 
-    def __init__(self, runs: Iterator[RunId], rounds: Rounds) -> None:
-        self._runs, self._rounds = runs, rounds
+    def __init__(self, runs: Iterator[RunId], planner: Planner) -> None:
+        self._runs, self._trials = runs, planner.trials()
 
     def __next__(self) -> RunId:
-        if (plan := self._rounds.next_plan()) is None:
+        if (trial := next(self._trials, None)) is None:
             raise StopIteration
-        return next(self._runs)._replace(plan=plan)
+        return next(self._runs)._replace(trial=trial)
 
 
 @lru_cache(maxsize=1)
@@ -111,7 +112,8 @@ def _target(task: Task) -> SweepTarget:
         return _registered_target(task, system)
     overrides = Overrides.parse(task.bugs, task.options)
     if SEPARATOR in name or registry.system_with("properties", name) is not None:
-        return PropertyTarget(name, overrides)
+        test = load_test(name, overrides)
+        return (ServiceTarget if hasattr(test.value, "service_test") else PropertyTarget)(name, overrides, test)
     if name.endswith(".py") or not (Path(name).exists() or name.endswith(".toml")):
         names = ", ".join([*registry.names("targets"), *registry.names("properties")])
         rule = (
@@ -163,16 +165,18 @@ def rows(task: Task, seeds: range, jobs: int, file: RowFile | None = None, dask:
     Raises:
         InputError: If the file belongs to another sweep, or other code wrote it.
     """
-    runs, target = task.runs(seeds), task.target()
-    # The first example of a plan has no fault, so a single seed gets random faults instead.
-    rounds = target.rounds(seeds[0]) if isinstance(target, PropertyTarget) and seeds[1:] else None
-    with closing(
-        _rows(task, seeds, runs if rounds is None else _PlannedRuns(runs, rounds), jobs, file, dask)
-    ) as source:
+    runs, planner = task.runs(seeds), _planner(task, seeds)
+    with closing(_rows(task, seeds, _PlannedRuns(runs, planner) if planner else runs, jobs, file, dask)) as source:
         for row in source:
-            if rounds is not None:
-                rounds.enter(row.get("findings", ""))
+            if planner:
+                planner.tell(findings_of(row))
             yield row
+
+
+def _planner(task: Task, seeds: range) -> Planner | None:
+    """Begin the search of a service test. Its first trial has no fault, so a single seed gets random faults instead."""
+    target = task.target()
+    return target.begin_search(seeds[0]) if isinstance(target, ServiceTarget) and seeds[1:] else None
 
 
 def _rows(
@@ -240,10 +244,14 @@ def merged_rows(task: Task, seeds: range, paths: Sequence[Path]) -> Generator[Ro
             shards[index] = path, shard_rows
             continue
         raise InputError(file=str(path), field="--merge", rule=rule)
+    count = len(shards)
+    planners = {seed % count: _planner(task, range(seed, seeds.stop, count)) for seed in seeds[:count]}
     for run in task.runs(seeds):
         path, shard_rows = shards[run.seed % len(shards)]
         _, row = next(shard_rows, (0, None))
         if row is None or not run.has(row):
             rule = f"the row of {run} is missing: the shard is not finished, or it has other seeds"
             raise InputError(file=str(path), field="--merge", rule=rule)
+        if planner := planners[run.seed % count]:  # for the fault coverage
+            planner.tell(findings_of(row))
         yield row

@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterable
 from contextlib import AbstractContextManager
 from functools import partial
 from pathlib import Path
-from typing import Final
+from typing import Any, Final, NamedTuple
 
 from msgspec.structs import replace
 
@@ -20,7 +20,7 @@ from simharness.model.scenario import Scenario, mutation_counts
 from simharness.model.snapshots import using_snapshots
 from simharness.overrides import Overrides
 from simharness.properties.machine import property_named
-from simharness.properties.seeded_examples import SEPARATOR, DrawnExample, SeededExamples, examples_of
+from simharness.properties.seeded_examples import SEPARATOR, DrawnExample, examples_of
 from simharness.registry import KINDS
 from simharness.run import Run, simulate
 from simharness.scenario.emit import emit
@@ -29,7 +29,7 @@ from simharness.search.coverage import injected_kinds
 from simharness.search.failures import run_command
 from simharness.search.goals import Goal, GoalKind, Goals
 from simharness.search.judge_run import ExampleResult, judge_example, label_of_run, run_example
-from simharness.search.loop import Rounds
+from simharness.search.loop import Searchable
 from simharness.search.shrinking import runs_differ
 from simharness.shrink.shrinker import Shrinker
 from simharness.sweep.process_comparison import Comparison, compare_processes
@@ -85,11 +85,14 @@ class ExampleTarget(SweepTarget):
             error = {"rule": abort.rule, "host": abort.host_id, "at_ns": abort.at_ns}
             return row | {"digest": "", "failed": [abort.rule], "notes": [], "error": error}
         failed = [verdict for verdict in result.verdicts if verdict.outcome == "Fail"]
+        notes = [*map(_note, failed)]
+        if run.scenario.test is not None and result.outcome == "Fail" and result.failure is not None:
+            notes = [result.failure.headline]  # the verdict only says that a program has failed
         return row | {
             "digest": run.digest,
             "verdicts": dict(sorted(Counter[str](verdict.outcome for verdict in result.verdicts).items())),
             "failed": [verdict.kind for verdict in failed],
-            "notes": [*map(_note, failed)],
+            "notes": notes,
             "faults": {kind: result.counters[kind] for kind in injected_kinds(run.scenario)},
             "goals": {str(goal): is_reached for goal, is_reached in result.goals.items()},
             "counters": dict(sorted(result.counters.items())),
@@ -191,46 +194,37 @@ class FileTarget(ExampleTarget):
         return DrawnExample(replace(self._scenario, seed=seed))
 
 
-class PropertyTarget(ExampleTarget):
-    """A property, by its registered name or its test id.
+class LoadedTest(NamedTuple):
+    """What a test id or the name of a registered property stands for."""
+
+    value: Any
+    files_with_setup: tuple[Path, ...] = ()
+
+
+def load_test(name: str, overrides: Overrides) -> LoadedTest:
+    """Import a test.
 
     Raises:
-        InputError: If the name is not a property, or its code cannot be imported.
+        InputError: If there is no such name, or its code cannot be imported.
     """
+    if SEPARATOR not in name:
+        return LoadedTest(property_named(name))
+    with session_options.using(session_options.Options(overrides=overrides)):
+        files = _files_of_test(name)
+        # Each `conftest.py` comes first, as under pytest, since it may change the code under test.
+        conftests = [*filter(_has_setup, files[:-1])]
+        value = load_reference(name.replace(SEPARATOR, ":", 1).partition(SEPARATOR)[0])
+        return LoadedTest(value, (*conftests, *filter(_has_setup, files[-1:])))
 
-    def __init__(self, name: str, overrides: Overrides) -> None:
+
+class SearchableTarget(ExampleTarget):
+    """A property or a service test."""
+
+    _test: Searchable
+
+    def __init__(self, name: str, overrides: Overrides, loaded: LoadedTest) -> None:
         super().__init__(name, overrides)
-        self._files_with_setup: list[Path] = []
-        if SEPARATOR not in name:
-            self._examples = SeededExamples(name, property_named(name))
-            return
-        with self._session():
-            files = _files_of_test(name)
-            # Each `conftest.py` comes first, as under pytest, since it may change the code under test.
-            self._files_with_setup += filter(_has_setup, files[:-1])
-            self._examples = examples_of(name)
-            self._files_with_setup += filter(_has_setup, files[-1:])
-
-    def draw(self, seed: int, case: Case) -> DrawnExample:
-        """Return the example of a seed."""
-        del case
-        return self._examples.example(seed)
-
-    def rounds(self, first_seed: int) -> Rounds | None:
-        """Begin to plan the runs of a service test. None for a property: each of its runs depends on its seed alone."""
-        planning = self._examples.test.planning
-        return None if planning is None else planning.rounds(first_seed)
-
-    def planned_row(self, seed: int, plan: str, *, twice: bool) -> Row:
-        """Return the row of a run that follows a plan of `rounds`."""
-        drawn = self._draw_again({"seed": seed, "plan": plan})
-        return self._row_of(seed, {}, drawn, twice=twice) | {"plan": plan, "findings": drawn.findings}
-
-    def _draw_again(self, row: Row) -> DrawnExample:
-        if not row.get("plan"):
-            return super()._draw_again(row)
-        with self._session():
-            return self._examples.example(row["seed"], row["plan"])
+        self._files_with_setup = loaded.files_with_setup
 
     def goals(self) -> Goals:
         """Return a missed goal for each file with automatic fixtures or set-up functions, which a sweep cannot run."""
@@ -238,11 +232,30 @@ class PropertyTarget(ExampleTarget):
 
     def requires_effect(self, kind: str) -> bool:
         """Tell whether `--sim-coverage` requires an effect of this kind of fault, once it is injected."""
-        return kind in self._examples.test.required([kind])
+        return kind in self._test.required([kind])
 
     def coverage_gaps(self, totals: Totals) -> list[str]:
         """Return the counters that `--sim-coverage` requires and that stayed zero."""
-        return [f"no {name}" for name in self._examples.test.required(totals.faults) if not totals.counters[""][name]]
+        return [f"no {name}" for name in self._test.required(totals.faults) if not totals.counters[""][name]]
+
+
+class PropertyTarget(SearchableTarget):
+    """A property. Each of its runs depends on its seed alone.
+
+    Raises:
+        InputError: If the test is not a property.
+    """
+
+    def __init__(self, name: str, overrides: Overrides, loaded: LoadedTest) -> None:
+        super().__init__(name, overrides, loaded)
+        with self._session():
+            self._examples = examples_of(name, loaded.value)
+        self._test = self._examples.test
+
+    def draw(self, seed: int, case: Case) -> DrawnExample:
+        """Return the example of a seed."""
+        del case
+        return self._examples.example(seed)
 
 
 def _has_setup(file: Path) -> bool:

@@ -16,6 +16,7 @@ from simharness.model.units import U63_MAX
 from simharness.overrides import BUG, Overrides
 from simharness.search.goals import KEY_PATTERN, Goal, Goals
 from simharness.search.vacuity import add_goals, missed_goals
+from simharness.services.planner import Trial
 from simharness.sweep.process_comparison import Comparison
 
 Row = dict[str, Any]
@@ -24,6 +25,8 @@ Case = Mapping[str, str]
 """One of the runs of a seed, such as `{"strategy": "ring"}`. It is empty if a seed has one run."""
 
 FAILING: Final = ("Fail", "Abort", "Diverged")
+REJECTED: Final = "Rejected"
+"""The outcome of a run that a service test has ended without a verdict, as with `assume`."""
 FILE_MARK: Final = "# Seed "
 """The start of the scenario file of a run."""
 
@@ -38,7 +41,7 @@ class RowForm(msgspec.Struct, kw_only=True):
 
     seed: Annotated[int, msgspec.Meta(ge=0)]
     case: dict[str, str]
-    outcome: Literal["Pass", "Inconclusive", "Fail", "Abort", "Diverged"]
+    outcome: Literal["Pass", "Inconclusive", "Fail", "Abort", "Diverged", "Rejected"]
     digest: str
     """Equal for equal runs."""
     failed: list[str] = []
@@ -55,7 +58,7 @@ class RowForm(msgspec.Struct, kw_only=True):
     """Figures to add up over all runs."""
     maxima: dict[str, _Count] = {}
     """Figures of which the sweep reports the maximum."""
-    plan: str = ""
+    trial: Trial | None = None
     findings: str = ""
     """For a service test: what earlier rows have decided about the run, and what it tells later ones."""
 
@@ -260,7 +263,8 @@ class Totals:
         for name, value in row.get("maxima", {}).items():
             self.maxima[name] = max(value, self.maxima.get(name, 0))
         self._digest += int.from_bytes(blake2b(f"{case} {seed} {row['digest']}".encode(), digest_size=16).digest())
-        self.first = self.first or row
+        if self.first is None or self.first["outcome"] == REJECTED:
+            self.first = row
         if outcome == "Inconclusive":
             self.undecided = self.undecided or row
         if outcome in FAILING and len(self.failing) < _MAX_FAILING_ROWS:
@@ -276,7 +280,14 @@ class Totals:
         """Whether a verdict was Inconclusive, a required fault never had an effect, or the Pass is vacuous."""
         is_undecided = self.verdicts["Inconclusive"] or self.outcomes["Inconclusive"]
         lacks_effect = any(map(self._requires_effect, self.faults_without_effect))
-        return bool(is_undecided or lacks_effect or missed_goals(self.goals))
+        return bool(is_undecided or lacks_effect or self.untested)
+
+    @property
+    def untested(self) -> list[str]:
+        """The reasons why a Pass would be vacuous."""
+        if self.runs and self.outcomes[REJECTED] == self.runs:
+            return ["every example was rejected, by `assume` or by a checker with nothing to judge"]
+        return list(missed_goals(self.goals))
 
     @property
     def faults_without_effect(self) -> tuple[str, ...]:

@@ -5,6 +5,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 import pytest
+from simharness.services.sweep_rounds import decode_plan
 
 from simharness.registry import KINDS
 from simharness.run import simulate
@@ -14,7 +15,6 @@ from simharness.search.failures import PropertyFailedError
 from simharness.search.fault_coverage import fault_coverage
 from simharness.search.site_list import SiteList
 from simharness.services.planner import Planner
-from simharness.services.sweep_rounds import decode_plan
 from simharness.sweep.row_file import RowFile
 from simharness.sweep.run_seeds import Task, rows
 from simharness.workers import Workers, available_cores

@@ -1,0 +1,121 @@
+"""Sweeps a service test. Its seeds are the trials of one search, which the command plans as pytest does (ruling SV14).
+
+A worker judges its own run and returns only a row, because whole runs are too large to send through a cluster. The row holds the
+trial and its findings. So a row from a file serves the planner as well as a new one, and a sweep can be resumed.
+"""
+
+import zlib
+from base64 import b64decode, b64encode
+from collections import Counter
+from functools import partial
+from typing import TYPE_CHECKING, Final
+
+import msgspec
+from hypothesis.errors import InvalidArgument
+
+from simharness.model.errors import ArgumentError, InputError
+from simharness.model.interactions import Site
+from simharness.overrides import Overrides
+from simharness.properties.seeded_examples import DrawnExample, code_of_user
+from simharness.registry import KINDS
+from simharness.search.fault_coverage import FaultCoverage, fault_coverage
+from simharness.search.settings import seed_number
+from simharness.search.site_list import Pair, SiteList
+from simharness.services.outcomes import Way
+from simharness.services.planner import ONLY_RANDOM, Findings, Planner, Sighting, Trial
+from simharness.sweep.scenario_targets import LoadedTest, SearchableTarget
+from simharness.sweep.target import REJECTED, Case, Row
+
+if TYPE_CHECKING:
+    from simharness.services.search import SearchableService
+
+_MAX_LAG: Final = 1_024
+"""A cluster has more cores than one machine."""
+_ATTEMPTS: Final = 100
+"""How many runs of a single seed the test may reject."""
+_StoredFindings = tuple[list[tuple[tuple[Pair, Way], Sighting]], list[tuple[Site, int]], list[Pair], bool]
+
+
+class ServiceTarget(SearchableTarget):
+    """A function with `@sim.test`.
+
+    Raises:
+        InputError: If it needs a fixture, or has a setting that cannot work.
+    """
+
+    _test: "SearchableService"
+
+    def __init__(self, name: str, overrides: Overrides, loaded: LoadedTest) -> None:
+        super().__init__(name, overrides, loaded)
+        self._sites: dict[int, SiteList] = {}
+        """The fault list of each search, by its first seed."""
+        try:
+            with self._session():
+                self._test = loaded.value.searchable()
+        except InvalidArgument as error:
+            raise InputError(file=name, field="TARGET", rule=str(error)) from None
+
+    def begin_search(self, first_seed: int) -> Planner:
+        """Return the planner of a sweep, or of one shard."""
+        self._sites[first_seed] = sites = SiteList()
+        return Planner(sites, seed_number(first_seed), shares_starts=self._test.shares_starts, max_lag=_MAX_LAG)
+
+    def fault_coverage(self) -> list[FaultCoverage]:
+        """Return what each search has tried so far."""
+        return [fault_coverage(self._test.name, sites) for sites in self._sites.values()]
+
+    def trial_row(self, seed: int, trial: Trial, *, twice: bool) -> Row:
+        """Run a trial and judge it."""
+        drawn, findings = self._run(seed, trial)
+        if findings.is_rejected:
+            row: Row = {"seed": seed, "case": {}, "outcome": REJECTED, "digest": ""}
+        else:
+            row = self._row_of(seed, {}, drawn, twice=twice)
+        return row | {"trial": msgspec.json.decode(msgspec.json.encode(trial)), "findings": _compress(findings)}
+
+    def draw(self, seed: int, case: Case) -> DrawnExample:
+        """Return the example of a seed outside a search. It has random faults."""
+        del case
+        for attempt in range(_ATTEMPTS):
+            drawn, findings = self._run(seed, Trial(f"{seed} {attempt}", ONLY_RANDOM))
+            if not findings.is_rejected:
+                return drawn
+        raise ArgumentError(self.name, f"gave no example in {_ATTEMPTS} attempts; `assume` or a checker rejects all")
+
+    def _draw_again(self, row: Row) -> DrawnExample:
+        trial = trial_of(row)
+        return super()._draw_again(row) if trial is None else self._run(row["seed"], trial)[0]
+
+    def _run(self, seed: int, trial: Trial) -> tuple[DrawnExample, Findings]:
+        with self._session(), code_of_user(self.name, seed, "the test or one of its strategies"):
+            job = self._test.draw(trial)
+            example, findings, _ = self._test.read(job, job(KINDS))
+        origin = partial(self._test.origin, job)
+        return DrawnExample(example.run.scenario, example.limits, ran=example, origin=origin), findings
+
+
+def trial_of(row: Row) -> Trial | None:
+    """Return the trial of a row, if it has one. `RowForm` has checked the rows of a file."""
+    return msgspec.convert(row["trial"], Trial) if row.get("trial") else None
+
+
+def _compress(findings: Findings) -> str:
+    """Return findings for a row. They name each site dozens of times, so as JSON they would be most of the file."""
+    stored = list(findings.seen.items()), list(findings.visits.items()), findings.tried, findings.has_effect
+    return b64encode(zlib.compress(msgspec.msgpack.encode(stored))).decode()
+
+
+def findings_of(row: Row) -> Findings:
+    """Return what the trial of a row has found.
+
+    Raises:
+        InputError: If the row is damaged.
+    """
+    try:
+        data = zlib.decompress(b64decode(row.get("findings", "")))
+        seen, visits, tried, has_effect = msgspec.msgpack.decode(data, type=_StoredFindings)
+    except (ValueError, zlib.error, msgspec.DecodeError):
+        raise InputError(
+            file="(row file)", field="findings", rule="is damaged; remove the file, and sweep again"
+        ) from None
+    return Findings(dict(seen), Counter(dict(visits)), tried, has_effect, is_rejected=row["outcome"] == REJECTED)
