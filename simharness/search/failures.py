@@ -139,10 +139,12 @@ class Failure(msgspec.Struct, frozen=True, kw_only=True):
         hint = "`simharness shrink` may make it smaller still."
         if not self.shown_by_file:
             hint = "The property finds this; a run of the file alone does not show it."
+        # The file is committed, and a message may quote a value of an `env_file`. A signature has no values.
+        has_secrets = any(peer.kind_config.get("env_files") for peer in self.scenario.peers)
         header = (
             f"A failing example of the property {self.property_name}. {hint}",
             "",
-            f"reproduces: {self.headline}",
+            f"reproduces: {self.signature if has_secrets else self.headline}",
             f"expected: {'fail-until-fix' if self.shown_by_file else 'pass-now'}",
             *([f"failure: {self.label}"] if self.label and self.shown_by_file else []),
             "extends: none",

@@ -59,3 +59,12 @@ def test_a_replay_reads_the_file_again(tmp_path: Path) -> None:
     assert "local.env has changed" in expect(0, *replay)
     file.unlink()
     assert "it is missing" in expect(2, *replay)
+
+
+@pytest.mark.slow
+def test_a_message_with_a_value_is_not_saved(tmp_path: Path) -> None:
+    (tmp_path / "test_key.py").write_text(TEST.replace("size != 7", 'os.environ["KEY"] == "other"'))
+    (tmp_path / "local.env").write_text("KEY=made-up")
+    subprocess.run([sys.executable, "-m", "pytest", "--sim-examples=1"], cwd=tmp_path, capture_output=True, check=False)
+    saved = [*tmp_path.glob(".simharness/failures/*/scenario.toml"), *tmp_path.glob(".simharness/known/*")]
+    assert ["made-up" in path.read_text() for path in saved] == [False, False]
