@@ -116,7 +116,7 @@ def test_a_night_runs_commands_that_exist(tmp_path: Path) -> None:
     assert night.outcome.stdout.endswith("== all good\n")
     asked = [build_parser(words).parse_args(words) for words in night.of("simharness")]
     sweeps = [args for args in asked if args.command == "sweep"]
-    covered = [(args.target, args.seeds, args.option) for args in sweeps if args.coverage and args.twice]
+    covered = [(args.target, args.seeds, args.option) for args in sweeps if args.fail_unreached and args.twice]
     assert covered == [("supervisor", "0..50000", [])]
     assert [(args.system, args.bug) for args in asked if args.command == "bugs"] == [("all", [])]
     assert "training" in [args.target for args in sweeps]

@@ -142,7 +142,7 @@ class SimulationMachine(RuleBasedStateMachine):
     max_pending: ClassVar[int] = EXAMPLE_PENDING
     """The maximum number of queued entries in one example. An example with more fails."""
     requires: ClassVar[tuple[str, ...] | None] = None
-    """Counters that must be non-zero with `--sim-coverage`. None means the named events.
+    """Counters that must be non-zero with `--sim-fail-unreached`. None means the named events.
 
     If no fault is among them, each named or planned fault is required too.
     """

@@ -15,7 +15,8 @@ from simharness.properties.saved_examples import update_for_property
 from simharness.properties.steps.rules_hold import reference_to
 from simharness.properties.steps.runner import tracking_checkers
 from simharness.search.judge import Judge
-from simharness.search.loop import ExampleRunner, Keep, Searchable, search
+from simharness.search.loop import ExampleRunner, Keep, Searchable
+from simharness.search.runner import search
 from simharness.search.settings import OwnSettings, SearchSettings, SettingError, changed_settings, sizes_of
 
 MIN_STEPS: Final = 8

@@ -1,4 +1,4 @@
-"""The options, the seed and the summaries of a pytest session. This module imports no large module."""
+"""The options, the seed and the results of a pytest session. This module imports no large module."""
 
 import secrets
 from argparse import ArgumentTypeError
@@ -12,7 +12,7 @@ import pytest
 SEED: Final = pytest.StashKey[int]()
 """The random seed of the session's machines. The workers of pytest-xdist receive it from the controller."""
 REPORTED: Final = "_simharness"
-"""The attribute of a test report that holds the summaries of the properties that ran."""
+"""The attribute of a test report that holds the `ResultRecord` of each search, as plain data."""
 
 
 ENV: Final = "simharness_env"
@@ -53,9 +53,10 @@ OPTIONS: Final[dict[str, dict[str, Any]]] = {
     },
     "--sim-check-determinism": {"action": "store_true", "help": "run every example twice to check determinism"},
     "--sim-no-snapshots": {"action": "store_true", "help": "start the services anew in each example"},
-    "--sim-coverage": {"action": "store_true", "help": "fail if a required fault or event never occurs"},
+    "--sim-fail-unreached": {"action": "store_true", "help": "fail if a required fault or event never occurs"},
     "--sim-no-skip": {"action": "store_true", "help": "fail, not skip, a test whose server or package is missing"},
     "--sim-artefacts": {"metavar": "DIR", "help": "directory for failures and verdicts (default: .simharness)"},
+    "--sim-json": {"metavar": "PATH", "help": "write the result of each search to a JSON file"},
     "--sim-option": {
         "metavar": "SYSTEM.NAME=VALUE",
         "action": "append",
@@ -103,11 +104,11 @@ def service_test_of(obj: object) -> Any:
 
 
 def reported(terminalreporter: Any) -> list[Any]:
-    """Return the summaries of all properties that ran, from all workers."""
+    """Return the records of all searches that ran, from all workers."""
     reports = (report for group in terminalreporter.stats.values() for report in group)
     return [
-        summary
+        record
         for report in reports
         if isinstance(report, pytest.TestReport)
-        for summary in getattr(report, REPORTED, ())
+        for record in getattr(report, REPORTED, ())
     ]

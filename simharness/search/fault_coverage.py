@@ -8,12 +8,10 @@ from simharness.search.site_list import Outcome, Rank, SiteList
 class FaultCoverage(msgspec.Struct, frozen=True, kw_only=True):
     """The counts of one list, in the form that a worker sends to the controller."""
 
-    name: str
-    """That of the test, with its parameters. Each has a list of its own."""
     examples: int
     examples_with_fault: int
     sites: int
-    pairs: int
+    pairs: int = msgspec.field(name="single_faults")
     tried: int
     unreached: int
     """The pairs that the search has given up. They are never counted as tried."""
@@ -28,15 +26,13 @@ class FaultCoverage(msgspec.Struct, frozen=True, kw_only=True):
     """The examples that began from the snapshot of an earlier one."""
     processes: int = 1
     """The processes that have run examples, with pytest's own."""
-    page: str = ""
-    """The path of its page, or why that was not written."""
 
     def lines(self) -> list[str]:
         """Return what was tried, and then what is left."""
-        first = f"{_count(self.examples, 'example')}, {self.examples_with_fault} with a fault."
+        first = f"{counted(self.examples, 'example')}, {self.examples_with_fault} with a fault."
         if not self.pairs:
             return [f"{first} No site was found for a single fault."]
-        tried = f"Tried {_share(self.tried, self.pairs)} single faults at {_count(self.sites, 'site')}"
+        tried = f"Tried {_share(self.tried, self.pairs)} single faults at {counted(self.sites, 'site')}"
         if self.has_lines:
             tried = f"Tried a stall at {_share(self.tried, self.pairs)} {'line' if self.pairs == 1 else 'lines'}"
         elif self.pairs_at_writes:
@@ -45,10 +41,12 @@ class FaultCoverage(msgspec.Struct, frozen=True, kw_only=True):
         if self.unreached:
             lines.append(f"{self.unreached} could not be reached: their fault never struck, or another failure hid it.")
         if self.unlisted_sites:
-            lines.append(f"The list is full, and leaves out {_count(self.unlisted_sites, 'more site')}.")
+            lines.append(f"The list is full, and leaves out {counted(self.unlisted_sites, 'more site')}.")
         if left := self.pairs - self.tried - self.unreached:
             subject = f"The other {left}" if self.unreached else "All of them"
-            lines.append(f"{subject} need about {_count(self._examples_for(left), 'more example')} (--sim-all-faults).")
+            lines.append(
+                f"{subject} need about {counted(self._examples_for(left), 'more example')} (--sim-all-faults)."
+            )
         return lines
 
     def start_lines(self) -> list[str]:
@@ -59,7 +57,7 @@ class FaultCoverage(msgspec.Struct, frozen=True, kw_only=True):
         processes = "1 process" if self.processes == 1 else f"{self.processes} processes"
         return [
             f"{self.copies} of {self.examples} examples began from a snapshot. They ran in {processes}.",
-            f"They share {_count(self.shared_starts, 'start')} of the services. {remedy}.",
+            f"They share {counted(self.shared_starts, 'start')} of the services. {remedy}.",
         ]
 
     def _examples_for(self, left: int) -> int:
@@ -69,11 +67,10 @@ class FaultCoverage(msgspec.Struct, frozen=True, kw_only=True):
         return max(1, left * (self.examples - 1) // (self.tried + self.unreached))
 
 
-def fault_coverage(name: str, sites: SiteList) -> FaultCoverage:
+def fault_coverage(sites: SiteList) -> FaultCoverage:
     """Count the entries of a list."""
     at_writes = [entry for entry in sites if entry.rank is Rank.WRITE]
     return FaultCoverage(
-        name=name,
         examples=sites.examples,
         examples_with_fault=sites.examples_with_effect,
         sites=len(sites.sites),
@@ -94,5 +91,6 @@ def _share(part: int, whole: int) -> str:
     return f"all {whole}" if part == whole else f"{part} of {whole}"
 
 
-def _count(number: int, noun: str) -> str:
+def counted(number: int, noun: str) -> str:
+    """Return a number with its noun, such as `2 sites`."""
     return f"{number} {noun}{'s' * (number != 1)}"

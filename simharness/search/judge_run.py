@@ -220,6 +220,7 @@ def add_to_stats(stats: SearchResult, seed: int, result: ExampleResult) -> None:
         stats.outcomes[verdict.outcome] += 1
         stats.rows.append(compact({"example": stats.examples, "seed": seed, **verdict.as_json()}))
     stats.counters.update(result.counters)
+    stats.failing_examples += result.failure is not None
     add_goals(stats.goals, result.goals)
     if result.failure is not None and worst_outcome(result.verdicts) != "Fail":  # an abort, or lost determinism
         stats.outcomes["Fail"] += 1

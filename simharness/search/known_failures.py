@@ -40,6 +40,10 @@ _STAYS: Final = (
 )
 
 
+class DamagedRecordError(InputError):
+    """The file of a known failure cannot be read."""
+
+
 class _Record(msgspec.Struct, frozen=True, kw_only=True):
     seed: int | str | None
     profile: str
@@ -82,7 +86,9 @@ def _read(path: Path, options: Options) -> list[_Record]:
     except (OSError, ValueError, msgspec.MsgspecError) as error:
         reason = error.strerror if isinstance(error, OSError) else error
         rule = f"cannot be read: {reason}. Restore the file, or remove it to forget the failure"
-        raise InputError(file=os.path.relpath(path, options.directory), field="(known failure)", rule=rule) from None
+        raise DamagedRecordError(
+            file=os.path.relpath(path, options.directory), field="(known failure)", rule=rule
+        ) from None
 
 
 class KnownFailures:
@@ -95,7 +101,7 @@ class KnownFailures:
         root: The root directory of pytest. Unlike the working directory, it is the same in each session of a project.
 
     Raises:
-        InputError: If the file of the records is damaged.
+        DamagedRecordError: If the file of the records is damaged.
     """
 
     def __init__(self, test: Searchable, key: str, session: Session, root: Path) -> None:

@@ -13,14 +13,14 @@ from simharness.draws import _hypothesis
 from simharness.fault_kinds.allowed import ENDS, Faults
 from simharness.fault_kinds.kinds import FAULTS
 from simharness.model.execution import Limits
-from simharness.model.interrupts import handlers_interrupting, is_interrupt
+from simharness.model.interrupts import is_interrupt
 from simharness.model.progress import at_checkpoints
 from simharness.model.scenario import Scenario
 from simharness.model.snapshots import drop_snapshots
 from simharness.model.source_watch import watching_sources
 from simharness.search import session_options
-from simharness.search.distinct_failures import deciding_failure, goes_on_after
-from simharness.search.failures import Failure, PropertyFailedError, failure_error
+from simharness.search.distinct_failures import goes_on_after
+from simharness.search.failures import PropertyFailedError
 from simharness.search.judge import Judge
 from simharness.search.judge_run import Example
 from simharness.search.result import SearchResult
@@ -90,7 +90,7 @@ class Searchable:
     def required(self, injected: Iterable[str]) -> tuple[str, ...]:
         """Return the counters that must not stay zero, given the kinds of faults that were injected.
 
-        `--sim-coverage` and sweeps share this rule. They are those of `requires`, by default the named events. If no fault is
+        `--sim-fail-unreached` and sweeps share this rule. They are those of `requires`, by default the named events. If no fault is
         among them, the named and the planned faults are added. So a list of events cannot exempt the faults.
         """
         aimed = tuple([f"event:{name}" for name in self.faults.events or ()])
@@ -115,49 +115,6 @@ def hand_over(judge: Judge | Keep, example: Example, origin: Callable[[], Origin
             judge.judge(example, origin, twice=twice)
     else:
         judge(example, origin)
-
-
-def search(test: Searchable) -> None:
-    """Search for a failure. Under pytest the known failures run first, and a vacuous Pass is refused.
-
-    Raises:
-        PropertyFailedError: If an example fails.
-    """
-    __tracebackhide__ = True
-    session = session_options.current()
-    failures = session.stats(test.name).failures
-    failures.clear()  # a test may search several times under one name
-    with handlers_interrupting(), watching_sources(), session.around_search(test):
-        run_examples(test)
-        _raise_deciding(failures.values())
-
-
-def search_each(tests: Iterable[Searchable]) -> None:
-    """Run several searches of one test. A failure that does not end its search does not end the later ones either.
-
-    Raises:
-        PropertyFailedError: If an example fails.
-    """
-    __tracebackhide__ = True
-    failures: list[Failure] = []
-    for test in tests:
-        try:
-            search(test)
-        except PropertyFailedError as error:
-            if not goes_on_after(error.failure, session_options.current()):
-                raise
-            failures.append(error.failure)
-        except BaseException as error:
-            if not (failures and is_skip(error)):  # a skip must not hide the earlier failures
-                raise
-    _raise_deciding(failures)
-
-
-def _raise_deciding(failures: Iterable[Failure]) -> None:
-    __tracebackhide__ = True
-    session = session_options.current()
-    if (failure := deciding_failure(failures, session)) is not None:
-        raise failure_error(failure, session)
 
 
 class _ExampleOverran(KeyboardInterrupt):

@@ -1,6 +1,7 @@
 """`SearchResult`: what one search has run and found."""
 
 from collections import Counter
+from enum import StrEnum
 from typing import TYPE_CHECKING, Any
 
 from simharness.model.snapshots import SnapshotUse
@@ -10,11 +11,34 @@ if TYPE_CHECKING:
     from simharness.search.goals import Goals
 
 
-class SearchResult:
-    """The results of one property: examples, verdicts, counters, and the failures of its latest search."""
+class SearchVerdict(StrEnum):
+    """How a search has ended."""
 
-    def __init__(self) -> None:
+    PASS = "Pass"  # noqa: S105  # not a password
+    FAIL = "Fail"
+    INCONCLUSIVE = "Inconclusive"
+    """Nothing has failed, but the examples have left something untested."""
+    UNFINISHED = "Unfinished"
+    """An interrupt, a skip or an error has ended it before any failure."""
+
+
+class SearchResult:
+    """The examples, counters and failures of one search. It grows while the search runs, and has a verdict at any time."""
+
+    def __init__(self, name: str = "") -> None:
+        self.name = name
+        self.options: list[str] = []
+        """The command-line options that repeat its examples."""
+        self.is_finished = False
+        self.untested: list[str] = []
+        """Why a Pass would be vacuous, each reason with its remedy."""
+        self.named_faults: tuple[str, ...] = ()
+        self.requires: tuple[str, ...] = ()
+        """The counters that should not stay zero."""
         self.examples = 0
+        self.known_examples = 0
+        """Those of them that ran for known failures, before the search's own."""
+        self.failing_examples = 0
         self.reruns = 0
         self.outcomes: Counter[str] = Counter()
         self.counters: Counter[str] = Counter()
@@ -50,6 +74,15 @@ class SearchResult:
         self.not_copied = ""
         """The first reason why a start had no snapshot."""
 
+    @property
+    def verdict(self) -> SearchVerdict:
+        """The verdict so far. A failure stands even if the search is interrupted."""
+        if self.failures:
+            return SearchVerdict.FAIL
+        if not self.is_finished:
+            return SearchVerdict.UNFINISHED
+        return SearchVerdict.INCONCLUSIVE if self.untested else SearchVerdict.PASS
+
     def add_snapshot_use(self, use: SnapshotUse) -> bool:
         """Count an example. Return whether it is the first that has reused a snapshot: a cold run must confirm that one."""
         if use.not_copied and not self.not_copied:
@@ -59,6 +92,6 @@ class SearchResult:
         return use.is_reused and self.reused == 1
 
     def start_sites(self) -> SiteList:
-        """Begin a new list and return it. One test may run the same search twice, and no list carries over."""
+        """Begin a new list and return it. The list of a search for a known failure does not carry over."""
         self.sites = SiteList()
         return self.sites

@@ -16,6 +16,8 @@ from simharness.registry import KINDS
 from simharness.search.result import SearchResult
 
 if TYPE_CHECKING:
+    from pathlib import Path
+
     from simharness.workers import Workers
 
 
@@ -85,7 +87,8 @@ class Options(msgspec.Struct, frozen=True, kw_only=True):
     """A service test runs until its list of single faults is done. `seconds` and `examples` are then upper limits."""
     keep_going: bool = False
     """Go on after a failure, and report each distinct one."""
-    coverage: bool = False
+    fail_unreached: bool = False
+    """A search is Inconclusive if a required fault or event never occurs."""
     overrides: Overrides = Overrides()
     """`--bug` and `--sim-option`."""
     seed: int | str | None = None
@@ -120,8 +123,29 @@ class Options(msgspec.Struct, frozen=True, kw_only=True):
         return words + self.overrides.words("--sim-option")
 
 
+class Caller(msgspec.Struct, frozen=True, kw_only=True):
+    """What a search needs to know about the pytest test that starts it."""
+
+    root: "Path"
+    """The root directory of the project, which has the known failures."""
+    key: str
+    """Identifies the search in later sessions."""
+    fixtures: tuple[str, ...]
+    """The test's own fixtures. A new process would run without them."""
+    compares_processes: bool
+
+
 class Observer:
     """Is notified of the progress of a property. This one does nothing."""
+
+    known: Any = None
+    """The `KnownFailures` of the running search, so that a failure can be stored as soon as it is found."""
+
+    def announce(self, text: str) -> None:
+        """Show a line at once."""
+
+    def comparing(self, name: str) -> None:
+        """Handle the start of a comparison between new processes."""
 
     def stopwatch(self, seconds: int) -> Callable[[], bool]:
         """Return a function that tells whether this time has passed. This observer has no clock, so it always has."""
@@ -151,7 +175,7 @@ class Observer:
 
 
 class Session:
-    """One session: its options, the host kinds it knows, and a stats for each property."""
+    """One session: its options, the host kinds it knows, and the result of each search."""
 
     def __init__(self, options: Options) -> None:
         self.options = options
@@ -159,8 +183,8 @@ class Session:
         self.known_file = ""
         """The file in which the running search remembers its failure, as a report names it; empty if it has none."""
         self.observer = Observer()
-        self.around_search: Callable[[Any], AbstractContextManager[object]] = nullcontext
-        """Encloses each search. Under pytest it runs known failures first, and refuses a vacuous Pass afterwards."""
+        self.around_search: Callable[[Any], AbstractContextManager[Caller | None]] = lambda _: nullcontext()
+        """Encloses each search. pytest shows its progress there, and fails the test if the verdict is Inconclusive."""
         self.test_id = ""
         """Node id of the running test, if pytest runs it."""
         self.expects: Callable[[Exception], bool] | None = None
@@ -169,7 +193,7 @@ class Session:
         """The bugs and options that the running test has set in a peer, as indices of `Overrides.settings`."""
         self.checked_starts: set[tuple[Hashable, bool]] = set()
         """Starts of several searches that have had a second run, each with whether the first run has reused a snapshot."""
-        self._by_name: dict[str, dict[str, SearchResult]] = {}
+        self._results: dict[str, list[SearchResult]] = {}
 
     @cached_property
     def workers(self) -> "Workers":
@@ -178,17 +202,22 @@ class Session:
 
         return Workers(self.options.jobs)
 
+    def begin_result(self, name: str) -> SearchResult:
+        """Add the result of a new search to the running test. A test may search several times under one name."""
+        self._results.setdefault(self.test_id, []).append(result := SearchResult(name))
+        return result
+
     def stats(self, name: str) -> SearchResult:
-        """Return the stats of a property in the running test."""
-        return self._by_name.setdefault(self.test_id, {}).setdefault(name, SearchResult())
+        """Return the result of the running test's latest search with this name."""
+        return next((result for result in self.results()[::-1] if result.name == name), None) or self.begin_result(name)
 
-    def open_stats(self) -> dict[str, SearchResult]:
-        """Return the statistics of the running test, by property name."""
-        return self._by_name.get(self.test_id, {})
+    def results(self) -> list[SearchResult]:
+        """Return the results of the running test."""
+        return self._results.get(self.test_id, [])
 
-    def close_test(self) -> dict[str, SearchResult]:
-        """Remove and return the statistics of the running test, by property name."""
-        return self._by_name.pop(self.test_id, {})
+    def close_test(self) -> list[SearchResult]:
+        """Remove and return the results of the running test."""
+        return self._results.pop(self.test_id, [])
 
     @property
     def root(self) -> str:

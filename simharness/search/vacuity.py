@@ -73,8 +73,18 @@ _MESSAGES: Final = {
         "and changed no file. So no fault tested anything. Move the work into the block"
     ),
 }
+_ZERO_COUNTERS: Final = {
+    "precondition": "every verdict of {} is Inconclusive",
+    "drop": "no message was dropped for the reason {}",
+    "event": "no host recorded {}",
+}
 _FEW_EXAMPLES: Final = 10
 """Many examples have no fault, or one that hits nothing. So fewer examples than these say nothing about a test's faults."""
+_NO_EXAMPLE: Final = "no example was judged. `phases` of Hypothesis' loaded profile must have `Phase.generate`"
+_NO_TIME: Final = (
+    "the search was too short: no example has ended, except those that `assume` has rejected. "
+    "Nothing has failed, but that is no Pass. Raise --sim-seconds"
+)
 _TOO_SHORT: Final = (
     "the search was too short for any fault to have an effect: {}. Nothing has failed, but that is no Pass. "
     "Raise the number of examples or the time (--sim-examples, --sim-seconds)"
@@ -100,6 +110,20 @@ def missed_goals(total: Mapping[Goal, bool], examples: int = _FEW_EXAMPLES) -> l
         for (kind, subject), is_reached in total.items()
         if not is_reached
     ]
+
+
+def why_vacuous(total: Mapping[Goal, bool], examples: int, *, is_timed: bool = False) -> list[str]:
+    """Return why a search without a failure is no Pass: it has missed goals, or has judged no example at all."""
+    return missed_goals(total, examples) if total else [_NO_TIME if is_timed else _NO_EXAMPLE]
+
+
+def missed_counters(required: Iterable[str], counters: Mapping[str, int]) -> list[str]:
+    """Return a line that names the required counters that stayed zero; none if all were reached."""
+    missed = [name.partition(":") for name in required if not counters.get(name)]
+    faults = [name for name, colon, _ in missed if not colon]
+    parts = [f"no {' or '.join(faults)} had an effect"] if faults else []
+    parts += [_ZERO_COUNTERS.get(prefix, f"no {prefix} {{}}").format(rest) for prefix, colon, rest in missed if colon]
+    return [", ".join(parts)] if parts else []
 
 
 def _suggestion(kind: str, occurred: Iterable[str]) -> str:

@@ -28,7 +28,8 @@ from simharness.model.service_test import (
 from simharness.model.units import NS_PER_S
 from simharness.processes.traced.tracer_process import tracer
 from simharness.run import Run
-from simharness.search.loop import Searchable, search
+from simharness.search.loop import Searchable
+from simharness.search.runner import search
 from simharness.search.settings import OwnSettings
 from simharness.services.definitions import ServiceSystem
 from simharness.services.runtime import Runtime

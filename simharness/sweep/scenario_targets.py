@@ -30,9 +30,9 @@ from simharness.search.failures import run_command
 from simharness.search.goals import Goal, GoalKind, Goals
 from simharness.search.judge_run import ExampleResult, judge_example, label_of_run, run_example
 from simharness.search.loop import Rounds
+from simharness.search.process_comparison import Comparison, compare_processes
 from simharness.search.shrinking import runs_differ
 from simharness.shrink.shrinker import Shrinker
-from simharness.sweep.process_comparison import Comparison, compare_processes
 from simharness.sweep.pytest_setup import has_setup
 from simharness.sweep.target import Case, Row, RunFile, ShrinkInterrupted, SweepTarget, Totals
 
@@ -237,11 +237,11 @@ class PropertyTarget(ExampleTarget):
         return {Goal(GoalKind.SETUP, file.name): False for file in self._files_with_setup}
 
     def requires_effect(self, kind: str) -> bool:
-        """Tell whether `--sim-coverage` requires an effect of this kind of fault, once it is injected."""
+        """Tell whether `--sim-fail-unreached` requires an effect of this kind of fault, once it is injected."""
         return kind in self._examples.test.required([kind])
 
     def coverage_gaps(self, totals: Totals) -> list[str]:
-        """Return the counters that `--sim-coverage` requires and that stayed zero."""
+        """Return the counters that `--sim-fail-unreached` requires and that stayed zero."""
         return [f"no {name}" for name in self._examples.test.required(totals.faults) if not totals.counters[""][name]]
 
 

@@ -15,8 +15,8 @@ from simharness.model.scenario import Scenario
 from simharness.model.units import U63_MAX
 from simharness.overrides import BUG, Overrides
 from simharness.search.goals import KEY_PATTERN, Goal, Goals
+from simharness.search.process_comparison import Comparison
 from simharness.search.vacuity import add_goals, missed_goals
-from simharness.sweep.process_comparison import Comparison
 
 Row = dict[str, Any]
 """The result of one run, as a JSON object without floats. `RowForm` has its common fields."""
@@ -50,7 +50,7 @@ class RowForm(msgspec.Struct, kw_only=True):
     """For each kind of fault in the run, how many had an effect."""
     goals: dict[Annotated[str, msgspec.Meta(pattern=KEY_PATTERN)], bool] = {}
     counters: dict[str, _Count] = {}
-    """Counters of the run, for `--coverage`."""
+    """Counters of the run, for `--fail-unreached`."""
     sums: dict[str, _Count] = {}
     """Figures to add up over all runs."""
     maxima: dict[str, _Count] = {}
@@ -105,7 +105,7 @@ class SweepTarget:
     options: ClassVar[Mapping[str, Sequence[str]]] = _NO_OPTIONS
     """Further options and their values. The first value is the default."""
     coverage_from_seeds: ClassVar[int | None] = None
-    """A sweep of so many seeds checks its coverage without `--coverage`."""
+    """A sweep of so many seeds checks its coverage without `--fail-unreached`."""
 
     def requires_effect(self, kind: str) -> bool:
         """Tell whether a sweep is inconclusive if this kind of fault is injected and never has an effect."""

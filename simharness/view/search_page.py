@@ -1,13 +1,20 @@
-"""The page of a search: a table of its sites and outcomes, with a link for each failure."""
+"""The page of a search: its verdict, and a table of its sites and outcomes, with a link for each failure."""
 
 from collections.abc import Callable
 from typing import Final, NamedTuple
 
 from simharness.search.failures import Failure
-from simharness.search.result import SearchResult
+from simharness.search.result import SearchResult, SearchVerdict
+from simharness.search.result_record import ResultRecord
 from simharness.search.site_list import Entry, Outcome, Pair, Rank
 from simharness.view.templating import render
 
+_MEANINGS: Final = {
+    SearchVerdict.PASS: "No example failed.",
+    SearchVerdict.FAIL: "",  # the headline of the failure follows
+    SearchVerdict.INCONCLUSIVE: "No example failed, but the search tested too little for a Pass.",
+    SearchVerdict.UNFINISHED: "The search was stopped before it had a verdict.",
+}
 _HEADINGS: Final = {
     Rank.WRITE: "Writes",
     Rank.READ: "Reads",
@@ -43,13 +50,12 @@ def cell_of(entry: Entry, stats: SearchResult) -> Cell:
     return Cell("inconclusive", "not reached") if entry.is_unreached else Cell("none", "not tried")
 
 
-def draw_search(title: str, lines: list[str], stats: SearchResult, link_to: Callable[[Failure], str]) -> str:
+def draw_search(record: ResultRecord, stats: SearchResult, link_to: Callable[[Failure], str]) -> str:
     """Return the page of a search.
 
     Args:
-        title: The name of the test.
-        lines: What the summary of the session says about the search.
-        stats: Its results.
+        record: Its verdict, and what the terminal says about it.
+        stats: Its sites and failures.
         link_to: Returns the address of the page of a failure.
     """
     entries = list(stats.sites)
@@ -62,8 +68,9 @@ def draw_search(title: str, lines: list[str], stats: SearchResult, link_to: Call
         groups.setdefault(_HEADINGS[first.rank], []).append((first, cells))
     return render(
         "search.html",
-        title=title,
-        lines=lines,
+        title=record.name,
+        record=record,
+        meaning=_MEANINGS[record.verdict],
         failures=list(stats.failures.values()),
         outcomes=[outcome.value for outcome in outcomes],
         groups=groups,

@@ -296,7 +296,7 @@ TestSilent, TestUnsure = Silent.TestCase, Unsure.TestCase
 def test_vacuous_properties_fail(tmp_path, workers):
     """An assertion that judged nothing fails the property. Faults without effect and missing events are named."""
     place = project(tmp_path, test_vacuous=VACUOUS, test_same_names=VACUOUS)
-    done = run_pytest(place, "-q", "-n", workers, "--sim-coverage")
+    done = run_pytest(place, "-q", "-n", workers, "--sim-fail-unreached")
     assert "2 failed, 2 passed" in done.stdout
     assert "unsure: every verdict of message_size_bounded(message_kind=Ping) is Inconclusive: " in done.stdout
     assert "simharness: silent: no loss_burst had an effect, no host recorded Elected\n" in done.stdout
@@ -315,10 +315,10 @@ def test_properties_of_one_name_share_no_file(tmp_path):
 
 @pytest.mark.slow
 def test_a_silent_counter_fails_only_when_coverage_is_asked_for(tmp_path):
-    """`--sim-coverage` turns a batch that passed into a failed one; without it the batch passes."""
+    """`--sim-fail-unreached` turns a batch that passed into a failed one; without it the batch passes."""
     place = project(tmp_path, test_vacuous=VACUOUS)
     assert run_pytest(place, "-q", "-k", "TestSilent").returncode == 0
-    done = run_pytest(place, "-q", "-k", "TestSilent", "--sim-coverage")
+    done = run_pytest(place, "-q", "-k", "TestSilent", "--sim-fail-unreached")
     assert "1 passed" in done.stdout
     assert done.returncode == 1
 

@@ -11,8 +11,8 @@ import pytest
 from simharness.model.execution import DEFAULT_LIMITS
 from simharness.registry import Kinds
 from simharness.scenario.loader import loads
-from simharness.sweep import process_comparison
-from simharness.sweep.process_comparison import Comparison, compare_processes
+from simharness.search import process_comparison
+from simharness.search.process_comparison import Comparison, compare_processes
 from tests.cli.support import command, environment
 from tests.properties.running import project, pytest_command
 

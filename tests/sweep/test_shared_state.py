@@ -6,7 +6,7 @@ import pytest
 
 from simharness.model.execution import DEFAULT_LIMITS
 from simharness.registry import Kinds
-from simharness.sweep.shared_state import shared_state
+from simharness.search.shared_state import shared_state
 from tests.cli.support import command
 from tests.properties.running import project, pytest_command
 from tests.sweep.test_process_comparison import _PROPERTY, SWEEP, run

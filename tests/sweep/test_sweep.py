@@ -300,9 +300,9 @@ def test_one_run_is_traced_and_written(simharness: Terminal) -> None:
 
 
 def test_the_required_counters_of_a_property(simharness: Terminal, monkeypatch: pytest.MonkeyPatch) -> None:
-    """`--coverage` requires what `--sim-coverage` does."""
+    """`--fail-unreached` requires what `--sim-fail-unreached` does."""
     monkeypatch.setattr(property_named(SPACE), "requires", ("event:MessageSent", "event:Never"))
-    said = simharness("sweep", SPACE, "--seed", "3", "--coverage", "--json")
+    said = simharness("sweep", SPACE, "--seed", "3", "--fail-unreached", "--json")
     assert (said.code, said.json["uncovered"]) == (3, ["no event:Never"])
 
 

@@ -23,9 +23,9 @@ def test_a_clean_sweep_exits_with_0_and_an_uncovered_one_with_3(simharness: Term
     argv = (*SWEEP, "--seeds", "0..4", SLURM, "--json")
     said = simharness(*argv)
     assert (said.code, said.json["runs"], said.json["first_failing"], said.json["uncovered"]) == (0, 4, None, None)
-    said = simharness(*argv, "--coverage")
+    said = simharness(*argv, "--fail-unreached")
     assert (said.code, "no outcome_lost (slurm)" in said.json["uncovered"]) == (3, True)
-    common = simharness(*argv, "--coverage", "--option=supervisor.coverage=common").json["uncovered"]
+    common = simharness(*argv, "--fail-unreached", "--option=supervisor.coverage=common").json["uncovered"]
     assert common
     assert "no outcome_lost (slurm)" not in common
 

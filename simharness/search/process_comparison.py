@@ -23,7 +23,7 @@ from simharness.run import simulate
 from simharness.scenario.emit import emit
 from simharness.scenario.loader import loads
 from simharness.search.failures import kinds_only_this_process_knows
-from simharness.sweep.shared_state import shared_state
+from simharness.search.shared_state import shared_state
 from simharness.worker_process import HASH_SEED, WorkerProcess, WorkerSetup, result_of
 
 _ROUNDS: Final = tuple(range(first, first + 4) for first in range(1, 17, 4))

@@ -1,0 +1,184 @@
+"""`ResultRecord`: a `SearchResult` as plain data.
+
+A result holds scenarios and exceptions, which cannot leave a worker of pytest-xdist. Its record can. `--sim-json` writes the record
+as it is, and the terminal and the page take their sentences from it, so the three cannot disagree.
+"""
+
+from collections.abc import Iterator
+from typing import Final
+
+import msgspec
+
+from simharness.checks.typo_hint import remark
+from simharness.fault_kinds.allowed import ENDS
+from simharness.fault_kinds.kinds import FAULTS
+from simharness.model.program_events import PROGRAM_FILES_UNSEEN, ignored_lines
+from simharness.model.records import ENGINE_EVENTS
+from simharness.model.safe_repr import printable
+from simharness.model.service_test import is_test_event
+from simharness.model.units import NS_PER_S
+from simharness.registry import KINDS
+from simharness.search.coverage import DECIDED, INCONCLUSIVE, ignored_counts
+from simharness.search.distinct_failures import is_expected
+from simharness.search.failures import folder
+from simharness.search.fault_coverage import FaultCoverage, fault_coverage
+from simharness.search.goals import GoalKind
+from simharness.search.result import SearchResult, SearchVerdict
+from simharness.search.session_options import Session
+from simharness.search.vacuity import missed_counters
+
+_REMARKABLE_PERCENT: Final = 10
+"""A higher share of Inconclusive verdicts gets a warning."""
+_EVENT: Final = "event:"
+_MAX_RAREST: Final = 3
+_FILES_UNSEEN: Final = (
+    "could not try a crash between two changes of files: this machine lacks the seccomp notifications of Linux. "
+    "Use a Linux virtual machine, or `executable=True`"
+)
+_UNDECIDED: Final = (
+    "the run had no case to judge, or ended before it was decided. More time may decide it (`quiet_ms`, "
+    "`max_duration_ms`), or shorter and fewer faults (`faults(..., duration_ms=...)`)"
+)
+_ABANDONED: Final = (
+    "Those that are left have few steps. Use `@precondition`, or a strategy that draws only valid arguments"
+)
+
+
+class FailureRecord(msgspec.Struct, frozen=True, kw_only=True):
+    """One distinct failure."""
+
+    signature: str
+    headline: str
+    sites: list[str]
+    expected: bool
+    folder: str
+
+
+class ResultRecord(msgspec.Struct, kw_only=True):
+    """The result of one search. The fields are a public format, which docs/reference/pytest.md describes."""
+
+    test: str
+    name: str
+    verdict: SearchVerdict
+    options: list[str]
+    existing_test: bool = False
+    runtime: str
+    examples: int
+    known_examples: int
+    failing_examples: int
+    second_runs: int
+    virtual_ns: int
+    failures: list[FailureRecord]
+    untested: list[str]
+    not_tried: list[str]
+    ignored: dict[str, int]
+    warnings: list[str]
+    faults: dict[str, int]
+    events: dict[str, int]
+    fault_coverage: FaultCoverage | None
+    page: str = ""
+
+    def scope(self) -> list[str]:
+        """Return lines about what was tried, what was not, and what was ignored."""
+        return [
+            *(self.fault_coverage.lines() if self.fault_coverage else ()),
+            *([f"Not tried: {'; '.join(self.not_tried)}."] if self.not_tried else ()),
+            *(f"ignored {line}" for line in ignored_lines(self.ignored)),
+        ]
+
+    def statistics(self) -> list[str]:
+        """Return lines that help to tune a test. None of them limits its verdict."""
+        rarest = sorted((count, name) for name, count in self.events.items() if count)[:_MAX_RAREST]
+        unseen = [name for name, count in self.events.items() if not count]
+        return [
+            f"{self.virtual_ns // NS_PER_S} s of virtual time; "
+            f"rarest events: {', '.join(f'{name} {count}' for count, name in rarest) or 'none'}",
+            *([f"events that never occurred: {', '.join(unseen)}"] if unseen else ()),
+            *([f"runtime: {self.runtime}"] if self.runtime else ()),
+        ]
+
+
+def record_of(result: SearchResult, session: Session) -> ResultRecord:
+    """Return the record of a search of the running test."""
+    # The quiet phase ends all faults, also with mutations that the test does not name.
+    unnamed = ENDS.difference(result.named_faults, result.requires)
+    possible = [goal.subject for goal in result.goals if goal.kind is GoalKind.FAULT]
+    effects = [kind for kind in FAULTS if result.counters[kind] and kind not in unnamed]
+    doubts = _doubts(result, possible) if result.verdict is SearchVerdict.PASS else ()
+    return ResultRecord(
+        test=session.test_id,
+        name=result.name,
+        verdict=result.verdict,
+        options=result.options,
+        runtime=result.runtime,
+        examples=result.examples - result.known_examples,
+        known_examples=result.known_examples,
+        failing_examples=result.failing_examples,
+        second_runs=result.reruns,
+        virtual_ns=result.virtual_ns,
+        failures=[
+            FailureRecord(
+                signature=failure.signature,
+                headline=printable(failure.headline),
+                sites=[str(site) for site in failure.sites],
+                expected=is_expected(failure, session),
+                folder=folder(failure, session),
+            )
+            for failure in result.failures.values()
+        ],
+        untested=result.untested,
+        not_tried=list(_not_tried(result)),
+        ignored=ignored_counts(result.counters),
+        warnings=[*doubts, *_misspelt_events(result), *filter(None, [result.left_out]), *result.notes],
+        faults={kind: result.counters[kind] for kind in sorted({*possible, *effects})},
+        events=_events(result),
+        fault_coverage=fault_coverage(result.sites) if result.sites.examples else None,
+    )
+
+
+def _occurred(result: SearchResult) -> list[str]:
+    return [name.removeprefix(_EVENT) for name in result.counters if name.startswith(_EVENT)]
+
+
+def _events(result: SearchResult) -> dict[str, int]:
+    """Count the events of the system, with 0 for those that its host kinds declare in vain."""
+    largest = result.largest[1]
+    kinds = [KINDS.get(peer.kind) for peer in (largest.peers if largest else ())]
+    # A kind that records other events too declares only those of the harness, such as a failure of a program.
+    declared = [name for kind in kinds if kind and not kind.records_other_events for name in kind.event_kinds or ()]
+    recorded = [name for name in _occurred(result) if name not in ENGINE_EVENTS and not is_test_event(name)]
+    return {name: result.counters[_EVENT + name] for name in sorted({*declared, *recorded})}
+
+
+def _not_tried(result: SearchResult) -> Iterator[str]:
+    """Yield what no number of examples would try in the services of a test."""
+    largest, sites = result.largest[1], result.sites
+    if sites.examples and largest and len(largest.peers) > 1:  # one peer is the test itself
+        if 0 < len(sites.shared_starts) < sites.examples:
+            yield "most startup races (use shared_starts=False)"
+        yield "crashes between memory-mapped writes"
+
+
+def _doubts(result: SearchResult, possible_faults: list[str]) -> Iterator[str]:
+    """Yield the reasons why a Pass says less than the test suggests."""
+    counters = result.counters
+    yield from missed_counters(dict.fromkeys((*possible_faults, *result.requires)), counters)
+    if counters[_EVENT + PROGRAM_FILES_UNSEEN]:
+        yield _FILES_UNSEEN
+    for kind in sorted(name.removeprefix(INCONCLUSIVE) for name in counters if name.startswith(INCONCLUSIVE)):
+        undecided = counters[INCONCLUSIVE + kind]
+        total = undecided + counters[DECIDED + kind]
+        if undecided * 100 > total * _REMARKABLE_PERCENT:
+            yield f"{undecided} of {total} verdicts of {kind} are Inconclusive: {_UNDECIDED}"
+    if result.abandoned > result.examples:
+        yield f"`assume` abandoned {result.abandoned} of {result.abandoned + result.examples} examples. {_ABANDONED}"
+
+
+def _misspelt_events(result: SearchResult) -> list[str]:
+    """Return a line for each event kind that an assertion limits although no host is known to record it (ruling C10)."""
+    occurred = _occurred(result)
+    return [
+        remark(name, (*known, *occurred), complete=complete)
+        for name, (known, complete) in sorted(result.bounded.items())
+        if name not in known and name not in occurred
+    ]
