@@ -16,8 +16,9 @@ import simharness as sim
 from docs.api_source import LISTED, find, top_level
 from simharness.model.assertions import worst_outcome
 from simharness.model.service_test import TEST_RETURNED
-from simharness.properties.seeded_examples import SeededExamples, examples_of
+from simharness.properties.seeded_examples import SeededExamples
 from simharness.registry import KINDS
+from simharness.sweep.run_seeds import Task
 from tests.documents import block
 
 PAGE = "docs/reference/api.md"
@@ -125,6 +126,6 @@ def test_the_examples_of_service_tests_pass(project: Path) -> None:
     for file, text in files.items():
         project.joinpath(file).write_text(text, "utf-8")
         for function in findall(r"def (test_\w+)", text):
-            run = examples_of(f"{file}::{function}").example(0).ran.run
+            run = Task(f"{file}::{function}").load().example(0, {}).ran.run
             assert (run.abort, worst_outcome(run.verdicts)) == (None, "Pass"), run.trace.of_kind("ProgramFailed")
             assert run.trace.of_kind(TEST_RETURNED)

@@ -68,11 +68,17 @@ class SearchableProperty(Searchable):
             if not has_failed and budget.ends_early():
                 raise _SearchEnded
 
-        try:
-            _as_hypothesis_test(example, self, chosen)()
-        except _SearchEnded as end:
-            if end.error is not None:
-                raise end.error from None
+        _run_to_end(_as_hypothesis_test(example, self, chosen))
+
+
+def _run_to_end(loop: Callable[[], object]) -> None:
+    """Run Hypothesis' loop, and raise the failure or the interrupt that has ended it early."""
+    __tracebackhide__ = True
+    try:
+        loop()
+    except _SearchEnded as end:
+        if end.error is not None:
+            raise end.error from None
 
 
 def hand_over(judge: Judge | Keep, example: Example, origin: Callable[[], Origin], *, twice: bool) -> None:

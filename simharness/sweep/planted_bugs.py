@@ -20,7 +20,7 @@ from simharness.scenario.loader import loads
 from simharness.search.judge_run import judge_example, run_example
 from simharness.search.shrinking import MAX_RUNS, MAX_TOTAL_DISPATCHES
 from simharness.sweep.run_seeds import Task
-from simharness.sweep.scenario_targets import PropertyTarget
+from simharness.sweep.scenario_targets import SearchableTarget
 from simharness.sweep.target import FAILING, Row, SweepTarget
 
 ABORT: Final = "abort"
@@ -98,7 +98,7 @@ class PlantedBug(msgspec.Struct, frozen=True, kw_only=True):
             InputError: If the search cannot run here, for example because a library is missing.
         """
         target = Task(self.searched_with, bugs=(self.name,)).target()
-        if isinstance(target, PropertyTarget):  # shrink as far as pytest does
+        if isinstance(target, SearchableTarget):  # shrink as far as pytest does
             target.max_shrink_runs, target.max_shrink_dispatches = MAX_RUNS, MAX_TOTAL_DISPATCHES
         return target
 

@@ -62,7 +62,7 @@ class ServiceTarget(SearchableTarget):
 
     def fault_coverage(self) -> list[FaultCoverage]:
         """Return what each search has tried so far."""
-        return [fault_coverage(self._test.name, sites) for sites in self._sites.values()]
+        return [fault_coverage(sites) for sites in self._sites.values()]
 
     def trial_row(self, seed: int, trial: Trial, *, twice: bool) -> Row:
         """Run a trial and judge it."""
