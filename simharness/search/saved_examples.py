@@ -1,6 +1,7 @@
 """Turns the scenario of a known failure into an example of the current test (ruling V22).
 
 A failure counts only if the test can still produce it, but a strategy cannot tell whether it contains a value. So we draw again
+from contextlib import suppress
 from the saved choices, as Hypothesis' database does. That alone would lose the bug whenever an edit shifts the choices, as a new
 parameter or a wider range does. So we first look for the saved value among similar choices.
 """
@@ -13,7 +14,7 @@ from typing import Final, TypeVar
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
-from simharness.draws._hypothesis import decode_choices, draw_ahead, draw_from
+from simharness.draws._hypothesis import decode_choices, draw_from, draw_seeded
 from simharness.model.errors import SimharnessError
 from simharness.model.program_events import PROGRAM_KIND
 from simharness.model.scenario import Scenario
@@ -50,7 +51,10 @@ def redrawn(strategy: st.SearchStrategy[_T], choices: Choices) -> Iterator[_T]:
             if not used:  # it has no other value
                 return
     for seed in range(_SAMPLES):
-        if (sample := draw_ahead(lambda draws: draws(strategy), str(seed))[0]) is not None:
+        sample = None
+        with suppress(Exception):  # the search reports an error of a strategy
+            sample = draw_seeded(lambda draws: draws(strategy), str(seed))
+        if sample is not None:
             yield sample
 
 
