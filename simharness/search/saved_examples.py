@@ -1,13 +1,13 @@
 """Turns the scenario of a known failure into an example of the current test (ruling V22).
 
 A failure counts only if the test can still produce it, but a strategy cannot tell whether it contains a value. So we draw again
-from contextlib import suppress
 from the saved choices, as Hypothesis' database does. That alone would lose the bug whenever an edit shifts the choices, as a new
 parameter or a wider range does. So we first look for the saved value among similar choices.
 """
 
 import tomllib
 from collections.abc import Iterator
+from contextlib import suppress
 from itertools import chain, islice
 from typing import Final, TypeVar
 
