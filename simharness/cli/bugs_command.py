@@ -16,7 +16,7 @@ from simharness.cli.exit_codes import FAILED, PASSED
 from simharness.cli.stdio import print_error
 from simharness.model.errors import UnavailableError, choose
 from simharness.model.units import NS_PER_S
-from simharness.sweep.planted_bugs import BugRow, PlantedBug, SearchResult, bugs_of
+from simharness.sweep.planted_bugs import BugRow, Detection, PlantedBug, bugs_of
 from simharness.sweep.process_pool import parallel_map
 
 _MARK: Final = "# Planted bug "
@@ -25,7 +25,7 @@ _MARK: Final = "# Planted bug "
 class _TimedSearch(NamedTuple):
     """The result of a search, and how long it took."""
 
-    search: SearchResult
+    search: Detection
     seconds: int
 
 

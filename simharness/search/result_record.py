@@ -89,10 +89,10 @@ class ResultRecord(msgspec.Struct, kw_only=True):
     def statistics(self) -> list[str]:
         """Return lines that help to tune a test. None of them limits its verdict."""
         rarest = sorted((count, name) for name, count in self.events.items() if count)[:_MAX_RAREST]
+        listed = ", ".join(f"{name} {count}" for count, name in rarest) or "none"
         unseen = [name for name, count in self.events.items() if not count]
         return [
-            f"{self.virtual_ns // NS_PER_S} s of virtual time; "
-            f"rarest events: {', '.join(f'{name} {count}' for count, name in rarest) or 'none'}",
+            f"{self.virtual_ns // NS_PER_S} s of virtual time; rarest events: {listed}",
             *([f"events that never occurred: {', '.join(unseen)}"] if unseen else ()),
             *([f"runtime: {self.runtime}"] if self.runtime else ()),
         ]

@@ -32,7 +32,7 @@ _RUNS: Final = 8
 _Count = Annotated[int, msgspec.Meta(ge=0, le=U63_MAX)]
 
 
-class SearchResult(msgspec.Struct, frozen=True, kw_only=True):
+class Detection(msgspec.Struct, frozen=True, kw_only=True):
     """The result of the search for one planted bug."""
 
     runs: int
@@ -102,7 +102,7 @@ class PlantedBug(msgspec.Struct, frozen=True, kw_only=True):
             target.max_shrink_runs, target.max_shrink_dispatches = MAX_RUNS, MAX_TOTAL_DISPATCHES
         return target
 
-    def search(self, budget: int) -> SearchResult:
+    def search(self, budget: int) -> Detection:
         """Run the first `budget` seeds until a check of `found_by` fails, and shrink that run. If it is empty, any check counts."""
         target, runs = self.target(), 0
         for seed in range(budget):
@@ -111,10 +111,10 @@ class PlantedBug(msgspec.Struct, frozen=True, kw_only=True):
                 row = target.row(seed, case, twice=NONDETERMINISM in self.found_by)
                 for check in _failures(row):
                     if not self.found_by or check.rpartition(":")[2] in self.found_by:
-                        return self._shrink(target, row, SearchResult(runs=runs, by=check))
-        return SearchResult(runs=runs)
+                        return self._shrink(target, row, Detection(runs=runs, by=check))
+        return Detection(runs=runs)
 
-    def _shrink(self, target: SweepTarget, row: Row, result: SearchResult) -> SearchResult:
+    def _shrink(self, target: SweepTarget, row: Row, result: Detection) -> Detection:
         """Return the result of a search with its shrunk file, and with what is wrong with that file."""
         file = target.shrink(row, lambda _: None, result.by)
         if file is None:
@@ -129,7 +129,7 @@ class PlantedBug(msgspec.Struct, frozen=True, kw_only=True):
         result = msgspec.structs.replace(result, size=file.faults, scenario=file.text, problems=tuple(problems))
         return result if file.scenario is None else with_file(result)
 
-    def problems(self, result: SearchResult) -> tuple[str, ...]:
+    def problems(self, result: Detection) -> tuple[str, ...]:
         """Return how a result differs from what the table says; empty if it does not."""
         if self.exempt:
             return () if result.by is None else (f"{self.title} was found: remove the exemption",)
@@ -171,7 +171,7 @@ def _failures(row: Row) -> list[str]:
     return {"Abort": [ABORT], "Diverged": [NONDETERMINISM]}.get(row["outcome"]) or list(row.get("failed", ()))
 
 
-def with_file(result: SearchResult) -> SearchResult:
+def with_file(result: Detection) -> Detection:
     """Return a result with the outcome of its scenario file without the bug. It is a problem if the file passes with the bug."""
     faulty, correct = loads(result.scenario, KINDS), loads(result.scenario, KINDS, reconfigure=without_bugs)
     # The bug may be the cause of the event that a fault follows. Nothing was renamed here, so the other verdicts decide.

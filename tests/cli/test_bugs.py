@@ -7,7 +7,7 @@ import pytest
 
 from simharness.cli import bugs_command
 from simharness.cli.main import main
-from simharness.sweep.planted_bugs import PlantedBug, SearchResult
+from simharness.sweep.planted_bugs import Detection, PlantedBug
 from simharness.sweep.target import SweepTarget
 from tests.cli.support import Terminal
 
@@ -25,9 +25,9 @@ class Easy(PlantedBug, frozen=True, kw_only=True):
         """Return a target that the search does not use."""
         return SweepTarget(self.name)
 
-    def search(self, budget: int) -> SearchResult:
+    def search(self, budget: int) -> Detection:
         """Return the result at once."""
-        return SearchResult(runs=self.at, by="rule") if self.at <= budget else SearchResult(runs=budget)
+        return Detection(runs=self.at, by="rule") if self.at <= budget else Detection(runs=budget)
 
 
 def test_the_table(simharness: Terminal) -> None:

@@ -11,6 +11,7 @@ from simharness.properties.machine_search import searchable_machine
 from simharness.search import session_options
 from simharness.search.failures import PropertyFailedError
 from simharness.search.result import SearchResult
+from simharness.search.result_record import ResultRecord, record_of
 from simharness.search.session_options import DEV, Options
 from simharness.search.settings import SearchSettings, choose_settings
 
@@ -28,6 +29,11 @@ def explore(machine, *, profile=DEV, **options) -> tuple[SearchResult, PropertyF
         except PropertyFailedError as error:
             return own.stats(machine.name), error
         return own.stats(machine.name), None
+
+
+def record(result: SearchResult) -> ResultRecord:
+    """Return a result as the terminal and the JSON file get it."""
+    return record_of(result, session_options.Session(Options()))
 
 
 def settings_of(machine) -> SearchSettings:

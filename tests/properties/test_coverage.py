@@ -42,10 +42,6 @@ from simharness.model.mutations import (
 )
 from simharness.model.units import NS_PER_MS, NS_PER_S
 from simharness.pytest_plugin.summary import (
-    added_up,
-    often_inconclusive,
-    silent_counters,
-    summary_of,
     table,
 )
 from simharness.registry import KINDS
@@ -53,8 +49,9 @@ from simharness.run import kinds_of
 from simharness.search.coverage import check_counter, count, fixed_counters, needs_observer
 from simharness.search.result import SearchResult
 from simharness.search.simulation import Simulation
-from simharness.search.vacuity import missed_goals
+from simharness.search.vacuity import missed_counters, missed_goals
 from tests.properties.running import explore
+from tests.properties.running import record as result_record
 from tests.properties.toy import QuietKind, StoringKind, StreamKind
 
 MS, S = NS_PER_MS, NS_PER_S
@@ -294,9 +291,8 @@ def test_a_vacuous_property_is_noticed():
     assert "every verdict of message_size_bounded(message_kind=Ping) is Inconclusive" in " ".join(
         missed_goals(stats.goals)
     )
-    lines = silent_counters([summary_of("vacuous", stats, (*Vacuous.faults.kinds, "precondition:event_count"))])
-    said = "no peer_kill had an effect, no loss_burst had an effect, every verdict of event_count is Inconclusive"
-    assert lines == [f"vacuous: {said}"]
+    lines = missed_counters((*Vacuous.faults.kinds, "precondition:event_count"), stats.counters)
+    assert lines == ["no peer_kill or loss_burst had an effect, every verdict of event_count is Inconclusive"]
 
 
 @pytest.mark.parametrize(
@@ -313,8 +309,9 @@ def test_many_examples_without_a_verdict_are_mentioned(decided, inconclusive, me
     text = (
         f"{inconclusive} of {decided + inconclusive} verdicts of my.checks:one_holder are Inconclusive: the run had no"
     )
-    lines = often_inconclusive([summary_of("lock", stats, ())])
-    assert [line.startswith(f"lock: {text}") for line in lines] == [True] * mentioned
+    stats.is_finished = True
+    lines = result_record(stats).warnings
+    assert [line.startswith(text) for line in lines] == [True] * mentioned
 
 
 class LosesPower(SimulationMachine):
@@ -333,28 +330,16 @@ def test_a_fault_counts_once():
     assert error is None
     assert stats.counters["disk_crash"]
     assert not stats.counters["peer_kill"]
-    summary = summary_of("p", stats, ("disk_crash",), ["peer_resurrect"])
-    assert [name for name in summary.counters if ":" not in name] == ["disk_crash"]
+    assert list(result_record(stats).faults) == ["disk_crash"]
 
 
-def test_workers_add_up():
-    """One property seen by two workers is one row with the sums."""
-    one, two = SearchResult(), SearchResult()
-    one.examples, two.examples = 3, 4
-    one.counters.update(partition=2)
-    two.counters.update(partition=1, heal=5)
-    one.outcomes.update(Pass=3)
-    two.outcomes.update(Pass=3, Inconclusive=1)
-    parts = [summary_of("p", one, ("partition",)), summary_of("p", two, ("heal",))]
-    (total,) = added_up(parts)
-    assert (total.examples, total.outcomes, total.requires) == (
-        7,
-        {"Pass": 6, "Inconclusive": 1},
-        ["partition", "heal"],
-    )
-    assert total.counters == {"partition": 3, "heal": 5}
+def test_the_table_cuts_off_nothing():
+    result = SearchResult("p[red]")
+    result.counters.update(partition=3)
+    total = result_record(result)
     shown = table([total], width=100, colour=False)
+    assert "p[red]" in shown
     assert "partition 3" in shown
     assert "\x1b" not in shown
-    total.name, total.counters = "test_" + "long" * 15, {"connection_reset": 17}
+    total.name, total.faults = "test_" + "long" * 15, {"connection_reset": 17}
     assert "connection_reset 17" in table([total], width=80, colour=False)

@@ -11,13 +11,12 @@ from hypothesis.stateful import Bundle, consumes, initialize, invariant, precond
 import simharness as sim
 from simharness.model.errors import InputError
 from simharness.model.mutations import GiveCommand, PeerKill, kind_of
-from simharness.pytest_plugin.summary import often_abandoned, summary_of
 from simharness.registry import KINDS
 from simharness.scenario.loader import loads
 from simharness.search.session_options import FIX
 from simharness.search.vacuity import can_fail, missed_goals
 from tests.properties.replicated_store import REPLICA
-from tests.properties.running import explore
+from tests.properties.running import explore, record
 
 
 class Database(sim.SimulationMachine):
@@ -520,5 +519,5 @@ def test_many_abandoned_examples_are_mentioned():
             assume(fits)
             assert self.hosts
 
-    (line,) = often_abandoned([summary_of("assumes", explore(Assumes)[0], ())])
-    assert line.startswith("assumes: `assume` abandoned ")
+    (line,) = record(explore(Assumes)[0]).warnings
+    assert line.startswith("`assume` abandoned ")

@@ -1,5 +1,6 @@
 """Ctrl-C in a terminal, in each phase of a search, loses nothing (ruling V27)."""
 
+import json
 import os
 import pty
 import re
@@ -119,9 +120,9 @@ def service_project(place: Path, *, fails: bool, options: str = "") -> Path:
         pytest.param("calls.count('send') == 4", 3, (), id="comparison"),
     ],
 )
-def test_without_a_failure_the_table_has_the_examples_so_far(tmp_path, when, examples, options):
+def test_without_a_failure_the_summary_has_the_examples_so_far(tmp_path, when, examples, options):
     _, after = interrupt(service_project(tmp_path, fails=False), when, "--sim-examples=3", *options)
-    assert re.search(rf"\n +test_number +{examples} ", after), after
+    assert f"1 Unfinished in {examples} examples" in after, after
     assert f"interrupted after {examples} examples, without a verdict" in after
     assert "\n1 interrupted in " in after
     assert list(tmp_path.glob(".simharness/known/*")) == []
@@ -197,6 +198,10 @@ def test_a_second_signal_does_not_take_the_report(tmp_path):
 
 def test_a_worker_of_xdist_prints_its_report_itself(tmp_path):
     """The report of the first failure also arrives before the test ends."""
-    before, after = interrupt(service_project(tmp_path, fails=True), "'rerun_and_diff' in calls", "-n1")
+    before, after = interrupt(
+        service_project(tmp_path, fails=True), "'rerun_and_diff' in calls", "-n1", "--sim-json=r.json"
+    )
     assert ["number=7" in text and "/view.html" in text for text in (before, after)] == [True, True], before + after
-    assert re.search(r"\n +test_number +1 ", after), after
+    assert "interrupted after 1 example" in after, after
+    written = json.loads((tmp_path / "r.json").read_bytes())
+    assert (written["exit_status"], [search["verdict"] for search in written["searches"]]) == (2, ["Fail"])

@@ -85,12 +85,11 @@ def test_the_text_alone_replays_a_failure(failing):
     before = (place / folder / "scenario.toml").read_bytes()
     rows = (place / ".simharness/properties/no_gap.ndjson").read_text().splitlines()
     shutil.rmtree(place / ".simharness/known")  # as on another machine
-    again = run_pytest(place, "-q", *line.split())
+    again = run_pytest(place, "-v", *line.split())
     assert again.returncode == 1
     assert (place / folder / "scenario.toml").read_bytes() == before
-    assert "properties" in session.stdout
-    assert re.search(r"examples( +verdicts){3} *\n +property +examples +run twice +Pass +Fail", session.stdout)
-    assert re.search(r"no_gap +\d+ +\d+ +\d+ +\d+ +0 +.*loss_burst \d+", session.stdout)
+    assert "run twice" not in session.stdout
+    assert re.search(r"no_gap +Fail +\d+ +1 +\d+ +.*loss_burst \d+", again.stdout)
     assert {json.loads(row)["outcome"] for row in rows} == {"Pass", "Fail"}
 
 
@@ -297,20 +296,20 @@ def test_vacuous_properties_fail(tmp_path, workers):
     """An assertion that judged nothing fails the property. Faults without effect and missing events are named."""
     place = project(tmp_path, test_vacuous=VACUOUS, test_same_names=VACUOUS)
     done = run_pytest(place, "-q", "-n", workers, "--sim-fail-unreached")
-    assert "2 failed, 2 passed" in done.stdout
+    assert "4 failed" in done.stdout
     assert "unsure: every verdict of message_size_bounded(message_kind=Ping) is Inconclusive: " in done.stdout
-    assert "simharness: silent: no loss_burst had an effect, no host recorded Elected\n" in done.stdout
+    assert "silent: no loss_burst had an effect, no host recorded Elected\n" in done.stdout
 
 
 @pytest.mark.slow
 def test_properties_of_one_name_share_no_file(tmp_path):
-    """pytest-randomly#327: two modules define a property of one name; each has its own verdicts, and one row in the table."""
+    """pytest-randomly#327: two modules define a property of one name; each has its own verdicts, and its own row in the table."""
     place = project(tmp_path, test_vacuous=VACUOUS, test_same_names=VACUOUS)
-    done = run_pytest(place, "-q", "-k", "TestSilent")
+    done = run_pytest(place, "-v", "-k", "TestSilent")
     files = sorted(path.name for path in (place / ".simharness/properties").iterdir())
     assert len(files) == 2
     assert all(re.fullmatch(r"silent-[0-9a-f]{6}\.ndjson", name) for name in files)
-    assert re.search(r"^ +silent +30 ", done.stdout, re.MULTILINE)
+    assert len(re.findall(r"^ +silent +Pass +15 ", done.stdout, re.MULTILINE)) == 2
 
 
 @pytest.mark.slow
@@ -319,7 +318,7 @@ def test_a_silent_counter_fails_only_when_coverage_is_asked_for(tmp_path):
     place = project(tmp_path, test_vacuous=VACUOUS)
     assert run_pytest(place, "-q", "-k", "TestSilent").returncode == 0
     done = run_pytest(place, "-q", "-k", "TestSilent", "--sim-fail-unreached")
-    assert "1 passed" in done.stdout
+    assert "1 failed" in done.stdout
     assert done.returncode == 1
 
 

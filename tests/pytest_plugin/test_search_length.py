@@ -37,10 +37,11 @@ def test_a_count_repeats_a_timed_search(tmp_path: Path) -> None:
     rows = tmp_path / ".simharness/properties/green.ndjson"
     assert run_pytest(tmp_path, "--hypothesis-seed=3", "--sim-seconds=1").returncode in (0, 1)  # 1: too few for a fault
     timed = rows.read_text().splitlines()
-    text = run_pytest(tmp_path, "--hypothesis-seed=3", f"--sim-examples={len(timed) + 20}").stdout
+    text = run_pytest(tmp_path, "-v", "--hypothesis-seed=3", f"--sim-examples={len(timed) + 20}").stdout
     assert rows.read_text().splitlines()[:-20] == timed
-    assert re.search(rf"green covered \d+ s of virtual time in {len(timed) + 20} examples; .*: Started \d+\n", text)
-    assert re.search(r"green never reached: .*an effect of disk_crash.*, event Lost\n", text)
+    assert f"1 Pass in {len(timed) + 20} examples" in text
+    assert re.search(r"green: \d+ s of virtual time; .*: Started \d+\n  events that never occurred: Lost\n", text)
+    assert re.search(r"green: no .*disk_crash.* had an effect", text)
 
 
 @pytest.mark.nightly
@@ -50,7 +51,7 @@ def test_a_failure_of_a_timed_search_is_repeated_by_a_count(tmp_path: Path) -> N
     options = "--sim-profile=fix", "--sim-artefacts=first"
     text = run_pytest(tmp_path, *options, "--sim-seconds=3600").stdout
     (count,) = set(re.findall(r"replay: .* (--sim-examples=\d+)\n", text))
-    assert "no_gap covered" not in text
+    assert "in place of --sim-seconds" not in text
     assert run_pytest(tmp_path, options[0], count).returncode == 1
 
 

@@ -11,7 +11,6 @@ from msgspec.structs import replace
 import simharness as sim
 from simharness.model.interactions import INTERACTION, Site
 from simharness.model.mutations import After, Triggered
-from simharness.pytest_plugin.summary import PropertySummary, tried
 from simharness.search.failures import Failure
 from simharness.search.fault_coverage import fault_coverage
 from simharness.search.result import SearchResult
@@ -60,15 +59,13 @@ def test_pairs_that_were_not_reached_are_not_tried() -> None:
     sites.examples, sites.examples_with_effect, entries = 11, 9, list(sites)
     for entry in entries[:4]:
         entry.tried_in.append(2)
-    assert fault_coverage("x", sites).lines() == [
+    assert fault_coverage(sites).lines() == [
         "11 examples, 9 with a fault. Tried 4 of 8 single faults at 2 sites, and all 4 at writes.",
         "All of them need about 10 more examples (--sim-all-faults).",
     ]
-    (text,) = tried([PropertySummary(name="x", lists=(fault_coverage("x", sites),))])
-    assert "Not tried: a crash between writes to a memory map" in text
     for entry in entries[4:]:
         entry.misses = MAX_MISSES
-    first, second = fault_coverage("x", sites).lines()
+    first, second = fault_coverage(sites).lines()
     assert ("Tried 4 of 8" in first, second.startswith("4 could not be reached")) == (True, True)
 
 
@@ -115,7 +112,7 @@ def test_a_correct_service_passes_the_whole_list_alike_on_one_core_and_on_all(tm
         found = re.search(
             r"test_pays: \d+ examples, \d+ with a fault\. Tried all .*\n.*\n  look at: (\S+)", done.stdout
         )
-        assert (done.returncode, bool(found), "reached each" in done.stdout) == (0, True, False), done.stdout
+        assert (done.returncode, bool(found)) == (0, True), done.stdout
         (verdicts,) = directory.glob(".simharness/properties/*")
         results.append((found[0], directory.joinpath(found[1]).read_text("utf-8"), verdicts.read_text("utf-8")))
     assert results[0] == results[1]

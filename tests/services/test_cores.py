@@ -138,7 +138,7 @@ def test_a_long_search_has_few_starts_and_work_for_many_cores() -> None:
         findings = findings_of(plan.assignment, [request("COMMIT")])
         planner.merge(plan.assignment, findings, number)
     assert [len({plan.start for plan in plans[:count]}) for count in (17, 30, 1_000)] == [1, 2, 7]
-    assert "share 7 starts" in fault_coverage("x", sites).start_lines()[1]
+    assert "share 7 starts" in fault_coverage(sites).start_lines()[1]
     assert [ahead[number - 1] for number in (1, 2, 64, 1_000)] == [1, 4, 16, 32]
     assert [plan.seed == plans[1].seed for plan in plans[:6]] == [False, True, False, True, True, False]
 

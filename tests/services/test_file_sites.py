@@ -13,15 +13,16 @@ from simharness.processes.host.file_names import without_values
 from simharness.processes.host.file_sites import FileSites
 from simharness.processes.patched.host import ProgramHost
 from simharness.processes.patched.template_process import TemplateKey, warm_template
-from simharness.pytest_plugin.summary import PropertySummary, covered
 from simharness.registry import KINDS
 from simharness.scenario.emit import emit
 from simharness.scenario.resolved import read_resolved
 from simharness.search.coverage import count
+from simharness.search.result import SearchResult
 from simharness.view.failure_history import fault_lines
 from simharness.view.run_page import history_of
 from simharness.view.run_view import record_run
 from tests.processes.traced.support import what_is_missing
+from tests.properties.running import record
 from tests.services.apps import file_store
 from tests.services.test_runs import scenario_of
 from tests.services.test_search import search_of
@@ -114,8 +115,10 @@ def test_a_run_says_so_if_it_cannot_see_the_changes(monkeypatch: pytest.MonkeyPa
     monkeypatch.setattr(ProgramHost, "_launch", launch_unseen)
     run = save("program", "in_place")
     assert [event.host for event in run.trace.of_kind("ProgramFilesUnseen")] == ["api"]
-    counters = dict(count(run.records, run.scenario, (), Effects()))
-    assert "could not try a crash between" in "".join(covered([PropertySummary(name="test", counters=counters)]))
+    result = SearchResult()
+    result.is_finished = True
+    result.counters.update(count(run.records, run.scenario, (), Effects()))
+    assert "could not try a crash between" in "".join(record(result).warnings)
 
 
 @pytest.mark.parametrize(

@@ -57,7 +57,7 @@ def test_a_search_tries_each_line(monkeypatch: pytest.MonkeyPatch) -> None:
     assert failure is None
     ranks = {entry.pair.site.summary: entry.rank for entry in sites}
     assert (ranks[RACE], ranks["stalled_lines.py in prepare: str(number)"]) == (Rank.OWN_LINE, Rank.LONE_LINE)
-    assert fault_coverage("passes", sites).lines()[0].endswith(f"Tried a stall at all {len(sites)} lines.")
+    assert fault_coverage(sites).lines()[0].endswith(f"Tried a stall at all {len(sites)} lines.")
     assert faults.pop(None) == ()
     stalls = [fault for drawn in faults.values() for fault in drawn]
     assert {(type(fault), fault.delay_ns) for fault in stalls} == {(Stall, MAX_STALL_NS)}
