@@ -121,7 +121,8 @@ def missed_counters(required: Iterable[str], counters: Mapping[str, int]) -> lis
     """Return a line that names the required counters that stayed zero; none if all were reached."""
     missed = [name.partition(":") for name in required if not counters.get(name)]
     faults = [name for name, colon, _ in missed if not colon]
-    parts = [f"no {' or '.join(faults)} had an effect"] if faults else []
+    listed = ", ".join((*faults[:-2], " or ".join(faults[-2:])))
+    parts = [f"no {listed} had an effect"] if faults else []
     parts += [_ZERO_COUNTERS.get(prefix, f"no {prefix} {{}}").format(rest) for prefix, colon, rest in missed if colon]
     return [", ".join(parts)] if parts else []
 

@@ -109,12 +109,11 @@ def test_a_correct_service_passes_the_whole_list_alike_on_one_core_and_on_all(tm
             )
         finally:
             os.sched_setaffinity(0, cores)
-        found = re.search(
-            r"test_pays: \d+ examples, \d+ with a fault\. Tried all .*\n.*\n  look at: (\S+)", done.stdout
-        )
+        found = re.search(r"test_pays: \d+ examples, \d+ with a fault\. Tried all .*", done.stdout)
         assert (done.returncode, bool(found)) == (0, True), done.stdout
+        (page,) = directory.glob(".simharness/searches/*")
         (verdicts,) = directory.glob(".simharness/properties/*")
-        results.append((found[0], directory.joinpath(found[1]).read_text("utf-8"), verdicts.read_text("utf-8")))
+        results.append((found[0], page.read_text("utf-8"), verdicts.read_text("utf-8")))
     assert results[0] == results[1]
 
 
