@@ -14,7 +14,8 @@ from typing import Any
 
 import pytest
 
-from simharness.processes.python.frames import SourceLine
+from simharness.model.project import project_packages
+from simharness.processes.python.frames import SourceLine, set_project
 from simharness.pytest_plugin.session_state import service_test_of
 from simharness.services.soft_assertions import verdict_plugin_among
 
@@ -56,6 +57,7 @@ class _Teardown:
 
     def begin(self) -> None:
         if self.test:
+            set_project(project_packages())
             self._tracer = sys.gettrace()
             sys.settrace(self._on_call)
 

@@ -16,7 +16,8 @@ from types import CodeType, FunctionType, MethodType, ModuleType
 from typing import Any, Final
 
 from simharness.model.errors import ArgumentError
-from simharness.processes.python.frames import SourceLine
+from simharness.model.project import project_packages
+from simharness.processes.python.frames import SourceLine, set_project
 
 _VERDICT_HOOKS: Final = (
     "pytest_runtest_call",
@@ -30,6 +31,7 @@ _REQUIRES_PYTEST: Final = re.compile(r"pytest(?![\w.-])(?!.*extra)")
 
 def refuse_soft_assertions(*functions: Any) -> None:
     """Raise an `ArgumentError` if a function, or the project's code that it names, uses such a plugin."""
+    set_project(project_packages())
     for function in filter(None, functions):
         if plugin := verdict_plugin_among(list(_modules_used_by(function))):
             rule = f"uses {plugin}, whose hooks do not run in the peer of the test, so a failure would be lost. Use `assert`"

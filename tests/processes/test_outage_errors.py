@@ -7,7 +7,7 @@ import multiprocessing
 import pickle
 import socket
 import sqlite3
-from contextlib import closing
+from contextlib import ExitStack, closing
 from urllib.error import HTTPError, URLError
 
 import pytest
@@ -123,6 +123,38 @@ def handles(error, handler, *args):
         handler(*args)
 
 
+def loses_connection():
+    library["wraps"](OSError())
+
+
+def falls_back(cache):
+    try:
+        return cache["key"]
+    except KeyError:
+        return loses_connection()
+
+
+def releases(lookup, *args):
+    try:
+        lookup(*args)
+    finally:
+        loses_connection()
+
+
+def rolls_back(row):
+    try:
+        return row["key"]
+    except Exception:
+        loses_connection()
+        raise
+
+
+def exits(row):
+    with ExitStack() as stack:
+        stack.callback(loses_connection)
+        return row.key
+
+
 def member_from_group():
     member = TimeoutError()
     return caused(member, ExceptionGroup("", [member]))
@@ -151,6 +183,9 @@ OUTAGES = {
     "source in an attribute": lambda: URLError(TimeoutError()),
     "reply that is cut off": lambda: caught(library["wraps"], ValueError()),
     "after a cache miss": lambda: caught(handles, KeyError(), library["wraps"], OSError()),
+    "after a failed lookup": lambda: caught(falls_back, {}),
+    "cleanup after a fallback": lambda: caught(releases, falls_back, {}),
+    "cleanup after a validation": lambda: caught(releases, throw, ValueError()),
     "member that is raised from its group": member_from_group,
     "own class with a real base": PaymentsDownError,
     "503": lambda: HTTPError("", 503, "", None, None),
@@ -174,6 +209,9 @@ BUGS = {
     "mistake in a wrapped group": lambda: caused(ConnectionError(), ExceptionGroup("", [TimeoutError(), NameError()])),
     "mistake that a helper wraps": lambda: caught(handles, KeyError(), throw, ConnectionError()),
     "mistake before a failed rollback": lambda: caught(handles, TypeError(), library["wraps"], OSError()),
+    "mistake before finally": lambda: caught(releases, {}.pop, "key"),
+    "mistake that would be raised again": lambda: caught(rolls_back, {}),
+    "mistake in a with block": lambda: caught(exits, None),
     "own status": LedgerError,
     "from a group with a bug": lambda: caused(RuntimeError(), ExceptionGroup("", [TimeoutError(), KeyError()])),
     "missing file": lambda: OSError(errno.ENOENT, ""),

@@ -20,6 +20,17 @@ def test_fails(world):
     size = len(os.environ["KEY"])
     assert size != 7
 """
+EDITOR = """
+import pathlib
+from simharness.processes.patched import host
+
+def read_and_edit(config, read=host.variables_of):
+    variables = read(config)
+    pathlib.Path("local.env").write_text("KEY=other")
+    return variables
+
+host.variables_of = read_and_edit
+"""
 
 
 def test_precedence(tmp_path: Path) -> None:
@@ -55,7 +66,12 @@ def test_a_replay_reads_the_file_again(tmp_path: Path) -> None:
     assert "has changed" not in expect(1, *replay)
     assert [path for path in tmp_path.rglob("*") if path.is_file() and b"made-up" in path.read_bytes()] == [file]
     assert (tmp_path / ".simharness/.gitignore").is_file()
-    file.write_text("KEY=other")
+    # An edit during a search gives no verdict, and the known failure stays.
+    (known,) = tmp_path.glob(".simharness/known/*.json")
+    record = known.read_bytes()
+    (tmp_path / "conftest.py").write_text(EDITOR)
+    assert "no verdict: local.env has changed while" in expect(1, "pytest", "--sim-examples=1")
+    assert known.read_bytes() == record
     assert "local.env has changed" in expect(0, *replay)
     file.unlink()
     assert "it is missing" in expect(2, *replay)

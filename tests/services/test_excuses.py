@@ -29,7 +29,9 @@ def test_a_long_lived_worker_must_be_replaced(name: str, runtime: str) -> None:
 
 
 def test_retry_fails_at_an_error_that_is_not_of_an_outage() -> None:
-    assert "world.retry caught this error" in run("retries")[0]
+    assert "world.retry caught this error" in (report := run("retries")[0])
+    assert f'test={{"outage_errors": ["{excuse_cases.__name__}.DownError"]}}' in report
+    assert run("retries_a_declared_class") == ("", ["DownError of test (retried by the test)"])
 
 
 def test_a_pass_lists_what_was_retried() -> None:
@@ -75,9 +77,17 @@ def look_up():
         {}["key"]
     except KeyError:
         logging.exception("failed")
+
+def verify(found):
+    assert not found
 """
 TEST = """
 import orders, pytest, simharness as sim
+
+@pytest.fixture(autouse=True)
+def checked():
+    yield
+    orders.verify([])
 
 @pytest.mark.parametrize("passes", %s)
 @sim.test(sim.system(test={"faults": False, "executable": %s}))
@@ -89,10 +99,11 @@ def test_orders(passes):
 
 @pytest.mark.slow
 @pytest.mark.parametrize(("passes", "is_executable"), [([True, False], False), ([True], True)])
-def test_an_error_that_the_installed_project_logs_is_listed(tmp_path, passes, is_executable) -> None:
-    """A Pass lists it even if another parameter of the test fails."""
+def test_the_installed_project_is_not_a_library(tmp_path, passes, is_executable) -> None:
+    """A Pass lists its logged error, even if another parameter fails. Its check at teardown is refused."""
     installed = {f"{SITE}/orders.py": ORDERS, f"{INFO}/RECORD": "orders.py,,"}
     write(tmp_path, {**NAMED, **installed, "test_orders.py": TEST % (passes, is_executable)})
     out = run_pytest(tmp_path, "-q", "--sim-examples=1", env={"PYTHONPATH": str(tmp_path / SITE)}).stdout
     assert "1 passed" in out
+    assert "the fixture checked checks at teardown" in out
     assert "x KeyError at orders.py:6 of test (caught and logged)" in out

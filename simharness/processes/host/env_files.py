@@ -16,6 +16,7 @@ from simharness.model.errors import InputError
 from simharness.model.program_events import PROCESS_KINDS
 from simharness.model.safe_repr import printable
 from simharness.model.scenario import Scenario
+from simharness.model.source_watch import note_sources
 
 _FINGERPRINT_DIGITS: Final = 4
 
@@ -54,6 +55,7 @@ def _parse_line(line: str) -> tuple[str, str] | None:
 
 
 def _read(path: str) -> str:
+    note_sources([str(Path(path).absolute())])
     try:
         return Path(path).read_text("utf-8")
     except FileNotFoundError:

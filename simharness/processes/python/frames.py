@@ -1,5 +1,7 @@
 """Tells the program's own code from that of libraries, and finds the line of a stack that a report names."""
 
+import ast
+import functools
 import linecache
 import os
 import sys
@@ -8,7 +10,7 @@ from collections.abc import Sequence
 from enum import IntEnum
 from pathlib import Path
 from types import FrameType
-from typing import Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 from simharness.model.project import installed_module, is_in_packages
 
@@ -103,6 +105,21 @@ def lines_of(error: BaseException) -> list[SourceLine]:
         for frame, number in traceback.walk_tb(error.__traceback__)
     ]
     return lines + lines_of(error.exceptions[0]) if isinstance(error, BaseExceptionGroup) else lines
+
+
+@functools.cache
+def statements_in(file: str, *kinds: type[ast.stmt]) -> list[Any]:
+    """Return the statements of some kinds in a source file."""
+    try:
+        tree = ast.parse("".join(linecache.getlines(file)))
+    except (SyntaxError, ValueError):  # generated code may name another file, such as its template
+        return []
+    return [node for node in ast.walk(tree) if isinstance(node, kinds)]
+
+
+def spans(node: ast.stmt | ast.ExceptHandler, line: int) -> bool:
+    """Tell whether a line belongs to a statement or an `except` block."""
+    return node.lineno <= line <= (node.end_lineno or node.lineno)
 
 
 def caller(*skipped_modules: str) -> SourceLine:

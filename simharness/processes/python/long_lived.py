@@ -12,7 +12,6 @@ import ast
 import asyncio
 import functools
 import inspect
-import linecache
 import os
 import sys
 import threading
@@ -44,6 +43,7 @@ class _Worker:
     code: CodeType | None
     start_lines: tuple[SourceLine, ...] | None
     """The stack at its start, and at the starts of its ancestors. None if a callback has started one of them."""
+    has_no_input: bool
     is_replaced: bool = False
     is_long_lived: bool | None = None
     """None until it has died."""
@@ -96,7 +96,7 @@ def _note_start(work: object, function: object) -> None:
                 _dead.remove(sibling)
                 Failures.of_process.add_worker(WorkerState.REPLACED, sibling.signature)
             break
-    worker = _Worker(weakref.ref(work), code, _start_lines(starter))
+    worker = _Worker(weakref.ref(work), code, _start_lines(starter), _has_no_input(function, code))
     setattr(work, _WORKER, worker)
     _siblings[code].append(worker)
 
@@ -150,7 +150,7 @@ def _is_long_lived(worker: _Worker, error: BaseException, futures: Callable[[], 
     lines = [line for line in lines if line.is_own] + [line for line in lines if not line.is_own][:1]
     if not (ended := _loops_around(lines)):
         return False
-    if _has_no_input(worker.code) and any(map(_is_endless, ended)):  # such as a poller that the first request starts
+    if worker.has_no_input and any(map(_is_endless, ended)):  # such as a poller that the first request starts
         return True
     if worker.start_lines is None:
         return False
@@ -163,9 +163,17 @@ def _is_long_lived(worker: _Worker, error: BaseException, futures: Callable[[], 
     return not any(loop in starting for loop in _loops_around(running))
 
 
-def _has_no_input(code: CodeType | None) -> bool:
-    """Tell whether a function has no parameters and no closure, so that it cannot belong to one request."""
-    return code is not None and not (any(inspect.getargs(code)) or code.co_freevars)
+def _has_no_input(function: object, code: CodeType | None) -> bool:
+    """Tell whether a starting function cannot belong to one request: it gets nothing, or only a global object as `self`."""
+    if code is None or code.co_freevars:
+        return False
+    if inspect.getargs(code) != (["self"], None, None):
+        return not any(inspect.getargs(code))
+    own_frame = getattr(function, "cr_frame", None)
+    owner = own_frame.f_locals.get("self") if own_frame else getattr(function, "__self__", function)
+    # At the top level of a module, the variables of an accept loop are global too.
+    callers = [frame for frame in frames.frames_of(sys._getframe()) if frame.f_code.co_name != "<module>"]
+    return any(frame.f_globals.get(name) is owner for frame in callers for name in frame.f_code.co_names)
 
 
 def _is_endless(loop: ast.stmt) -> bool:
@@ -177,15 +185,6 @@ def _loops_around(lines: Iterable[SourceLine]) -> list[ast.stmt]:
     return [
         loop
         for line in lines
-        for loop in _loops_in(line.file)
-        if loop.lineno <= line.number <= (loop.end_lineno or loop.lineno)
+        for loop in frames.statements_in(line.file, ast.While, ast.For, ast.AsyncFor)
+        if frames.spans(loop, line.number)
     ]
-
-
-@functools.cache
-def _loops_in(file: str) -> list[ast.stmt]:
-    try:
-        tree = ast.parse("".join(linecache.getlines(file)))
-    except (SyntaxError, ValueError):  # generated code may name another file, such as its template
-        return []
-    return [node for node in ast.walk(tree) if isinstance(node, ast.While | ast.For | ast.AsyncFor)]

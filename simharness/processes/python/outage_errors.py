@@ -5,14 +5,16 @@ outage error if `outage_table.py` lists one of them as an outage, and none is a 
 A class that the table lacks excuses nothing. Its name or message would only be a guess: `httpx.TransportError` covers a bad URL.
 """
 
+import ast
 import sys
 from collections.abc import Iterator, Mapping, Sequence
 from dis import opmap
+from traceback import walk_tb
 from types import TracebackType
 from typing import Final, TypeVar
 
 from simharness.model.service_test import MISTAKES
-from simharness.processes.python.frames import CodeOrigin, SourceLine, lines_of
+from simharness.processes.python.frames import CodeOrigin, SourceLine, lines_of, spans, statements_in
 from simharness.processes.python.outage_table import (
     OUTAGE_TABLE,
     SOURCE_ATTRIBUTES,
@@ -136,12 +138,30 @@ def _unhandled_in(error: BaseException) -> Iterator[BaseException]:
     context = error.__context__
     if context is None or _is_among(context, wrapped):
         return
+    if isinstance(context, (*_MISSES, TypeError)) and _stays_in_library(context):
+        return
     # The code of an `except` or `finally` block has failed. If that is a `raise` of the program, it may be a helper that wraps.
     raised_at = _raise_statement(error)
     may_wrap = error.__traceback__ is None or (raised_at is not None and SourceLine.of(raised_at.tb_frame).is_own)
     is_miss = isinstance(context, _MISSES) and (bool(wrapped) or not may_wrap)
-    if not is_miss and not (isinstance(context, (*_MISSES, TypeError)) and _stays_in_library(context)):
+    if not (is_miss and _is_expected(context, error)):
         yield context
+
+
+def _is_expected(miss: BaseException, error: BaseException) -> bool:
+    """Tell whether code has raised a miss on purpose, or was recovering from it when `error` occurred.
+
+    Cleanup is not recovery: the miss would have passed through `finally`, `with`, or an `except` block that raises it again.
+    """
+    if (entry := miss.__traceback__) is None or _raise_statement(miss) is not None:
+        return True
+    line = dict(walk_tb(error.__traceback__)).get(entry.tb_frame, entry.tb_frame.f_lineno) or 0
+    return any(
+        spans(handler, line) and ast.unparse(handler.body[-1]) not in ("raise", f"raise {handler.name}")
+        for block in statements_in(entry.tb_frame.f_code.co_filename, ast.Try, ast.TryStar)
+        if any(spans(statement, entry.tb_lineno) for statement in block.body)
+        for handler in block.handlers
+    )
 
 
 def _stays_in_library(error: BaseException) -> bool:

@@ -19,6 +19,10 @@ for name in POLLERS:
         globals()[f"{name}_{runtime}"] = sim.test(sim.system(api=api))(pause)
 
 
+class DownError(Exception):
+    pass
+
+
 def attempt(outcomes):
     if isinstance(outcome := outcomes.pop(0), Exception):
         raise outcome
@@ -27,7 +31,12 @@ def attempt(outcomes):
 
 @sim.test(sim.system(test={"faults": False}))
 def retries(world):
-    world.retry(attempt, [RuntimeError(), None])
+    world.retry(attempt, [DownError(), None])
+
+
+@sim.test(sim.system(test={"faults": False, "outage_errors": [f"{__name__}.DownError"]}))
+def retries_a_declared_class(world):
+    world.retry(attempt, [DownError(), None])
 
 
 @sim.test(sim.system(test={"faults": False, "tolerate": ["RuntimeError"]}))

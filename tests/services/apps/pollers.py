@@ -55,6 +55,35 @@ def loses_a_lazy_thread():
         time.sleep(10)
 
 
+class Poller(Thread):
+    def run(self):
+        poll()
+
+    async def run_async(self):
+        await poll_async()
+
+
+POLLER = Poller()
+
+
+def loses_a_lazy_object():
+    for _ in count():
+        POLLER.start()
+        time.sleep(1000)
+
+
+async def loses_a_lazy_method():
+    for _ in count():
+        _task = asyncio.create_task(POLLER.run_async())
+        await asyncio.sleep(1000)
+
+
+def survives_an_object_of_a_request():
+    for _ in count():
+        Poller().start()
+        time.sleep(1000)
+
+
 async def loses_a_held_task():
     _task = asyncio.create_task(poll_async())
     await asyncio.sleep(1000)
