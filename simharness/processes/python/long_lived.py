@@ -11,6 +11,7 @@ This module only records events. The orchestrator fails the test if an outage ha
 import ast
 import asyncio
 import functools
+import gc
 import inspect
 import os
 import sys
@@ -19,9 +20,10 @@ import weakref
 from asyncio import _get_running_loop, current_task
 from collections import defaultdict, deque
 from collections.abc import Callable, Iterable
+from contextlib import suppress
 from dataclasses import dataclass
 from threading import current_thread
-from types import CodeType, FrameType
+from types import CodeType, CoroutineType, FrameType, FunctionType, MethodType
 from typing import Any, Final
 
 from simharness.model.program_events import WorkerState
@@ -40,7 +42,8 @@ class _Worker:
     """A thread, a task or a pool's job."""
 
     work: "weakref.ref[Any]"
-    code: CodeType | None
+    codes: tuple[CodeType | None, ...]
+    """That of its function, then those of the functions that it gets. Unrelated workers may share a wrapper."""
     start_lines: tuple[SourceLine, ...] | None
     """The stack at its start, and at the starts of its ancestors. None if a callback has started one of them."""
     has_no_input: bool
@@ -68,7 +71,7 @@ def install() -> None:
         def started(self: object, /, *args: Any, **kwargs: Any) -> Any:
             work = start(self, *args, **kwargs)
             if args and hasattr(work, "_exception"):  # a task factory may return anything
-                _note_start(work, args[0])
+                _note_start(work, *args)
             return work
 
         replace(owner, name, started)
@@ -77,28 +80,42 @@ def install() -> None:
         _dead.clear()
         _fork_lines[:] = map(SourceLine.of, frames.frames_of(sys._getframe()))
 
-    before(threading.Thread, "start", lambda thread: _note_start(thread, vars(thread).get("_target") or thread.run))
+    def starting(thread: threading.Thread) -> None:
+        args: Any = vars(thread).get("_args")
+        _note_start(thread, vars(thread).get("_target") or thread.run, *(args if type(args) in (tuple, list) else ()))
+
+    before(threading.Thread, "start", starting)
     watch(asyncio.BaseEventLoop, "create_task")
     after_import("uvloop", lambda module: watch(module.Loop, "create_task"))
     after_import("concurrent.futures.thread", lambda module: watch(module.ThreadPoolExecutor, "submit"))
     os.register_at_fork(after_in_child=forked)
 
 
-def _note_start(work: object, function: object) -> None:
+def _note_start(work: object, function: object, *args: object) -> None:
     function = function.func if isinstance(function, functools.partial) else function
-    code = getattr(function, "cr_code", None) or getattr(function, "__code__", None)
+    code = _code_of(function)
+    # The referents of a new coroutine include its arguments. `f_locals` would keep them alive.
+    inputs = [*args, *(gc.get_referents(function) if type(function) is CoroutineType else ())]
+    for cell in getattr(function, "__closure__", None) or ():
+        with suppress(ValueError):  # the variable has no value yet
+            inputs.append(cell.cell_contents)
+    codes = (code, *(_code_of(value) for value in inputs if type(value) in (FunctionType, MethodType, CoroutineType)))
     loop: Any = _get_running_loop()
     starter = current_thread() if loop is None else current_task(loop)
     for sibling in (*_dead, *_siblings[code]):
-        if sibling.code is code and not sibling.is_replaced and _is_ending(sibling, starter):
+        if sibling.codes == codes and not sibling.is_replaced and _is_ending(sibling, starter):
             sibling.is_replaced = True
             if sibling in _dead:
                 _dead.remove(sibling)
                 Failures.of_process.add_worker(WorkerState.REPLACED, sibling.signature)
             break
-    worker = _Worker(weakref.ref(work), code, _start_lines(starter), _has_no_input(function, code))
+    worker = _Worker(weakref.ref(work), codes, _start_lines(starter), _has_no_input(function, code))
     setattr(work, _WORKER, worker)
     _siblings[code].append(worker)
+
+
+def _code_of(function: object) -> CodeType | None:
+    return getattr(function, "cr_code", None) or getattr(function, "__code__", None)
 
 
 def _is_ending(worker: _Worker, starter: object) -> bool:

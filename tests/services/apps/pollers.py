@@ -55,6 +55,21 @@ def loses_a_lazy_thread():
         time.sleep(10)
 
 
+def loses_a_wrapped_thread():
+    def spawn(function):
+        start(lambda: function()).join()  # noqa: PLW0108  # the form under test
+
+    spawn(poll)
+    spawn(request)
+
+
+async def loses_a_wrapped_task():
+    tasks = [asyncio.create_task(asyncio.wait_for(poll_async(), None))]
+    await asyncio.sleep(10)
+    tasks.append(asyncio.create_task(asyncio.wait_for(asyncio.sleep(1), None)))
+    await asyncio.sleep(1000)
+
+
 class Poller(Thread):
     def run(self):
         poll()
