@@ -180,7 +180,7 @@ def test_a_long_search_has_few_starts_and_work_for_many_cores() -> None:
         ahead.append(len(plans) - told)
         planner.tell(findings_of(plans[told].assignment, [request("COMMIT")]))
     assert [len({plan.start for plan in plans[:count]}) for count in (17, 30, 1_000)] == [1, 2, 7]
-    assert "share 7 starts" in fault_coverage("x", sites).start_lines()[1]
+    assert "share 7 starts" in fault_coverage(sites).start_lines()[1]
     assert [ahead[number - 1] for number in (1, 2, 64, 1_000)] == [1, 4, 16, 32]
     assert [plan.seed == plans[1].seed for plan in plans[:6]] == [False, True, False, True, True, False]
 

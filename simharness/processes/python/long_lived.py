@@ -11,8 +11,8 @@ This module only records events. The orchestrator fails the test if an outage ha
 import ast
 import asyncio
 import functools
+import gc
 import inspect
-import linecache
 import os
 import sys
 import threading
@@ -20,9 +20,10 @@ import weakref
 from asyncio import _get_running_loop, current_task
 from collections import defaultdict, deque
 from collections.abc import Callable, Iterable
+from contextlib import suppress
 from dataclasses import dataclass
 from threading import current_thread
-from types import CodeType, FrameType
+from types import CodeType, CoroutineType, FrameType, FunctionType, MethodType
 from typing import Any, Final
 
 from simharness.model.program_events import WorkerState
@@ -41,9 +42,11 @@ class _Worker:
     """A thread, a task or a pool's job."""
 
     work: "weakref.ref[Any]"
-    code: CodeType | None
+    codes: tuple[CodeType | None, ...]
+    """That of its function, then those of the functions that it gets. Unrelated workers may share a wrapper."""
     start_lines: tuple[SourceLine, ...] | None
     """The stack at its start, and at the starts of its ancestors. None if a callback has started one of them."""
+    has_no_input: bool
     is_replaced: bool = False
     is_long_lived: bool | None = None
     """None until it has died."""
@@ -68,7 +71,7 @@ def install() -> None:
         def started(self: object, /, *args: Any, **kwargs: Any) -> Any:
             work = start(self, *args, **kwargs)
             if args and hasattr(work, "_exception"):  # a task factory may return anything
-                _note_start(work, args[0])
+                _note_start(work, *args)
             return work
 
         replace(owner, name, started)
@@ -77,28 +80,42 @@ def install() -> None:
         _dead.clear()
         _fork_lines[:] = map(SourceLine.of, frames.frames_of(sys._getframe()))
 
-    before(threading.Thread, "start", lambda thread: _note_start(thread, vars(thread).get("_target") or thread.run))
+    def starting(thread: threading.Thread) -> None:
+        args: Any = vars(thread).get("_args")
+        _note_start(thread, vars(thread).get("_target") or thread.run, *(args if type(args) in (tuple, list) else ()))
+
+    before(threading.Thread, "start", starting)
     watch(asyncio.BaseEventLoop, "create_task")
     after_import("uvloop", lambda module: watch(module.Loop, "create_task"))
     after_import("concurrent.futures.thread", lambda module: watch(module.ThreadPoolExecutor, "submit"))
     os.register_at_fork(after_in_child=forked)
 
 
-def _note_start(work: object, function: object) -> None:
+def _note_start(work: object, function: object, *args: object) -> None:
     function = function.func if isinstance(function, functools.partial) else function
-    code = getattr(function, "cr_code", None) or getattr(function, "__code__", None)
+    code = _code_of(function)
+    # The referents of a new coroutine include its arguments. `f_locals` would keep them alive.
+    inputs = [*args, *(gc.get_referents(function) if type(function) is CoroutineType else ())]
+    for cell in getattr(function, "__closure__", None) or ():
+        with suppress(ValueError):  # the variable has no value yet
+            inputs.append(cell.cell_contents)
+    codes = (code, *(_code_of(value) for value in inputs if type(value) in (FunctionType, MethodType, CoroutineType)))
     loop: Any = _get_running_loop()
     starter = current_thread() if loop is None else current_task(loop)
     for sibling in (*_dead, *_siblings[code]):
-        if sibling.code is code and not sibling.is_replaced and _is_ending(sibling, starter):
+        if sibling.codes == codes and not sibling.is_replaced and _is_ending(sibling, starter):
             sibling.is_replaced = True
             if sibling in _dead:
                 _dead.remove(sibling)
                 Failures.of_process.add_worker(WorkerState.REPLACED, sibling.signature)
             break
-    worker = _Worker(weakref.ref(work), code, _start_lines(starter))
+    worker = _Worker(weakref.ref(work), codes, _start_lines(starter), _has_no_input(function, code))
     setattr(work, _WORKER, worker)
     _siblings[code].append(worker)
+
+
+def _code_of(function: object) -> CodeType | None:
+    return getattr(function, "cr_code", None) or getattr(function, "__code__", None)
 
 
 def _is_ending(worker: _Worker, starter: object) -> bool:
@@ -150,7 +167,7 @@ def _is_long_lived(worker: _Worker, error: BaseException, futures: Callable[[], 
     lines = [line for line in lines if line.is_own] + [line for line in lines if not line.is_own][:1]
     if not (ended := _loops_around(lines)):
         return False
-    if _has_no_input(worker.code) and any(map(_is_endless, ended)):  # such as a poller that the first request starts
+    if worker.has_no_input and any(map(_is_endless, ended)):  # such as a poller that the first request starts
         return True
     if worker.start_lines is None:
         return False
@@ -163,9 +180,17 @@ def _is_long_lived(worker: _Worker, error: BaseException, futures: Callable[[], 
     return not any(loop in starting for loop in _loops_around(running))
 
 
-def _has_no_input(code: CodeType | None) -> bool:
-    """Tell whether a function has no parameters and no closure, so that it cannot belong to one request."""
-    return code is not None and not (any(inspect.getargs(code)) or code.co_freevars)
+def _has_no_input(function: object, code: CodeType | None) -> bool:
+    """Tell whether a starting function cannot belong to one request: it gets nothing, or only a global object as `self`."""
+    if code is None or code.co_freevars:
+        return False
+    if inspect.getargs(code) != (["self"], None, None):
+        return not any(inspect.getargs(code))
+    own_frame = getattr(function, "cr_frame", None)
+    owner = own_frame.f_locals.get("self") if own_frame else getattr(function, "__self__", function)
+    # At the top level of a module, the variables of an accept loop are global too.
+    callers = [frame for frame in frames.frames_of(sys._getframe()) if frame.f_code.co_name != "<module>"]
+    return any(frame.f_globals.get(name) is owner for frame in callers for name in frame.f_code.co_names)
 
 
 def _is_endless(loop: ast.stmt) -> bool:
@@ -177,15 +202,6 @@ def _loops_around(lines: Iterable[SourceLine]) -> list[ast.stmt]:
     return [
         loop
         for line in lines
-        for loop in _loops_in(line.file)
-        if loop.lineno <= line.number <= (loop.end_lineno or loop.lineno)
+        for loop in frames.statements_in(line.file, ast.While, ast.For, ast.AsyncFor)
+        if frames.spans(loop, line.number)
     ]
-
-
-@functools.cache
-def _loops_in(file: str) -> list[ast.stmt]:
-    try:
-        tree = ast.parse("".join(linecache.getlines(file)))
-    except (SyntaxError, ValueError):  # generated code may name another file, such as its template
-        return []
-    return [node for node in ast.walk(tree) if isinstance(node, ast.While | ast.For | ast.AsyncFor)]
