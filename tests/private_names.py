@@ -49,6 +49,8 @@ _PUBLIC_ATTRIBUTES = {
         "digest",
         "kwargs",
         "getvalue",
+        "random",
+        "choice",
     ),  # the standard library
 }
 

@@ -5,7 +5,7 @@ from dataclasses import dataclass
 from operator import itemgetter
 from typing import Final
 
-from hypothesis import currently_in_test_context, event
+from hypothesis import currently_in_test_context, event, note
 from msgspec.structs import replace
 
 from simharness.checks.typo_hint import bounded_kind, recordable
@@ -49,8 +49,8 @@ class Judge:
     shrinks: bool = True
     prints_blob: bool = False
     """Whether the report of a failure has a line with `@reproduce_failure`."""
-    log: Callable[[str], object] = lambda _: None
-    """Gets one line about each example."""
+    is_verbose: bool = False
+    """Whether it prints a line about each example."""
     machine: str = ""
     """The name of the class, for the code in the report of a failure."""
     runtime: str = ""
@@ -154,10 +154,12 @@ class Judge:
         stats.examples += 1
         stats.injected.update(injected_kinds(scenario))
         stats.virtual_ns += example.run.termination.at_ns
-        self.log(
-            f"example {stats.examples}: {len(scenario.peers)} peers, {len(scenario.mutations)} mutations, "
-            f"{scenario.duration_ns // NS_PER_MS} ms: {'no failure' if failure is None else failure.headline}"
-        )
+        if self.is_verbose:
+            show = note if currently_in_test_context() else print
+            show(
+                f"example {stats.examples}: {len(scenario.peers)} peers, {len(scenario.mutations)} mutations, "
+                f"{scenario.duration_ns // NS_PER_MS} ms: {'no failure' if failure is None else failure.headline}"
+            )
         if failure is None and example.goals.get(CLAIM):  # the `assert` statements of the steps count as one assertion
             stats.outcomes["Pass"] += 1
         add_to_stats(stats, scenario.seed, result)

@@ -151,7 +151,7 @@ def run_examples(test: Searchable) -> None:
         session=session,
         max_examples=chosen.hypothesis.max_examples,
         shrinks=chosen.shrinks,
-        log=print if chosen.hypothesis.verbosity >= Verbosity.verbose else lambda _: None,
+        is_verbose=chosen.hypothesis.verbosity >= Verbosity.verbose,
         machine=test.class_name,
         runtime=test.runtime,
         start=test.start,
