@@ -302,10 +302,10 @@ def test_pytest_and_a_sweep_require_the_same_faults(
     name = f"test_planned_{codes[0]}_{len(requires or ())}"
     project(simharness.directory, **{name: _PLANNED.format(requires=requires)})
     said = simharness("sweep", f"{name}.py::Planned", "--seeds", "0..1", "--jobs", "1")
-    done = run_pytest(simharness.directory, "-q", "--sim-fail-unreached", "--sim-examples=1")
+    done = run_pytest(simharness.directory, "-v", "--sim-fail-unreached", "--sim-examples=1")
     assert (said.code, done.returncode) == codes, said.out + done.stdout
     assert "disk_full was injected and never had an effect" in said.out
-    assert "kinds of faults: 1;" in done.stdout
+    assert "  peer_kill 1\n" in done.stdout
 
 
 def test_an_interrupted_shrink_keeps_its_result(simharness: Terminal, monkeypatch: pytest.MonkeyPatch) -> None:
