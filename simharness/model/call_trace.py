@@ -2,11 +2,12 @@
 
 import sys
 from collections.abc import Callable, Sequence
-from typing import Any, Final, Literal, NamedTuple
+from typing import Any, Final, NamedTuple
 
 import msgspec
 
 from simharness.model.host import Wire
+from simharness.model.interactions import Effect
 from simharness.model.kind import Kind
 from simharness.model.native import Fields
 from simharness.model.safe_repr import describe_exception, shown
@@ -23,10 +24,6 @@ class Call(NamedTuple):
     at_ns: int
     after: tuple[int, ...]
     """The calls that it directly follows: the one that sent its message or set its timer, and the previous one of its host."""
-
-
-Effect = Literal["routine", "read", "write", "end"]
-"""A driver sends `routine` requests by itself, such as a handshake. A `read` changes nothing. `end` ends a transaction."""
 
 
 class Request(NamedTuple):

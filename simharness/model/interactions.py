@@ -4,15 +4,40 @@ An `Operation` is another thing: a call of a client in a history.
 """
 
 from collections.abc import Mapping
+from enum import IntEnum, auto
 from typing import Any, Final, Literal
 
 import msgspec
 
 INTERACTION: Final = "ProgramInteraction"
-"""The kind of the event. Its other fields are those of `Interaction`."""
+"""The kind of the event. Its other fields come from `Interaction.as_event`."""
 
-Writes = Literal["no", "unknown", "yes"]
-"""Whether a request changes something. It is unknown for a script, a stored function, and a protocol without a reader."""
+
+class Effect(IntEnum):
+    """What a request does to the state of its receiver. The effect of several requests is their maximum."""
+
+    ROUTINE = auto()
+    """A driver sends it by itself, such as a handshake."""
+    END = auto()
+    """In a report: it ends a transaction, whose statements have their own effects."""
+    READ = auto()
+    MAY_WRITE = auto()
+    """A script, a call of an unknown SQL function, or a message of an unknown protocol."""
+    WRITE = auto()
+
+    @property
+    def can_write(self) -> bool:
+        """Whether searches and reports treat it as a write."""
+        return self >= Effect.MAY_WRITE
+
+
+_EVENT_FIELDS: Final[Mapping[Effect, Mapping[str, object]]] = {
+    Effect.ROUTINE: {"writes": "no", "is_routine": True},
+    Effect.READ: {"writes": "no", "is_routine": False},
+    Effect.MAY_WRITE: {"writes": "unknown", "is_routine": False},
+    Effect.WRITE: {"writes": "yes", "is_routine": False},
+}
+"""How the bundle format stores the effect of an interaction."""
 
 
 class Site(msgspec.Struct, frozen=True, kw_only=True):
@@ -66,10 +91,8 @@ class Interaction(msgspec.Struct, frozen=True, kw_only=True, tag_field="kind", t
     """The number of its TCP connection, or of its pair of UDP ports, in the run. 0 for a file."""
     tcp_port: int | None = None
     """The port of the client of that connection. None without TCP."""
-    writes: Writes
-    """For a reply: whether its request writes."""
-    is_routine: bool = False
-    """Whether a driver does this by itself, such as a handshake."""
+    effect: Effect
+    """A reply has that of its request."""
 
     @property
     def client(self) -> str:
@@ -78,14 +101,17 @@ class Interaction(msgspec.Struct, frozen=True, kw_only=True, tag_field="kind", t
 
     def as_event(self) -> dict[str, Any]:
         """Return the event that records it."""
-        return msgspec.to_builtins(self)  # type: ignore[no-any-return]  # a struct becomes a dict
+        event: dict[str, Any] = msgspec.to_builtins(self)
+        del event["effect"]
+        return {**event, **_EVENT_FIELDS[self.effect]}
 
 
 def interaction_of(event: Mapping[str, Any]) -> Interaction | None:
     """Return the interaction that an event records; None for other events."""
     if event["kind"] != INTERACTION:
         return None
+    effect = next((effect for effect, fields in _EVENT_FIELDS.items() if fields.items() <= event.items()), None)
     try:
-        return msgspec.convert(event, Interaction)
+        return msgspec.convert({**event, "effect": effect}, Interaction)
     except msgspec.ValidationError:  # a host of the user has chosen the same kind
         return None

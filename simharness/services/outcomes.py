@@ -16,7 +16,7 @@ from simharness.model.fault_names import (
     RESTART,
     STALL,
 )
-from simharness.model.interactions import Interaction
+from simharness.model.interactions import Effect, Interaction
 from simharness.model.service_test import VisitedLine
 from simharness.search.site_list import Outcome, Pair, Rank
 
@@ -107,9 +107,9 @@ _OF_THE_NETWORK: Final = (*_OF_CONNECTIONS, PARTITION, ONE_WAY_CUT, LATENCY_SPIK
 
 def rank_of(visit: Interaction) -> Rank:
     """Return the rank of the site of an interaction."""
-    if visit.writes != "no":
+    if visit.effect.can_write:
         return Rank.WRITE
-    return Rank.HANDSHAKE if visit.is_routine else Rank.READ
+    return Rank.HANDSHAKE if visit.effect is Effect.ROUTINE else Rank.READ
 
 
 def rank_of_line(line: VisitedLine) -> Rank:

@@ -250,7 +250,7 @@ def _request_rows(
         rows = []
         for (first, *others), text in group.texts():
             where, count = f"{first.client} to {first.server}", len(group.times) * (1 + len(others))
-            writes = any(request.effect == "write" for request in (first, *others))
+            writes = any(request.effect.can_write for request in (first, *others))
             rows.append(HistoryRow(first.sent_at_ns, order[first], where, text, "write" if writes else "", count))
         return rows[-_MAX_REQUESTS // 2 :]  # so two long transactions fit
 

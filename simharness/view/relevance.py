@@ -8,6 +8,7 @@ from collections.abc import Collection, Iterator, Sequence
 from enum import IntEnum, auto
 from typing import Final, NamedTuple
 
+from simharness.model.interactions import Effect
 from simharness.view.requests import Group
 
 _MAX_RIVALS: Final = 8
@@ -66,7 +67,7 @@ def rank_requests(groups: Sequence[Group], failed_peers: Collection[str | None])
             Relevance.LAST_POLL: group is last_polls.get(group.requests[0].client),
             Relevance.WRITES_SUSPECT: not suspect.isdisjoint(group.writes),
             Relevance.READS_SUSPECT: not suspect.isdisjoint(group.touches) and not group.is_polling,
-            Relevance.WRITES: any(request.effect == "write" for request in group.requests),
+            Relevance.WRITES: any(request.effect.can_write for request in group.requests),
             Relevance.READS: not group.is_polling,
         }
         relevance = next((relevance for relevance, holds in reasons.items() if holds), Relevance.POLLS)
@@ -98,6 +99,9 @@ def _only(suspect: set[str], group: Group) -> Group:
     kept = [
         request
         for request in group.requests
-        if request.effect != "read" or request.has_failed or not request.touches or suspect & set(request.touches)
+        if request.effect is not Effect.READ
+        or request.has_failed
+        or not request.touches
+        or suspect & set(request.touches)
     ]
     return group._replace(requests=kept)

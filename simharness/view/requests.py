@@ -8,6 +8,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from typing import Final, NamedTuple
 
 from simharness.model.call_trace import Message, Request
+from simharness.model.interactions import Effect
 from simharness.model.units import NS_PER_MS
 from simharness.view.run_view import seconds
 
@@ -41,7 +42,7 @@ class Group(NamedTuple):
     @property
     def writes(self) -> list[str]:
         """Those that it writes."""
-        return [name for request in self.requests if request.effect == "write" for name in request.touches]
+        return [name for request in self.requests if request.effect.can_write for name in request.touches]
 
     @property
     def is_one_read(self) -> bool:
@@ -111,7 +112,7 @@ def _outcome(request: Request) -> str:
 
 
 def _writes(requests: Iterable[Request]) -> bool:
-    return any(request.effect == "write" for request in requests)
+    return any(request.effect.can_write for request in requests)
 
 
 def groups_of(requests: Sequence[Request], first_fault_ns: int) -> list[Group]:
@@ -125,7 +126,7 @@ def groups_of(requests: Sequence[Request], first_fault_ns: int) -> list[Group]:
         earlier = latest.get(key)
         if earlier and _replies(earlier[0].requests) == _replies(unit):
             earlier.append(group)
-        elif not (earlier and _is_waiting(unit[-1]) and earlier[0].requests[-1].effect == "read"):  # the last poll
+        elif not (earlier and _is_waiting(unit[-1]) and earlier[0].requests[-1].effect is Effect.READ):  # the last poll
             latest[key] = [group]
             groups.append(latest[key])
     merged = [
@@ -156,14 +157,18 @@ def _single_groups(requests: Sequence[Request], first_fault_ns: int) -> Iterator
         units.setdefault(request.transaction or -index, []).append(request)
     first_failed = {request.connection: request for request in reversed(requests) if request.has_failed}
     for unit in units.values():
-        shown = ("read", "write", "end") if _writes(unit) else ("read",)
+        shown = (Effect.READ, Effect.MAY_WRITE, Effect.WRITE, Effect.END) if _writes(unit) else (Effect.READ,)
         kept = [
             request
             for request in unit
             if request.effect in shown
             or (
                 request.has_failed
-                and (request.effect != "routine" or request.is_error or first_failed[request.connection] is request)
+                and (
+                    request.effect is not Effect.ROUTINE
+                    or request.is_error
+                    or first_failed[request.connection] is request
+                )
                 and not (request.server in started and (request.end_ns or first_fault_ns) < first_fault_ns)
             )
         ]

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 import simharness as sim
 from simharness.draws._hypothesis import draw_from
-from simharness.model.interactions import INTERACTION, Interaction, Site, Writes, interaction_of
+from simharness.model.interactions import INTERACTION, Effect, Interaction, Site, interaction_of
 from simharness.model.mutations import After, PeerResurrect, ProcessExit, Stall, Triggered
 from simharness.model.scenario import Scenario
 from simharness.search import session_options
@@ -47,9 +47,9 @@ def test_a_reply_is_named_by_its_request() -> None:
 # --- the list, without runs --------------------------------------------------------------------------------------------
 
 
-def request(summary: str, writes: Writes = "yes", **fields) -> Interaction:
+def request(summary: str, effect: Effect = Effect.WRITE, **fields) -> Interaction:
     site = Site(service="api", type="request", other="db", summary=summary)
-    return Interaction(site=site, peer="api", other_peer="db", writes=writes, **{"tcp_port": 1, **fields})
+    return Interaction(site=site, peer="api", other_peer="db", effect=effect, **{"tcp_port": 1, **fields})
 
 
 def findings_of(assignment: Assignment, visits: list[Interaction]) -> Findings:
@@ -74,7 +74,7 @@ def plan(visits_of: Callable[[int], list[Interaction]], examples: int) -> tuple[
 
 def test_each_pair_has_its_turn_and_writes_come_first() -> None:
     writes = [request(summary) for summary in ("INSERT", "UPDATE", "COMMIT")]
-    sites, assignments = plan(lambda _: [request("start", "no", is_routine=True), request("SELECT", "no"), *writes], 20)
+    sites, assignments = plan(lambda _: [request("start", Effect.ROUTINE), request("SELECT", Effect.READ), *writes], 20)
     assert assignments[0] == Assignment()
     assert {aim.pair.site for aim in assignments[1].aims} == {visit.site for visit in writes}
     assert [assignment.has_random_faults for assignment in assignments[1:9]] == [False, True, False, False] * 2

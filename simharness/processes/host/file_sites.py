@@ -4,7 +4,7 @@ from collections import Counter
 from collections.abc import Callable
 from typing import Final, Literal
 
-from simharness.model.interactions import Interaction, Site
+from simharness.model.interactions import Effect, Interaction, Site
 from simharness.processes.host.disk_calls import FileChange, ProcessStoppedError
 from simharness.processes.host.file_names import without_values
 
@@ -68,7 +68,7 @@ class FileSites:
         visits, self._visits = self._visits, []
         self._changes.clear()
         self._counts.clear()
-        return [Interaction(site=site, peer=self._peer, other_peer=self._peer, writes="yes") for site in visits]
+        return [Interaction(site=site, peer=self._peer, other_peer=self._peer, effect=Effect.WRITE) for site in visits]
 
     def _name_of(self, change: FileChange) -> str:
         name = without_values(change.path, is_temporary=change.is_temporary)

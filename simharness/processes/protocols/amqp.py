@@ -11,12 +11,12 @@ from dataclasses import dataclass, field
 from itertools import takewhile
 from typing import Final
 
-from simharness.model.call_trace import Effect
+from simharness.model.interactions import Effect
 from simharness.processes.protocols.amqp_frames import HEADER, Channel, Method, MethodReader
-from simharness.processes.protocols.exchange import Describe, Exchange, Intent, ServerMessage
+from simharness.processes.protocols.exchange import Describe, Exchange, Intent, ServerMessage, WireProtocol
 from simharness.processes.protocols.payloads import PayloadFrame
 
-START: Final = re.compile(re.escape(HEADER))
+_START: Final = re.compile(re.escape(HEADER))
 _ACKS: Final = ("basic.ack", "basic.nack", "basic.reject")
 _WRITES: Final = (
     *("basic.publish", "basic.deliver", "basic.get", *_ACKS, "basic.recover", "tx.commit", "tx.rollback"),
@@ -51,19 +51,19 @@ class _Call:
 
     @property
     def effect(self) -> Effect:
-        """Its effect, as far as its reply is known."""
+        """Its effect, whatever the reply is."""
         name = self.method.name
         if name in _WRITES:
-            return "read" if self.reply and self.reply.name == "basic.get-empty" else "write"
-        return "read" if name in _READS or self.method.fields.get("passive") else "routine"
+            return Effect.WRITE
+        return Effect.READ if name in _READS or self.method.fields.get("passive") else Effect.ROUTINE
 
     @property
     def intent(self) -> Intent:
         """Its intent. Routine requests have no target in it, so that each declaration is not a site of its own."""
         name = self.method.name
-        if self.effect == "routine":
-            return Intent("start a session" if name in _HANDSHAKE else name, "no", is_routine=True)
-        return Intent(f"{name} {_VALUE.sub('*', self.target)}".strip(), "yes" if name in _WRITES else "no")
+        if self.effect is Effect.ROUTINE:
+            return Intent("start a session" if name in _HANDSHAKE else name, Effect.ROUTINE)
+        return Intent(f"{name} {_VALUE.sub('*', self.target)}".strip(), self.effect)
 
 
 @dataclass
@@ -145,7 +145,7 @@ def _answered(channel: _ChannelState, method: Method) -> list[_Call]:
     return [waiting.popleft()] if is_reply and waiting else []
 
 
-class RequestReader:
+class _Reader:
     """Reads the methods of both ends while the run goes on. A heartbeat is no request."""
 
     def __init__(self) -> None:
@@ -169,7 +169,7 @@ class RequestReader:
         return ServerMessage("reply" if call.reply else "request", call.intent), length
 
 
-def read(sent: bytes, received: bytes, describe: Describe) -> Iterator[Exchange]:
+def _exchanges(sent: bytes, received: bytes, describe: Describe) -> Iterator[Exchange]:
     """Yield the requests of the client with their replies, and then the requests of the broker."""
     session, pushed, replies = _Session(), list[Exchange](), dict[_Call, PayloadFrame]()
     calls = [(frame, session.sent(method)) for frame, method in _methods(sent)]
@@ -205,11 +205,11 @@ def _exchange(frame: PayloadFrame, call: _Call, message: Method, describe: Descr
     method, outcome = call.method, call.reply or call.method
     content = _content(message, describe) if message is method else describe(message.body)
     text = " ".join(filter(None, (method.name, call.target, _details(method), content)))
-    keys = (call.target, _target(message if message.header else outcome)) if call.effect != "routine" else ()
+    keys = (call.target, _target(message if message.header else outcome)) if call.effect is not Effect.ROUTINE else ()
     return Exchange(
         frame._replace(text=text),
         None,
-        call.effect,
+        Effect.READ if outcome.name == "basic.get-empty" else call.effect,
         is_error=_is_error(outcome) or (call.reply is not None and call.reply.name == "basic.nack"),
         expects_reply=call.expects_reply,
         touches=tuple(dict.fromkeys(filter(None, keys))),
@@ -248,3 +248,6 @@ def _content(method: Method, describe: Describe) -> str:
     words = [f"[{name}: {value}]" for name, value in properties.items() if value and _SHOWN_PROPERTIES.search(name)]
     is_transient = method.name == "basic.publish" and properties.get("delivery_mode") != _PERSISTENT
     return " ".join([*words, *(["[transient]"] if is_transient else []), describe(method.body)])
+
+
+PROTOCOL: Final = WireProtocol(_START, _Reader, _exchanges)

@@ -8,11 +8,11 @@ from operator import itemgetter
 from typing import Final
 
 from simharness.model.call_trace import Message, Reading, Request
+from simharness.model.interactions import Effect
 from simharness.processes.net.names import ADDRESS_LENGTH
 from simharness.processes.net.segments import ACK, FIN, PSH, RST, SYN, Segment, unwrap
 from simharness.processes.net.segments import decode as decode_packet
 from simharness.processes.net.stream import ETHERNET_DATA
-from simharness.processes.protocols import amqp, http, mysql, postgres, redis
 from simharness.processes.protocols.exchange import Exchange
 from simharness.processes.protocols.payloads import (
     DECODERS,
@@ -22,14 +22,8 @@ from simharness.processes.protocols.payloads import (
     decode,
     describe_payload,
 )
+from simharness.processes.protocols.registry import PROTOCOLS, protocol_of
 
-_PROTOCOLS: Final = (
-    (http.START, http.read),
-    (postgres.START, postgres.read),
-    (redis.START, redis.read),
-    (amqp.START, amqp.read),
-)
-"""The first bytes of a client, and the reader of that protocol. In MySQL, the server sends first."""
 _FLAGS: Final = {RST: "resets the connection", SYN: "opens the connection", FIN: "closes the connection"}
 
 
@@ -41,6 +35,8 @@ class _Stream:
         """The sequence number of the first byte."""
         self.data = bytearray()
         self.frames: list[PayloadFrame] = []
+        self.shows_only_frames = False
+        """Whether other data is described by its size alone."""
         self.decoders = DECODERS if own_decoder is None else (own_decoder, *DECODERS)
         self._segments: list[tuple[Message, int, int, bool]] = []
         """Each with the indices of its data, and whether all of that was sent before."""
@@ -85,12 +81,18 @@ class _Stream:
         """The data of the first segment."""
         return bytes(self.data[: self._sent[0][0]]) if self._sent else b""
 
+    def hide_credentials(self) -> None:
+        """Overwrite the credentials in the data. Its length stays, because segments and frames have indices into it."""
+        for pattern in filter(None, (protocol.credentials for protocol in PROTOCOLS)):
+            for found in pattern.finditer(bytes(self.data)):
+                self.data[found.start(1) : found.end(1)] = b"*" * len(found[1])
+
     def describe_segments(self) -> None:
         """Set the text of each segment with data. Messages of other binary protocols may have their length before them."""
         self.frames = sorted(
             dict.fromkeys(self.frames)
         )  # replies may be out of order, and one may answer several requests
-        if not self.frames and decode(self.first_segment, self.decoders) is None:
+        if not (self.frames or self.shows_only_frames) and decode(self.first_segment, self.decoders) is None:
             self.frames = cut_frames(bytes(self.data), self.decoders)
         for message, start, end, is_repeated in self._segments:
             assert message.reading is not None
@@ -108,7 +110,7 @@ class _Stream:
         first = bisect_right(self.frames, start, key=lambda frame: frame.end)
         inside = self.frames[first : bisect_left(self.frames, end, key=lambda frame: frame.start)]
         if not inside:
-            return self._describe_write(start, end)
+            return (f"{end - start} bytes", False) if self.shows_only_frames else self._describe_write(start, end)
         if complete := [frame for frame in inside if frame.end <= end]:
             return "; ".join(frame.text for frame in complete), all(frame.is_minor for frame in complete)
         return f"part of {inside[0].text}", inside[0].end <= len(self.data)
@@ -148,15 +150,17 @@ class _Connection:
         if segment.data:
             own.add(message, segment)
 
-    def exchanges(self) -> list[Exchange]:
-        """Return the requests and replies, if the protocol is known. A peer's own decoder comes first."""
+    def read_exchanges(self) -> list[Exchange]:
+        """Return the requests and replies, if the protocol is known, and hide credentials. A peer's own decoder comes first."""
+        if decode(self.sent.first_segment, self._own_decoders) is not None:
+            return []
         sent, received, exchanges = bytes(self.sent.data), bytes(self.received.data), list[Exchange]()
-        read = next((read for start, read in _PROTOCOLS if start.match(sent)), None)
-        read = mysql.read if mysql.START.match(received) else read
-        if read is not None and decode(self.sent.first_segment, self._own_decoders) is None:
+        self.sent.hide_credentials()
+        if protocol := protocol_of(sent, received):
+            self.sent.shows_only_frames = not protocol.can_upgrade
             decoders = (*self._own_decoders, *DECODERS)
             with suppress(ValueError, struct.error, RecursionError):  # the rest is malformed, and is shown as bytes
-                exchanges += read(sent, received, lambda data: describe_payload(data, decoders))
+                exchanges += protocol.exchanges(sent, received, lambda data: describe_payload(data, decoders))
         return exchanges
 
     def stream_of(self, exchange: Exchange) -> _Stream:
@@ -190,7 +194,9 @@ class _Connection:
         if self.received.start is not None:
             return ()
         opening, text = self.opening, f"connect to port {self.address[1]}"
-        attempt = Request(opening.source, opening.target, opening.sent_at_ns, text, "routine", connection=self.number)
+        attempt = Request(
+            opening.source, opening.target, opening.sent_at_ns, text, Effect.ROUTINE, connection=self.number
+        )
         if self.closed is None:
             return (attempt,)
         return (
@@ -202,7 +208,7 @@ class _Connection:
 
 def read_packets(messages: Iterable[Message], own_decoders: Mapping[str, Decoder]) -> None:
     """Set the `reading` of each message. `own_decoders` has the setting `decoder` of the peers that have one."""
-    connections = {connection: connection.exchanges() for connection in _connections(messages, own_decoders)}
+    connections = {connection: connection.read_exchanges() for connection in _connections(messages, own_decoders)}
     services = {connection.address for connection, exchanges in connections.items() if exchanges}
     begins = {
         (connection, exchange.transaction): connection.sent.last_segment(exchange.request).sent_at_ns
@@ -221,7 +227,7 @@ def read_packets(messages: Iterable[Message], own_decoders: Mapping[str, Decoder
             if frame := exchange.request:
                 request = connection.request_of(exchange, frame)._replace(transaction=number)
                 _add_requests(connection.stream_of(exchange).last_segment(frame), (request,))
-                is_minor = request.effect == "routine" and not request.has_failed
+                is_minor = request.effect is Effect.ROUTINE and not request.has_failed
                 text = f"tx{number} {frame.text}" if number else frame.text
                 connection.stream_of(exchange).frames.append(frame._replace(text=text, is_minor=is_minor))
             if exchange.reply:

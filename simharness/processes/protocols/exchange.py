@@ -1,11 +1,19 @@
-"""What the readers of protocols return: the intent of a request during a run, and the exchange with its reply afterwards."""
+"""What the module of a protocol provides.
 
-from collections.abc import Callable, Iterable
-from typing import Literal, NamedTuple, Protocol, get_args, runtime_checkable
+A connection is read twice. During each run, a fault needs the site of a request as soon as it is sent: that is its `Intent`.
+Only a run that is shown needs values and replies, which are slow to format: that is its `Exchange`.
+Both passes use one parser and take the `Effect` from one function. A reply can then show that a write has changed nothing.
+"""
 
-from simharness.model.call_trace import Effect
-from simharness.model.interactions import Writes
+import re
+from collections.abc import Callable, Iterable, Sequence
+from typing import Final, Literal, NamedTuple, Protocol, runtime_checkable
+
+from simharness.model.interactions import Effect
 from simharness.processes.protocols.payloads import PayloadFrame
+
+HIDDEN: Final = "***"
+"""Is shown in place of a credential."""
 
 Describe = Callable[[bytes], str]
 """Returns the text of a value inside a message, such as a body."""
@@ -16,7 +24,7 @@ class Exchange(NamedTuple):
 
     request: PayloadFrame | None
     reply: PayloadFrame | None
-    effect: Effect = "routine"
+    effect: Effect = Effect.ROUTINE
     is_error: bool = False
     transaction: int = 0
     """The number of its transaction in this connection, from 1 on; 0 outside of one."""
@@ -32,8 +40,14 @@ class Intent(NamedTuple):
     """What a request asks for. It is known as soon as the request is sent. See `Interaction` for the fields."""
 
     summary: str
-    writes: Writes
-    is_routine: bool = False
+    effect: Effect
+    summary_effect: Effect | None = None
+    """The effect of the part that the summary names, if the rest can do more: `SELECT id, claim(id) FROM jobs` is `SELECT jobs`."""
+
+    @property
+    def precedence(self) -> Effect:
+        """Decides which request names a commit or the reply to a pipeline. Saved files have these names, so it must not change."""
+        return self.summary_effect or self.effect
 
 
 class RequestReader(Protocol):
@@ -64,6 +78,22 @@ class TwoWayReader(RequestReader, Protocol):
         """Return the first message of the server, as `take` does for the client."""
 
 
-def most_writing(intents: Iterable[Intent]) -> Intent:
-    """Return the intent that stands for several: a write before a read before a routine request, and the last among equals."""
-    return max(reversed([*intents]), key=lambda intent: (get_args(Writes).index(intent.writes), not intent.is_routine))
+class WireProtocol(NamedTuple):
+    """An entry of `registry.PROTOCOLS`."""
+
+    start: re.Pattern[bytes]
+    """Matches the first bytes of a connection."""
+    new_reader: Callable[[], RequestReader]
+    exchanges: Callable[[bytes, bytes, Describe], Iterable[Exchange]]
+    """Pairs all that a client has sent with all that it has received. The texts have no credentials."""
+    server_starts: bool = False
+    can_upgrade: bool = False
+    """Whether another protocol can follow. If not, client data outside of the exchanges is hidden: it may be half of a login."""
+    credentials: re.Pattern[bytes] | None = None
+    """Its first group is hidden wherever a stream is shown as plain text, even if `start` has not matched."""
+
+
+def combined(intents: Sequence[Intent]) -> Intent:
+    """Return the intent of several requests. The last one with the highest precedence gives the summary."""
+    named = max(reversed(intents), key=lambda intent: intent.precedence)
+    return Intent(named.summary, max(intent.effect for intent in intents), named.precedence)

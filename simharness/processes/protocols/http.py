@@ -4,33 +4,41 @@ import re
 from collections.abc import Iterator
 from typing import Final, NamedTuple
 
-from simharness.processes.protocols.exchange import Describe, Exchange, Intent
+from simharness.model.interactions import Effect
+from simharness.processes.protocols.exchange import HIDDEN, Describe, Exchange, Intent, WireProtocol
 from simharness.processes.protocols.payloads import PayloadFrame
 
-START: Final = re.compile(rb"([A-Z]+) (\S+) HTTP/1\.[01]\r\n")
+_START: Final = re.compile(rb"([A-Z]+) (\S+) HTTP/1\.[01]\r\n")
 _STATUS: Final = re.compile(rb"HTTP/1\.[01] (\d{3}) ?([^\r\n]*)\r\n")
 _CHUNK: Final = re.compile(rb"([0-9a-fA-F]{1,8})[^\r\n]*\r\n")
 _SAFE_METHODS: Final = (b"GET", b"HEAD", b"OPTIONS")
 _SHOWN_HEADERS: Final = re.compile(r"idempoten|^if-|^etag$|^location$|^retry-after$|^upgrade$")
 """Headers that decide what a retry or a concurrent request does."""
+_CREDENTIALS: Final = re.compile(rb"\n(?:(?:proxy-)?authorization|cookie): ?([^\r\n]*)", re.IGNORECASE)
+_USER_INFO: Final = re.compile(r"(?<=://)[^/?#\s]+(?=@)")
+"""The user and the password in a URL."""
 _UNFINISHED_LINE: Final = re.compile(rb"[A-Z]+( [ -~]*\r?)?")
 _VALUE: Final = re.compile(r"(?<=/)(?!v\d\w{0,6}(?:/|$))[^/]*[\d%@][^/]*")
 """A part of a path that looks like an id. A version such as `v1` is none."""
 
 
-class RequestReader:
+class _Reader:
     """Reads the requests of a client while the run goes on."""
 
     def take(self, data: bytes) -> tuple[Intent | None, int]:
         """Return the first request, once its body is complete: only then can it take effect."""
-        line = START.match(data)
+        line = _START.match(data)
         if line is None and not _UNFINISHED_LINE.fullmatch(data):
             raise ValueError("not HTTP")
         request = line and _message(data, line, lambda _: "")
         if not line or not request or request.is_last:
             return None, 0
         path = _VALUE.sub("*", line[2].decode("latin-1").partition("?")[0])
-        return Intent(f"{line[1].decode()} {path}", "no" if line[1] in _SAFE_METHODS else "yes"), request.frame.end
+        return Intent(f"{line[1].decode()} {path}", _effect(line[1])), request.frame.end
+
+
+def _effect(method: bytes) -> Effect:
+    return Effect.READ if method in _SAFE_METHODS else Effect.WRITE
 
 
 class _Message(NamedTuple):
@@ -39,10 +47,10 @@ class _Message(NamedTuple):
     """Whether the rest of the stream is not HTTP, or belongs to a body that does not end."""
 
 
-def read(sent: bytes, received: bytes, describe: Describe) -> Iterator[Exchange]:
+def _exchanges(sent: bytes, received: bytes, describe: Describe) -> Iterator[Exchange]:
     """Yield the exchanges of a connection, as far as it speaks HTTP."""
     request_at = reply_at = 0
-    while (line := START.match(sent, request_at)) and (request := _message(sent, line, describe)):
+    while (line := _START.match(sent, request_at)) and (request := _message(sent, line, describe)):
         reply, code = None, b""
         while (status := _STATUS.match(received, reply_at)) and code[:1] in (b"", b"1") and code != b"101":
             code = status[1]
@@ -56,9 +64,9 @@ def read(sent: bytes, received: bytes, describe: Describe) -> Iterator[Exchange]
         yield Exchange(
             request.frame,
             reply.frame if reply and is_final else None,
-            "read" if line[1] in _SAFE_METHODS else "write",
+            _effect(line[1]),
             is_error=code >= b"500",
-            touches=(line[2].decode("latin-1").partition("?")[0],),
+            touches=(_USER_INFO.sub(HIDDEN, line[2].decode("latin-1")).partition("?")[0],),
         )
         request_at = len(sent) if request.is_last else request.frame.end
 
@@ -76,7 +84,8 @@ def _message(data: bytes, line: re.Match[bytes], describe: Describe, *, has_body
         *(f"[{name}: {value}]" for name, value in headers.items() if _SHOWN_HEADERS.search(name)),
         "(its body does not end)" if end is None else describe(body) if body else "",
     ]
-    return _Message(PayloadFrame(line.start(), end or start, " ".join(filter(None, words))), end is None)
+    text = _USER_INFO.sub(HIDDEN, " ".join(filter(None, words)))
+    return _Message(PayloadFrame(line.start(), end or start, text), end is None)
 
 
 def _body(data: bytes, at: int, headers: dict[str, str], *, is_reply: bool) -> tuple[bytes, int | None]:
@@ -92,3 +101,6 @@ def _body(data: bytes, at: int, headers: dict[str, str], *, is_reply: bool) -> t
         return b"", None
     end = at + int(headers["content-length"]) if "content-length" in headers else len(data) if is_reply else at
     return data[at:end], end if at <= end <= len(data) else None
+
+
+PROTOCOL: Final = WireProtocol(_START, _Reader, _exchanges, can_upgrade=True, credentials=_CREDENTIALS)

@@ -1,24 +1,24 @@
 """Turns the packets of a run into interactions, while the run goes on (ruling SV3)."""
 
 import re
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Final, Literal
 
 from simharness.model.host import Send
-from simharness.model.interactions import Interaction, Site
+from simharness.model.interactions import Effect, Interaction, Site
 from simharness.processes.net import segments
 from simharness.processes.net.names import ADDRESS_LENGTH
 from simharness.processes.net.segments import ACK, SYN, Datagram, Segment
-from simharness.processes.protocols import amqp, http, mysql, postgres, redis
-from simharness.processes.protocols.exchange import Intent, RequestReader, ServerMessage, TwoWayReader, most_writing
-
-_READERS: Final[tuple[tuple[re.Pattern[bytes], Callable[[], RequestReader]], ...]] = (
-    (http.START, http.RequestReader),
-    (postgres.START, postgres.RequestReader),
-    (redis.START, redis.RequestReader),
-    (amqp.START, amqp.RequestReader),
+from simharness.processes.protocols.exchange import (
+    Intent,
+    RequestReader,
+    ServerMessage,
+    TwoWayReader,
+    WireProtocol,
+    combined,
 )
-"""The first bytes of a client, and the reader of that protocol. In MySQL, the server sends first."""
+from simharness.processes.protocols.registry import protocol_of
+
 _HEAD_BYTES, _HEAD_WORDS = 64, 3
 _TEXT: Final = re.compile(rb"[ -~\s]*")
 _WORDS_OF_TEXT: Final = re.compile(rb"(?<![A-Za-z0-9])[A-Za-z_]{3,}(?![A-Za-z0-9])")
@@ -57,14 +57,15 @@ class _Connection:
         self._next_sequence[sender] = expected + len(data)
         return data
 
-    def _use(self, reader: RequestReader | None) -> None:
+    def _use(self, protocol: WireProtocol | None) -> None:
+        reader = protocol.new_reader() if protocol else None
         self._is_new, self._reader = False, reader
         self._server_reader = reader if isinstance(reader, TwoWayReader) else None
 
     def requests_in(self, data: bytes) -> list[Intent]:
         """Return the requests that new data of the client completes."""
         if self._is_new:
-            self._use(next((new() for start, new in _READERS if start.match(data)), None))
+            self._use(protocol_of(sent=data))
         intents: list[Intent] = []
         self._unread += data
         try:
@@ -77,18 +78,18 @@ class _Connection:
         except ValueError:
             self._use(None)
         if self._reader is None:
-            intents.append(Intent(_first_words(self._unread), "unknown"))
+            intents.append(Intent(_first_words(self._unread), Effect.MAY_WRITE))
             self._unread = b""
         if intents:
             waiting = [self._request] if self._request and self._reader and not self._is_answered else []
-            self._request, self._is_answered = most_writing((*waiting, *intents)), False  # a pipeline gets one reply
+            self._request, self._is_answered = combined((*waiting, *intents)), False  # a pipeline gets one reply
         return intents
 
     def server_messages_in(self, parts: Sequence[bytes]) -> list[ServerMessage]:
         """Return the messages that new segments of the server complete. Without a reader, they answer the last request."""
         data, messages = b"".join(parts), list[ServerMessage]()
-        if self._is_new and mysql.START.match(data):
-            self._use(mysql.RequestReader())
+        if self._is_new and (protocol := protocol_of(received=data)):
+            self._use(protocol)
         self._is_answered = True
         if self._server_reader is not None:
             self._unread_of_server += data
@@ -102,7 +103,7 @@ class _Connection:
             except ValueError:
                 self._use(None)
         if self._server_reader is None:
-            messages.append(ServerMessage("reply", self._request or Intent(_first_words(parts[0]), "unknown")))
+            messages.append(ServerMessage("reply", self._request or Intent(_first_words(parts[0]), Effect.MAY_WRITE)))
         return messages
 
 
@@ -137,7 +138,7 @@ class InteractionReader:
             if connection is None:
                 continue
             if is_opened and isinstance(packet, Segment):
-                intent = Intent(f"port {packet.target_port}", "no", is_routine=True)
+                intent = Intent(f"port {packet.target_port}", Effect.ROUTINE)
                 yield self._interaction("connect", intent, connection, peer, send.to)
             if data := connection.new_data(source, packet) if isinstance(packet, Segment) else packet.data:
                 new_data.setdefault((connection, source, send.to), []).append(data)
@@ -172,6 +173,5 @@ class InteractionReader:
             other_peer=other,
             connection=connection.number,
             tcp_port=None if connection.first_sequence is None else connection.client[1],
-            writes=intent.writes,
-            is_routine=intent.is_routine,
+            effect=intent.effect,
         )

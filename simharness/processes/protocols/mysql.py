@@ -4,14 +4,21 @@ import re
 from collections.abc import Iterator
 from typing import Final
 
-from simharness.model.call_trace import Effect
-from simharness.processes.protocols.exchange import Describe, Exchange, Intent, ServerMessage
+from simharness.model.interactions import Effect
+from simharness.processes.protocols.exchange import Describe, Exchange, Intent, ServerMessage, WireProtocol
 from simharness.processes.protocols.mysql_session import LOGIN, Command, Result, Session, Status, packet_at
 from simharness.processes.protocols.mysql_values import row_values
 from simharness.processes.protocols.payloads import PayloadFrame
-from simharness.processes.protocols.sql import Transaction, effect_of, row_text, statements_of, touched_by
+from simharness.processes.protocols.sql import (
+    Transaction,
+    effect_of,
+    row_text,
+    statements_of,
+    touched_by,
+    without_passwords,
+)
 
-START: Final = re.compile(rb"..\0\0\x0a\d+\.\d+\.\d", re.DOTALL)
+_START: Final = re.compile(rb"..\0\0\x0a\d+\.\d+\.\d", re.DOTALL)
 """The first bytes of a server, which sends first: version 10 of the protocol, and its own version."""
 _QUOTED: Final = r"""'(?:[^'\\]++|\\.|'')*+'?|"(?:[^"\\]++|\\.|"")*+"?|`[^`]*+`?"""
 _SPACE: Final = re.compile(rf"({_QUOTED})|(?:\s|(?:--(?=\s)|#)[^\n]*|/\*M?!\d*|/\*.*?(?:\*/|$)|\*/)+", re.DOTALL)
@@ -21,7 +28,7 @@ _ESCAPE: Final = re.compile(r"\\.|''|'", re.DOTALL)
 _CHANGES_ROWS: Final = re.compile(r"(INSERT|UPDATE|DELETE|REPLACE)\b", re.IGNORECASE)
 
 
-class RequestReader:
+class _Reader:
     """Reads the statements of a client while the run goes on. Only the server says which id a prepared statement has."""
 
     def __init__(self) -> None:
@@ -58,10 +65,10 @@ class RequestReader:
 
 
 def _routine(command: Command) -> Intent:
-    return Intent(command.name, "no", is_routine=True)
+    return Intent(command.name, Effect.ROUTINE)
 
 
-def read(sent: bytes, received: bytes, describe: Describe) -> Iterator[Exchange]:
+def _exchanges(sent: bytes, received: bytes, describe: Describe) -> Iterator[Exchange]:
     """Yield the commands of a session with their results. An encrypted or compressed session has only its start."""
     del describe
     session, at, reply_at, transactions = Session(), 0, 0, 0
@@ -87,12 +94,16 @@ def read(sent: bytes, received: bytes, describe: Describe) -> Iterator[Exchange]
         sql = "" if command.name else _standard(text)
         effect = _effect(sql, command)
         is_error = any(result.error for result in command.results)
-        if (is_error or reply is None) and effect in ("read", "write") and Status.AUTOCOMMIT not in session.status:
+        if (
+            (is_error or reply is None)
+            and effect not in (Effect.ROUTINE, Effect.END)
+            and Status.AUTOCOMMIT not in session.status
+        ):
             session.status |= Status.IN_TRANSACTION  # no status says that the statement has begun one
-        is_open = Status.IN_TRANSACTION in session.status and not (effect == "end" and reply is None)
+        is_open = Status.IN_TRANSACTION in session.status and not (effect is Effect.END and reply is None)
         transactions += is_open and not was_open
         yield Exchange(
-            PayloadFrame(start, at, text),
+            PayloadFrame(start, at, without_passwords(text)),
             reply,
             effect,
             is_error,
@@ -129,9 +140,8 @@ def _text(command: Command) -> str:
 
 
 def _effect(sql: str, command: Command) -> Effect:
-    effects = [effect_of(statement) for statement in statements_of(sql)]
-    is_unchanged = _CHANGES_ROWS.match(sql) and command.results == [Result()] and len(effects) == 1
-    return "read" if is_unchanged else max(effects, key=("routine", "read", "end", "write").index)
+    is_unchanged = _CHANGES_ROWS.match(sql) and command.results == [Result()] and len(statements_of(sql)) == 1
+    return Effect.READ if is_unchanged else effect_of(sql)
 
 
 def _reply_text(command: Command) -> str:
@@ -148,3 +158,6 @@ def _result_text(result: Result, command: Command) -> str:
     names = [column.name for column in result.columns]
     shown = [row_text(names, row_values(row, result.columns, is_binary=command.is_binary)) for row in result.rows]
     return " ".join([rows, *shown, *(["..."] if result.row_count > len(shown) else [])])
+
+
+PROTOCOL: Final = WireProtocol(_START, _Reader, _exchanges, server_starts=True)

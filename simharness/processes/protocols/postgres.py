@@ -12,17 +12,26 @@ from io import BytesIO
 from types import MappingProxyType
 from typing import Final, NamedTuple
 
-from simharness.model.call_trace import Effect
-from simharness.processes.protocols.exchange import Describe, Exchange, Intent
+from simharness.model.interactions import Effect
+from simharness.processes.protocols.exchange import Describe, Exchange, Intent, WireProtocol
 from simharness.processes.protocols.payloads import PayloadFrame
 from simharness.processes.protocols.postgres_values import literal
-from simharness.processes.protocols.sql import BEGINS, ENDS, MAX_ROWS, Transaction, effect_of, row_text, touched_by
+from simharness.processes.protocols.sql import (
+    BEGINS,
+    ENDS,
+    MAX_ROWS,
+    Transaction,
+    effect_of,
+    row_text,
+    touched_by,
+    without_passwords,
+)
 
 _ASKS_FOR_ENCRYPTION: Final = re.compile(rb"\0\0\0\x08\x04\xd2\x16[\x2f\x30]")
 _START_BYTES: Final = 8
 """The length and the version that begin the first message."""
 _CANCEL: Final = b"\x04\xd2\x16\x2e"
-START: Final = re.compile(rb"\0\0..(\0\x03\0.|\x04\xd2\x16[\x2e-\x30])", re.DOTALL)
+_START: Final = re.compile(rb"\0\0..(\0\x03\0.|\x04\xd2\x16[\x2e-\x30])", re.DOTALL)
 _ANSWERS: Final[Mapping[str, str]] = MappingProxyType(
     {"P": "1E", "B": "2E", "C": "3E", "D": "TnE", "E": "CIsE", "Q": "Z", "F": "Z", "S": "Z"}
 )
@@ -79,7 +88,7 @@ class _Portal(NamedTuple):
     """The formats of the columns of its result."""
 
 
-class RequestReader:
+class _Reader:
     """Reads the statements of a client while the run goes on."""
 
     def __init__(self) -> None:
@@ -101,14 +110,14 @@ class RequestReader:
         if len(data) < _START_BYTES:
             return None, 0
         end = int.from_bytes(data[:4])
-        if not START.match(data) or end < _START_BYTES:  # the server has agreed to encrypt
+        if not _START.match(data) or end < _START_BYTES:  # the server has agreed to encrypt
             raise ValueError("not the start of a session")
         if end > len(data):
             return None, 0
         if _ASKS_FOR_ENCRYPTION.match(data):
-            return Intent("ask for encryption", "no", is_routine=True), end
+            return Intent("ask for encryption", Effect.ROUTINE), end
         self._has_started = True
-        return Intent("cancel" if data.startswith(_CANCEL, 4) else "start a session", "no", is_routine=True), end
+        return Intent("cancel" if data.startswith(_CANCEL, 4) else "start a session", Effect.ROUTINE), end
 
     def _intent_of(self, message: _Message) -> Intent | None:
         body = _Body(message.body)
@@ -123,18 +132,20 @@ class RequestReader:
                 self._portals[name] = self._statements.get(body.text())
             case "E":
                 self._has_run, sql = True, self._portals.get(body.text())  # SQL's `PREPARE` can define a statement too
-                return Intent("unknown statement", "unknown") if sql is None else self._transaction.intent_of(sql)
+                return (
+                    Intent("unknown statement", Effect.MAY_WRITE) if sql is None else self._transaction.intent_of(sql)
+                )
             case "S" | "H":
                 has_run, self._has_run = self._has_run, False
-                return None if has_run else Intent("prepare", "no", is_routine=True)
+                return None if has_run else Intent("prepare", Effect.ROUTINE)
             case "p" | "X":
-                return Intent(_ONE_WAY[message.tag], "no", is_routine=True)
+                return Intent(_ONE_WAY[message.tag], Effect.ROUTINE)
             case "d" | "c" | "f" | "F":
-                return Intent(_ONE_WAY.get(message.tag, "function call"), "unknown")
+                return Intent(_ONE_WAY.get(message.tag, "function call"), Effect.MAY_WRITE)
         return None
 
 
-def read(sent: bytes, received: bytes, describe: Describe) -> Iterator[Exchange]:
+def _exchanges(sent: bytes, received: bytes, describe: Describe) -> Iterator[Exchange]:
     """Yield the start of a session, and its statements with their results. An encrypted session has only the start."""
     del describe
     at = reply_at = 0
@@ -149,7 +160,7 @@ def read(sent: bytes, received: bytes, describe: Describe) -> Iterator[Exchange]
     if not at < end <= len(sent):
         return
     if sent.startswith(_CANCEL, at + 4):
-        yield Exchange(PayloadFrame(at, end, "cancel the running statement"), None, "read", expects_reply=False)
+        yield Exchange(PayloadFrame(at, end, "cancel the running statement"), None, Effect.READ, expects_reply=False)
         return
     session = _Session(deque(_messages(received, reply_at)))
     yield session.connect(PayloadFrame(at, end, "connect"))
@@ -220,10 +231,12 @@ class _Session:
         reply = PayloadFrame(answers[0].start, answers[-1].end, results or no_result) if is_answered else None
         is_run, is_error = any(item.tag in "QE" for item in request), any(item.tag == "E" for item in answers)
         sql = portal.sql.removesuffix(";") or ("(empty statement)" if is_run else "(end of a batch)")
-        effect = _effect(portal.sql, results) if is_run else "routine"
+        effect = _effect(portal.sql, results) if is_run else Effect.ROUTINE
         expects_reply = bool(answers) or not self._skips
         transaction = self._transaction(sql, answers)
-        exchange = Exchange(PayloadFrame(start, end, sql), reply, effect, is_error, transaction, expects_reply)
+        exchange = Exchange(
+            PayloadFrame(start, end, without_passwords(sql)), reply, effect, is_error, transaction, expects_reply
+        )
         return exchange._replace(touches=touched_by(sql) if is_run else (), keeps_locks=self._in_transaction)
 
     def _take(self, last_tags: str) -> list[_Message]:
@@ -331,4 +344,7 @@ def _notification(message: _Message) -> str:
 
 def _effect(sql: str, results: str) -> Effect:
     effect = effect_of(sql)
-    return "read" if effect == "write" and results in _NO_ROW_CHANGED else effect
+    return Effect.READ if effect is Effect.WRITE and results in _NO_ROW_CHANGED else effect
+
+
+PROTOCOL: Final = WireProtocol(_START, _Reader, _exchanges)

@@ -5,11 +5,11 @@ from collections.abc import Iterator
 from contextlib import suppress
 from typing import Any, Final, NamedTuple
 
-from simharness.model.call_trace import Effect
-from simharness.processes.protocols.exchange import Describe, Exchange, Intent, most_writing
+from simharness.model.interactions import Effect
+from simharness.processes.protocols.exchange import HIDDEN, Describe, Exchange, Intent, WireProtocol
 from simharness.processes.protocols.payloads import PayloadFrame
 
-START: Final = re.compile(rb"\*\d+\r\n\$\d+\r\n")
+_START: Final = re.compile(rb"\*\d+\r\n\$\d+\r\n")
 _WORD: Final = re.compile(rb"[!#-&(-~]{1,80}")
 _MAX_ITEMS: Final = 12
 _ROUTINE: Final = re.compile(r"AUTH|CLIENT|COMMAND|HELLO|INFO|PING|QUIT|REPLCONF|SCRIPT|SELECT|MULTI|UNWATCH")
@@ -37,6 +37,10 @@ _PREFIX: Final = re.compile(r"(?:[A-Za-z_.{}-]{1,40}:){1,3}")
 """The parts of a key that name its type, as in `shop:order:17:items`. The last part may be a value, even without a digit."""
 _OPERATION: Final = re.compile(rb"[a-z_]{3,20}")
 """A script that does several things usually has the name of one as its first argument."""
+_WITH_CREDENTIALS: Final = ("AUTH", "HELLO", "MIGRATE", "CONFIG", "SENTINEL", "ACL")
+_BEFORE_CREDENTIAL: Final = re.compile(r"AUTH2?|REQUIREPASS|(MASTER|PRIMARY)AUTH|[A-Z-]+-PASS")
+_INLINE_CREDENTIALS: Final = re.compile(rb"^(?:HELLO \d )?AUTH ([^\r\n]*)", re.IGNORECASE | re.MULTILINE)
+_QUOTED: Final = re.compile(r"['`].*", re.DOTALL)
 _MAX_QUEUED: Final = 3
 """So many different commands name a transaction."""
 
@@ -49,7 +53,7 @@ class _Value(NamedTuple):
     """Bytes, a text that needs no quotes, or a list of these."""
 
 
-class RequestReader:
+class _Reader:
     """Reads the commands of a client while the run goes on."""
 
     def __init__(self) -> None:
@@ -81,9 +85,9 @@ class RequestReader:
             return None
         queued, self._queued = [*self._queued], None
         if name == "DISCARD" or not queued:
-            return Intent(name, "no")
+            return Intent(name, Effect.READ)
         summaries = ", ".join(intent.summary for intent in queued[:_MAX_QUEUED])
-        return Intent(f"EXEC of {summaries}", most_writing(queued).writes)
+        return Intent(f"EXEC of {summaries}", max(Effect.READ, *(intent.effect for intent in queued)))
 
 
 def _intent_of(name: str, arguments: list[Any]) -> Intent:
@@ -95,13 +99,10 @@ def _intent_of(name: str, arguments: list[Any]) -> Intent:
         # Not the hash of the script: after a fix of the script, a saved fault would no longer find its site.
         first = arguments[2 + len(keys) :][:1]
         words += [word.decode() for word in first if isinstance(word, bytes) and _OPERATION.fullmatch(word)]
-    if name in (*_SCRIPTS, *_OTHER_PROTOCOL):
-        return Intent(" ".join(words), "unknown")
-    effect = "read" if _SUBSCRIPTION.fullmatch(name) else _effect(name, None)
-    return Intent(" ".join(words), "yes" if effect == "write" else "no", is_routine=effect == "routine")
+    return Intent(" ".join(words), _effect(name))
 
 
-def read(sent: bytes, received: bytes, describe: Describe) -> Iterator[Exchange]:
+def _exchanges(sent: bytes, received: bytes, describe: Describe) -> Iterator[Exchange]:
     """Yield the commands of a connection with their replies, and the messages of its subscriptions."""
     replies, has_subscribed = _values(received), False
     transactions, is_open = 0, False
@@ -116,11 +117,12 @@ def read(sent: bytes, received: bytes, describe: Describe) -> Iterator[Exchange]
     for command in _values(sent):
         if not (isinstance(command.content, list) and command.content):
             return
-        name, arguments = _text(command.content[0], describe).upper(), command.content[1:]
+        name = _text(command.content[0], describe).upper()
+        arguments = _without_credentials(name, command.content[1:])
         keys = tuple(_raw(key) for key in _keys(name, arguments))
         request = PayloadFrame(command.start, command.end, _command_text(name, arguments, describe))
         if _SUBSCRIPTION.fullmatch(name) or name in _OTHER_PROTOCOL:
-            yield Exchange(request, None, "read", expects_reply=False, touches=keys)
+            yield Exchange(request, None, Effect.READ, expects_reply=False, touches=keys)
             if name in _OTHER_PROTOCOL:
                 return
             has_subscribed = True
@@ -129,11 +131,11 @@ def read(sent: bytes, received: bytes, describe: Describe) -> Iterator[Exchange]
             yield Exchange(None, frame(value))
         if name == "MULTI":
             transactions, is_open = transactions + 1, True
-        reply = frame(value) if value else None
+        reply = frame(value._replace(content=_shown_reply(name, arguments, value))) if value else None
         # Clients expect two refusals: of `CLIENT SETINFO` by an older server, and of a script that they then load.
         is_probe = name == "CLIENT" or (reply is not None and reply.text.startswith("NOSCRIPT "))
         is_error = value is not None and value.marker in b"-!" and not is_probe
-        effect = "routine" if is_probe else _effect(name, reply)
+        effect = Effect.ROUTINE if is_probe else _effect(name, reply)
         yield Exchange(request, reply, effect, is_error, transactions * is_open, touches=keys)
         is_open &= name not in ("EXEC", "DISCARD")
     yield from (Exchange(None, frame(value)) for value in replies)
@@ -166,12 +168,35 @@ def _raw(content: Any) -> str:
     return content.decode(errors="backslashreplace") if isinstance(content, bytes) else str(content)
 
 
-def _effect(name: str, reply: PayloadFrame | None) -> Effect:
+def _effect(name: str, reply: PayloadFrame | None = None) -> Effect:
     if _ROUTINE.fullmatch(name):
-        return "routine"
-    # A script without `return` replies nil, whatever it has written.
-    nothing = ("[]",) if name in _SCRIPTS else _NOTHING
-    return "read" if _READS.fullmatch(name) or (reply and reply.text in nothing) else "write"
+        return Effect.ROUTINE
+    if name in (*_SCRIPTS, *_OTHER_PROTOCOL):  # a script without `return` replies nil, whatever it has written
+        return Effect.READ if reply and (reply.text == "[]" or _READS.fullmatch(name)) else Effect.MAY_WRITE
+    is_read = _READS.fullmatch(name) or _SUBSCRIPTION.fullmatch(name) or (reply and reply.text in _NOTHING)
+    return Effect.READ if is_read else Effect.WRITE
+
+
+def _without_credentials(name: str, arguments: list[Any]) -> list[Any]:
+    """Return the arguments of a command, with `HIDDEN` for each credential."""
+    if name not in _WITH_CREDENTIALS:
+        return arguments
+    shown, to_hide = [], len(arguments) if name == "AUTH" else 0
+    for argument in arguments:
+        word = _raw(argument).upper()
+        shown.append(HIDDEN if to_hide or (name == "ACL" and word.startswith((">", "<", "#", "!"))) else argument)
+        if to_hide:
+            to_hide -= 1
+        elif _BEFORE_CREDENTIAL.fullmatch(word):
+            to_hide = 2 if name == "HELLO" or word == "AUTH2" else 1  # these have a user before the password
+    return shown
+
+
+def _shown_reply(name: str, arguments: list[Any], reply: _Value) -> Any:
+    """Return the content of a reply without credentials. An error may quote the arguments, and `CONFIG GET` returns passwords."""
+    if reply.marker in b"-!" and HIDDEN in arguments:
+        return _QUOTED.sub(HIDDEN, _raw(reply.content))
+    return _without_credentials(name, reply.content) if isinstance(reply.content, list) else reply.content
 
 
 def _values(data: bytes) -> Iterator[_Value]:
@@ -218,3 +243,6 @@ def _text(content: Any, describe: Describe) -> str:
 def _items(content: list[Any], describe: Describe) -> list[str]:
     more = len(content) - _MAX_ITEMS
     return [*(_text(item, describe) for item in content[:_MAX_ITEMS]), *([f"... {more} more"] if more > 0 else [])]
+
+
+PROTOCOL: Final = WireProtocol(_START, _Reader, _exchanges, credentials=_INLINE_CREDENTIALS)

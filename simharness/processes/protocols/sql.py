@@ -4,8 +4,8 @@ import re
 from collections.abc import Sequence
 from typing import Final
 
-from simharness.model.call_trace import Effect
-from simharness.processes.protocols.exchange import Intent, most_writing
+from simharness.model.interactions import Effect
+from simharness.processes.protocols.exchange import HIDDEN, Intent, combined
 
 MAX_ROWS, MAX_CHARS, _MAX_COLUMNS = 3, 60, 8
 """So much of a result is shown."""
@@ -13,10 +13,12 @@ BEGINS: Final = re.compile(r"(BEGIN|START TRANSACTION)\b", re.IGNORECASE)
 ENDS: Final = re.compile(r"(COMMIT|END|ROLLBACK|ABORT);?$", re.IGNORECASE)
 _ROUTINE: Final = re.compile(
     r"(BEGIN|SELECT 1|SELECT current_schema\(\)|;?);?$|(SHOW|SET|RESET|DEALLOCATE|DISCARD|SAVEPOINT|RELEASE|USE)\b"
-    r"|SELECT (pg_catalog\.|set_config|pg_advisory_unlock_all|@@|(DATABASE|VERSION)\(\))|.*\bFROM (pg_catalog\.)?pg_type\b",
+    r"|SELECT (pg_catalog\.|set_config|pg_advisory_unlock_all|@@|(DATABASE|VERSION)\(\))",
     re.IGNORECASE,
 )
 """Statements that drivers and connection pools send by themselves."""
+_READS_TYPES: Final = re.compile(r".*\bFROM (pg_catalog\.)?pg_type\b", re.IGNORECASE)
+"""Drivers also look up types, with many functions of the catalog."""
 _READS: Final = re.compile(
     r"(SELECT|BEGIN|START|FETCH|DECLARE|CLOSE|LISTEN|ROLLBACK TO|DESCRIBE|(UN)?LOCK TABLES"
     r"|WITH(?!.*\b(INSERT|DELETE|UPDATE \S+ SET)\b))\b",
@@ -45,15 +47,45 @@ _SUBQUERY: Final = re.compile(rf"{_NAME}(?: ?\([^()]*\))? AS (?:(?:NOT )?MATERIA
 _ROW: Final = re.compile(r"""\bWHERE \(?(?:[\w"]+\.)*"?(\w+)"? ?= ?('[^']*'|\d+\b)""", re.IGNORECASE)
 """A condition that begins with a column and its value. That is nearly always the key of a row."""
 _VERB: Final = re.compile(r"(CREATE|ALTER|DROP) [A-Z]+|ROLLBACK TO|[A-Z]+", re.IGNORECASE)
+_CALL: Final = re.compile(r'(?<![\w."])(?<!::)(?<!\bAS )(?:pg_catalog\.)?([\w."]++) ?\(', re.IGNORECASE)
+"""A name before a parenthesis, unless it is a type or an alias."""
+_READ_ONLY: Final = re.compile(
+    r"SELECT|FROM|JOIN|LATERAL|ON|USING|WHERE|BY|HAVING|LIMIT|OFFSET|UNION|INTERSECT|EXCEPT|AS|MATERIALIZED|VALUES|DISTINCT"
+    r"|AND|OR|NOT|IN|ANY|ALL|SOME|EXISTS|BETWEEN|I?LIKE|CASE|WHEN|THEN|ELSE|OVER|FILTER|GROUP|ARRAY|ROW|CAST|INDEX|INTERVAL"
+    r"|count|min|max|sum|avg|bool_(and|or)|(array|string|jsonb?)_agg|group_concat|row_number|(dense_)?rank|lag|lead"
+    r"|coalesce|nullif|if|ifnull|greatest|least|abs|round|floor|ceil|rand(om)?|lower|upper|length|concat|substr(ing)?|trim|replace"
+    r"|now|(clock|current|statement|unix|utc)_timestamp|extract|date(_trunc|_part|_add|_sub)?|convert_tz|make_interval"
+    r"|to_(char|timestamp|jsonb?|regclass)|jsonb?_(build_object|build_array|extract)|unnest|generate_series|array_length"
+    r"|version|database|last_insert_id|current_(schema|database|setting)|set_config|pg_advisory_unlock_all|pg_table_is_visible",
+    re.IGNORECASE,
+)
+"""Keywords, and built-in functions that change no data. A missing name only makes a search try more faults."""
+_PASSWORD: Final = re.compile(
+    r"""(\b(?:PASSWORD ?\(?|IDENTIFIED (?:WITH \S+ )?BY |(?:^SET |MASTER_|SOURCE_)PASSWORD(?: FOR \S+)? ?= ?))"""
+    r"""(?:E?'(?:[^'\\]|\\.|'')*+'?|(?<= )"[^"]*"|\$\$.*?\$\$)""",
+    re.IGNORECASE,
+)
+_MANAGES_ACCOUNTS: Final = re.compile(r"(?:^|; ?)(?:prepare )?(?:CREATE|ALTER|GRANT|SET|CHANGE|DO)\b", re.IGNORECASE)
 
 
 def effect_of(sql: str) -> Effect:
-    """Return the effect of one statement whose spaces are single."""
-    if ENDS.match(sql):
-        return "end"
-    if _ROUTINE.match(sql):
-        return "routine"
-    return "read" if _READS.match(sql) else "write"
+    """Return the effect of a query in a report."""
+    return max(map(_reported_effect, statements_of(sql)))
+
+
+def _reported_effect(statement: str) -> Effect:
+    if ENDS.match(statement):
+        return Effect.END
+    if statement in ("CLOSE ALL", "UNLISTEN *"):  # a pool resets a connection
+        return Effect.ROUTINE
+    if BEGINS.match(statement) and not _ROUTINE.match(statement):  # its isolation level may explain a failure
+        return Effect.READ
+    return _intent_of(statement).effect
+
+
+def without_passwords(sql: str) -> str:
+    """Hide the password in a statement such as `CREATE USER`."""
+    return _PASSWORD.sub(rf"\1{HIDDEN}", sql) if _MANAGES_ACCOUNTS.search(sql) else sql
 
 
 def statements_of(sql: str) -> list[str]:
@@ -85,34 +117,46 @@ class Transaction:
 
     def intent_of(self, sql: str) -> Intent:
         """Return the intent of the next query of the session."""
-        return most_writing([self._next(statement) for statement in statements_of(sql)])
+        return combined([self._next(statement) for statement in statements_of(sql)])
 
     def _next(self, statement: str) -> Intent:
         intent = _intent_of(statement)
         if intent.summary in ("COMMIT", "END", "ROLLBACK", "ABORT"):
             ended, self._so_far = self._so_far, None
-            if ended and ended.writes != "no" and intent.summary in ("COMMIT", "END"):
-                return Intent(f"COMMIT of {ended.summary}", ended.writes)
-            return Intent(intent.summary, "no")
+            if ended and ended.effect.can_write and intent.summary in ("COMMIT", "END"):
+                if ended.precedence.can_write:
+                    return ended._replace(summary=f"COMMIT of {ended.summary}")
+                return Intent(intent.summary, ended.effect, summary_effect=Effect.READ)
+            return Intent(intent.summary, Effect.READ)
         if self._so_far is not None or BEGINS.match(statement):
-            self._so_far = most_writing((self._so_far or intent, intent))
+            self._so_far = combined((self._so_far or intent, intent))
         return intent
 
 
 def _intent_of(statement: str) -> Intent:
+    """Return the intent of one statement. A call of an unknown function may write, wherever it is."""
+    intent = _main_intent(statement)
+    if intent.effect.can_write or _READS_TYPES.match(statement):
+        return intent
+    if all(_READ_ONLY.fullmatch(name) or name in _SUBQUERY.findall(statement) for name in _CALL.findall(statement)):
+        return intent
+    return Intent(intent.summary, Effect.MAY_WRITE, summary_effect=intent.effect)
+
+
+def _main_intent(statement: str) -> Intent:
     first = _VERB.search(statement)
-    verb, effect = first[0].upper() if first else "empty statement", effect_of(statement)
-    if effect == "routine" or BEGINS.match(statement):
-        return Intent(verb, "no", is_routine=True)
+    verb = first[0].upper() if first else "empty statement"
+    if _ROUTINE.match(statement) or _READS_TYPES.match(statement) or BEGINS.match(statement):
+        return Intent(verb, Effect.ROUTINE)
     if verb in ("INSERT", "UPDATE", "DELETE", "MERGE", "REPLACE", "WITH") and (change := _CHANGE.search(statement)):
-        return Intent(f"{(change[1] or change[2] or change[3]).upper()} {_unquoted(change[4])}", "yes")
+        return Intent(f"{(change[1] or change[2] or change[3]).upper()} {_unquoted(change[4])}", Effect.WRITE)
     if verb in ("SELECT", "WITH", "CALL") and (function := _FUNCTION.search(statement)):
-        return Intent(f"{verb} {_unquoted(function[1])}()", "unknown")
+        return Intent(f"{verb} {_unquoted(function[1])}()", Effect.MAY_WRITE)
     if verb in ("SELECT", "WITH") and (source := _SOURCE.search(statement)):
-        return Intent(f"SELECT {_unquoted(source[1])}", "no")
+        return Intent(f"SELECT {_unquoted(source[1])}", Effect.READ)
     if verb in ("DO", "EXECUTE", "COPY"):  # the keyword does not say what they do
-        return Intent(verb, "unknown")
-    return Intent(verb, "yes" if effect == "write" else "no")
+        return Intent(verb, Effect.MAY_WRITE)
+    return Intent(verb, Effect.READ if _READS.match(statement) else Effect.WRITE)
 
 
 def quoted(text: str) -> str:

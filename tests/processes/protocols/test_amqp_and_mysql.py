@@ -12,7 +12,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from simharness.model.call_trace import Message
-from simharness.model.interactions import Interaction
+from simharness.model.interactions import Effect, Interaction
 from simharness.processes.protocols.connections import read_packets
 from simharness.view.requests import describe_request, requests_of
 from tests.processes.protocols.support import described, packets
@@ -34,8 +34,8 @@ def visits_of(turns: Iterable[Turn]) -> list[Interaction]:
 
 def sites_of(turns: Iterable[Turn]) -> list[str]:
     """Return the sites that are not routine. Those that do not write have that after them."""
-    notes = {"yes": "", "no": " (reads)", "unknown": " (unknown)"}
-    return [f"{visit.site}{notes[visit.writes]}" for visit in visits_of(turns) if not visit.is_routine]
+    notes = {Effect.WRITE: "", Effect.READ: " (reads)", Effect.MAY_WRITE: " (unknown)"}
+    return [f"{visit.site}{notes[visit.effect]}" for visit in visits_of(turns) if visit.effect is not Effect.ROUTINE]
 
 
 def packets_of(turns: list[Turn], size: int = 1 << 20) -> list[Message]:
@@ -145,7 +145,7 @@ def test_the_requests_of_real_clients(name, size):
 def test_a_delivery_is_a_request_of_the_broker_that_touches_what_its_publish_does():
     messages = packets_of(TURNS["kombu"])
     read_packets(messages, {})
-    assert [(one.client, one.server, one.touches) for one in requests_of(messages) if one.effect == "write"] == [
+    assert [(one.client, one.server, one.touches) for one in requests_of(messages) if one.effect.can_write] == [
         ("a", "b", ("events/order.paid",)),
         ("a", "b", ("mails", "events/order.paid")),
         ("b", "a", ("mails", "events/order.paid")),
@@ -166,8 +166,8 @@ def test_the_effects_and_locks_of_statements_without_autocommit():
     read_packets(messages, {})
     requests = [one for one in requests_of(messages) if one.transaction][:5]
     assert [(one.effect, one.touches, one.keeps_locks) for one in requests] == [
-        *[("write", ("jobs",), True), ("end", (), False)] * 2,
-        ("read", ("jobs", "jobs[id=9]"), True),
+        *[(Effect.WRITE, ("jobs",), True), (Effect.END, (), False)] * 2,
+        (Effect.READ, ("jobs", "jobs[id=9]"), True),
     ]
     assert describe_request(requests[2]).endswith("-> ERROR 1062 (23000): Duplicate entry '1' for key 'PRIMARY'")
 
@@ -286,7 +286,7 @@ def test_after_the_start_of_tls_or_compression_it_is_unknown_what_writes():
     encrypted = [TURNS["pymysql, mysql"][0], (CLIENT, asks + b"\x16\x03\x01\x02\0"), (SERVER, b"\x16\x03\x03\0\x7a")]
     assert sites_of(encrypted) == exchanged("a message (unknown)")
     assert described(packets_of(encrypted)) == ["ask for encryption -> sent"]
-    assert {visit.writes for visit in visits_of(COMPRESSED)[3:]} == {"unknown"}
+    assert {visit.effect for visit in visits_of(COMPRESSED)[3:]} == {Effect.MAY_WRITE}
     assert described(packets_of(COMPRESSED)) == ["connect -> OK"]
 
 

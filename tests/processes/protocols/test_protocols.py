@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 
 from simharness.model.call_trace import read_messages
+from simharness.model.interactions import Effect
 from simharness.processes.net.segments import ACK, FIN, RST, SYN, Segment
 from simharness.processes.protocols.connections import read_packets
 from simharness.processes.protocols.sql import touched_by
@@ -120,7 +121,10 @@ def test_a_script_shows_its_keys_and_arguments():
     call = f"EVALSHA {'ab' * 20} 2 jobs acks push 7"
     messages = packets(commands(call, call), b"-NOSCRIPT No matching script.\r\n$-1\r\n")
     assert described(messages)[1] == "EVALSHA [jobs, acks] push 7 -> nil"
-    assert [(one.effect, one.has_failed) for one in requests_of(messages)] == [("routine", False), ("write", False)]
+    assert [(one.effect, one.has_failed) for one in requests_of(messages)] == [
+        (Effect.ROUTINE, False),
+        (Effect.MAY_WRITE, False),
+    ]
 
 
 @pytest.mark.parametrize(
@@ -234,3 +238,30 @@ def test_cut_and_malformed_streams_raise_nothing(name):
         for data in streams * rng.randrange(4):
             data[rng.randrange(len(data))] = rng.choice(b"\0\xff-19*EZ\r")
         described(packets(*map(bytes, streams), size=500))
+
+
+@pytest.mark.parametrize(
+    ("sent", "received", "shown"),
+    [
+        (commands("auth zzzz"), b"+OK\r\n", "AUTH ***"),
+        (commands("AUTH ann zzzz"), b"-WRONGPASS invalid\r\n", "WRONGPASS invalid"),
+        (commands("HELLO 3 AUTH auth zzzz SETNAME w"), b"-ERR unknown: 'zzzz'\r\n", "HELLO 3 AUTH *** *** SETNAME w"),
+        (commands("MIGRATE h 1 k 0 5 AUTH2 ann zzzz", "SET auth 1"), b"", "SET auth 1"),
+        (commands("CONFIG SET masterauth zzzz", "ACL SETUSER ann >zzzz on"), b"", "ann *** on"),
+        (commands("CONFIG GET requirepass"), commands("requirepass zzzz"), "[requirepass, ***]"),
+        (commands("AUTH zzzzz")[:-3], b"", "bytes"),
+        (b"AUTH zzzz\r\n", b"+OK\r\n", "AUTH ***"),
+        (b"GET http://ann:zzzz@b/ HTTP/1.1\r\nAuthorization: Bearer zzzz\r\n\r\n", b"", "GET http://***@b/"),
+        (b"GET / HTTP/1.1\r\nProxy-Authorization: Basic zzzz\r\nHo", b"", "***"),
+        (b"\0\0\0\x09\0\3\0\0\0p\0\0\0\x09zzzz\0", b"", "password"),
+        (b"\0\0\0\x09\0\3\0\0\0p\0\0\0\x19zzzz", b"", "connect"),
+        (b"\0\0\0\x09\0\3\0\0\0Q\0\0\0\x21ALTER ROLE a PASSWORD 'zzzz'\0", b"", "ALTER ROLE a PASSWORD ***"),
+    ],
+)
+def test_credentials_are_not_shown(sent, received, shown):
+    for size in (1, 9, 1 << 20):
+        messages = packets(sent, received, size)
+        read_packets(messages, {})
+        readings = repr([message.reading for message in messages])
+        assert "zz" not in readings
+    assert shown in readings
