@@ -3,7 +3,6 @@
 import functools
 import sys
 from collections.abc import Callable
-from importlib.machinery import PathFinder
 from typing import Any
 
 from simharness.processes.python.type_entries import replace_in_type
@@ -35,7 +34,13 @@ def after_import(name: str, change: Callable[[Any], object]) -> None:
     class Finder:
         @staticmethod
         def find_spec(wanted: str, path: Any, _target: object = None) -> Any:
-            spec: Any = PathFinder.find_spec(name, path) if wanted == name else None
+            if wanted != name:
+                return None
+            # A later finder may refuse the module, or wait for it too.
+            later = sys.meta_path[sys.meta_path.index(Finder) + 1 :]
+            spec: Any = next(
+                filter(None, (finder.find_spec(name, path) for finder in later if hasattr(finder, "find_spec"))), None
+            )
             if spec is not None:
                 execute = spec.loader.exec_module
                 spec.loader.exec_module = lambda module: (execute(module), change(module))
