@@ -130,7 +130,7 @@ class _FunctionChecker(Checker):
 
 def _is_valid(result: Any, events: Sequence[Event]) -> bool:
     """Tell whether a check returned a `CheckResult` whose violations are events of this run."""
-    if not isinstance(result, CheckResult):
+    if not isinstance(result, CheckResult) or isinstance(result.violations, CheckResult):
         return False
     checked: Any = result.checked
     violations: Any = result.violations
