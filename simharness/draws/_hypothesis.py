@@ -126,6 +126,14 @@ class Draws:
         self._data.hypothesis_runner = machine
 
 
+class _StandaloneDraws(Draws):
+    """Draws outside `@given`. Strategies such as `map` and `builds` need a context even there."""
+
+    def __call__(self, strategy: st.SearchStrategy[_T]) -> _T:
+        with BuildContext(self._data, wrapped_test=_no_test):
+            return super().__call__(strategy)
+
+
 def current_draws() -> Draws:
     """Return the draws of the example that Hypothesis is running."""
     return Draws(current_build_context().data)
@@ -138,7 +146,7 @@ def seeded_draws(seed: str | None) -> Draws:
     else:
         data = ConjectureData(random=Random(seed), provider=_WithoutConstants)  # noqa: S311  # seeded
     data.max_length = 2**62  # no limit: a long run may draw many faults
-    return Draws(data)
+    return _StandaloneDraws(data)
 
 
 def draw_seeded(draw: Callable[[Draws], _T], seed: str | None) -> _T | None:
