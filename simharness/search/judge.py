@@ -155,7 +155,7 @@ class Judge:
         stats.injected.update(injected_kinds(scenario))
         stats.virtual_ns += example.run.termination.at_ns
         if self.is_verbose:
-            show = note if currently_in_test_context() else print
+            show = note if currently_in_test_context() else self.session.observer.announce
             show(
                 f"example {stats.examples}: {len(scenario.peers)} peers, {len(scenario.mutations)} mutations, "
                 f"{scenario.duration_ns // NS_PER_MS} ms: {'no failure' if failure is None else failure.headline}"
