@@ -11,11 +11,8 @@ from simharness.model.safe_repr import printable, shown
 from simharness.registry import Kinds
 from simharness.view.run_page import draw_run
 from simharness.view.run_view import RunView
-from simharness.view.trace_exports import SHIVIZ_PATTERN
 
 _VIEWS: Final = Path(".simharness", "views")
-_MARKS: Final = (PICTURE_MARK, b'"written by":"simharness view"', SHIVIZ_PATTERN.encode())
-"""Each file that `simharness view` writes contains one of them."""
 
 
 def page_path(out: str | None, target: str, *others: str) -> Path:
@@ -47,4 +44,4 @@ def write_failure_page(path: Path, record: Callable[[], RunView], kinds: Kinds) 
 
 
 def _check_page(path: Path) -> None:
-    check_output_file(path, lambda data: any(mark in data for mark in _MARKS), by="simharness view")
+    check_output_file(path, lambda data: PICTURE_MARK in data, by="simharness view")

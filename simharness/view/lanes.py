@@ -142,8 +142,6 @@ class Picture(NamedTuple):
     colours: Mapping[str, str]
     records: DrawnRecords
     """All of them, or those of the part that the page shows first."""
-    differ_ns: int | None = None
-    """The time of the first difference from another run."""
     parts: Sequence[PicturePart] = ()
     is_partial: bool = False
     """Whether the run has more records than a page can hold."""
@@ -156,14 +154,13 @@ def window_picture(
     failure: FailedCheck | None,
     *,
     width: int,
-    differ_ns: int | None = None,
 ) -> Picture:
     """Return the picture of a window, with the `states` of each peer."""
     layout = LaneLayout(window.peers, window.faults, failure)
     axis = TimeAxis(window.start_ns, window.end_ns, 0, width - layout.margins)
     colours = palette.colours_of(span for spans in states.values() for span in spans)
     records = _draw_records(layout, window, axis.right)
-    return Picture(_description(window.messages, layout, axis), layout, axis, states, colours, records, differ_ns)
+    return Picture(_description(window.messages, layout, axis), layout, axis, states, colours, records)
 
 
 def zoomable_picture(

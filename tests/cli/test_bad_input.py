@@ -194,7 +194,7 @@ def test_a_failing_file_with_a_name_of_any_bytes(simharness: Terminal) -> None:
     assert simharness("sweep", strange.name, "--seeds", "0..2", "--jobs", "1", "--out", "rows").code == 1
     assert simharness("shrink", strange.name).code == 0
     assert simharness("explain", strange.name, "--runs", "1").code == 0
-    assert simharness("view", strange.name, "x.toml").code == 0
+    assert simharness("view", strange.name).code == 0
     assert simharness("bugs", strange.name, "--json").code == 2
     written = sorted(simharness.directory.joinpath(".simharness").rglob("*.toml"))
     assert len(written) == 2

@@ -134,39 +134,9 @@ def test_faults_last_until_they_are_ended() -> None:
     ]
 
 
-def test_two_runs_are_shown_at_their_first_difference(simharness: Terminal) -> None:
-    """With the bug, the server votes a second time in the term; without it, it refuses."""
-    correct = SCENARIO.read_text("utf-8").replace('bugs = ["vote_not_saved"]', "bugs = []")
-    simharness.directory.joinpath("correct.toml").write_text(correct, "utf-8")
-    assert simharness("view", str(SCENARIO), "correct.toml", "--out", "x.html").code == 0
-    shown = Path("x.html").read_text("utf-8")
-    assert shown.count('class="differs"') == 2
-    rows = dict(re.findall(r"<tr><th>([^<]+)</th>(.*?)</tr>", shown))
-    assert rows["first difference"].startswith("<td>1.039 s  b: Voted term=1 candidate=c</td><td>Vote from b to c")
-    assert "granted=false" in rows["first difference"]
-    assert rows["result"] == "<td>A term has at most one leader.</td><td>nothing failed</td>"
-    assert simharness("view", "correct.toml", "correct.toml", "--out", "x.html").code == 0
-    assert "<td>no difference</td>" in Path("x.html").read_text("utf-8")
-
-
-def test_the_second_run_is_made_by_an_option(simharness: Terminal) -> None:
-    """The same run without a fault, or with another seed. A text that names no fault is answered with all of them."""
-    file = str(SCENARIO)
-    assert simharness("view", file, "--without", "b: down", "--out", "x.html").code == 0
-    rows = dict(re.findall(r"<tr><th>([^<]+)</th>(.*?)</tr>", Path("x.html").read_text("utf-8")))
-    assert rows["only here"] == "<td>b: down, 0.580 s to 0.650 s</td><td>no fault</td>"
-    assert rows["result"] == "<td>A term has at most one leader.</td><td>nothing failed</td>"
-    assert simharness("view", file, "--seed", "5", "--out", "x.html").code == 0
-    assert "<td>Seed 5, " in Path("x.html").read_text("utf-8")
-    said = simharness("view", file, "--without", "rain", "--out", "x.html")
-    assert (
-        "'rain' is in none of its faults: c: down, at 0.000 s; network cut: a | b, c, at 0.570 s; b: down" in said.err
-    )
-
-
 def test_a_state_has_one_colour_on_a_page(simharness: Terminal) -> None:
-    """In one of the runs peers are candidates for longer than leaders, in the other one they are not."""
-    simharness("view", str(SCENARIO), "--seed", "3", "--out", "x.html")
+    """The diagram and the charts share their colours."""
+    simharness("view", str(SCENARIO), "--out", "x.html")
     colours = re.findall(r'fill="(#\w+)"/><text class="value"[^>]*>(\w+)', Path("x.html").read_text("utf-8"))
     assert {value for _, value in colours} == {"follower", "candidate", "leader"}
     assert len({*colours}) == 3
@@ -197,9 +167,6 @@ def test_another_time_can_be_chosen(simharness: Terminal) -> None:
         (("x.toml", "--out", "x.toml"), "out"),
         (("x.toml", "--out", "x.pdf"), "--out"),
         (("missing.toml",), "(io)"),
-        (("x.toml", "x.toml", "--out", "x.svg"), "--out"),
-        (("x.toml", "--seed", "2", "--out", "x.svg"), "--out"),
-        (("x.toml", "x.toml", "--seed", "2"), "OTHER"),
     ],
 )
 def test_bad_input_is_refused(simharness: Terminal, words: tuple[str, ...], field: str) -> None:

@@ -67,7 +67,7 @@ def test_a_reader_zooms_and_scrolls_through_a_long_run(simharness: Terminal, vis
         return float(page.locator(".span").get_attribute("width"))
 
     def wheel(delta: int) -> None:
-        page.locator(".together").dispatch_event("wheel", {"ctrlKey": True, "deltaY": delta, "clientX": 200})
+        page.locator(".diagram").dispatch_event("wheel", {"ctrlKey": True, "deltaY": delta, "clientX": 200})
 
     page.click("#whole")
     page.wait_for_function("!document.querySelector('.part g[data-rank]')")
@@ -77,7 +77,7 @@ def test_a_reader_zooms_and_scrolls_through_a_long_run(simharness: Terminal, vis
         page.click("#closer")
     drawn.first.wait_for(state="attached")
     assert max(times()) - min(times()) < 2
-    page.evaluate("document.querySelector('.together').scrollLeft = 1e9")
+    page.evaluate("document.querySelector('.diagram').scrollLeft = 1e9")
     page.wait_for_function(
         "[...document.querySelectorAll('.part title')].some((each) => each.textContent.includes('sent 59.9'))"
     )
@@ -89,23 +89,8 @@ def test_a_reader_zooms_and_scrolls_through_a_long_run(simharness: Terminal, vis
     for _ in range(3):
         page.click("#closer")
     seen = width()
-    page.locator(".together").press("-")
+    page.locator(".diagram").press("-")
     assert width() < seen
     wheel(-600)
     assert width() > seen
-    assert visit.complaints == []
-
-
-def test_two_runs_zoom_and_scroll_together(simharness: Terminal, visit: Visit) -> None:
-    """The first difference is in sight in both pictures, also after zooming."""
-    file = str(ROOT / "scenarios/raft/forgotten_vote.toml")
-    assert simharness("view", file, "--without", "b: down", "--out", "x.html").code == 0
-    visit.open(Path("x.html").resolve())
-    places = "[...document.querySelectorAll('.differs')].map((each) => Math.round(each.getBoundingClientRect().left))"
-    for _ in range(3):
-        one, two = visit.page.evaluate(places)
-        assert one == two
-        assert 0 < one < visit.page.viewport_size["width"]
-        visit.page.click("#closer")
-    assert visit.page.evaluate("document.documentElement.scrollWidth") <= visit.page.viewport_size["width"]
     assert visit.complaints == []

@@ -1,4 +1,4 @@
-// Shows the text of what is under the pointer, dims what did not lead to the failure, zooms, and scrolls pictures together.
+// Shows the text of what is under the pointer, dims what did not lead to the failure, and zooms the diagram.
 document.addEventListener("DOMContentLoaded", () => {
   const says = document.getElementById("says");
   for (const kind of ["pointerover", "click"]) {
@@ -30,11 +30,9 @@ document.addEventListener("DOMContentLoaded", () => {
   dim();
 
   // A picture zooms by its width, because all times in it are percentages. Parts that are in sight, and not too narrow, are drawn.
-  const boxes = [...document.querySelectorAll(".together")];
-  if (!boxes.length) return;
-  const [box] = boxes;
-  const spans = boxes.map((each) => each.querySelector(".span"));
-  const [span] = spans;
+  const box = document.querySelector(".diagram");
+  if (!box) return;
+  const span = box.querySelector(".span");
   const { start, end } = Object.fromEntries(Object.entries(span.dataset).map(([name, value]) => [name, Number(value)]));
   const left = Number(span.getAttribute("x"));
   let wide = Number(span.getAttribute("width"));
@@ -47,11 +45,11 @@ document.addEventListener("DOMContentLoaded", () => {
     each, packed: packed[place], from: percent(each, "x"), size: percent(each, "width"), drawn: packed[place] === "",
     markup: packed[place] ? null : each.lastElementChild.innerHTML,
   }));
-  const bars = spans.flatMap((each) => [...each.querySelectorAll(".bar > svg")]).map((each) => (
+  const bars = [...span.querySelectorAll(".bar > svg")].map((each) => (
     { each, text: each.querySelector("text"), from: percent(each, "x"), size: percent(each, "width") }
   ));
 
-  const failed = span.querySelector(":scope > .differs") || span.querySelector(":scope > .failed");
+  const failed = span.querySelector(":scope > .failed");
 
   const draw = async (part) => {
     if (part.markup === null) {
@@ -68,16 +66,14 @@ document.addEventListener("DOMContentLoaded", () => {
     const power = 10 ** Math.floor(Math.log10(least));
     const step = power * [1, 2, 5, 10].find((factor) => factor * power >= least);
     const digits = Math.max(3, 9 - Math.floor(Math.log10(step)));
-    for (const each of spans) {
-      const [top, bottom] = ["y1", "y2"].map((name) => Number(each.dataset[name]));
-      let drawn = "";
-      for (let at = Math.max(0, Math.ceil(first / step)) * step; at <= last; at += step) {
-        const x = `${(100 * (at - start)) / (end - start)}%`;
-        drawn += `<line class="tick" x1="${x}" x2="${x}" y1="${top}" y2="${bottom}"/>`;
-        drawn += `<text class="time" x="${x}" y="${bottom + 16}">${(at / 1e9).toFixed(digits)} s</text>`;
-      }
-      each.querySelector(".ticks").innerHTML = drawn;
+    const [top, bottom] = ["y1", "y2"].map((name) => Number(span.dataset[name]));
+    let drawn = "";
+    for (let at = Math.max(0, Math.ceil(first / step)) * step; at <= last; at += step) {
+      const x = `${(100 * (at - start)) / (end - start)}%`;
+      drawn += `<line class="tick" x1="${x}" x2="${x}" y1="${top}" y2="${bottom}"/>`;
+      drawn += `<text class="time" x="${x}" y="${bottom + 16}">${(at / 1e9).toFixed(digits)} s</text>`;
     }
+    span.querySelector(".ticks").innerHTML = drawn;
   };
   const list = document.getElementById("list");
   const fill = () => {
@@ -100,10 +96,7 @@ document.addEventListener("DOMContentLoaded", () => {
 
   const show = () => {
     const [from, to] = [box.scrollLeft - left, box.scrollLeft + box.clientWidth - left];
-    for (const each of boxes) {
-      each.scrollLeft = box.scrollLeft;
-      for (const name of each.querySelectorAll(".name, .claim")) name.setAttribute("transform", `translate(${box.scrollLeft})`);
-    }
+    for (const name of box.querySelectorAll(".name, .claim")) name.setAttribute("transform", `translate(${box.scrollLeft})`);
     const isInSight = (item, size) => {  // what is not costs no time
       const seen = item.from * wide < to + 200 && item.from * wide + size > from - 200;
       if (seen !== item.seen) item.each.style.display = seen ? "" : "none";
@@ -134,38 +127,31 @@ document.addEventListener("DOMContentLoaded", () => {
   const zoom = (factor, x = middle()) => {
     const at = (box.scrollLeft + x - left) / wide;
     wide = Math.min(Math.max(wide * factor, box.clientWidth - margins), widest);
-    for (const each of spans) {
-      each.setAttribute("width", wide);
-      each.parentNode.setAttribute("width", wide + margins);
-    }
+    span.setAttribute("width", wide);
+    span.parentNode.setAttribute("width", wide + margins);
     box.scrollLeft = at * wide + left - x;
     show();
   };
 
   let apart = 0;
-  for (const each of boxes) {
-    each.firstElementChild.removeAttribute("viewBox");
-    each.addEventListener("scroll", () => {
-      box.scrollLeft = each.scrollLeft;
-      show();
-    });
-    const inside = (x) => x - each.getBoundingClientRect().left;
-    each.addEventListener("wheel", (event) => {
-      if (!event.ctrlKey) return;
-      event.preventDefault();
-      zoom(Math.exp(-event.deltaY / 300), inside(event.clientX));
-    }, { passive: false });
-    each.addEventListener("touchmove", (event) => {
-      const [one, two] = event.touches;
-      const now = two ? Math.hypot(one.clientX - two.clientX, one.clientY - two.clientY) : 0;
-      if (two) event.preventDefault();
-      if (now && apart) zoom(now / apart, inside((one.clientX + two.clientX) / 2));
-      apart = now;
-    }, { passive: false });
-    each.addEventListener("keydown", ({ key }) => {
-      if ("+=-".includes(key)) zoom(key === "-" ? 2 / 3 : 3 / 2);
-    });
-  }
+  box.firstElementChild.removeAttribute("viewBox");
+  box.addEventListener("scroll", show);
+  const inside = (x) => x - box.getBoundingClientRect().left;
+  box.addEventListener("wheel", (event) => {
+    if (!event.ctrlKey) return;
+    event.preventDefault();
+    zoom(Math.exp(-event.deltaY / 300), inside(event.clientX));
+  }, { passive: false });
+  box.addEventListener("touchmove", (event) => {
+    const [one, two] = event.touches;
+    const now = two ? Math.hypot(one.clientX - two.clientX, one.clientY - two.clientY) : 0;
+    if (two) event.preventDefault();
+    if (now && apart) zoom(now / apart, inside((one.clientX + two.clientX) / 2));
+    apart = now;
+  }, { passive: false });
+  box.addEventListener("keydown", ({ key }) => {
+    if ("+=-".includes(key)) zoom(key === "-" ? 2 / 3 : 3 / 2);
+  });
   for (const [name, factor] of [["closer", 2], ["further", 1 / 2], ["whole", 0]]) {
     const button = document.getElementById(name);
     if (button) button.addEventListener("click", () => zoom(factor));
