@@ -18,6 +18,8 @@ from simharness.view.timeline import Timeline, TimeWindow
 
 _WIDTH: Final = 1_050
 _SVG_FILE_WIDTH: Final = 900
+_PIXELS_PER_MESSAGE: Final = 16
+_MAX_OPENING_MESSAGES: Final = 500
 _MAX_FIELDS: Final = 6
 _MAX_REQUESTS: Final = 2_000
 
@@ -39,7 +41,7 @@ def draw_run(
     Args:
         run: The run.
         kinds: The host kinds; the run is repeated for its snapshots.
-        start_ns: The start of the picture; None: about 60 messages around the first failure.
+        start_ns: The start of the picture; None: the page opens on the span from the first fault to the failure.
         end_ns: The end of the picture.
         only: Show the messages and events of these peers; empty: of all.
         fields: The snapshot fields to show; empty: the first ones that change.
@@ -57,7 +59,8 @@ def draw_run(
     if alone:
         picture = window_picture(window, states, Palette(), run.first_failure, width=_SVG_FILE_WIDTH)
         return render("lanes.svg", picture=picture, seconds=seconds)
-    return render_page(timeline, window, samples, states, fields, explanation)
+    span = timeline.fault_to_failure() if start_ns is None and end_ns is None else None
+    return render_page(timeline, window, samples, states, fields, explanation, span=span)
 
 
 def history_of(run: RunView, kinds: KindRegistry) -> History:
@@ -76,11 +79,17 @@ def render_page(
     states: Mapping[str, Sequence[StateSpan]],
     fields: Sequence[str] = (),
     explanation: Explanation | None = None,
+    *,
+    span: tuple[int, int] | None = None,
 ) -> str:
-    """Return the page of a run that opens at a window. `states` are drawn in the lanes of the peers."""
+    """Return the page of a run. It opens on a time `span`, or else at the window. `states` are drawn in the lanes of the peers."""
     run, palette = timeline.run, Palette()
+    opening, width = window, max(_WIDTH, _PIXELS_PER_MESSAGE * len(window.messages))
+    # A span that fits into one part gets labels for the zoom at which the page opens.
+    if span and (whole := timeline.between(*span)).end_ns == span[1] and len(whole.messages) <= _MAX_OPENING_MESSAGES:
+        opening, width = whole, _WIDTH
     # The picture chooses its colours first, so that the charts use the same.
-    picture = zoomable_picture(timeline, window, states, palette, width=picture_width(window))
+    picture = zoomable_picture(timeline, opening, states, palette, width=width)
     beliefs = _belief_chart(timeline, samples, palette)
     field_rows = samples.fields()
     field_charts = {
@@ -94,7 +103,7 @@ def render_page(
     return render(
         "run.html",
         run=run,
-        summary=summarise(run),
+        summary=_summarise(run),
         peer_names=peer_names(run.trace.scenario),
         has_causes=any(causes_of(run.trace.scenario)),
         explanation=explanation,
@@ -105,6 +114,7 @@ def render_page(
         describe_request=describe_request,
         influence_count=len(timeline.influences),
         picture=picture,
+        opening_span=span,
         operations=operations,
         operations_error=operations_error,
         beliefs=beliefs,
@@ -119,12 +129,7 @@ def render_page(
     )
 
 
-def picture_width(window: TimeWindow) -> int:
-    """Return the width in pixels at which the messages of a window can be told apart."""
-    return max(_WIDTH, 16 * len(window.messages))
-
-
-def summarise(run: RunView) -> str:
+def _summarise(run: RunView) -> str:
     """Return the run in one line."""
     scenario = run.trace.scenario
     counts = {

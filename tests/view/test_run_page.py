@@ -5,7 +5,13 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
 
+import simharness as sim
+from simharness.model.units import NS_PER_S
+from simharness.registry import Kinds
+from simharness.view.run_page import draw_run
+from simharness.view.run_view import FailedCheck, record_run
 from tests.chromium import Visit
 from tests.cli.support import BREAKS, Terminal
 from tests.documents import ROOT
@@ -48,6 +54,22 @@ def test_the_page_of_a_failure(simharness: Terminal, visit: Visit) -> None:
     page.locator("#search").fill("VOTE FROM B TO C")
     assert "dim" in lost.get_attribute("class")
     assert "dim" not in (arrow.get_attribute("class") or "")
+    assert visit.complaints == []
+
+
+@pytest.mark.parametrize("seconds", [3, 20])
+def test_the_diagram_opens_on_the_span_from_the_fault_to_the_failure(
+    visit: Visit, tmp_path: Path, seconds: int
+) -> None:
+    """Also if the span has too many messages to draw."""
+    crash = sim.mutations.Restart(at_ns=NS_PER_S, peers=("a",), down_ns=NS_PER_S // 10)
+    scenario = sim.load(ROOT / "scenarios/raft/healthy.toml")
+    run, _ = record_run(replace(scenario, duration_ns=(seconds + 9) * NS_PER_S, mutations=(crash,)), Kinds(), "")
+    run = run._replace(failures=[FailedCheck("late", "", seconds * NS_PER_S, [])])
+    tmp_path.joinpath("x.html").write_text(draw_run(run, Kinds()), "utf-8")
+    visit.open(tmp_path / "x.html")
+    box, fault, failure = (visit.page.locator(name).first.bounding_box() for name in (".diagram", ".band", ".failed"))
+    assert 0 < (fault["x"] - box["x"]) / box["width"] < 0.4 < (failure["x"] - box["x"]) / box["width"] < 1
     assert visit.complaints == []
 
 

@@ -111,8 +111,9 @@ document.addEventListener("DOMContentLoaded", () => {
     }
     for (const part of parts) {
       const size = part.size * wide;
-      const drawn = isInSight(part, 2 * size) && size > part.each.dataset.records;  // its messages may arrive in the next part
-      part.each.classList.toggle("narrow", size < 4 * part.each.dataset.records);
+      const least = Math.min(part.each.dataset.records, 200);  // in pixels; the opening part may have many more records
+      const drawn = isInSight(part, 2 * size) && size > least;  // its messages may arrive in the next part
+      part.each.classList.toggle("narrow", size < 4 * least);
       if (drawn === part.drawn) continue;
       part.drawn = drawn;
       draw(part);
@@ -157,12 +158,16 @@ document.addEventListener("DOMContentLoaded", () => {
     if (button) button.addEventListener("click", () => zoom(factor));
   }
 
-
-  const first = parts.find((part) => part.drawn);
-  zoom(1);
-  // A picture of requests opens at the first fault, which may be long before the failure.
-  const isNear = failed && (!first || (percent(failed, "x1") - first.from - first.size) * wide < box.clientWidth / 2);
-  box.scrollLeft = isNear ? percent(failed, "x1") * wide + left - box.clientWidth * 0.7 : first ? first.from * wide : 0;
+  if (box.dataset.to) {  // the span from the fault to the failure fills the box
+    const [from, to] = [box.dataset.from, box.dataset.to].map((at) => Math.max(0, (at - start) / (end - start)));
+    zoom((box.clientWidth - margins) / ((to - from) * wide));
+    box.scrollLeft = from * wide;
+  } else {
+    const first = parts.find((part) => part.drawn);
+    zoom(1);
+    const isNear = failed && (!first || (percent(failed, "x1") - first.from - first.size) * wide < box.clientWidth / 2);
+    box.scrollLeft = isNear ? percent(failed, "x1") * wide + left - box.clientWidth * 0.7 : first ? first.from * wide : 0;
+  }
   show();
   for (const pan of document.querySelectorAll(".pan")) pan.hidden = false;
 });
