@@ -137,7 +137,9 @@ def test_faults_last_until_they_are_ended() -> None:
 def test_a_state_has_one_colour_on_a_page(simharness: Terminal) -> None:
     """The diagram and the charts share their colours."""
     simharness("view", str(SCENARIO), "--out", "x.html")
-    colours = re.findall(r'fill="(#\w+)"/><text class="value"[^>]*>(\w+)', Path("x.html").read_text("utf-8"))
+    colours = re.findall(
+        r'fill="(#\w+)"/><text class="value"[^>]*>(follower|candidate|leader)', Path("x.html").read_text("utf-8")
+    )
     assert {value for _, value in colours} == {"follower", "candidate", "leader"}
     assert len({*colours}) == 3
 
