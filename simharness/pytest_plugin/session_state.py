@@ -17,6 +17,8 @@ REPORTED: Final = "_simharness"
 
 ENV: Final = "simharness_env"
 """The configuration option with the variables that an existing test gets in its peer."""
+ERASE_BELOW: Final = "\x1b[J"
+"""Erases a terminal from the cursor on. Workers of pytest-xdist draw their status there."""
 SENT_SEED: Final = "simharness_seed"
 SERVICES: Final = "simharness_services"
 """The configuration option that names the servers of existing tests."""

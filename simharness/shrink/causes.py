@@ -190,11 +190,12 @@ def _is_same(failure: Reproduction | None, signature: FailureSignature) -> bool:
 
 def causes_of(scenario: Scenario) -> Iterator[Cause]:
     """Yield the faults of a scenario, and the names of the impairments of its links."""
-    yield from (entry for entry in faults_of(scenario) if _is_cause(entry, scenario))
+    yield from (entry for entry in faults_of(scenario) if is_cause(entry, scenario))
     yield from (name for name in (*_IMPAIRMENTS, *_CAPACITIES) if _without_impairment(scenario, name) != scenario)
 
 
-def _is_cause(entry: Mutation | Triggered, scenario: Scenario) -> bool:
+def is_cause(entry: Mutation | Triggered, scenario: Scenario) -> bool:
+    """Tell whether a mutation is a fault, rather than a command or the end of a fault."""
     return not (isinstance(entry, GiveCommand) or is_end(mutation_of(entry), scenario))
 
 
@@ -205,7 +206,7 @@ def with_only(scenario: Scenario, causes: frozenset[Cause]) -> Scenario:
             scenario = _without_impairment(scenario, name)
     injected = faults_of(scenario)
     kept = {index for fault in faults_with_ends(scenario) if injected[fault[0]] in causes for index in fault}
-    kept |= {index for index, entry in enumerate(injected) if not _is_cause(entry, scenario)}
+    kept |= {index for index, entry in enumerate(injected) if not is_cause(entry, scenario)}
     return with_mutations(scenario, [injected[index] for index in sorted(kept)])
 
 

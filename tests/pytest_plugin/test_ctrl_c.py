@@ -146,7 +146,7 @@ def test_an_interrupted_set_up_is_not_cached(tmp_path):
 def test_the_first_failure_is_reported_and_known(tmp_path, when, has_page):
     before, after = interrupt(service_project(tmp_path, fails=True), when)
     assert re.search(r"(?s)_ test_number _.*number=7\n.*\n1 failed in ", after), after
-    assert [("what led to it:" in text, "/view.html" in text) for text in (before, after)] == [(has_page, has_page)] * 2
+    assert ["/report.md" in before, "what led to it:" in after, "/view.html" in after] == [has_page] * 3
     assert len(list(tmp_path.glob(".simharness/known/*"))) == 1
 
 
@@ -159,7 +159,7 @@ def test_the_first_failure_is_reported_and_known(tmp_path, when, has_page):
 )
 def test_what_shrinking_has_found_is_kept(tmp_path, when, line):
     before, after = interrupt(project(tmp_path, test_gap=STREAM_PROPERTY), when)
-    assert re.search(r"(?s)failed \(before shrinking\).*NoGap.from_file.*/view.html", before), before
+    assert re.search(r"failed \(before shrinking\).*\n  full report: \S+/report.md", before), before
     assert (line in after, "/view.html" in after, "\n1 failed in " in after) == (True, True, True), after
     assert tmp_path.joinpath(re.search(r"simharness shrink (\S+)", after)[1]).exists()
 
@@ -196,7 +196,7 @@ def test_a_second_signal_does_not_take_the_report(tmp_path):
 
 
 def test_a_worker_of_xdist_prints_its_report_itself(tmp_path):
-    """The report of the first failure also arrives before the test ends."""
+    """The headline of the first failure arrives before the test ends."""
     before, after = interrupt(service_project(tmp_path, fails=True), "'rerun_and_diff' in calls", "-n1")
-    assert ["number=7" in text and "/view.html" in text for text in (before, after)] == [True, True], before + after
+    assert ["/report.md" in before, "number=7" in after, "/view.html" in after] == [True] * 3, before + after
     assert re.search(r"\n +test_number +1 ", after), after

@@ -9,9 +9,10 @@ from typing import Any
 import pytest
 from _pytest._io import TerminalWriter
 from hypothesis import find
+from msgspec.structs import replace
 
-from simharness import meshes
-from simharness.model.progress import announce, listening
+from simharness import meshes, mutations
+from simharness.pytest_plugin import status_line
 from simharness.pytest_plugin.progress import TerminalObserver
 from simharness.search.failures import Failure, folder
 from simharness.search.session_options import Options, PropertyStats, Session
@@ -41,6 +42,9 @@ def test_progress_is_shown(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, is_t
     stats.examples, stats.virtual_ns = 7, 9_000_000_000
     stats.counters.update({"event:Voted": 5, "event:BecameLeader": 2, "event:CacheStateChange": 1, "partition": 1})
     scenario = find(meshes("echo", peers=2), lambda _: True)
+    peer = scenario.peers[0].id
+    crash = mutations.PeerKill(at_ns=1, peer=peer), mutations.PeerResurrect(at_ns=2, peer=peer, preserve_state=False)
+    scenario = replace(scenario, mutations=crash)
     failure = Failure(property_name="p", kind="event_count", headline="it failed", scenario=scenario, test_id="t.py::T")
 
     observer.searching("p", 100, stats)
@@ -53,10 +57,10 @@ def test_progress_is_shown(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, is_t
     observer.shrinking(failure, 10)
 
     text = screen.getvalue()
-    assert "failed (before shrinking): it failed\n  scenario: " in text
-    assert f"/view.html\n  written: {folder(failure, session)}/\n" in text
+    assert f"failed (before shrinking): it failed\n  full report: {folder(failure, session)}/report.md\n" in text
+    assert "scenario:" not in text
     assert ("p: 7 of 100 examples, 9 s of virtual time; BecameLeader 2, Voted 5"[:79] in text) is is_terminal
-    assert ("shrinking: 2 peers, 0 faults" in text) is is_terminal
+    assert ("shrinking p: 2 peers, 1 fault," in text) is is_terminal
 
 
 @pytest.mark.parametrize("is_terminal", [True, False])
@@ -73,46 +77,38 @@ def test_the_line_of_pytest_comes_back(tmp_path: Path, monkeypatch: pytest.Monke
     assert screen.getvalue().rpartition("\r\x1b[K")[2] == ("test_shop.py .." if is_terminal else "")
 
 
-def test_a_log_gets_a_line_after_a_fixed_amount_of_work(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Short searches and shrinks print nothing."""
-    screen = Screen(is_terminal=False)
-    monkeypatch.setattr(sys, "stderr", screen)
-    config: Any = SimpleNamespace(pluginmanager=SimpleNamespace(getplugin=lambda _: None))
-    observer, stats = TerminalObserver(config, Session(Options(directory=str(tmp_path)))), PropertyStats()
-    for stats.examples in range(250):
-        stats.records = 9_000 * stats.examples
-        observer.searching("p", 250, stats)
-    scenario = find(meshes("echo", peers=2), lambda _: True)
-    for percent in range(60):
-        observer.shrinking(Failure(property_name="p", kind="event_count", headline="", scenario=scenario), percent)
-    assert [line.removeprefix("simharness: ") for line in screen.getvalue().splitlines() if line] == [
-        "p: 100 of 250 examples, 0 s of virtual time",
-        "p: 200 of 250 examples, 0 s of virtual time",
-        "shrinking p: 2 peers, 0 faults, 25% of the limit used",
-        "shrinking p: 2 peers, 0 faults, 50% of the limit used",
-    ]
+def worker_config(place: Path) -> Any:
+    plugins = SimpleNamespace(getplugin=lambda _: None)
+    return SimpleNamespace(pluginmanager=plugins, workerinput={}, option=SimpleNamespace(basetemp=place))
 
 
-def test_a_log_has_the_steps_of_programs_then_a_line_every_ten_seconds(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+@pytest.mark.parametrize("workers", [0, 1, 4])
+def test_a_log_gets_a_line_a_minute(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, workers: int) -> None:
+    """That holds for the whole session: for many short searches, as under `--simulate`, and for any number of workers."""
     screen, now = Screen(is_terminal=False), [0]
     monkeypatch.setattr(sys, "stderr", screen)
-    config: Any = SimpleNamespace(pluginmanager=SimpleNamespace(getplugin=lambda _: None))
-    observer, stats = TerminalObserver(config, Session(Options(directory=str(tmp_path)))), PropertyStats()
-    monkeypatch.setattr(observer._clock, "get_time", lambda: now[0])
-    observer.begin("p")
-    with listening(observer.step):
-        announce("setting up db")
-        for stats.examples in range(1, 8):
-            for _ in range(2):
-                announce(f"starting {stats.examples} peers", in_each_run=True)
-            observer.searching("p", 7, stats)
-            now[0] += 3
-    announce("not heard")
-    assert screen.getvalue().split("\nsimharness: ")[1:] == [
-        "p: setting up db",
-        "p: starting 1 peers",
-        "p: 1 of 7 examples, 0 s of virtual time",
-        "p: 5 of 7 examples, 0 s of virtual time\n",
+    monkeypatch.setattr(status_line, "real_seconds", lambda: now[0])
+    configs = [worker_config(tmp_path / str(number)) for number in range(workers or 1)]
+    if not workers:
+        del configs[0].workerinput
+    observers = [TerminalObserver(config, Session(Options(directory=str(tmp_path)))) for config in configs]
+    for now[0] in range(150):
+        for observer in observers:
+            observer.begin(f"test_{now[0]}")
+            observer.step("starting db", in_each_run=True)
+            observer.end()
+    assert [line for line in screen.getvalue().splitlines() if line] == [
+        "simharness: test_60: starting db",
+        "simharness: test_120: starting db",
     ]
+
+
+def test_a_worker_leaves_the_line_of_the_controller(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """It draws one row lower, and puts the cursor back."""
+    screen = Screen(is_terminal=True)
+    monkeypatch.setattr(sys, "stderr", screen)
+    monkeypatch.setattr(status_line, "real_seconds", iter(range(9)).__next__)
+    line = status_line.StatusLine(worker_config(tmp_path / "0"))
+    line.show("busy")
+    line.clear()
+    assert screen.getvalue().endswith("\x1b7\x1b[B\r\x1b[Kbusy\x1b8\x1b[J")

@@ -48,10 +48,9 @@ def test_a_failure_has_the_assert_the_arguments_the_faults_and_the_requests(tmp_
         "(N more rows are left out. See the page of the run.)",
         "",
     ]
-    first = done.stderr.partition("failed (before shrinking): ")[2].partition("scenario:")[0]
-    assert re.sub(r"\d+ more rows", "N more rows", first).split() == report.partition("\n")[2].split()
+    assert "assert 200 == 201" in tmp_path.joinpath(re.search(r"full report: (\S+)", done.stderr)[1]).read_text()
+    assert "what led to it" not in done.stderr
     assert "(4 times, until" in report
-    assert "test_status: starting web, test\nsimharness: test_status: web is ready\n" in done.stderr
     again = run_pytest(tmp_path, "-q").stdout
     assert ("found earlier" in again, "what led to it:" in again) == (True, True)
 
