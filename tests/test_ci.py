@@ -39,7 +39,7 @@ class Played:
         for name in ("tests", "pyproject.toml"):
             root.joinpath(name).symlink_to(ROOT.joinpath(name))
         tools = [programs / tool for tool in (*TOOLS, *(f"python{version}" for version in VERSIONS))]
-        for place in (*tools, *(root / ".ci" / name for name in ("wheels", "without_systems", "arm64"))):
+        for place in (*tools, *(root / ".ci" / name for name in ("without_systems", "arm64"))):
             place.write_text(STAND_IN, encoding="utf-8")
             place.chmod(0o755)
         played = root.joinpath("played")
@@ -78,7 +78,7 @@ def test_a_script_names_commands_that_exist(script: Path) -> None:
 
 def test_the_workflows_call_each_script() -> None:
     called = {name for path in WORKFLOWS for name in re.findall(r"run: \.ci/(\w+)", path.read_text("utf-8"))}
-    assert called == {"run", "docs", "package", "wheels", "nightly", "arm64"}
+    assert called == {"run", "docs", "package", "nightly", "arm64"}
     assert called <= {script.name for script in SCRIPTS}
 
 
@@ -120,7 +120,6 @@ def test_a_night_runs_commands_that_exist(tmp_path: Path) -> None:
     assert covered == [("supervisor", "0..50000", [])]
     assert [(args.system, args.bug) for args in asked if args.command == "bugs"] == [("all", [])]
     assert "training" in [args.target for args in sweeps]
-    assert night.of("wheels")
     named = [words[words.index("-m") + 1] for words in night.of("pytest") if "-m" in words]
     assert set(named) == {"", "nightly"}
     assert ["lowest-direct" in words for words in night.of("uv")] == [True]

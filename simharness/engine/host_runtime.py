@@ -388,7 +388,7 @@ class HostRuntime:
             elif kind is Halt:
                 self._halt(peer, recv_halted=in_recv and peer.ticked)
             elif kind is Answer:
-                self._answer(peer, action)
+                self._answer(peer, action)  # type: ignore[arg-type]  # as above
             else:
                 self._abort("unknown-action", f"{shown(action)} is not an action of §4.6", peer)
 
@@ -400,8 +400,8 @@ class HostRuntime:
         command = Command(number, given.call, from_file(given.key), from_file(given.argument))
         self._deliver_envelope(peer, command, (self._now_ns, 0, MUTATE, peer, peer.instance, command))
 
-    def _answer(self, peer: PeerState, answer: Any) -> None:
-        """Record an `Answer`. It has no type here, so that a compiled build reports wrong fields as below."""
+    def _answer(self, peer: PeerState, answer: Answer) -> None:
+        """Record an `Answer`."""
         if type(answer.id) is not int or self._commanded.get(answer.id) != peer.id:
             self._abort("unknown-command", f"answers the command {shown(answer.id)}, which it was not given", peer)
         if answer.outcome not in ("ok", "fail", "unknown"):
@@ -503,8 +503,8 @@ class HostRuntime:
         if target is peer:
             self._abort("self-send", "a host may not send to itself", peer)
         now_ns = self._now_ns
-        codec: Any = peer.codec  # without types, so that a compiled build reports wrong ones as below
-        wire: Any = send.wire or codec.encode(send.message)
+        codec = peer.codec
+        wire = send.wire or codec.encode(send.message)
         tag, payload = wire.tag, wire.payload
         overhead = codec.frame_overhead(tag)
         if type(payload) is not bytes or type(overhead) is not int or overhead < 0:

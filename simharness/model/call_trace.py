@@ -9,7 +9,6 @@ import msgspec
 from simharness.model.host import Wire
 from simharness.model.interactions import Effect
 from simharness.model.kind import Kind
-from simharness.model.native import Fields
 from simharness.model.safe_repr import describe_exception, shown
 from simharness.model.scenario import Scenario
 
@@ -80,7 +79,7 @@ class Reading(NamedTuple):
     """Whether it closes or resets its connection."""
 
 
-class Message(Fields):
+class Message(msgspec.Struct, gc=False):
     """One message, from its sending to its arrival or loss."""
 
     source: str

@@ -2,8 +2,9 @@
 
 from typing import Any, Literal, NamedTuple
 
+import msgspec
+
 from simharness.model.links import NO_DELAY, Delay
-from simharness.model.native import Fields
 
 DropReason = Literal[
     "no_route",
@@ -21,7 +22,7 @@ LostReason = Literal["host_halted", "host_killed", "partition", "relay_down", "r
 """Why a message in flight was lost (`DropOnDelivery`)."""
 
 
-class Notice(Fields):
+class Notice(msgspec.Struct, gc=False):
     """A network event that hosts do not see (§4.7): one future or past record of the bundle.
 
     If `at_ns` is in the future, the engine queues the notice and writes it at that time unless it was cancelled (ruling E3). Only
@@ -38,7 +39,7 @@ class Notice(Fields):
     relay_delta: int = 0
 
 
-class Arrive(Fields):
+class Arrive(msgspec.Struct, gc=False):
     """The message is on its way. `message_id` rises with every send accepted for routing.
 
     `duplicate` is the result for the second copy of the message, if there was one (`DuplicateBurst`). The copy has a separate id,
@@ -53,7 +54,7 @@ class Arrive(Fields):
     is_copy: bool = False
 
 
-class Drop(Fields):
+class Drop(msgspec.Struct, gc=False):
     """The message was refused. If a relay has seen it, `message_id` can cancel the relay's notices; else it is -1."""
 
     reason: DropReason

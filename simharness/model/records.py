@@ -2,10 +2,11 @@
 
 from typing import Any, Final
 
+import msgspec
+
 from simharness.model.host import Wire
 from simharness.model.kind import Kind
 from simharness.model.mutations import Mutation, as_table
-from simharness.model.native import Fields
 from simharness.model.scenario import Scenario
 
 CALL_INTERRUPTED: Final = "CallInterrupted"
@@ -31,7 +32,7 @@ ENGINE_EVENTS: Final = (
 """The event kinds that hosts do not record: those of the engine, the network and mutations."""
 
 
-class EventRecord(Fields):
+class EventRecord(msgspec.Struct, gc=False):
     """One event line. `sequence` is the run-wide order of emission; it orders the lines of one instant and is not written."""
 
     virtual_time_ns: int
@@ -41,7 +42,7 @@ class EventRecord(Fields):
     event: dict[str, Any]
 
 
-class SnapshotRecord(Fields):
+class SnapshotRecord(msgspec.Struct, gc=False):
     """One host's snapshot: `snapshot` is the host's own JSON object."""
 
     virtual_time_ns: int
@@ -51,7 +52,7 @@ class SnapshotRecord(Fields):
     snapshot: bytes
 
 
-class MutationRecord(Fields):
+class MutationRecord(msgspec.Struct, gc=False):
     """A mutation that was applied; it reads like an event with `kind_tag` "mutation" and no host."""
 
     virtual_time_ns: int

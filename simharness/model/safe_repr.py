@@ -110,14 +110,10 @@ def responsible_frame(error: BaseException) -> "FrameSummary | None":
 
 
 def frames_of(error: BaseException) -> "list[FrameSummary]":
-    """Return the frames of an exception. Compiled modules give relative file names; these become absolute too."""
+    """Return the frames of an exception."""
     from traceback import extract_tb  # noqa: PLC0415  # slow to import, and needed only here
 
-    frames = extract_tb(error.__traceback__)
-    for frame in frames:
-        if frame.filename.startswith("simharness/"):
-            frame.filename = _HARNESS + frame.filename.removeprefix("simharness/")
-    return frames
+    return extract_tb(error.__traceback__)
 
 
 def _is_standard(file: str) -> bool:

@@ -5,18 +5,19 @@ Meshes are never expanded in memory: a full mesh of a thousand peers takes one e
 
 from collections.abc import Iterable, Iterator
 
+import msgspec
+
 from simharness.model.links import LinkPolicy, LinkRef
-from simharness.model.native import Fields
 from simharness.model.scenario import MeshDecl, Scenario
 
 
-class DirectRoute(Fields):
+class DirectRoute(msgspec.Struct, gc=False):
     """A route of one leg."""
 
     policy: LinkPolicy
 
 
-class RelayedRoute(Fields):
+class RelayedRoute(msgspec.Struct, gc=False):
     """A route of two legs, `source -> relay` and `relay -> target`."""
 
     relay: str

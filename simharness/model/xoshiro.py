@@ -4,18 +4,9 @@ from typing import Final
 
 from siphash24 import siphash24
 
-from simharness.model.native import i64
 from simharness.model.units import U64_MAX
 
-
-def _all_bits(one: i64) -> i64:
-    return (one << 63 << 1) - 1
-
-
-_WRAP: Final[i64] = _all_bits(1)
-"""Cuts a word to 64 bits. Compiled words are signed and wrap by themselves: it is -1 there, and right shifts need a mask."""
 _LOW_32: Final = (1 << 32) - 1
-_LOW_45: Final = (1 << 45) - 1
 _KEY: Final = (0x0123456789ABCDEF).to_bytes(8, "little") + (0xFEDCBA9876543210).to_bytes(8, "little")
 
 
@@ -25,11 +16,7 @@ def siphash(message: bytes, key: bytes = _KEY) -> int:
     return signed & U64_MAX
 
 
-def _word(value: int) -> i64:
-    return i64(value >> 32) << 32 | i64(value & _LOW_32)
-
-
-def _upper_half(b: i64) -> int:
+def _upper_half(b: int) -> int:
     """Return the upper 32 bits of the draw from the second word of the state; see `Stream._next`."""
     return ((b * (5 * 128 * 9) + ((b * 5 >> 57) & 127) * 9) >> 32) & _LOW_32
 
@@ -51,7 +38,7 @@ class Stream:
 
     __slots__ = ("_a", "_b", "_c", "_d")
 
-    def __init__(self, address: bytes = b"") -> None:  # `copy` and `pickle` call a compiled class without arguments
+    def __init__(self, address: bytes) -> None:
         self.reset(address)
 
     def reset(self, address: bytes) -> None:
@@ -59,10 +46,10 @@ class Stream:
 
         :meta private:
         """
-        self._a: i64 = _word(siphash(address))
-        self._b: i64 = _word(siphash(address + b"\x01"))
-        self._c: i64 = _word(siphash(address + b"\x02"))
-        self._d: i64 = _word(siphash(address + b"\x03"))
+        self._a = siphash(address)
+        self._b = siphash(address + b"\x01")
+        self._c = siphash(address + b"\x02")
+        self._d = siphash(address + b"\x03")
         if not (self._a | self._b | self._c | self._d):
             self._a = 1  # the all-zero state is a fixed point of the generator
 
@@ -72,21 +59,21 @@ class Stream:
 
         :meta private:
         """
-        return int(self._a) & U64_MAX, int(self._b) & U64_MAX, int(self._c) & U64_MAX, int(self._d) & U64_MAX
+        return self._a, self._b, self._c, self._d
 
-    def _next(self) -> i64:
+    def _next(self) -> int:
         """Return a number whose lowest 64 bits are the next draw."""
         b = self._b
         c, d = self._c ^ self._a, self._d ^ b
         self._a ^= d
         self._b = b ^ c
-        self._c = c ^ ((b << 17) & _WRAP)
-        self._d = ((d << 45) | ((d >> 19) & _LOW_45)) & _WRAP
+        self._c = c ^ ((b << 17) & U64_MAX)
+        self._d = ((d << 45) | (d >> 19)) & U64_MAX
         return b * (5 * 128 * 9) + ((b * 5 >> 57) & 127) * 9  # 9 times `5 b` rotated by 7
 
     def u64(self) -> int:
         """Draw 64 bits."""
-        return int(self._next()) & U64_MAX
+        return self._next() & U64_MAX
 
     def u32(self) -> int:
         """Draw the upper 32 of 64 bits."""
@@ -107,13 +94,13 @@ class Stream:
         a, b = self._a, self._b
         c, d = self._c ^ a, self._d ^ b
         draw1 = _upper_half(b) if first else 0
-        a, b, c = a ^ d, b ^ c, c ^ ((b << 17) & _WRAP)
-        c, d = c ^ a, (((d << 45) & _WRAP) | ((d >> 19) & _LOW_45)) ^ b
+        a, b, c = a ^ d, b ^ c, c ^ ((b << 17) & U64_MAX)
+        c, d = c ^ a, (((d << 45) & U64_MAX) | (d >> 19)) ^ b
         draw2 = _upper_half(b)
-        a, b, c = a ^ d, b ^ c, c ^ ((b << 17) & _WRAP)
-        c, d = c ^ a, (((d << 45) & _WRAP) | ((d >> 19) & _LOW_45)) ^ b
-        self._a, self._b, self._c = a ^ d, b ^ c, c ^ ((b << 17) & _WRAP)
-        self._d = ((d << 45) & _WRAP) | ((d >> 19) & _LOW_45)
+        a, b, c = a ^ d, b ^ c, c ^ ((b << 17) & U64_MAX)
+        c, d = c ^ a, (((d << 45) & U64_MAX) | (d >> 19)) ^ b
+        self._a, self._b, self._c = a ^ d, b ^ c, c ^ ((b << 17) & U64_MAX)
+        self._d = ((d << 45) & U64_MAX) | (d >> 19)
         return draw1, draw2, _upper_half(b) if third else 0
 
     def below(self, bound: int) -> int:

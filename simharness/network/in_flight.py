@@ -3,12 +3,12 @@
 from collections.abc import Callable
 from typing import Final
 
-from simharness.model.native import Fields
+import msgspec
 
 _FEW: Final = 16
 
 
-class InFlight(Fields):
+class InFlight(msgspec.Struct, gc=False):
     """A delivery that is scheduled but has not arrived."""
 
     at_ns: int

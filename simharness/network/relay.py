@@ -2,9 +2,10 @@
 
 from typing import Final
 
+import msgspec
+
 from simharness.model.links import RelayDecl
 from simharness.model.mutations import RelayCapacityChange
-from simharness.model.native import Fields
 from simharness.model.units import transmission_ns
 from simharness.network.queues import Occupancy, Tail
 
@@ -13,7 +14,7 @@ _FOR_GOOD: Final = 1 << 64
 """Later than every virtual time."""
 
 
-class Slot(Fields):
+class Slot(msgspec.Struct, gc=False):
     """The times of one message at a relay. `cold_start_ns` is part of the span from ingress end to egress end."""
 
     ingress_end_ns: int

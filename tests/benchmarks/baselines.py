@@ -14,7 +14,7 @@ PERIOD_NS, PAYLOAD = 10_000_000, 64
 
 
 class PlainStream:
-    """The random numbers of the baselines. It is a copy, so that a faster or compiled `Stream` does not change them."""
+    """The random numbers of the baselines. It is a copy, so that a faster `Stream` does not change them."""
 
     __slots__ = ("_a", "_b", "_c", "_d")
 

@@ -1,4 +1,4 @@
-"""The speed of one tree against another, such as an older commit or a compiled build.
+"""The speed of one tree against another, such as an older commit.
 
 `python -m tests.benchmarks.two_trees OLD NEW [WORK...]` takes two folders that each hold `simharness/`, `tests/` and `scenarios/`.
 Both work at the same time on one core, so a machine whose speed varies slows both alike. It needs Linux.

@@ -22,10 +22,6 @@ SYNC_INTERVALS: Final = 10
 """Probe intervals between two rounds of anti-entropy."""
 
 
-class Fields(msgspec.Struct, gc=False):
-    """A few named values. The compiled build makes each subclass a native class, so pass them to no function of msgspec."""
-
-
 class Bug(StrEnum):
     """A faulty rule that can be enabled: from the deployed version, or planted for tests. `bugs.py` has their code."""
 

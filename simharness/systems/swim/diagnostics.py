@@ -2,14 +2,15 @@
 
 from typing import Literal
 
-from simharness.systems.swim.config import Fields
+import msgspec
+
 from simharness.systems.swim.ids import NodeId
 
 ProbeKind = Literal["direct", "indirect"]
 Reason = Literal["ping-received", "join-request", "join-response", "gossip", "probe-timeout", "suspicion-timeout"]
 
 
-class Transition(Fields):
+class Transition(msgspec.Struct, gc=False):
     """The state of `peer` changed. `incarnation` is the incarnation of the entry after the change."""
 
     peer: NodeId
@@ -19,7 +20,7 @@ class Transition(Fields):
     incarnation: int
 
 
-class ProbeSent(Fields):
+class ProbeSent(msgspec.Struct, gc=False):
     """A Ping of the probe was sent, or one PingReq to a relay. The Ping of a re-probe of a Dead peer never gets a result."""
 
     target: NodeId
@@ -27,7 +28,7 @@ class ProbeSent(Fields):
     probe_kind: ProbeKind
 
 
-class ProbeAcked(Fields):
+class ProbeAcked(msgspec.Struct, gc=False):
     """An ack matched the open probe."""
 
     target: NodeId
@@ -35,7 +36,7 @@ class ProbeAcked(Fields):
     probe_kind: ProbeKind
 
 
-class ProbeTimedOut(Fields):
+class ProbeTimedOut(msgspec.Struct, gc=False):
     """A phase of the open probe expired. If it was the indirect phase, the probe failed."""
 
     target: NodeId
@@ -44,7 +45,7 @@ class ProbeTimedOut(Fields):
     budget_ticks: int
 
 
-class GossipReceived(Fields):
+class GossipReceived(msgspec.Struct, gc=False):
     """A message with gossip arrived. `payload_bytes` counts the membership part."""
 
     source: NodeId
@@ -52,7 +53,7 @@ class GossipReceived(Fields):
     item_count: int
 
 
-class IncarnationBumped(Fields):
+class IncarnationBumped(msgspec.Struct, gc=False):
     """A claim about this node was refuted."""
 
     before: int
@@ -62,7 +63,7 @@ class IncarnationBumped(Fields):
     claimed_by: NodeId
 
 
-class InputRefused(Fields):
+class InputRefused(msgspec.Struct, gc=False):
     """A received message or claim was refused, and none of it was applied."""
 
     component: str

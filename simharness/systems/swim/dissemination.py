@@ -2,7 +2,8 @@
 
 from typing import Final
 
-from simharness.systems.swim.config import Fields
+import msgspec
+
 from simharness.systems.swim.ids import NodeId
 from simharness.systems.swim.members import MemberState
 from simharness.systems.swim.wire import nested_cost, update_json
@@ -16,7 +17,7 @@ def transmit_budget(multiplier: int, cluster_size: int) -> int:
     return multiplier * (max(cluster_size, 2) - 1).bit_length()
 
 
-class Update(Fields):
+class Update(msgspec.Struct, gc=False):
     """A queued update, and the number of messages that still carry it."""
 
     node: NodeId

@@ -89,8 +89,6 @@ def _gossip(blob: bytes, name: Callable[[NodeId], str]) -> str:
 
 
 def _value(value: Any, name: Callable[[NodeId], str]) -> str:
-    if type(value) is int:  # most fields; `case int()` would make a bool a number in the compiled build
-        return str(value)
     match value:
         case Record(node, state, incarnation):
             return f"{name(node)} {STATE_NAMES[state]} {incarnation}"

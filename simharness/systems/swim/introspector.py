@@ -4,9 +4,10 @@ from collections import deque
 from functools import lru_cache
 from typing import Final
 
+import msgspec
 import orjson
 
-from simharness.systems.swim.config import Fields, SwimConfig
+from simharness.systems.swim.config import SwimConfig
 from simharness.systems.swim.ids import Directory, NodeId
 from simharness.systems.swim.members import STATE_NAMES, MemberList, MemberState
 from simharness.systems.swim.names import Metadata
@@ -17,7 +18,7 @@ RING: Final = 64
 _NS_PER_MS: Final = 1_000_000
 
 
-class _Contact(Fields):
+class _Contact(msgspec.Struct, gc=False):
     """When a peer was last pinged and last heard, and since when it is suspected. In ns; None if never, or if not suspected."""
 
     ping_sent_ns: int | None = None

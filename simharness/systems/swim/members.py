@@ -5,7 +5,9 @@ from collections.abc import Callable, Container, Iterable, Iterator
 from enum import IntEnum
 from typing import Final
 
-from simharness.systems.swim.config import MAX_INCARNATION, Fields
+import msgspec
+
+from simharness.systems.swim.config import MAX_INCARNATION
 from simharness.systems.swim.ids import NodeId
 
 
@@ -21,7 +23,7 @@ STATE_NAMES: Final = ("Alive", "Suspect", "Dead")
 """Spelling in messages and diagnostics, by `MemberState`."""
 
 
-class Member(Fields):
+class Member(msgspec.Struct, gc=False):
     """One entry. It never changes, so equal entries can be one object: a thousand nodes hold a thousand entries each."""
 
     state: MemberState

@@ -1,4 +1,4 @@
-"""The JSON forms that `wire` decodes. They have their own module because a compiled one loses the constraints in annotations."""
+"""The JSON forms that `wire` decodes."""
 
 from typing import Annotated, Final, Literal
 

@@ -6,7 +6,6 @@ from typing import Final
 
 import msgspec
 
-from simharness.systems.swim.config import Fields
 from simharness.systems.swim.ids import ID_BYTES, Directory, NodeId
 from simharness.systems.swim.members import MemberState
 from simharness.systems.swim.messages import MetadataEntry, NameEntry, Record
@@ -25,7 +24,7 @@ def describe(value: object, directory: Directory) -> str:
         return value.name.title()
     if isinstance(value, Claim | Record | NameEntry | MetadataEntry | Sent):
         return _entry(value, directory)
-    if isinstance(value, msgspec.Struct | Fields):
+    if isinstance(value, msgspec.Struct):
         return f"{type(value).__name__}({', '.join(_fields(value, directory))})"
     if isinstance(value, Collection) and not isinstance(value, str):
         items = [describe(item, directory) for item in (value.items() if isinstance(value, dict) else value)]

@@ -73,8 +73,6 @@ def test_a_wrong_line_breaks_its_rule(rule: Rule, monkeypatch: pytest.MonkeyPatc
     """The first broken rule names the cause."""
     part, method, right, wrong = WRONG_LINES[rule]
     function = getattr(part, method)
-    if not inspect.isfunction(function):
-        pytest.skip("the compiled build has no source to change")
     source = textwrap.dedent(inspect.getsource(function))
     assert source.count(right) == 1
     scope = dict(function.__globals__)
