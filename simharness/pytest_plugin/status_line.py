@@ -45,7 +45,9 @@ class StatusLine:
             if self._take_turn(_SECONDS_PER_LINE):
                 self.announce(status)
         elif not self._is_worker or self._take_turn(1):  # else the line would flicker between tests
-            line = _CLEAR + without_controls(status).partition("\n")[0][: self._console.width - 1]
+            with self._stream():  # pytest's capture hides the size of the terminal
+                width = self._console.width
+            line = _CLEAR + without_controls(status).partition("\n")[0][: width - 1]
             self._write(_BELOW.format(line) if self._is_worker else line)
 
     def announce(self, text: str) -> None:
