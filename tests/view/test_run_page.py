@@ -5,7 +5,13 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
 
+import simharness as sim
+from simharness.model.units import NS_PER_S
+from simharness.registry import Kinds
+from simharness.view.run_page import draw_run
+from simharness.view.run_view import FailedCheck, record_run
 from tests.chromium import Visit
 from tests.cli.support import BREAKS, Terminal
 from tests.documents import ROOT
@@ -51,6 +57,22 @@ def test_the_page_of_a_failure(simharness: Terminal, visit: Visit) -> None:
     assert visit.complaints == []
 
 
+@pytest.mark.parametrize("seconds", [3, 20])
+def test_the_diagram_opens_on_the_span_from_the_fault_to_the_failure(
+    visit: Visit, tmp_path: Path, seconds: int
+) -> None:
+    """Also if the span has too many messages to draw."""
+    crash = sim.mutations.Restart(at_ns=NS_PER_S, peers=("a",), down_ns=NS_PER_S // 10)
+    scenario = sim.load(ROOT / "scenarios/raft/healthy.toml")
+    run, _ = record_run(replace(scenario, duration_ns=(seconds + 9) * NS_PER_S, mutations=(crash,)), Kinds(), "")
+    run = run._replace(failures=[FailedCheck("late", "", seconds * NS_PER_S, [])])
+    tmp_path.joinpath("x.html").write_text(draw_run(run, Kinds()), "utf-8")
+    visit.open(tmp_path / "x.html")
+    box, fault, failure = (visit.page.locator(name).first.bounding_box() for name in (".diagram", ".band", ".failed"))
+    assert 0 < (fault["x"] - box["x"]) / box["width"] < 0.4 < (failure["x"] - box["x"]) / box["width"] < 1
+    assert visit.complaints == []
+
+
 def test_a_reader_zooms_and_scrolls_through_a_long_run(simharness: Terminal, visit: Visit) -> None:
     """Buttons, keys and the wheel zoom at the pointer. What comes into sight is drawn, and what is too small is not."""
     assert (
@@ -67,7 +89,7 @@ def test_a_reader_zooms_and_scrolls_through_a_long_run(simharness: Terminal, vis
         return float(page.locator(".span").get_attribute("width"))
 
     def wheel(delta: int) -> None:
-        page.locator(".together").dispatch_event("wheel", {"ctrlKey": True, "deltaY": delta, "clientX": 200})
+        page.locator(".diagram").dispatch_event("wheel", {"ctrlKey": True, "deltaY": delta, "clientX": 200})
 
     page.click("#whole")
     page.wait_for_function("!document.querySelector('.part g[data-rank]')")
@@ -77,7 +99,7 @@ def test_a_reader_zooms_and_scrolls_through_a_long_run(simharness: Terminal, vis
         page.click("#closer")
     drawn.first.wait_for(state="attached")
     assert max(times()) - min(times()) < 2
-    page.evaluate("document.querySelector('.together').scrollLeft = 1e9")
+    page.evaluate("document.querySelector('.diagram').scrollLeft = 1e9")
     page.wait_for_function(
         "[...document.querySelectorAll('.part title')].some((each) => each.textContent.includes('sent 59.9'))"
     )
@@ -89,23 +111,8 @@ def test_a_reader_zooms_and_scrolls_through_a_long_run(simharness: Terminal, vis
     for _ in range(3):
         page.click("#closer")
     seen = width()
-    page.locator(".together").press("-")
+    page.locator(".diagram").press("-")
     assert width() < seen
     wheel(-600)
     assert width() > seen
-    assert visit.complaints == []
-
-
-def test_two_runs_zoom_and_scroll_together(simharness: Terminal, visit: Visit) -> None:
-    """The first difference is in sight in both pictures, also after zooming."""
-    file = str(ROOT / "scenarios/raft/forgotten_vote.toml")
-    assert simharness("view", file, "--without", "b: down", "--out", "x.html").code == 0
-    visit.open(Path("x.html").resolve())
-    places = "[...document.querySelectorAll('.differs')].map((each) => Math.round(each.getBoundingClientRect().left))"
-    for _ in range(3):
-        one, two = visit.page.evaluate(places)
-        assert one == two
-        assert 0 < one < visit.page.viewport_size["width"]
-        visit.page.click("#closer")
-    assert visit.page.evaluate("document.documentElement.scrollWidth") <= visit.page.viewport_size["width"]
     assert visit.complaints == []
