@@ -15,7 +15,8 @@ from simharness.pytest_plugin import artefacts
 from simharness.pytest_plugin.reports import Reports
 from simharness.pytest_plugin.status_line import StatusLine
 from simharness.search.failures import Failure, folder
-from simharness.search.session_options import Observer, PropertyStats, Session
+from simharness.search.result import SearchResult
+from simharness.search.session_options import Observer, Session
 from simharness.shrink.causes import is_cause
 
 if TYPE_CHECKING:
@@ -58,7 +59,7 @@ class TerminalObserver(Observer):
         end = real_seconds() - setting.waited_ms // 1000 + seconds
         return lambda: real_seconds() - setting.waited_ms // 1000 >= end
 
-    def searching(self, name: str, max_examples: int, stats: PropertyStats) -> None:
+    def searching(self, name: str, max_examples: int, stats: SearchResult) -> None:
         """Show how many examples ran, and the rarest events that they reached."""
         seen = {
             name.removeprefix("event:"): count for name, count in stats.counters.items() if name.startswith("event:")

@@ -25,7 +25,7 @@ from simharness.scenario.loader import loads
 from simharness.search.coverage import count
 from simharness.search.failures import SNAPSHOT_DIFFERS, Failure, of_verdicts
 from simharness.search.goals import Goal, Goals
-from simharness.search.session_options import PropertyStats
+from simharness.search.result import SearchResult
 from simharness.search.vacuity import add_goals, goals_of_run
 from simharness.shrink.signature import abort_label
 
@@ -214,12 +214,13 @@ def abort_failure(abort: EngineAbort, scenario: Scenario, *, test_id: str, limit
     )
 
 
-def add_to_stats(stats: PropertyStats, seed: int, result: ExampleResult) -> None:
+def add_to_stats(stats: SearchResult, seed: int, result: ExampleResult) -> None:
     """Add one run to the stats of its property: a row for each verdict, the outcomes, the counters."""
     for verdict in result.verdicts:
         stats.outcomes[verdict.outcome] += 1
         stats.rows.append(compact({"example": stats.examples, "seed": seed, **verdict.as_json()}))
     stats.counters.update(result.counters)
+    stats.failing_examples += result.failure is not None
     add_goals(stats.goals, result.goals)
     if result.failure is not None and worst_outcome(result.verdicts) != "Fail":  # an abort, or lost determinism
         stats.outcomes["Fail"] += 1

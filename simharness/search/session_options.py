@@ -1,6 +1,5 @@
 """The options and results of one test session. The pytest plugin sets it, and `current` returns it."""
 
-from collections import Counter
 from collections.abc import Callable, Hashable, Iterator, Mapping
 from contextlib import AbstractContextManager, contextmanager, nullcontext
 from contextvars import ContextVar
@@ -12,13 +11,13 @@ from hypothesis import Phase, settings
 
 from simharness.draws._hypothesis import ANY_SPEED
 from simharness.model.rng import siphash
-from simharness.model.snapshots import SnapshotUse
 from simharness.overrides import Overrides
 from simharness.registry import KINDS
-from simharness.search.site_list import SiteList
+from simharness.search.result import SearchResult
 
 if TYPE_CHECKING:
-    from simharness.search.goals import Goals
+    from pathlib import Path
+
     from simharness.workers import Workers
 
 
@@ -88,7 +87,8 @@ class Options(msgspec.Struct, frozen=True, kw_only=True):
     """A service test runs until its list of single faults is done. `seconds` and `examples` are then upper limits."""
     keep_going: bool = False
     """Go on after a failure, and report each distinct one."""
-    coverage: bool = False
+    fail_unreached: bool = False
+    """A search is Inconclusive if a required fault or event never occurs."""
     overrides: Overrides = Overrides()
     """`--bug` and `--sim-option`."""
     seed: int | str | None = None
@@ -123,69 +123,36 @@ class Options(msgspec.Struct, frozen=True, kw_only=True):
         return words + self.overrides.words("--sim-option")
 
 
-class PropertyStats:
-    """The results of one property: examples, verdicts, counters, and the failures of its latest search."""
+class Caller(msgspec.Struct, frozen=True, kw_only=True):
+    """What a search needs to know about the pytest test that starts it."""
 
-    def __init__(self) -> None:
-        self.examples = 0
-        self.reruns = 0
-        self.outcomes: Counter[str] = Counter()
-        self.counters: Counter[str] = Counter()
-        self.injected: set[str] = set()
-        """The kinds of faults in the scenarios of the examples, with or without an effect."""
-        self.goals: Goals = {}
-        """The goals of the examples, and whether one has reached each; see `vacuity`."""
-        self.sites = SiteList()
-        """For a service test: the single faults that the search has found and tried."""
-        self.rows: list[bytes] = []
-        self.bounded: dict[str, tuple[tuple[str, ...], bool]] = {}
-        """Event kinds that a Pass has limited, each with the kinds that hosts declare and whether that list is complete."""
-        self.failures: dict[int, Any] = {}
-        """Each distinct `Failure` by its number; see `distinct_failures`."""
-        self.failed_examples: dict[int, int] = {}
-        """The number of the failure of each failing example, by the number of the example."""
-        self.virtual_ns = 0
-        """The virtual time of all examples."""
-        self.records = 0
-        """The records of all examples."""
-        self.largest: tuple[int, Any] = 0, None
-        """The most records of one example, and its `Scenario`."""
-        self.abandoned = 0
-        """The examples that `assume` has ended."""
-        self.runtime = ""
-        """For a service test: the runtime that was chosen for it, and why."""
-        self.left_out = ""
-        """Why no example was compared between processes, if that is so."""
-        self.notes: list[str] = []
-        """Lines about known failures whose scenario file did not run, about an example that was stopped, and about snapshots."""
-        self.reused = 0
-        """The examples that began from the snapshot of an earlier one."""
-        self.not_copied = ""
-        """The first reason why a start had no snapshot."""
-
-    def add_snapshot_use(self, use: SnapshotUse) -> bool:
-        """Count an example. Return whether it is the first that has reused a snapshot: a cold run must confirm that one."""
-        if use.not_copied and not self.not_copied:
-            self.not_copied = use.not_copied
-            self.notes.append(f"examples are slower, because a snapshot of the start was refused: {use.not_copied}")
-        self.reused += use.is_reused
-        return use.is_reused and self.reused == 1
-
-    def start_sites(self) -> SiteList:
-        """Begin a new list and return it. One test may run the same search twice, and no list carries over."""
-        self.sites = SiteList()
-        return self.sites
+    root: "Path"
+    """The root directory of the project, which has the known failures."""
+    key: str
+    """Identifies the search in later sessions."""
+    fixtures: tuple[str, ...]
+    """The test's own fixtures. A new process would run without them."""
+    compares_processes: bool
 
 
 class Observer:
     """Is notified of the progress of a property. This one does nothing."""
+
+    known: Any = None
+    """The `KnownFailures` of the running search, so that a failure can be stored as soon as it is found."""
+
+    def announce(self, text: str) -> None:
+        """Show a line at once."""
+
+    def comparing(self, name: str) -> None:
+        """Handle the start of a comparison between new processes."""
 
     def stopwatch(self, seconds: int) -> Callable[[], bool]:
         """Return a function that tells whether this time has passed. This observer has no clock, so it always has."""
         del seconds
         return lambda: True
 
-    def searching(self, name: str, max_examples: int, stats: PropertyStats) -> None:
+    def searching(self, name: str, max_examples: int, stats: SearchResult) -> None:
         """Handle the end of one example."""
 
     def found(self, failure: Any) -> None:
@@ -208,7 +175,7 @@ class Observer:
 
 
 class Session:
-    """One session: its options, the host kinds it knows, and a stats for each property."""
+    """One session: its options, the host kinds it knows, and the result of each search."""
 
     def __init__(self, options: Options) -> None:
         self.options = options
@@ -216,8 +183,8 @@ class Session:
         self.known_file = ""
         """The file in which the running search remembers its failure, as a report names it; empty if it has none."""
         self.observer = Observer()
-        self.around_search: Callable[[Any], AbstractContextManager[object]] = nullcontext
-        """Encloses each search. Under pytest it runs known failures first, and refuses a vacuous Pass afterwards."""
+        self.around_search: Callable[[Any], AbstractContextManager[Caller | None]] = lambda _: nullcontext()
+        """Encloses each search. pytest shows its progress there, and fails the test if the verdict is Inconclusive."""
         self.test_id = ""
         """Node id of the running test, if pytest runs it."""
         self.expects: Callable[[Exception], bool] | None = None
@@ -226,7 +193,7 @@ class Session:
         """The bugs and options that the running test has set in a peer, as indices of `Overrides.settings`."""
         self.checked_starts: set[tuple[Hashable, bool]] = set()
         """Starts of several searches that have had a second run, each with whether the first run has reused a snapshot."""
-        self._by_name: dict[str, dict[str, PropertyStats]] = {}
+        self._results: dict[str, list[SearchResult]] = {}
 
     @cached_property
     def workers(self) -> "Workers":
@@ -235,17 +202,22 @@ class Session:
 
         return Workers(self.options.jobs)
 
-    def stats(self, name: str) -> PropertyStats:
-        """Return the stats of a property in the running test."""
-        return self._by_name.setdefault(self.test_id, {}).setdefault(name, PropertyStats())
+    def begin_result(self, name: str) -> SearchResult:
+        """Add the result of a new search to the running test. A test may search several times under one name."""
+        self._results.setdefault(self.test_id, []).append(result := SearchResult(name))
+        return result
 
-    def open_stats(self) -> dict[str, PropertyStats]:
-        """Return the statistics of the running test, by property name."""
-        return self._by_name.get(self.test_id, {})
+    def stats(self, name: str) -> SearchResult:
+        """Return the result of the running test's latest search with this name."""
+        return next((result for result in self.results()[::-1] if result.name == name), None) or self.begin_result(name)
 
-    def close_test(self) -> dict[str, PropertyStats]:
-        """Remove and return the statistics of the running test, by property name."""
-        return self._by_name.pop(self.test_id, {})
+    def results(self) -> list[SearchResult]:
+        """Return the results of the running test."""
+        return self._results.get(self.test_id, [])
+
+    def close_test(self) -> list[SearchResult]:
+        """Remove and return the results of the running test."""
+        return self._results.pop(self.test_id, [])
 
     @property
     def root(self) -> str:

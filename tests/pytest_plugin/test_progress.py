@@ -15,7 +15,8 @@ from simharness import meshes, mutations
 from simharness.pytest_plugin import status_line
 from simharness.pytest_plugin.progress import TerminalObserver
 from simharness.search.failures import Failure, folder
-from simharness.search.session_options import Options, PropertyStats, Session
+from simharness.search.result import SearchResult
+from simharness.search.session_options import Options, Session
 
 
 class Screen(io.StringIO):
@@ -38,7 +39,7 @@ def test_progress_is_shown(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, is_t
     session = Session(Options(seed=1, directory=str(tmp_path)))
     config: Any = SimpleNamespace(pluginmanager=SimpleNamespace(getplugin=lambda _: None))
     observer = TerminalObserver(config, session)
-    stats = PropertyStats()
+    stats = SearchResult()
     stats.examples, stats.virtual_ns = 7, 9_000_000_000
     stats.counters.update({"event:Voted": 5, "event:BecameLeader": 2, "event:CacheStateChange": 1, "partition": 1})
     scenario = find(meshes("echo", peers=2), lambda _: True)

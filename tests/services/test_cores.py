@@ -1,22 +1,26 @@
 """A search and its shrink have one result on any number of cores (ruling SV12)."""
 
 import os
+import re
+from itertools import takewhile
 from pathlib import Path
 from typing import NamedTuple
 
 import pytest
 
-from simharness.pytest_plugin.site_summary import summarize_sites
+from simharness.cli.main import main
 from simharness.registry import KINDS
 from simharness.run import simulate
 from simharness.scenario.emit import emit
 from simharness.search import session_options
 from simharness.search.failures import PropertyFailedError
+from simharness.search.fault_coverage import fault_coverage
+from simharness.search.process_comparison import Comparison
 from simharness.search.site_list import SiteList
 from simharness.services.planner import Planner
-from simharness.services.sweep_rounds import decode_plan
 from simharness.sweep.row_file import RowFile
 from simharness.sweep.run_seeds import Task, rows
+from simharness.sweep.target import Totals
 from simharness.workers import Workers, available_cores
 from tests.services.apps import planned, prepared
 from tests.services.test_fault_plan import findings_of, request
@@ -52,7 +56,7 @@ def test_two_cores_find_and_shrink_what_one_does(from_workers: list[str], monkey
 
 
 @pytest.mark.slow
-def test_a_sweep_follows_the_list_alike_on_one_core_on_two_and_when_resumed(tmp_path: Path) -> None:
+def test_a_seed_has_one_result_in_pytest_on_one_core_on_two_on_dask_and_when_resumed(tmp_path: Path) -> None:
     """SV14."""
     task, path = Task("tests.services.apps.planned::reads_again"), tmp_path / "rows.ndjson"
     target, whole = task.load(), list(rows(task, range(8), jobs=1))
@@ -61,6 +65,46 @@ def test_a_sweep_follows_the_list_alike_on_one_core_on_two_and_when_resumed(tmp_
     for count, jobs in ((2, 1), (8, 2)):
         with RowFile(path, task.header()) as file:
             assert list(rows(task, range(count), jobs, file)) == whole[:count]
+    with session_options.using(session_options.Options(seed=0, examples=8)) as session:
+        planned.reads_again()
+        result = session.stats("reads_again")
+    assert (Totals(whole).counters[""], target.fault_coverage()) == (result.counters, [fault_coverage(result.sites)])
+    pytest.importorskip("distributed")
+    assert list(rows(task, range(8), jobs=2, dask="")) == whole
+
+
+@pytest.mark.slow
+def test_a_sweep_names_the_failed_assertion_and_the_fault_coverage(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("simharness.cli.sweep_command.SWEEPS", tmp_path)
+    monkeypatch.setattr("simharness.cli.sweep_command._compare_processes", lambda *_: Comparison())
+    words, file = ["sweep", "tests.services.apps.planned::sells_two_seats", "--seeds=0..5"], str(tmp_path / "rows")
+    for more in (["--jobs=1", "--out", file], ["--merge", file]):
+        assert main([*words, *more]) == 1
+        out = capsys.readouterr().out
+        assert re.search(r"(?s)tried +5 examples.* single faults.*first +seed \d: [^\n]*assert 1 == 2", out), out
+
+
+def test_a_sweep_that_rejects_each_example_is_inconclusive() -> None:
+    totals = Totals(rows(Task("tests.services.apps.cases::rejects_all"), range(2), jobs=1))
+    assert (totals.outcomes, totals.is_inconclusive) == ({"Rejected": 2}, True)
+
+
+def test_a_map_waits_for_results_and_raises_an_error_of_its_source_in_turn() -> None:
+    workers, done = Workers(), []
+    workers.expect = lambda jobs, _: list(jobs)  # reads ahead, as for idle workers
+
+    def jobs():
+        yield Where(0, os.getpid())
+        while not done:
+            yield None
+        yield from (Where(number, os.getpid()) for number in (1, 2))
+        raise LookupError
+
+    with pytest.raises(LookupError):
+        done.extend(job.number for job, _ in workers.map(jobs(), lambda: 10))
+    assert done == [0, 1, 2]
 
 
 @pytest.mark.slow
@@ -83,8 +127,7 @@ def test_examples_that_share_real_files_get_no_worker() -> None:
 
 def test_a_system_may_give_each_example_its_own_start() -> None:
     tests = (prepared.as_executables, prepared.with_own_starts)
-    plans = [decode_plan(test.searchable().planning.rounds(1).next_plan()) for test in tests]
-    assert [bool(plan.start) for plan in plans] == [True, False]
+    assert [test.searchable().shares_starts for test in tests] == [True, False]
 
 
 class Where(NamedTuple):
@@ -131,14 +174,13 @@ def test_cheap_jobs_start_no_worker(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def test_a_long_search_has_few_starts_and_work_for_many_cores() -> None:
-    planner, plans, ahead = Planner(sites := SiteList(), shared_seed=1), [], []
-    for number in range(1, 1_001):
-        ahead.append(len(planner.upcoming()))
-        plans.append(plan := planner.take())
-        findings = findings_of(plan.assignment, [request("COMMIT")])
-        planner.merge(plan.assignment, findings, number)
+    planner, plans, ahead = Planner(sites := SiteList(), 1, shares_starts=True), [], []
+    for told in range(1_000):
+        plans += takewhile(bool, planner.trials())
+        ahead.append(len(plans) - told)
+        planner.tell(findings_of(plans[told].assignment, [request("COMMIT")]))
     assert [len({plan.start for plan in plans[:count]}) for count in (17, 30, 1_000)] == [1, 2, 7]
-    assert "share 7 starts" in summarize_sites("x", sites).start_lines()[1]
+    assert "share 7 starts" in fault_coverage(sites).start_lines()[1]
     assert [ahead[number - 1] for number in (1, 2, 64, 1_000)] == [1, 4, 16, 32]
     assert [plan.seed == plans[1].seed for plan in plans[:6]] == [False, True, False, True, True, False]
 

@@ -4,7 +4,6 @@ import socket
 from collections import Counter
 from collections.abc import Callable
 
-import hypothesis
 import pytest
 from msgspec.structs import replace
 
@@ -65,10 +64,10 @@ def findings_of(assignment: Assignment, visits: list[Interaction]) -> Findings:
 def plan(visits_of: Callable[[int], list[Interaction]], examples: int) -> tuple[SiteList, list[Assignment]]:
     """Plan a search in which each example makes the visits for its number, and each pair at one of them strikes."""
     sites, assignments = SiteList(), []
-    planner = Planner(sites)
+    planner = Planner(sites, seed=0)
     for number in range(1, examples + 1):
-        assignments.append(assignment := planner.take().assignment)
-        planner.merge(assignment, findings_of(assignment, visits_of(number)), number)
+        assignments.append(assignment := next(planner.trials()).assignment)
+        planner.tell(findings_of(assignment, visits_of(number)))
     return sites, assignments
 
 
@@ -90,15 +89,13 @@ def test_one_example_of_a_round_aborts_no_request() -> None:
 
 def test_a_pair_whose_examples_are_rejected_gives_way_and_is_not_tried() -> None:
     sites, visit = SiteList(), request("COMMIT")
-    planner = Planner(sites)
+    planner = Planner(sites, seed=0)
     seen = dict.fromkeys(ways_at(visit, DEFAULT_FAULTS, ["db"]), Sighting(rank_of(visit), False, None))
-    for number in range(1, 100):
-        assignment = planner.take().assignment
+    for _ in range(99):
+        assignment = next(planner.trials()).assignment
         findings = Findings(seen, Counter([visit.site]), tried=[aim.pair for aim in assignment.aims])
-        if any(pair.outcome is Outcome.REQUEST_LOST for pair in findings.tried):
-            planner.reject(findings)
-        else:
-            planner.merge(assignment, findings, number)
+        findings.is_rejected = any(pair.outcome is Outcome.REQUEST_LOST for pair in findings.tried)
+        planner.tell(findings)
     assert [entry.pair.outcome for entry in sites if not entry.tried_in] == [Outcome.REQUEST_LOST]
     assert sites.is_done
 
@@ -158,18 +155,14 @@ def test_a_request_is_held_while_another_of_its_process_runs() -> None:
 
 
 @pytest.mark.slow
-def test_recovery_gets_a_second_fault_and_the_choices_repeat_both(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_recovery_gets_a_second_fault_and_the_file_repeats_both() -> None:
     sites, failure = search_of(planned.recovers_only_once)
     assert [entry.after.site.summary for entry in failure.scenario.triggered] == ["READ", "RESUME"]
     assert {(entry.pair.site.summary, entry.after and entry.after.site.summary) for entry in sites} == {
         ("READ", None),
         ("RESUME", "READ"),
     }
-    decorator = eval(failure.blob.removeprefix("@"), vars(hypothesis))  # noqa: S307  # as a user pastes it
-    with_blob = decorator(sim.test(planned.STORE)(planned.recovers_only_once.service_test.function))
-    monkeypatch.setattr(planned, "recovers_only_once", with_blob)
-    _, again = search_of(with_blob)
-    assert (again.examples, again.scenario) == (1, failure.scenario)
+    assert (failure.blob, sim.simulate(failure.scenario).digest) == ("", failure.digest)
 
 
 @pytest.mark.slow

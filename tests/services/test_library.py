@@ -4,8 +4,8 @@ import pytest
 
 import simharness as sim
 from simharness.model.mutations import PeerPause, Stall
-from simharness.properties.seeded_examples import SeededExamples
 from simharness.search import session_options
+from simharness.sweep.run_seeds import Task
 from tests.services.apps import library
 from tests.services.test_false_alarms import errors_of, require_tracer
 
@@ -19,8 +19,8 @@ def _session_without_files():
 
 
 def runs_of(test, count: int):
-    examples = SeededExamples("test", test)
-    return (examples.example(seed).ran.run for seed in range(count))
+    target = Task(f"{test.__module__}::{test.service_test.bound_name()}").load()
+    return (target.example(seed, {}).ran.run for seed in range(count))
 
 
 def stalled_lines(run) -> list[str]:

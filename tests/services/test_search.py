@@ -4,22 +4,23 @@ import os
 import re
 import subprocess
 import sys
-import zlib
 from unittest import mock
 
 import pytest
+from hypothesis import reproduce_failure
 from hypothesis import strategies as st
-from msgspec import msgpack
 
 import simharness as sim
 from simharness.model.errors import RefusedError
 from simharness.model.execution import Limits
 from simharness.model.fault_ends import over_ns
-from simharness.properties.seeded_examples import SeededExamples
 from simharness.search import session_options
 from simharness.search.failures import PropertyFailedError
 from simharness.search.goals import EFFECT, Goal, GoalKind
+from simharness.search.settings import SettingError
 from simharness.search.vacuity import missed_goals
+from simharness.services.planner import ONLY_RANDOM, Trial
+from simharness.sweep.run_seeds import Task
 from tests.documents import ROOT, block, play
 from tests.services.apps import cases
 
@@ -58,9 +59,9 @@ def test_arguments_shrink_with_the_faults() -> None:
 @pytest.mark.slow
 def test_faults_stay_in_their_blocks() -> None:
     """SV3: after a block, each service answers at the first attempt. The file of an example repeats its run."""
-    examples, faults = SeededExamples("test", cases.has_faults_only_in_blocks), 0
+    examples, faults = Task(f"{cases.__name__}::has_faults_only_in_blocks").load(), 0
     for seed in range(25):
-        run = examples.example(seed).ran.run
+        run = examples.example(seed, {}).ran.run
         assert [verdict.outcome for verdict in run.verdicts] == ["Pass"]
         assert run.scenario.test.arguments["number"] != "2"
         assert sim.simulate(run.scenario).digest == run.digest
@@ -80,7 +81,7 @@ def test_an_explicit_example_runs_first() -> None:
 
 
 def test_a_sweep_says_that_it_leaves_out_explicit_examples() -> None:
-    example = SeededExamples("test", cases.fails_its_example).example(0)
+    example = Task(f"{cases.__name__}::fails_its_example").load().example(0, {})
     assert example.ran.goals[Goal(GoalKind.EXAMPLE, "fails_its_example")] is False
 
 
@@ -264,9 +265,30 @@ def test_the_starter_finds_its_bug_and_passes_without_it(tmp_path) -> None:
     assert swept.returncode == 0, swept.stdout + swept.stderr
 
 
-def test_an_example_that_another_version_has_recorded_runs_as_a_new_one(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(
-        "simharness.draws._hypothesis.Draws.recorded", lambda _: zlib.compress(msgpack.encode(([], [])))
-    )
-    with pytest.raises(pytest.skip.Exception, match="not today"):
-        cases.skips()
+def test_a_blob_is_refused_with_the_remedy() -> None:
+    test = reproduce_failure("6.0", b"AA==")(sim.test(cases.ONE, path=st.none())(cases.takes_a_path))
+    with mock.patch.object(cases, "temporary", test, create=True), pytest.raises(SettingError, match="simharness run"):
+        test()
+
+
+def test_arguments_do_not_depend_on_the_imported_modules(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Hypothesis likes to draw the constants of local modules, and a worker has imported other ones than pytest."""
+    test = sim.test(cases.ONE, path=st.lists(st.text(), min_size=10))(cases.takes_a_path)
+    monkeypatch.setattr(cases, "temporary", test, raising=False)
+    searchable = test.searchable()
+    monkeypatch.delattr("hypothesis.internal.conjecture.providers._get_local_constants")
+    trials = [Trial(str(seed), ONLY_RANDOM) for seed in range(10)]
+    assert [*map(searchable.draw, trials)] == [*map(searchable.draw, trials)]
+
+
+def test_strategies_without_a_value_are_refused(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("simharness.services.search._MAX_DRAWS", 3)
+    monkeypatch.setattr(cases, "temporary", sim.test(cases.ONE, path=st.nothing())(cases.takes_a_path), raising=False)
+    with pytest.raises(sim.InputError, match="no arguments in 3 attempts"):
+        cases.temporary()
+
+
+def test_a_search_that_rejects_each_example_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("simharness.services.search._MAX_REJECTED", 2)
+    with pytest.raises(sim.InputError, match="rejected 2 of 2 examples"):
+        cases.rejects_all()

@@ -295,6 +295,11 @@ def rejects_zero(world, number):
 
 
 @sim.test(ONE)
+def rejects_all(world):
+    assume(False)
+
+
+@sim.test(ONE)
 def sends_one_request(world):
     with world.faults():
         get()
