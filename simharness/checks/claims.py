@@ -33,6 +33,12 @@ def forbids_program_failures(verdict: Verdict) -> bool:
     return (verdict.parameters.get("event_kind"), verdict.parameters.get("max")) == (PROGRAM_FAILED, 0)
 
 
+def suggests_hang(verdict: Verdict) -> bool:
+    """Tell whether a verdict is no Pass because something never happened: it needs more events, or cites none."""
+    cites_event = any(":" in item.event_or_snapshot_ref for item in verdict.evidence)
+    return verdict.outcome != "Pass" and (bool(verdict.parameters.get("min")) or not cites_event)
+
+
 def claim_of(verdict: Verdict) -> str:
     """Return the claim that a verdict judges: the first paragraph of its docstring, with the values of its parameters.
 

@@ -5,12 +5,17 @@ from collections.abc import Sequence
 from contextlib import suppress
 from typing import Final, NamedTuple
 
+from _pytest._code.code import ReprEntryNative, ReprExceptionInfo, ReprFileLocation, ReprTraceback
+
 from simharness.bundle.files import write_file
 from simharness.model.errors import OutsideError, RefusedError
 from simharness.model.safe_repr import without_controls
 from simharness.pytest_plugin import artefacts
+from simharness.pytest_plugin.report_text import brief_report, full_history
 from simharness.search.failures import VIEW, Failure, describe, folder, folder_name, replay_lines
 from simharness.search.session_options import Session
+from simharness.view.failure_history import History
+from simharness.view.short_text import COLUMNS, cut
 
 SMALLER: Final = "smaller.toml"
 """The smallest scenario of a shrink that has not ended. It is in the folder of the failure that the shrink began with."""
@@ -23,25 +28,50 @@ class Report(NamedTuple):
     failure: Failure
     files: str
     """A line that says where the files are, or why they were not written."""
-    history: Sequence[str] = ()
+    history: History | None = None
     is_complete: bool = False
     """Whether the folder has the bundle, and the page if one run shows the failure."""
+    is_fresh: bool = True
+    """Whether this session has written the folder. If not, the user must see `files`."""
 
-    def text(self, session: Session) -> str:
-        """Return the report for a terminal."""
-        return describe(self.failure, session, self.history, has_page=self.is_complete)
+    def text(self, session: Session, *, is_full: bool = False) -> str:
+        """Return the report for a terminal. It is short only if the folder has the full one."""
+        if is_full or not artefacts.is_written(self.failure, session):
+            return describe(self.failure, session, full_history(self.failure, self.history), has_page=self.is_complete)
+        return brief_report(self.failure, session, self.history, has_page=self.is_complete)
 
 
-def listed(reports: Sequence[Report], session: Session) -> str:
-    """Return the reports of a test for a terminal. Several begin with a list of their signatures and sites."""
+def listed(reports: Sequence[Report], session: Session, *, is_full: bool) -> str:
+    """Return the first report of each signature, or all reports. Several end with a list of what triggers each signature."""
     if len(reports) == 1:
-        return reports[0].text(session)
-    lines = [f"{len(reports)} distinct failures"]
-    for number, (failure, *_) in enumerate(reports, 1):
-        lines += [f"  {number}. {failure.signature}", *(f"     fault at {site}" for site in failure.sites)]
-        lines.append(f"     {folder(failure, session)}/")
-    texts = [f"failure {number} of {len(reports)}: {item.text(session)}" for number, item in enumerate(reports, 1)]
-    return "\n\n".join((without_controls("\n".join(lines)), *texts))
+        return reports[0].text(session, is_full=is_full)
+    groups: list[list[Report]] = []
+    for report in reports:
+        if not any(report.failure.has_signature_of(group[0].failure) for group in groups):
+            groups.append([other for other in reports if other.failure.has_signature_of(report.failure)])
+    texts, lines = [], [f"{len(groups)} distinct failure{'s' * (len(groups) != 1)}"]
+    for number, group in enumerate(groups, 1):
+        shown = group if is_full else group[:1]
+        texts += [f"failure {number} of {len(groups)}: {item.text(session, is_full=is_full)}" for item in shown]
+        lines.append(f"  {number}. {group[0].failure.signature}")
+        # One line can fail with several messages, and they may have different causes.
+        has_one_message = all(item.failure.headline == group[0].failure.headline for item in group)
+        for failure, *_ in group:
+            lines.append(f"     {', and '.join(f'fault at {site}' for site in failure.sites) or 'no fault at a site'}")
+            lines += [] if has_one_message else [cut(f"       {failure.headline}", COLUMNS)]
+            lines.append(f"       {folder(failure, session)}/")
+    return "\n\n".join((*texts, without_controls("\n".join(lines))))
+
+
+def as_longrepr(text: str, location: tuple[str, int | None, str]) -> ReprExceptionInfo:
+    """Wrap a report so that pytest's short summary has only its first line. In CI, it would repeat all of a plain string.
+
+    pytest-xdist transfers only pytest's own classes, which have no public names.
+    """
+    return ReprExceptionInfo(
+        reprtraceback=ReprTraceback([ReprEntryNative([f"{text}\n"])], extraline=None, style="native"),
+        reprcrash=ReprFileLocation(location[0], (location[1] or 0) + 1, text.partition("\n")[0]),
+    )
 
 
 class Reports:
@@ -58,7 +88,7 @@ class Reports:
         except OutsideError:  # it has hit the run for the page, so the failure itself stands
             return self.save(failure, may_run=False)
         except RefusedError as error:
-            report = Report(failure, artefacts.not_written(error))
+            report = Report(failure, artefacts.not_written(error), is_fresh=False)
         self._by_folder[folder_name(failure)] = report
         return report
 
@@ -85,7 +115,7 @@ class Reports:
             # Drawing the page again would take several times as long as the rest of a short session.
             # A service test needs it all the same: its report has no steps, only the history of the page.
             if failure.known_from and failure.scenario.test is None and place.joinpath(VIEW).exists():
-                return Report(failure, _KEPT.format(shown), is_complete=True)
+                return Report(failure, _KEPT.format(shown), is_complete=True, is_fresh=False)
             if earlier and earlier.is_complete and self._has_same_page(earlier.failure, failure):
                 artefacts.rewrite_report(failure, session, earlier.history)
                 place.joinpath(SMALLER).unlink(missing_ok=True)

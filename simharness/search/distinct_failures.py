@@ -46,7 +46,7 @@ class DistinctFailures:
     def with_signature_of(self, failure: Failure) -> list[Failure]:
         """Return the earlier failures that have the signature of this one."""
         earlier = [other for other in self.by_number.values() if other.number < failure.number]
-        return [other for other in earlier if other.signature == failure.signature]
+        return [other for other in earlier if other.has_signature_of(failure)]
 
     def repeated_by(self, failure: Failure) -> Failure | None:
         """Return the earlier failure that this one repeats; None if it is distinct.

@@ -12,7 +12,14 @@ from typing import Any, Final, cast
 import msgspec
 
 from simharness.bundle.event_encoding import encode_line
-from simharness.checks.claims import RULES_HOLD, claim_of, explanation_of, forbids_program_failures, milliseconds
+from simharness.checks.claims import (
+    RULES_HOLD,
+    claim_of,
+    explanation_of,
+    forbids_program_failures,
+    milliseconds,
+    suggests_hang,
+)
 from simharness.checks.named_check import NamedCheck
 from simharness.model.assertions import Evidence, ReplayingAssertion, Verdict
 from simharness.model.disk import interrupted_call_note
@@ -39,6 +46,10 @@ from simharness.shrink.signature import failure_label
 
 VIEW: Final = "view.html"
 """The name of the page in the folder of a failure."""
+REPORT: Final = "report.md"
+"""The name of the full report there. It marks the folder of a failure."""
+_MAX_NAME: Final = 30
+"""So much of a test's name is in that of its folder. The replay command then fits into 100 columns."""
 _MAX_LINES: Final = 6
 """The most evidence lines in the text of a failure."""
 _MAX_ERROR_LINES: Final = 16
@@ -76,6 +87,8 @@ class Failure(msgspec.Struct, frozen=True, kw_only=True):
     headline: str
     label: str = ""
     """Its name in the header of its file; empty if one run does not show it."""
+    error_at: str = ""
+    """The signature of a program's error. Unlike `label`, it tells two lines with the same code apart."""
     evidence: tuple[str, ...] = ()
     raised: Raised | None = None
     """What `xfail(raises=...)` is matched against, unless a step has failed. An abort and lost determinism have none."""
@@ -118,6 +131,10 @@ class Failure(msgspec.Struct, frozen=True, kw_only=True):
     def signature(self) -> str:
         """What has failed, without times and drawn values."""
         return self.label or self.kind
+
+    def has_signature_of(self, other: "Failure") -> bool:
+        """Tell whether the same thing has failed in both, at the same line."""
+        return (self.signature, self.error_at) == (other.signature, other.error_at)
 
     @property
     def sites(self) -> tuple[Site, ...]:
@@ -188,31 +205,58 @@ def _replayed(failure: Failure) -> Replayed | None:
     return failure.replayed
 
 
-def describe(failure: Failure, session: Session, history: Sequence[str] = (), *, has_page: bool = True) -> str:
-    """Return the text of a failure: the claim, the evidence, the steps as Python, its `history`, its file, how to replay it."""
+def explanation(failure: Failure, session: Session, *, may_run: bool = True) -> tuple[list[str], list[str]]:
+    """Return the lines of the claim with its evidence, and those of the steps as Python. Unknown steps take a run."""
+    replayed = _replayed(failure) if may_run else failure.replayed
+    claim = [f"claim: {failure.claim}"] if failure.claim else []
+    has_steps = failure.machine and failure.kind != SHARED_STATE and failure.scenario.test is None
+    steps = _as_python(failure, replayed, f"{folder(failure, session)}/scenario.toml") if has_steps else []
+    return [f"  {line}" for line in (*claim, *_error_lines(replayed), *failure.evidence)], steps
+
+
+def describe(
+    failure: Failure, session: Session, history: Sequence[str] = (), *, has_page: bool = True, may_run: bool = True
+) -> str:
+    """Return the full report: the claim, the evidence, the steps as Python, its `history`, its file, how to replay it."""
     scenario, file = failure.scenario, f"{folder(failure, session)}/scenario.toml"
     numbers = {"peers": len(scenario.peers), **mutation_counts(scenario)}
     counted = [f"{number} {plural[:-1] if number == 1 else plural}" for plural, number in numbers.items()]
-    is_function = scenario.test is not None  # it has no steps, may inject faults by hand, and ends by itself
-    has_steps = failure.machine and failure.kind != SHARED_STATE and not is_function
+    is_function = scenario.test is not None  # it may inject faults by hand, and ends by itself
     size = ", ".join(counted[:1] if is_function else [*counted, milliseconds(scenario.duration_ns)])
-    replayed = _replayed(failure)
+    evidence, steps = explanation(failure, session, may_run=may_run)
     lines = [
         failure.headline,
-        *([f"  claim: {failure.claim}"] if failure.claim else []),
-        *(f"  {line}" for line in (*_error_lines(replayed), *failure.evidence)),
-        *(("", *_as_python(failure, replayed, file), "") if has_steps else ()),
-        *([*(f"  {line}" for line in history), ""] if history else []),
+        *evidence,
+        *(("", *steps, "") if steps else ()),
+        *((*history, "") if history else ()),
         *_needed_stalls(failure),
         f"scenario: {file}  ({size}, seed {scenario.seed})",
         *([f"runtime:  {failure.runtime}"] if failure.runtime else []),
         *([_KNOWN.format(failure.known_from)] if failure.known_from else []),
         *(_how_to_shrink_more(file, session) if failure.can_shrink_more else []),
-        *(f"{'' if index else 'warning:':<10}{line}" for index, line in enumerate(failure.differs)),
+        *_warning_lines(failure),
         *(f"replay:   {line}" for line in (*replay_lines(failure, session), failure.blob) if line),
         *(f"look at:  {line}" for line in look_lines(failure, session, has_page=has_page)),
     ]
     return without_controls("\n".join(lines))
+
+
+def brief_ending(failure: Failure, session: Session, *, has_page: bool) -> list[str]:
+    """Return the last lines of a short report: its notes, one replay command, and where the rest is."""
+    commands, place = replay_lines(failure, session), folder(failure, session)
+    return [
+        *_needed_stalls(failure),
+        *([f"known:    found earlier. To forget it, remove {failure.known_from}"] if failure.known_from else []),
+        *([_CAN_SHRINK_MORE.format(shlex.quote(f"{place}/scenario.toml"))] if failure.can_shrink_more else []),
+        *_warning_lines(failure),
+        f"replay:   {commands[-1 if _precondition_of_run(failure) else 0]}",
+        *(f"look at:  {line}" for line in look_lines(failure, session, has_page=has_page)),
+        f"details:  {place}/{REPORT}, or pytest -v",
+    ]
+
+
+def _warning_lines(failure: Failure) -> list[str]:
+    return [f"{'' if index else 'warning:':<10}{line}" for index, line in enumerate(failure.differs)]
 
 
 def _needed_stalls(failure: Failure) -> list[str]:
@@ -293,7 +337,8 @@ def replay_lines(failure: Failure, session: Session) -> tuple[str, ...]:
         name = ast.literal_eval(test.arguments[TEST_ARGUMENT])
         node = f"{test.pytest.file}::{name}" if name else test.pytest.file
         return (shlex.join(("pytest", node, *options.simulate, *options.words())),)
-    search = shlex.join(("pytest", failure.test_id, *options.words()))
+    file, separator, names = failure.test_id.partition("::")
+    search = shlex.join(("pytest", f"{session.test_file or file}{separator}{names}", *options.words()))
     return *run, with_hash_seed(search, failure.hash_seeds if failure.shown_by_file else ())
 
 
@@ -314,10 +359,15 @@ def look_lines(failure: Failure, session: Session, *, has_page: bool = True) -> 
 def _run_line(failure: Failure, session: Session, option: str = "") -> str:
     run = run_command(f"{folder(failure, session)}/scenario.toml", failure.limits) + option
     run = with_hash_seed(run, failure.hash_seeds)
+    return f"{run}  # once {condition}" if (condition := _precondition_of_run(failure)) else run
+
+
+def _precondition_of_run(failure: Failure) -> str:
+    """Return what must change before `simharness run` can load the file of a failure; an empty string if nothing."""
     if any("<" in reference for claim in failure.scenario.assertions for reference in claim.code_references()):
-        return f"{run}  # once `machine` in it names a class at the top level of a module"
+        return "`machine` in it names a class at the top level of a module"
     local = kinds_only_this_process_knows(failure.scenario)
-    return f"{run}  # once {', '.join(local)} is a kind of a system in {GROUP}" if local else run
+    return f"{', '.join(local)} is a kind of a system in {GROUP}" if local else ""
 
 
 def run_command(file: str, limits: Limits) -> str:
@@ -345,15 +395,21 @@ def folder(failure: Failure, session: Session) -> str:
 
 def folder_name(failure: Failure) -> str:
     """Return the name of a failure's folder."""
-    name = file_name(failure.test_id, failure.property_name)
+    test = failure.test_id or failure.property_name
+    path, bracket, parameters = test.partition("[")
+    own = _plain(path.removesuffix("::runTest").rpartition("::")[2] + bracket + parameters)
+    name = f"{own[:_MAX_NAME].strip('.-_') or 'test'}-{short(f'{test} {failure.property_name}')}"
     return name if failure.number == 1 else f"{name}-{failure.number}"
 
 
 def file_name(test_id: str, property_name: str) -> str:
     """Return a name that is unique for each property of a test, and valid for every test id."""
     test = test_id or property_name
-    plain = "".join(char if char.isascii() and (char.isalnum() or char in "._") else "-" for char in test)
-    return f"{plain[-80:].lstrip('.-')}-{short(f'{test} {property_name}')}"
+    return f"{_plain(test)[-80:].lstrip('.-')}-{short(f'{test} {property_name}')}"
+
+
+def _plain(text: str) -> str:
+    return re.sub(r"[^A-Za-z0-9._]", "-", text)
 
 
 def of_verdicts(verdicts: Sequence[Verdict], records: Sequence[Record], **fields: Any) -> Failure | None:
@@ -396,9 +452,14 @@ def of_verdicts(verdicts: Sequence[Verdict], records: Sequence[Record], **fields
         last_ns = error.virtual_time_ns + NS_PER_MS
         events = [item for item in events if item.event["kind"] != PROGRAM_FAILED or item.virtual_time_ns <= last_ns]
     # The report of a test function has the stalls under `faults`.
-    report = program_report(((record.host_id, record.event) for record in events), with_stalls=scenario.test is None)
+    report = program_report(
+        ((record.host_id, record.event) for record in events),
+        with_stalls=scenario.test is None,
+        is_hang=suggests_hang(failed),
+    )
     notes = _interruption(records, fields["scenario"])
     if error is not None:  # the report has its traceback
+        fields["error_at"] = str(error.event.get("signature"))
         headline = f"{error.event.get('signature')}: peer {error.host_id} fails {when}"
         if error.host_id == TEST_PEER and scenario.test is not None:
             headline = shorten(failure_title(error.event), _MAX_COMMENT)

@@ -220,6 +220,8 @@ class Session:
         """Encloses each search. Under pytest it runs known failures first, and refuses a vacuous Pass afterwards."""
         self.test_id = ""
         """Node id of the running test, if pytest runs it."""
+        self.test_file = ""
+        """Its file, relative to where pytest runs. The path in a node id is relative to the root directory."""
         self.expects: Callable[[Exception], bool] | None = None
         """Tells whether the `xfail` marker of the running test expects an error. None if no marker names one."""
         self.applied_overrides: set[int] = set()

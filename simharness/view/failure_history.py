@@ -12,7 +12,14 @@ from simharness.model.call_trace import Message, Request
 from simharness.model.checks import Event
 from simharness.model.fault_names import PEER_KILL, PROCESS_EXIT
 from simharness.model.interactions import INTERACTION, interaction_of
-from simharness.model.program_events import FAULT_EFFECTS, PROCESS_KINDS, PROGRAM_STALLED, is_routine
+from simharness.model.program_events import (
+    FAULT_EFFECTS,
+    PROCESS_KINDS,
+    PROGRAM_STALLED,
+    is_routine,
+    is_short_stall,
+    short_stalls,
+)
 from simharness.model.records import ENGINE_EVENTS
 from simharness.model.safe_repr import printable
 from simharness.model.scenario import Scenario
@@ -35,6 +42,7 @@ from simharness.view.run_view import (
     seconds,
     tag_of,
 )
+from simharness.view.short_text import COLUMNS, cut, height
 from simharness.view.states import SampledStates
 from simharness.view.timeline import Influence, Timeline
 
@@ -45,6 +53,8 @@ _MAX_REQUESTS: Final = 36
 _MAX_OTHER_MESSAGES: Final = 6
 """The most messages of unknown protocols beside them."""
 _MAX_LINE_CHARS: Final = 170
+_BRIEF_LINE_CHARS: Final = COLUMNS - 4
+"""A report indents its rows."""
 _WORD_CHARS: Final = 16
 """About so much of a line stays empty if it ends between two words."""
 _MAX_FAULTS: Final = 8
@@ -68,6 +78,8 @@ class HistoryRow(NamedTuple):
     style: Literal["", "write", "warning", "fault", "broken"] = ""
     records: int = 1
     """How many requests, messages, events or faults it stands for. It is 0 for what `left_out` does not count."""
+    rank: int = 0
+    """A short report leaves out the rows of the highest rank first."""
 
 
 class History(NamedTuple):
@@ -84,14 +96,29 @@ class History(NamedTuple):
         return f"{self.left_out} more {'row is' if self.left_out == 1 else 'rows are'} left out."
 
 
-def history_lines(history: History) -> list[str]:
+def history_lines(history: History, *, is_brief: bool = False) -> list[str]:
     """Return the rows for a terminal, and how many are left out."""
-    return _lines(history.rows) + ([f"({history.note} See the page of the run.)"] if history.left_out else [])
+    note = [f"({history.note} See the page of the run.)"] if history.left_out else []
+    return _lines(history.rows, is_brief=is_brief) + note
 
 
-def fault_lines(history: History) -> list[str]:
+def fault_lines(history: History, *, is_brief: bool = False) -> list[str]:
     """Return the faults among the rows, for a terminal."""
-    return _lines([row for row in history.rows if row.style == "fault"])
+    return _lines([row for row in history.rows if row.style == "fault"], is_brief=is_brief)
+
+
+def most_relevant(history: History, room: int) -> History:
+    """Return the part of a history whose brief lines fit into so many rows of the screen."""
+    # Faults and evidence come first, but many of them must not crowd out the rows that connect them.
+    ranked = sorted(history.rows, key=lambda row: (row.rank, -row.at_ns))
+    surplus = [
+        row for style in ("fault", "broken") for row in [row for row in ranked if row.style == style][room // 3 :]
+    ]
+    ranked.sort(key=lambda row: row in surplus)
+    while ranked and height(history_lines(history, is_brief=True)) > room:
+        dropped = ranked.pop()
+        history = History(sorted(ranked), history.left_out + max(dropped.records, 1))
+    return history
 
 
 def repeats_faults(history: History) -> bool:
@@ -100,16 +127,28 @@ def repeats_faults(history: History) -> bool:
     return before == {"fault"} and all(row.where == history.rows[0].where for row in history.rows)
 
 
-def _lines(rows: Sequence[HistoryRow]) -> list[str]:
+def _lines(rows: Sequence[HistoryRow], *, is_brief: bool) -> list[str]:
     """Return rows in columns."""
     time_width = max((len(seconds(row.at_ns)) for row in rows), default=0)
     width = max((len(row.where) for row in rows), default=0) + 1
+    fit, columns = (_in_two_lines, _BRIEF_LINE_CHARS) if is_brief else (_fitted, _MAX_LINE_CHARS)
     lines = []
     for row in rows:
         start = f"{seconds(row.at_ns):>{time_width}}  {printable(row.where) + ':':<{width}} "
-        first, *rest = _fitted(row, max(_MAX_LINE_CHARS - len(start), _MAX_LINE_CHARS // 2))
+        first, *rest = fit(row, max(columns - len(start), columns // 2))
         lines += [start + first, *(" " * len(start) + line for line in rest)]
     return lines
+
+
+def _in_two_lines(row: HistoryRow, room: int) -> list[str]:
+    """Return the text of a row in at most two lines of a width."""
+    request, arrow, reply = printable(row.text).partition(" -> ")
+    if arrow and room // 2 <= len(request) <= room < len(request + arrow + reply):
+        return [request, cut(f"  -> {reply}", room)]
+    (text,) = _fitted(row._replace(style=""), 2 * room - _WORD_CHARS) if arrow else [request]
+    first = next(iter(wrap(text, room, break_on_hyphens=False)), "")
+    rest = text.removeprefix(first).strip()
+    return [first, f"  {cut(rest, room - 2)}"] if rest else [first]
 
 
 def _fitted(row: HistoryRow, room: int) -> list[str]:
@@ -122,18 +161,12 @@ def _fitted(row: HistoryRow, room: int) -> list[str]:
         "write",
         "warning",
     ):  # their payloads and errors explain most failures, so each part gets two lines
-        parts = [_cut(part, 2 * (room - _WORD_CHARS)) for part in (request, f"-> {reply}" if arrow else "")]
+        parts = [cut(part, 2 * (room - _WORD_CHARS)) for part in (request, f"-> {reply}" if arrow else "")]
         first, *rest = [line for part in parts for line in wrap(part, room - 2, break_on_hyphens=False)] or [""]
         return [first, *(f"  {line}" for line in rest)]
     room -= len(arrow)
-    request = _cut(request, max(room // 2, room - len(reply)))
-    return [f"{request}{arrow}{_cut(reply, room - len(request))}"]
-
-
-def _cut(text: str, width: int) -> str:
-    """Leave out the middle of a long text. The end has the condition of a statement, or the outcome of a request."""
-    half = max(width - 3, 2) // 2
-    return text if len(text) <= width else f"{text[:half]}...{text[-half:]}"
+    request = cut(request, max(room // 2, room - len(reply)))
+    return [f"{request}{arrow}{cut(reply, room - len(request))}"]
 
 
 def failure_history(timeline: Timeline, samples: SampledStates, failure: FailedCheck) -> History:
@@ -152,7 +185,7 @@ def failure_history(timeline: Timeline, samples: SampledStates, failure: FailedC
         influences = list(islice(others, _MAX_OTHER_MESSAGES))
         rows.update(_request_rows(timeline, requests, cited, failed_ns))
     else:
-        rows.update(_related_rows(timeline, cited))
+        rows.update(row._replace(rank=LISTED_INFLUENCES) for row in _related_rows(timeline, cited))
     rows.update(
         HistoryRow(gone.since_ns, len(run.trace.events), gone.peer, gone.text, "warning", 0)
         for gone in half_open_connections(run, failed_ns)[:_MAX_HALF_OPEN]
@@ -162,7 +195,11 @@ def failure_history(timeline: Timeline, samples: SampledStates, failure: FailedC
     nearest = nsmallest(_MAX_LOST, crashes, key=lambda message: abs(failed_ns - message.ended_at_ns))
     influences += [Influence(message) for message in nearest if message not in shown]
     rows |= {
-        *(_row(timeline, influence) for influence in influences if influence.record not in cited),
+        *(
+            _row(timeline, influence)._replace(rank=rank)
+            for rank, influence in enumerate(influences, 1)
+            if influence.record not in cited and not _is_effect(influence.record)
+        ),
         *(_evidence_row(event, failure) for event in cited),
         *_last_packet_rows(timeline, cited),
         *_lost_rows(timeline, failure, failed_ns),
@@ -225,9 +262,13 @@ def _row(timeline: Timeline, influence: Influence) -> HistoryRow:
         order, where = -1, " to ".join(ends_of(influence.record))
         crash = CRASHED_RECEIVER if influence.record.crashed_receiver else ""
         text = f"{tag_of(influence.record)} arrived{went_back}{crash}: {content_of(influence.record, timeline.members)}"
-    is_effect = isinstance(influence.record, Event) and influence.record.kind in FAULT_EFFECTS
     count = int(isinstance(influence.record, Message) or _is_counted(influence.record))
-    return HistoryRow(influence.at_ns, order, where, text, "fault" if is_effect else "", count)
+    return HistoryRow(influence.at_ns, order, where, text, "", count)
+
+
+def _is_effect(record: Event | Message) -> bool:
+    """Tell whether a record says what a fault has hit. `_fault_rows` lists those."""
+    return isinstance(record, Event) and record.kind in FAULT_EFFECTS
 
 
 def _is_other_message(record: Event | Message) -> bool:
@@ -269,8 +310,13 @@ def _request_rows(
     # Time only decides between equals: of many writes to one key, those near a fault or the failure are shown.
     candidates.sort(key=lambda pair: (pair[0].relevance, -len(pair[0].contested), distance_ns(pair[1])))
     chosen = _fill(candidates)
-    shown = [ranked for ranked, rows in candidates if all(row.order in chosen for row in rows)]
-    overlaps = (row for ranked in shown for row in _overlap_rows(ranked, order))
+    shown = [(ranked, rows) for ranked, rows in candidates if all(row.order in chosen for row in rows)]
+    # A race is named for as long as a short report has any of its rows.
+    overlaps = (
+        row._replace(rank=min(chosen[own.order].rank for own in rows) - 1)
+        for ranked, rows in shown
+        for row in _overlap_rows(ranked, order)
+    )
     return [*chosen.values(), *islice(overlaps, _MAX_OVERLAPS)]
 
 
@@ -284,7 +330,7 @@ def _fill(candidates: Sequence[tuple[Ranked, Sequence[HistoryRow]]]) -> dict[int
     used = Counter[Relevance]()
     for is_first_round in (True, False):
         for ranked, rows in candidates:
-            new = {row.order: row for row in rows if row.order not in chosen}
+            new = {row.order: row._replace(rank=len(chosen) + 1) for row in rows if row.order not in chosen}
             has_had_its_share = used[ranked.relevance] > 0 and used[ranked.relevance] + len(new) > _MAX_REQUESTS // 2
             has_to_wait = has_had_its_share or ranked.relevance >= Relevance.WRITES
             if len(chosen) + len(new) <= _MAX_REQUESTS and not (is_first_round and has_to_wait):
@@ -338,7 +384,9 @@ def _related_rows(timeline: Timeline, cited: Sequence[Event]) -> Iterator[Histor
         return
     end_ns = max(event.at_ns for event in cited)
     records: list[Event | Message] = [*timeline.events, *(message for message in timeline.messages if not message.lost)]
-    others = [Influence(message) for message in records if not timeline.led_to_failure(message)]
+    others = [
+        Influence(message) for message in records if not (timeline.led_to_failure(message) or _is_effect(message))
+    ]
     near = nsmallest(_MAX_SEARCHED, others, key=lambda influence: _distance_ns(influence.at_ns, end_ns, end_ns))
     rows = (_row(timeline, influence) for influence in near)
     yield from islice((row for row in rows if any(name in row.text for name in names)), _MAX_RELATED)
@@ -380,7 +428,13 @@ def _fault_rows(run: RunView, failed_ns: int) -> Iterator[HistoryRow]:
         text = f"{fault.label}{_place_among_files(run, fault)}, until {seconds(fault.end_ns)}"
         yield HistoryRow(fault.start_ns, -2, fault.peer or "network", text, "fault")
     for kind in FAULT_EFFECTS:  # each has its own limit, so that many stalls hide no reset
-        for event in [event for event in run.trace.of_kind(kind) if event.at_ns <= failed_ns][-_MAX_FAULTS:]:
+        events = [event for event in run.trace.of_kind(kind) if event.at_ns <= failed_ns]
+        if total := short_stalls(event.event for event in events):
+            first, *others = [event for event in events if is_short_stall(event.event)]
+            where = str(first.host) if all(event.host == first.host for event in others) else "peers"
+            yield HistoryRow(first.at_ns, first.number, where, f"({total})", "fault", 1 + len(others))
+            events = [event for event in events if not is_short_stall(event.event)]
+        for event in events[-_MAX_FAULTS:]:
             yield HistoryRow(event.at_ns, event.number, str(event.host), describe_event(event), "fault")
 
 

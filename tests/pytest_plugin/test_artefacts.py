@@ -42,7 +42,7 @@ def test_a_failure_is_written_complete(found, session, tmp_path):
     """The scenario loads and carries its header, the bundle is that of the failing run, the report says how to replay."""
     _, failure = found
     history = write_failure(failure, session)
-    assert "EchoReceived" in history[-2]  # the last line counts the rows that are left out
+    assert "EchoReceived" in history.rows[-1].text
     folder = tmp_path / ".simharness/failures" / folder_name(failure)
     assert sorted(path.name for path in folder.iterdir()) == ["bundle", "report.md", "scenario.toml", "view.html"]
     text = folder.joinpath("scenario.toml").read_text()

@@ -35,7 +35,7 @@ class TwoBugs(sim.SimulationMachine):
 
     @initialize(number=st.integers(0, 2))
     def holds(self, number):
-        stats = sim.properties.session_options.current().stats(self.name)
+        stats = sim.search.session_options.current().stats(self.name)
         if 2 in stats.failures and stats.examples > stats.failures[2].examples:
             {after_both}
         assert number != 0, "frequent"
@@ -59,11 +59,13 @@ def test_each_distinct_failure_has_its_files_and_its_record(tmp_path: Path) -> N
     """The skip that follows them hides neither. Later sessions replay them, and add no record."""
     code, text = session(tmp_path, "--sim-keep-going", after_both="pytest.skip()")
     assert (code, "2 distinct failures" in text, records(tmp_path)) == (1, True, 2), text
-    folders = re.findall(r"^     (\.simharness/failures/\S+)$", text, re.MULTILINE)
+    folders = re.findall(r"^       (\.simharness/failures/\S+)$", text, re.MULTILINE)
     headers = [tmp_path.joinpath(folder, "scenario.toml").read_text("utf-8") for folder in folders]
     assert sorted(re.findall(r"# failure: .*number != (\d)", "".join(headers))) == ["0", "1"]
     assert all(tmp_path.joinpath(folder, "view.html").exists() for folder in folders)
-    assert re.search(r"replay: +pytest .* --sim-keep-going", text)
+    assert re.search(
+        r"replay: +pytest .* --sim-keep-going", tmp_path.joinpath(folders[0], "report.md").read_text("utf-8")
+    )
     for options, count in ((["--sim-keep-going"], 2), ([], 1)):
         code, text = session(tmp_path, *options)
         assert (code, text.count("\nknown:    found earlier"), records(tmp_path)) == (1, count, 2), text

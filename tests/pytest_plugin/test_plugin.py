@@ -57,7 +57,7 @@ initial_state = "ready"
 def failing(tmp_path_factory):
     """A project whose property fails, and what its session printed."""
     place = project(tmp_path_factory.mktemp("failing"), test_gap=STREAM_PROPERTY)
-    return place, run_pytest(place, "-q", "--hypothesis-seed=1")
+    return place, run_pytest(place, "-v", "--hypothesis-seed=1")
 
 
 @pytest.mark.slow

@@ -58,7 +58,7 @@ def test_progress_is_shown(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, is_t
 
     text = screen.getvalue()
     assert f"failed (before shrinking): it failed\n  full report: {folder(failure, session)}/report.md\n" in text
-    assert "scenario:" not in text
+    assert "replay:" not in text
     assert ("p: 7 of 100 examples, 9 s of virtual time; BecameLeader 2, Voted 5"[:79] in text) is is_terminal
     assert ("shrinking p: 2 peers, 1 fault," in text) is is_terminal
 

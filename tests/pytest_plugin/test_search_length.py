@@ -48,7 +48,7 @@ def test_a_failure_of_a_timed_search_is_repeated_by_a_count(tmp_path: Path) -> N
     """A failure ends the search at once, and has no lines about coverage."""
     project(tmp_path, test_gap=STREAM_PROPERTY)
     options = "--sim-profile=fix", "--sim-artefacts=first"
-    text = run_pytest(tmp_path, *options, "--sim-seconds=3600").stdout
+    text = run_pytest(tmp_path, *options, "-v", "--sim-seconds=3600").stdout
     (count,) = set(re.findall(r"replay: .* (--sim-examples=\d+)\n", text))
     assert "no_gap covered" not in text
     assert run_pytest(tmp_path, options[0], count).returncode == 1

@@ -26,10 +26,11 @@ def test_status(world, path):
 @pytest.mark.slow
 def test_a_failure_has_the_assert_the_arguments_the_faults_and_the_requests(tmp_path):
     done = run_pytest(project(tmp_path, test_site=TEST), "-q")
-    report = done.stdout.partition("_ test_status _")[2].partition("scenario:")[0]
+    report = done.stdout.partition("_ test_status _")[2].partition("replay:")[0]
     report = re.sub(r"\d+ more rows", "N more rows", report)
     assert [
-        re.sub(r"\d\.\d{3} s", "T", " ".join(line.split())).partition(" 200 OK")[0] for line in report.splitlines()[1:]
+        re.sub(r"\d\.\d{3} s", "T", " ".join(line.split())).partition(" 200 OK")[0]
+        for line in re.sub(r"\n {20,}", " ", report).splitlines()[1:]
     ] == [
         "assert 200 == 201",
         "test failed:",
@@ -46,7 +47,6 @@ def test_a_failure_has_the_assert_the_arguments_the_faults_and_the_requests(tmp_
         "T test to web: GET /?page=1 ->",
         "T test: assert 200 == 201",
         "(N more rows are left out. See the page of the run.)",
-        "",
     ]
     assert "assert 200 == 201" in tmp_path.joinpath(re.search(r"full report: (\S+)", done.stderr)[1]).read_text()
     assert "what led to it" not in done.stderr
@@ -75,7 +75,7 @@ def test_is_prompt():
 @pytest.mark.slow
 def test_a_plain_function_has_each_stall_once_and_no_frame_of_the_simulator(tmp_path):
     done = run_pytest(project(tmp_path, test_race=RACE), "-q", "--hypothesis-seed=0")
-    report = done.stdout.partition("_ test_is_prompt _")[2].partition("scenario:")[0]
+    report = done.stdout.partition("_ test_is_prompt _")[2].partition("replay:")[0]
     assert (report.count(" stalls for "), "in work\n" in report, "simharness/" in report) == (1, True, False), report
     assert "shrunk to 1 peer, 1 fault\n" in done.stderr
 

@@ -123,13 +123,13 @@ def test_a_correct_service_passes_the_whole_list_alike_on_one_core_and_on_all(tm
 
 @pytest.mark.slow
 @pytest.mark.nightly
-def test_one_bug_at_two_sites_is_two_failures_with_links(tmp_path: Path) -> None:
+def test_one_bug_at_two_sites_is_one_failure_with_two_links(tmp_path: Path) -> None:
     test = _TEST.format(settings=_AT_LEAST.format(12), faults="sim.CONNECTION_RESET", paths=["pay", "refund"])
     project(tmp_path, bank=_BANK.format(is_broken=True), test_bank=test)
     options = "--sim-all-faults", "--sim-keep-going", "--hypothesis-seed=1"
-    text = run_pytest(tmp_path, "-q", *options, env={"PYTHONHASHSEED": "0"}).stdout
+    text = run_pytest(tmp_path, "-v", *options, env={"PYTHONHASHSEED": "0"}).stdout
     listed = re.findall(r"^     fault at test to bank: POST /(\w+)$", text, re.MULTILINE)
-    assert (sorted(listed), "2 distinct failures" in text) == (["pay", "refund"], True), text
+    assert (sorted(listed), "\n1 distinct failure\n" in text) == (["pay", "refund"], True), text
     assert re.search(r"replay: +pytest .* --sim-all-faults --sim-keep-going", text)
     (known,) = tmp_path.glob(".simharness/known/*")
     assert [record["all_faults"] for record in json.loads(known.read_bytes())] == [True, True]

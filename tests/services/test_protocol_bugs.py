@@ -23,7 +23,7 @@ def search(module, client, tmp_path) -> tuple[list[str], str]:
         raise UnavailableError(reason)
     shutil.copytree(PROJECT, tmp_path, dirs_exist_ok=True)
     command = [sys.executable, "-m", "pytest", "-rs", "--hypothesis-seed=1", "--sim-jobs=1", "--sim-shrink-seconds=0"]
-    done = subprocess.run([*command, module], cwd=tmp_path, capture_output=True, text=True, check=False)
+    done = subprocess.run([*command, "-v", module], cwd=tmp_path, capture_output=True, text=True, check=False)
     (tmp_path / "output.txt").write_text(done.stdout + done.stderr)
     if skipped := re.search(r"^SKIPPED .*", done.stdout, re.MULTILINE):  # the server is not installed
         raise UnavailableError(skipped[0])

@@ -105,7 +105,7 @@ def test_an_import_changes_the_runtime_and_not_the_verdict(header: str, runtime:
     if header and (reason := what_is_missing((), ())):
         raise UnavailableError(reason)
     write(tmp_path, {"app.py": header + SERVICE, "test_app.py": TESTS})
-    command = [sys.executable, "-m", "pytest", "-q", "--sim-examples=1"]
+    command = [sys.executable, "-m", "pytest", "-v", "--sim-examples=1"]
     env = {name: value for name, value in os.environ.items() if not name.startswith("PYTEST_")}
     text = subprocess.run(command, cwd=tmp_path, env=env, capture_output=True, text=True, check=False).stdout
     for part in (

@@ -147,13 +147,13 @@ def test_a_property_without_a_failure_does_not_pass(tmp_path, tag):
 
 
 def test_the_replay_of_a_property_has_a_hash_seed_that_fails(tmp_path):
-    done = run(pytest_command(), write(tmp_path, IN_SET_ORDER, SEED_7_OR_NONE))
+    done = run(pytest_command("-v"), write(tmp_path, IN_SET_ORDER, SEED_7_OR_NONE))
     replay, search = re.findall(r"^replay: +(.*)", done.stdout, re.MULTILINE)
     assert "warning:  PYTHONHASHSEED=7 and PYTHONHASHSEED=1 give different events" in done.stdout
     assert (replay.startswith("PYTHONHASHSEED=7 "), replayed(replay, tmp_path)) == (True, 1)
     assert search.startswith("PYTHONHASHSEED=7 pytest ")
     report = next(tmp_path.glob(".simharness/failures/*/report.md")).read_text()
-    assert (replay in report, "## Lost determinism" in report) == (True, True)
+    assert (replay in report, "give different events" in report) == (True, True)
 
 
 def test_a_set_that_shrinking_has_removed_is_reported(tmp_path):

@@ -130,7 +130,7 @@ def test_a_failure_without_a_file_repeats_its_seed(tmp_path: Path) -> None:
     change = (
         "faults = sim.SimulationMachine.faults\n    @invariant()\n    def lucky(self):\n"
         "        assert self.now_ns >= 0\n"
-        "        if sim.properties.session_options.current().options.seed == 77:\n"
+        "        if sim.search.session_options.current().options.seed == 77:\n"
         "            self.peers('other')"
     )
     assert session(tmp_path, change, "--hypothesis-seed=77")[0] == 1
@@ -148,7 +148,7 @@ _NIGHTLY_BUG = """
     @invariant()
     def holds(self):
         {}
-        profile = sim.properties.session_options.current().options.profile.name
+        profile = sim.search.session_options.current().options.profile.name
         assert os.environ.get("FIXED") or not (profile == "nightly" or os.environ.get("REPLAY"))
 """
 
@@ -159,7 +159,7 @@ def test_an_edit_of_a_rule_does_not_hide_the_failure_of_another_profile(tmp_path
     assert session(tmp_path, _NIGHTLY_BUG.format(""), "--sim-profile=nightly", "--sim-examples=5")[0] == 1
     code, text = session(tmp_path, _NIGHTLY_BUG.format("_ = 0"), ci, REPLAY="1")
     assert (code, "known:    found earlier" in text) == (1, True), text
-    code, text = session(tmp_path, _NIGHTLY_BUG.format("_ = 1"), ci)
+    code, text = session(tmp_path, _NIGHTLY_BUG.format("_ = 1"), ci, "--verbosity=1")
     assert (code, bool(re.search(r"replay: +pytest .* --sim-profile=nightly --sim-examples=5", text))) == (1, True)
     code, text = session(tmp_path, _NIGHTLY_BUG.format("_ = 2"), ci, FIXED="1")
     assert (code, known(tmp_path), "in 11 examples" in text, "is forgotten" in text) == (0, [], True, True), text
@@ -188,12 +188,12 @@ def test_a_file_that_passes_is_not_enough(tmp_path: Path) -> None:
     )
     change += """
 def _is_reached(machine, profile):
-    is_first = not sim.properties.session_options.current().stats(machine.name).examples
+    is_first = not sim.search.session_options.current().stats(machine.name).examples
     return profile == "nightly" and not (os.environ.get("MOVED") and is_first)
 """
     assert session(tmp_path, change, "--sim-profile=nightly", "--hypothesis-seed=5")[0] == 1
     for env, is_replayed in (({"REPLAY": "1"}, True), ({"MOVED": "1"}, False)):
-        code, text = session(tmp_path, change, ci, **env)
+        code, text = session(tmp_path, change, ci, "--verbosity=1", **env)
         assert (code, "known:    found earlier" in text) == (1, is_replayed), text
         assert re.search(r"replay: +pytest .* --hypothesis-seed=5 --sim-profile=nightly", text), text
     code, text = session(tmp_path, change, ci, FIXED="1")
@@ -219,7 +219,7 @@ _EXPECTED = """
     @invariant()
     def holds(self):
         # The record is the first example, so only the search reaches the typo.
-        if os.environ.get("TYPO") and sim.properties.session_options.current().stats(self.name).examples:
+        if os.environ.get("TYPO") and sim.search.session_options.current().stats(self.name).examples:
             self.typo
         assert self.now_ns < 0
 

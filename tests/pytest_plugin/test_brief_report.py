@@ -1,0 +1,71 @@
+"""A failure fits one screen, and several are grouped by signature."""
+
+import re
+
+import pytest
+from msgspec.structs import replace
+
+from simharness.model.program_events import program_report
+from simharness.pytest_plugin.report_text import ROWS, brief_report
+from simharness.pytest_plugin.reports import Report, listed
+from simharness.search.failures import Failure
+from simharness.search.session_options import Options, Session
+from simharness.view.failure_history import History, HistoryRow
+from simharness.view.short_text import height, without_library_frames
+from tests.processes.running import scenario_of
+from tests.properties.running import project, run_pytest
+
+
+@pytest.fixture
+def failure():
+    scenario, test_id = scenario_of("failing:values"), f"tests/test_a.py::test_{'long_' * 20}[a::b]"
+    return Failure(property_name="p", kind="event_count", headline="assert 2 == 1", scenario=scenario, test_id=test_id)
+
+
+@pytest.mark.parametrize("evidence", [("x" * 9000,), ("x" * 150,) * 200])
+def test_a_long_report_fits_and_keeps_the_fault_and_the_best_row(failure, evidence):
+    rows = [HistoryRow(at, 0, "a to b", f"PUT /{at} {'y' * 300}", "write", rank=1 + abs(at - 9)) for at in range(1, 40)]
+    history = History([HistoryRow(0, 0, "b", "process exit", "fault"), *rows])
+    text = brief_report(replace(failure, evidence=(*evidence, "KeyError")), Session(Options()), history, has_page=True)
+    assert height(text.splitlines()) <= ROWS
+    assert all(part in text for part in ("assert 2 == 1", "KeyError", "process exit", "PUT /9 "))
+    assert f"({39 - text.count('PUT')} more rows" in text
+    assert height(re.findall("replay: .*", text)) == 1
+
+
+def test_a_traceback_keeps_the_frames_of_the_user():
+    def frame(file):
+        return [f'  File "{file}", line 3, in f', "    f()"]
+
+    lines = [*frame("shop/api.py"), *frame("hypothesis/core.py") * 20, *frame("json/decoder.py"), "KeyError"]
+    event = {"kind": "ProgramFailed", "signature": "s", "error": "KeyError", "traceback": "\n".join(lines)}
+    assert [line[2:] for line in without_library_frames(program_report([("a", event)]))[1:]] == [
+        *frame("shop/api.py"),
+        "  ... 21 library frames, the last at json/decoder.py:3",
+        "KeyError",
+    ]
+
+
+def test_stalls_of_microseconds_are_one_line_and_hide_no_long_one():
+    stall = {"kind": "ProgramStalled", "thread": "thread 1", "code": "after read"}
+    assert program_report(("a", stall | {"delay_ns": ns}) for ns in (2_000_000, *[5_000] * 20))[1:] == [
+        "  a: thread 1 stalls for 2.000 ms after read",
+        "  20 stalls of less than 1 ms, 0.100 ms in total",
+    ]
+
+
+def test_a_group_has_one_line_of_code_and_each_of_its_messages(failure):
+    found = [("a.py:1", "lost"), ("a.py:2", "lost"), ("a.py:1", "twice")]
+    reports = [Report(replace(failure, error_at=place, headline=text), "") for place, text in found]
+    texts, _, groups = listed(reports, Session(Options()), is_full=False).partition("2 distinct failures")
+    assert re.findall(r"failure (\d) of 2", texts) == ["1", "2"]
+    assert re.search(r"(?s)1\. .*lost.*twice.*2\. ", groups)
+
+
+@pytest.mark.slow
+def test_ci_prints_one_report_and_its_commands_suit_a_subdirectory(tmp_path):
+    (inner := project(tmp_path) / "inner").mkdir()
+    inner.joinpath("test_a.py").write_text("import simharness as sim\n@sim.test\ndef test_a():\n    assert 1 == 2\n")
+    text = run_pytest(inner, "--sim-shrink-seconds=0", env={"CI": "true"}).stdout
+    (file,) = re.findall(r"replay: +simharness run (.*)", text)
+    assert "replay:   pytest test_a.py::test_a " in inner.joinpath(file).with_name("report.md").read_text()
