@@ -5,7 +5,7 @@ have tested nothing, and a run may depend on its process. So a search replays th
 their goals, and repeats the largest in new processes. Only the last step sets Pass, so an error or an interrupt cannot leave one.
 """
 
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 
 from msgspec.structs import replace
 
@@ -14,7 +14,7 @@ from simharness.model.interrupts import handlers_interrupting, is_interrupt
 from simharness.model.scenario import Scenario
 from simharness.model.source_watch import require_same_sources, watching_sources
 from simharness.search import session_options
-from simharness.search.distinct_failures import deciding_failure, goes_on_after
+from simharness.search.distinct_failures import deciding_failure, goes_on_after, is_expected
 from simharness.search.failures import SHARED_STATE, Failure, PropertyFailedError, failure_error
 from simharness.search.judge_run import divergence_failure
 from simharness.search.known_failures import KnownFailures
@@ -56,10 +56,17 @@ def search_each(tests: Iterable[Searchable]) -> None:
                 raise
             failures.append(error.failure)
         except BaseException as error:
-            if not (failures and is_skip(error)):  # a skip must not hide the earlier failures
+            if not _would_hide(error, failures, session):
                 raise
     if (failure := deciding_failure(failures, session)) is not None:
         raise failure_error(failure, session)
+
+
+def _would_hide(error: BaseException, failures: Collection[Failure], session: Session) -> bool:
+    """Tell whether an error would skip a test that has already failed, so that pytest would exit with 0."""
+    if isinstance(error, UnavailableError):  # after expected failures it stands, because `--sim-no-skip` must see it
+        return not all(is_expected(failure, session) for failure in failures)
+    return bool(failures) and is_skip(error)
 
 
 class _Search:
@@ -110,6 +117,10 @@ class _Search:
             run_examples(self._test)
         except PropertyFailedError as error:
             return error.failure
+        except BaseException as error:
+            if not _would_hide(error, self._result.failures.values(), self._session):
+                raise
+            self._result.notes.append(f"the search ended early: {error}")
         return deciding_failure(self._result.failures.values(), self._session)
 
     def _check_goals(self) -> None:
