@@ -152,6 +152,11 @@ def faults_of(scenario: Scenario) -> tuple[Mutation | Triggered, ...]:
     return (*scenario.mutations, *scenario.triggered)
 
 
+def may_have_secrets(scenario: Scenario) -> bool:
+    """Tell whether a failure message may quote a value of an `env_file`. It must then stay out of files that get committed."""
+    return any(peer.kind_config.get("env_files") for peer in scenario.peers)
+
+
 def mutation_counts(scenario: Scenario) -> dict[str, int]:
     """Return the number of `mutations` without the commands, and that of the `commands` if there are any."""
     commands = sum(isinstance(mutation, GiveCommand) for mutation in scenario.mutations)

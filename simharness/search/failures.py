@@ -31,7 +31,7 @@ from simharness.model.program_events import PROCESS_KINDS, PROGRAM_FAILED, failu
 from simharness.model.raised import Raised
 from simharness.model.records import CALL_INTERRUPTED, EventRecord, Record
 from simharness.model.safe_repr import file_and_line, printable, responsible_frame, without_controls
-from simharness.model.scenario import PeerDecl, Scenario, mutation_counts
+from simharness.model.scenario import PeerDecl, Scenario, may_have_secrets, mutation_counts
 from simharness.model.service_test import DEFAULT_STALL_MS, TEST_ARGUMENT, TEST_PEER
 from simharness.model.units import NS_PER_MS
 from simharness.registry import GROUP, KINDS, Kinds
@@ -156,12 +156,10 @@ class Failure(msgspec.Struct, frozen=True, kw_only=True):
         hint = "`simharness shrink` may make it smaller still."
         if not self.shown_by_file:
             hint = "The property finds this; a run of the file alone does not show it."
-        # The file is committed, and a message may quote a value of an `env_file`. A signature has no values.
-        has_secrets = any(peer.kind_config.get("env_files") for peer in self.scenario.peers)
         header = (
             f"A failing example of the property {self.property_name}. {hint}",
             "",
-            f"reproduces: {self.signature if has_secrets else self.headline}",
+            f"reproduces: {self.signature if may_have_secrets(self.scenario) else self.headline}",
             f"expected: {'fail-until-fix' if self.shown_by_file else 'pass-now'}",
             *([f"failure: {self.label}"] if self.label and self.shown_by_file else []),
             "extends: none",

@@ -16,7 +16,7 @@ from simharness.model.assertions import Verdict
 from simharness.model.code_reference import load_reference
 from simharness.model.execution import BUDGET_RULES, DEFAULT_LIMITS
 from simharness.model.mutations import kind_of
-from simharness.model.scenario import Scenario, mutation_counts
+from simharness.model.scenario import Scenario, may_have_secrets, mutation_counts
 from simharness.model.snapshots import using_snapshots
 from simharness.overrides import Overrides
 from simharness.properties.machine import property_named
@@ -86,7 +86,9 @@ class ExampleTarget(SweepTarget):
             return row | {"digest": "", "failed": [abort.rule], "notes": [], "error": error}
         failed = [verdict for verdict in result.verdicts if verdict.outcome == "Fail"]
         notes = [*map(_note, failed)]
-        if run.scenario.test is not None and result.outcome == "Fail" and result.failure is not None:
+        if result.failure is not None and may_have_secrets(run.scenario):
+            notes = [result.failure.signature]  # notes go into the row file, and into the header of a scenario file
+        elif run.scenario.test is not None and result.outcome == "Fail" and result.failure is not None:
             notes = [result.failure.headline]  # the verdict only says that a program has failed
         return row | {
             "digest": run.digest,
