@@ -161,6 +161,8 @@ class Checker:
         self.evidence: tuple[EvidenceRef, ...] = ()
         self.note = ""
         """An explanation of the outcome, where the cited records do not explain it."""
+        self.broken_rule = ""
+        """For a checker of several rules: the name of the one that has failed. Each name is a distinct failure."""
         self.failing_index = -1
         """Which record of the evidence is the failing one: -1 for the last, 0 for the first."""
 

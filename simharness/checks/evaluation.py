@@ -173,6 +173,7 @@ class Evaluation:
             evidence=evidence,
             note=checker.note or msgspec.UNSET,
             failing=evidence[checker.failing_index] if checker.outcome == "Fail" else None,
+            broken_rule=checker.broken_rule,
         )
 
     def verdicts(self) -> tuple[Verdict | None, ...]:

@@ -143,6 +143,8 @@ class Verdict(msgspec.Struct, frozen=True, kw_only=True):
     """An explanation that the cited records do not give; absent if there is none (ruling J8)."""
     failing: Evidence | None = None
     """The record at which the claim broke: the first or the last of `evidence`. None unless the outcome is Fail."""
+    broken_rule: str = ""
+    """The rule that has failed, if the assertion checks several."""
 
     @property
     def failed_at_ns(self) -> int:
@@ -155,9 +157,9 @@ class Verdict(msgspec.Struct, frozen=True, kw_only=True):
         return self.evidence[:limit] if self.failing in self.evidence[:1] else self.evidence[-limit:]
 
     def as_json(self) -> dict[str, Any]:
-        """Return the verdict as a bundle stores it (§10.2). That form has no `failing`."""
+        """Return the verdict as a bundle stores it (§10.2). That form has no `failing` and no `broken_rule`."""
         table: dict[str, Any] = msgspec.to_builtins(self)
-        del table["failing"]
+        del table["failing"], table["broken_rule"]
         return table
 
 

@@ -41,7 +41,7 @@ class FailureSignature(NamedTuple):
     """The subject of the assertion, or the kind of the host at which the run was aborted."""
     aborts: bool = False
     error: str | None = None
-    """The type and the line of the exception, if a host or a program raised one."""
+    """The type and the line of the exception, if a host or a program raised one. Else the broken rule, if it has a name."""
 
     def __str__(self) -> str:
         """Return a description of the failure."""
@@ -92,6 +92,8 @@ def failure_label(verdict: Verdict, program_failure: Mapping[str, Any] | None = 
         return ": ".join([_PLACE.sub(r" at \1", signature), *code[-1:]])
     if verdict.kind == RULES_HOLD and (raised := _STEP_ERROR.match(str(verdict.note))):
         return raised[1] + (raised[2] or "")
+    if verdict.broken_rule:
+        return f"{verdict.kind}: {verdict.broken_rule}"
     event_kind = verdict.parameters.get("event_kind")
     return f"{verdict.kind} of {event_kind}" if event_kind else verdict.kind
 
@@ -167,8 +169,9 @@ def first_failure(
     decided_ns = None if judge.first_failed is None else end.at_ns
     if isinstance(assertion, NamedCheck) and assertion.is_function and assertion.is_safety:
         decided_ns = max(evidence.virtual_time_ns for evidence in verdict.evidence)
+    error = verdict.broken_rule if event is None else str(event.get("signature"))
     return Reproduction(
-        signature_of(assertion, scenario)._replace(error=None if event is None else str(event.get("signature"))),
+        signature_of(assertion, scenario)._replace(error=error or None),
         verdict.failed_at_ns,
         assertion,
         decided_ns=decided_ns,

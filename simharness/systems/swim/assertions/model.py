@@ -38,7 +38,7 @@ class _SwimRulesHoldChecker(Checker):
     def on_broken(self, at_ns: int, host: str | None, event: Payload, key: int) -> None:
         """Fail at the first one."""
         if self.outcome is None:
-            self.note = _explain(host, event)
+            self.note, self.broken_rule = _explain(host, event), event["rule"]
             self.conclude("Fail", EvidenceRef(at_ns, "", key))
 
     def on_end(self, _end_ns: int, *, cut: bool) -> None:

@@ -5,7 +5,9 @@ import pytest
 
 import simharness as sim
 from simharness.properties.machine import property_named
+from simharness.registry import KINDS
 from simharness.search.failures import of_verdicts
+from simharness.shrink.signature import first_failure
 from simharness.systems.swim.assertions import SwimRulesHold
 from simharness.systems.swim.messages import Ack
 from simharness.systems.swim.model import lockstep
@@ -79,6 +81,10 @@ def test_the_first_broken_rule_is_the_failure(monkeypatch: pytest.MonkeyPatch) -
     assert failure is not None
     assert "broke the rule GOSSIP_IS_READABLE at " in failure.headline
     assert failure.evidence == tuple(str(verdict.note).splitlines()[1:])
+    # Another rule is another failure, for a search and for the shrinker.
+    first = first_failure(run.scenario, KINDS)
+    assert first is not None
+    assert failure.signature == str(first.signature) == "swim_rules_hold: GOSSIP_IS_READABLE"
 
 
 @pytest.mark.parametrize("name", SYSTEM.properties)
