@@ -1,7 +1,7 @@
 """`ResultRecord`: a `SearchResult` as plain data.
 
 A result holds scenarios and exceptions, which cannot leave a worker of pytest-xdist. Its record can. `--sim-json` writes the record
-as it is, and the terminal and the page take their sentences from it, so the three cannot disagree.
+as it is, and the terminal and the page take their sentences from it, so the three agree on each search.
 """
 
 from collections.abc import Iterator
@@ -31,7 +31,7 @@ _REMARKABLE_PERCENT: Final = 10
 """A higher share of Inconclusive verdicts gets a warning."""
 _EVENT: Final = "event:"
 _MAX_RAREST: Final = 3
-_FILES_UNSEEN: Final = (
+FILES_UNSEEN: Final = (
     "could not try a crash between two changes of files: this machine lacks the seccomp notifications of Linux. "
     "Use a Linux virtual machine, or `executable=True`"
 )
@@ -155,7 +155,8 @@ def _not_tried(result: SearchResult) -> Iterator[str]:
     largest, sites = result.largest[1], result.sites
     if sites.examples and largest and len(largest.peers) > 1:  # one peer is the test itself
         if 0 < len(sites.shared_starts) < sites.examples:
-            yield "most startup races (use shared_starts=False)"
+            has_setting = largest.test is None or largest.test.pytest is None  # `--simulate` always shares its start
+            yield "most startup races" + " (use shared_starts=False)" * has_setting
         yield "crashes between memory-mapped writes"
 
 
@@ -164,7 +165,7 @@ def _doubts(result: SearchResult, possible_faults: list[str]) -> Iterator[str]:
     counters = result.counters
     yield from missed_counters(dict.fromkeys((*possible_faults, *result.requires)), counters)
     if counters[_EVENT + PROGRAM_FILES_UNSEEN]:
-        yield _FILES_UNSEEN
+        yield FILES_UNSEEN
     for kind in sorted(name.removeprefix(INCONCLUSIVE) for name in counters if name.startswith(INCONCLUSIVE)):
         undecided = counters[INCONCLUSIVE + kind]
         total = undecided + counters[DECIDED + kind]

@@ -1,17 +1,21 @@
 """The terminal, the page and the JSON file show one result (ruling V29)."""
 
 import json
+from argparse import Namespace
 from pathlib import Path
 
 import pytest
 
 import simharness as sim
+from simharness.cli.sweep_command import _print_coverage, _Summary
 from simharness.model.program_events import PROGRAM_FILES_UNSEEN
 from simharness.pytest_plugin.summary import details, totals, warnings
 from simharness.search.coverage import IGNORED
+from simharness.search.process_comparison import Comparison
 from simharness.search.result import SearchResult
 from simharness.search.result_record import FailureRecord, ResultRecord
 from simharness.search.session_options import Options
+from simharness.sweep.target import SweepTarget, Totals
 from simharness.view.search_page import draw_search
 from tests.properties.running import REPO, explore, project, record, run_pytest
 from tests.properties.toy import StreamKind
@@ -77,6 +81,21 @@ def test_what_limits_a_pass_needs_no_verbose_option() -> None:
     assert list(details([record(result)], Options(), is_verbose=False)) == ["pays: ignored 1 x KeyError"]
     (line,) = warnings([record(result)] * 2)
     assert line.startswith("pays: could not try a crash")
+
+
+def test_existing_tests_add_up_what_limits_their_pass() -> None:
+    result = SearchResult()
+    result.is_finished, result.counters[f"{IGNORED}KeyError"] = True, 1
+    passed = record(result)
+    passed.existing_test, passed.not_tried = True, ["startup races"]
+    lines = list(details([passed] * 2, Options(), is_verbose=False))
+    assert lines[1:] == ["ignored 2 x KeyError", "Not tried: startup races."]
+
+
+def test_a_sweep_warns_of_crashes_that_it_could_not_try(capsys: pytest.CaptureFixture[str]) -> None:
+    row = {"seed": 0, "case": {}, "outcome": "Pass", "digest": "", "counters": {f"event:{PROGRAM_FILES_UNSEEN}": 1}}
+    _print_coverage(Namespace(), SweepTarget("pays"), _Summary(Totals([row]), Comparison(), None, 0, 0, []))
+    assert "could not try a crash" in capsys.readouterr().out
 
 
 def test_examples_of_known_failures_are_counted_apart() -> None:
