@@ -115,7 +115,7 @@ def test_the_deployed_profile_fails(tmp_path: Path) -> None:
     test = tmp_path / "test_flap.py"
     test.write_text(Path(registry.LIBRARY, "swim", "test_flap.py").read_text().partition("class GossipFlapHealthy")[0])
     tmp_path.joinpath("pytest.ini").write_text("[pytest]\n")
-    done = run_pytest(tmp_path, "-q", "--sim-option=swim.profile=deployed", "--hypothesis-seed=1", "test_flap.py")
+    done = run_pytest(tmp_path, "-v", "--sim-option=swim.profile=deployed", "--hypothesis-seed=1", "test_flap.py")
     assert done.returncode == 1, done.stdout
     lines = [
         line.lstrip("E ").removeprefix("scenario: ").removeprefix("replay:").strip()
