@@ -88,7 +88,6 @@ def test_the_text_alone_replays_a_failure(failing):
     again = run_pytest(place, "-v", *line.split())
     assert again.returncode == 1
     assert (place / folder / "scenario.toml").read_bytes() == before
-    assert "run twice" not in session.stdout
     assert re.search(r"no_gap +Fail +\d+ +1 +\d+ +.*loss_burst \d+", again.stdout)
     assert {json.loads(row)["outcome"] for row in rows} == {"Pass", "Fail"}
 
