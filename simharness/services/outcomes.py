@@ -1,140 +1,179 @@
-"""Which faults cause each outcome at a site, and where they are aimed (ruling SV7)."""
+"""The outcomes that are possible at a fault point, and the fault that causes each (ruling SV7).
 
-from collections.abc import Collection, Mapping
+Several kinds of faults look the same to a program: a reset, a partition and a dropped connection all lose a reply. Trying
+each kind everywhere would multiply the fault list and find little more. So one table lists the causes of each outcome, and
+a fault point gets the first that its block allows. Nothing is drawn, and nothing depends on what a request seems to do.
+"""
+
+from collections.abc import Mapping
 from enum import Enum, auto
-from typing import Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
-from simharness.model.fault_names import (
-    CONNECTION_DROP,
-    CONNECTION_RESET,
-    LATENCY_SPIKE,
-    ONE_WAY_CUT,
-    PARTITION,
-    PEER_PAUSE,
-    PROCESS_EXIT,
-    PROCESS_SIGNAL,
-    RESTART,
-    STALL,
+from msgspec.structs import replace
+
+from simharness.model.fault_ends import end_of
+from simharness.model.fault_targets import aimed_at, peers_hit
+from simharness.model.interactions import INTERACTION, Interaction
+from simharness.model.links import LinkRef
+from simharness.model.mutations import (
+    RECORDER,
+    After,
+    ConnectionDrop,
+    ConnectionFault,
+    ConnectionReset,
+    LatencySpike,
+    Mutation,
+    OneWayCut,
+    Partition,
+    PeerPause,
+    ProcessExit,
+    ProcessSignal,
+    Restart,
+    Triggered,
+    kind_of,
 )
-from simharness.model.interactions import Effect, Interaction
-from simharness.model.service_test import VisitedLine
-from simharness.search.site_list import Outcome, Pair, Rank
+from simharness.model.scenario import Scenario
+from simharness.model.units import NS_PER_MS, NS_PER_S
+from simharness.search.outcome import Outcome
+
+IN_FLIGHT_NS: Final = 1_000
+"""A message has not arrived this long after it was sent."""
+_BRIEF_NS: Final = 500 * NS_PER_MS
+"""Another request can run to its end in this time, and a timeout of one second does not expire."""
+_DOWN_NS: Final = 2 * NS_PER_S
+_BEYOND_TIMEOUTS_NS: Final = 10 * NS_PER_S
+"""TCP resends a lost message, so it is only lost if its sender gives up first. The usual timeout is five seconds."""
 
 
-class End(Enum):
-    """The end of a message that a fault is aimed at. A process that changes a file counts as a sender."""
+class _End(Enum):
+    """The end of a message that a fault hits. A process that changes a file counts as a sender."""
 
     SENDER = auto()
     RECEIVER = auto()
 
 
-class Way(NamedTuple):
-    """One way to cause an outcome: a fault that begins while a message is in flight, or at a change of a file."""
+class _Cause(NamedTuple):
+    """A fault that begins while a message is in flight, or at a change of a file."""
 
-    type: str
-    """The type of the interaction that the fault follows."""
-    kind: str
-    end: End
-    loses_message: bool = False
-    """Whether the sender dies before the message leaves; see `ProcessExit.loses_request`."""
-
-    def target(self, visit: Interaction) -> str:
-        """Return the peer that the fault is aimed at."""
-        return visit.peer if self.end is End.SENDER else visit.other_peer
+    site_type: str
+    fault: Mutation
+    """Without its target and its duration."""
+    end: _End
 
 
-_SENDER, _RECEIVER = End.SENDER, End.RECEIVER
-AT_LINE: Final = Way("line", STALL, _SENDER)
-_WAYS: Final[Mapping[Outcome, tuple[Way, ...]]] = {
-    Outcome.REPLY_LOST: (
-        Way("reply", CONNECTION_RESET, _RECEIVER),
-        Way("reply", PARTITION, _SENDER),
-        Way("reply", CONNECTION_DROP, _RECEIVER),
-        Way("reply", ONE_WAY_CUT, _SENDER),
+class _Row(NamedTuple):
+    duration_ns: int
+    causes: tuple[_Cause, ...]
+
+
+def _row(duration_ns: int, *causes: tuple[str, Mutation, _End]) -> _Row:
+    return _Row(duration_ns, tuple([_Cause(*cause) for cause in causes]))
+
+
+_SENDER, _RECEIVER = _End.SENDER, _End.RECEIVER
+_RESET: Final = ConnectionReset(at_ns=0, peer="")
+_DROP: Final = ConnectionDrop(at_ns=0, peer="", duration_ns=0)
+_PARTITION: Final = Partition(at_ns=0, peers_a=(), peers_b=())
+_CUT: Final = OneWayCut(at_ns=0, peers_a=(), peers_b=())
+_SPIKE: Final = LatencySpike(at_ns=0, links=(), factor_x100=1_000, duration_ns=0)
+_PAUSE: Final = PeerPause(at_ns=0, peer="", duration_ns=0)
+_EXIT: Final = ProcessExit(at_ns=0, peer="")
+_SIGNAL: Final = ProcessSignal(at_ns=0, peer="")
+_RESTART: Final = Restart(at_ns=0, peers=(), down_ns=0)
+
+_TABLE: Final[Mapping[Outcome, _Row]] = {
+    Outcome.REPLY_LOST: _row(
+        _BEYOND_TIMEOUTS_NS,
+        ("reply", _RESET, _RECEIVER),
+        ("reply", _PARTITION, _SENDER),
+        ("reply", _DROP, _RECEIVER),
+        ("reply", _CUT, _SENDER),
     ),
-    Outcome.DIES_AFTER: (
-        Way("reply", PROCESS_EXIT, _RECEIVER),
-        Way("reply", RESTART, _RECEIVER),
-        Way("reply", PROCESS_SIGNAL, _RECEIVER),
-        Way("changed", PROCESS_EXIT, _SENDER),
-        Way("changed", RESTART, _SENDER),
+    Outcome.DIES_AFTER: _row(
+        _DOWN_NS,
+        ("reply", _EXIT, _RECEIVER),
+        ("reply", _RESTART, _RECEIVER),
+        ("reply", _SIGNAL, _RECEIVER),
+        ("changed", _EXIT, _SENDER),
+        ("changed", _RESTART, _SENDER),
     ),
-    Outcome.DIES_BEFORE: (
-        Way("request", PROCESS_EXIT, _SENDER, loses_message=True),
-        Way("request", RESTART, _SENDER, loses_message=True),
-        Way("change", PROCESS_EXIT, _SENDER),
-        Way("change", RESTART, _SENDER),
+    # TCP resends the message. Only its connection waits, so other messages of the same process overtake it.
+    Outcome.HELD_BRIEFLY: _row(_BRIEF_NS, ("request", _DROP, _RECEIVER), ("request", _SPIKE, _RECEIVER)),
+    Outcome.REPLY_HELD: _row(_BRIEF_NS, ("reply", _DROP, _RECEIVER), ("reply", _PAUSE, _RECEIVER)),
+    Outcome.REQUEST_LOST: _row(
+        _BEYOND_TIMEOUTS_NS,
+        ("request", _RESET, _RECEIVER),
+        ("request", _PARTITION, _SENDER),
+        ("request", _CUT, _SENDER),
+        ("connect", _PARTITION, _SENDER),
+        ("connect", _CUT, _SENDER),
     ),
-    Outcome.HELD_BRIEFLY: (
-        # TCP sends the request again. Only its connection waits, so other requests of the same process overtake it.
-        Way("request", CONNECTION_DROP, _RECEIVER),
-        Way("reply", PEER_PAUSE, _RECEIVER),
-        Way("request", LATENCY_SPIKE, _RECEIVER),
+    Outcome.DIES_BEFORE: _row(
+        _DOWN_NS,
+        ("request", replace(_EXIT, loses_request=True), _SENDER),
+        ("request", replace(_RESTART, loses_request=True), _SENDER),
+        ("change", _EXIT, _SENDER),
+        ("change", _RESTART, _SENDER),
     ),
-    Outcome.REQUEST_LOST: (
-        Way("request", CONNECTION_RESET, _RECEIVER),
-        Way("request", PARTITION, _SENDER),
-        Way("request", ONE_WAY_CUT, _SENDER),
-        Way("connect", PARTITION, _SENDER),
-        Way("connect", ONE_WAY_CUT, _SENDER),
+    Outcome.HELD_LONG: _row(
+        _BEYOND_TIMEOUTS_NS,
+        ("request", _PAUSE, _RECEIVER),
+        ("request", _DROP, _RECEIVER),
+        ("request", _PARTITION, _SENDER),
     ),
-    Outcome.HELD_LONG: (
-        Way("request", PEER_PAUSE, _RECEIVER),
-        Way("request", CONNECTION_DROP, _RECEIVER),
-        Way("request", PARTITION, _SENDER),
-    ),
-    Outcome.CALLER_PAUSED: (Way("reply", PEER_PAUSE, _RECEIVER),),
-    Outcome.OTHER_EXITS: (
-        Way("request", PROCESS_EXIT, _RECEIVER),
-        Way("reply", PROCESS_EXIT, _SENDER),
-        Way("connect", PROCESS_EXIT, _RECEIVER),
-        Way("request", PROCESS_SIGNAL, _RECEIVER),
+    Outcome.CALLER_PAUSED: _row(_BEYOND_TIMEOUTS_NS, ("reply", _PAUSE, _RECEIVER)),
+    Outcome.OTHER_EXITS: _row(
+        _DOWN_NS,
+        ("request", _EXIT, _RECEIVER),
+        ("reply", _EXIT, _SENDER),
+        ("connect", _EXIT, _RECEIVER),
+        ("request", _SIGNAL, _RECEIVER),
     ),
     # The reply still arrives. So the caller relies on a write that may be lost, and no reset tells it of the restart.
-    Outcome.OTHER_LOSES_POWER: (Way("reply", RESTART, _SENDER), Way("request", RESTART, _RECEIVER)),
-    Outcome.STALLS: (AT_LINE,),
+    Outcome.OTHER_LOSES_POWER: _row(_DOWN_NS, ("reply", _RESTART, _SENDER), ("request", _RESTART, _RECEIVER)),
 }
-"""The first way that a block allows is tried first. The others follow when the pair has its next turns."""
-WAYS: Final = tuple([(outcome, way) for outcome, ways in _WAYS.items() for way in ways])
-
-_ONLY_AT_WRITES: Final = (Outcome.DIES_BEFORE, Outcome.REQUEST_LOST)
-"""A read has no effect. So these do to its caller what a death after it does, or the loss of its reply."""
-_NOT_AT_HANDSHAKES: Final = (*_ONLY_AT_WRITES, Outcome.DIES_AFTER, Outcome.HELD_BRIEFLY, Outcome.CALLER_PAUSED)
-"""A handshake runs no code of the user, so the next request of the caller has the same races."""
-_OF_CONNECTIONS: Final = (CONNECTION_RESET, CONNECTION_DROP)
-_OF_THE_NETWORK: Final = (*_OF_CONNECTIONS, PARTITION, ONE_WAY_CUT, LATENCY_SPIKE)
+LISTED_KINDS: Final = frozenset(kind_of(cause.fault) for row in _TABLE.values() for cause in row.causes)
+"""The kinds that cause an outcome. Others, such as a wrong clock, belong to no fault point and are only drawn at random."""
 
 
-def rank_of(visit: Interaction) -> Rank:
-    """Return the rank of the site of an interaction."""
-    if visit.effect.can_write:
-        return Rank.WRITE
-    return Rank.HANDSHAKE if visit.effect is Effect.ROUTINE else Rank.READ
+def outcomes_at(visit: Interaction, block: Mapping[str, Any], scenario: Scenario) -> list[Outcome]:
+    """Return all that can go wrong at a fault point. `block` is the event `FaultsBegan` of the open block."""
+    return [outcome for outcome in _TABLE if _first_allowed(outcome, visit, block) is not None]
 
 
-def rank_of_line(line: VisitedLine) -> Rank:
-    """Return the rank of a line at which a test can stall."""
-    if not line.is_concurrent:
-        return Rank.LONE_LINE
-    return Rank.OWN_LINE if line.is_own else Rank.LIBRARY_LINE
+def faults_for(
+    outcome: Outcome, visit: Interaction, nth: int, block: Mapping[str, Any], scenario: Scenario
+) -> tuple[Triggered, ...]:
+    """Return the fault that causes one of `outcomes_at`, then its ends. `nth` counts the visits of the site in the run, from 1."""
+    fault, duration_ns = _first_allowed(outcome, visit, block), _TABLE[outcome].duration_ns
+    assert fault is not None
+    if isinstance(fault, Restart):
+        fault = replace(fault, down_ns=duration_ns)
+    elif isinstance(fault, PeerPause | ConnectionDrop | LatencySpike):
+        fault = replace(fault, duration_ns=duration_ns)
+    # Without a delay, a process dies in the middle of its turn, right at the change of the file.
+    after = After(event=INTERACTION, site=visit.site, nth=nth, delay_ns=0 if visit.site.is_file else IN_FLIGHT_NS)
+    later = replace(after, delay_ns=after.delay_ns + duration_ns)
+    ends = [Triggered(after=later, mutation=end) for end in end_of(fault, 0, scenario)]
+    return (Triggered(after=after, mutation=fault), *ends)
 
 
-def ways_at(visit: Interaction, kinds: Collection[str], exposed: Collection[str]) -> list[tuple[Pair, Way]]:
-    """Return all that can go wrong at an interaction, in a block that allows these kinds of faults at these peers."""
-    site = visit.site.listed
-    left_out = {Rank.WRITE: (), Rank.READ: _ONLY_AT_WRITES, Rank.HANDSHAKE: _NOT_AT_HANDSHAKES}[rank_of(visit)]
+def _first_allowed(outcome: Outcome, visit: Interaction, block: Mapping[str, Any]) -> Mutation | None:
+    for cause in _TABLE[outcome].causes:
+        if cause.site_type != visit.site.type or kind_of(cause.fault) not in block["faults"]:
+            continue
+        fault = _aimed(cause, visit)
+        needs_tcp = isinstance(fault, ConnectionFault) or getattr(fault, "loses_request", None)
+        # A network fault has two ends, and the block needs to allow only one.
+        is_exposed = any((visit.peer if peer == RECORDER else peer) in block["peers"] for peer in peers_hit(fault))
+        if is_exposed and (visit.tcp_port is not None or not needs_tcp):
+            return fault
+    return None
 
-    def is_possible(way: Way) -> bool:
-        ends = (visit.peer, visit.other_peer) if way.kind in _OF_THE_NETWORK else (way.target(visit),)
-        needs_tcp = way.loses_message or way.kind in _OF_CONNECTIONS
-        return (
-            way.kind in kinds
-            and any(peer in exposed for peer in ends)
-            and (visit.tcp_port is not None or not needs_tcp)
-        )
 
-    return [
-        (Pair(site, outcome), way)
-        for outcome, way in WAYS
-        if way.type == visit.site.type and (way.type == "connect" or outcome not in left_out) and is_possible(way)
-    ]
+def _aimed(cause: _Cause, visit: Interaction) -> Mutation:
+    # `RECORDER` is whichever replica sends the message, so the fault stays in place while the arguments shrink.
+    peer, other = (RECORDER, visit.other_peer) if cause.end is _SENDER else (visit.other_peer, RECORDER)
+    outward, inward = LinkRef(source=peer, target=other), LinkRef(source=other, target=peer)
+    fault = aimed_at(cause.fault, peer=peer, cut=outward, links=(outward, inward))
+    return replace(fault, other=other) if isinstance(fault, ConnectionFault) else fault

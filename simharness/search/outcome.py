@@ -1,0 +1,34 @@
+"""`Outcome`: what can go wrong at a fault point (ruling SV7)."""
+
+from enum import Enum
+from typing import Final
+
+
+class Outcome(Enum):
+    """What can go wrong at a fault point. The value is its label in reports."""
+
+    REPLY_LOST = "the reply is lost"
+    DIES_AFTER = "the caller dies after it"
+    HELD_BRIEFLY = "it is held briefly"
+    REQUEST_LOST = "the request is lost"
+    REPLY_HELD = "the reply or pushed message is held briefly"
+    DIES_BEFORE = "the caller dies before it"
+    HELD_LONG = "it is held beyond timeouts"
+    CALLER_PAUSED = "the caller is paused beyond timeouts"
+    OTHER_EXITS = "the other process dies"
+    OTHER_LOSES_POWER = "the other machine dies"
+    STALLS = "it stalls"
+
+    @property
+    def weight(self) -> int:
+        """Its cost in the order of a search: an outcome of weight 1 is tried at five visits before one of weight 5 at one."""
+        return _WEIGHTS.get(self, 5)
+
+
+_WEIGHTS: Final = {
+    Outcome.REPLY_LOST: 1,
+    Outcome.DIES_AFTER: 2,
+    Outcome.HELD_BRIEFLY: 2,
+    Outcome.REQUEST_LOST: 3,
+}
+"""Most known bugs need a reset, a dead caller or a brief hold. Long faults find few, and take the most CPU time."""
