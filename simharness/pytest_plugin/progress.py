@@ -15,6 +15,7 @@ from simharness.pytest_plugin import artefacts
 from simharness.pytest_plugin.reports import Reports
 from simharness.pytest_plugin.status_line import StatusLine
 from simharness.search.failures import Failure, folder
+from simharness.search.fault_list import Status
 from simharness.search.result import SearchResult
 from simharness.search.session_options import Observer, Session
 from simharness.shrink.causes import is_cause
@@ -71,8 +72,8 @@ class TerminalObserver(Observer):
         options = self._session.options
         total = "" if options.seconds or options.all_faults else f" of {max_examples}"
         text = f"{name}: {stats.examples}{total} examples, {stats.virtual_ns // NS_PER_S} s of virtual time"
-        if stats.sites:
-            text += f", {sum(bool(entry.tried_in) for entry in stats.sites)} of {len(stats.sites)} single faults"
+        if stats.fault_list.entries:
+            text += f", {stats.fault_list.count(Status.TRIED)} of {len(stats.fault_list.entries)} single faults"
         self._line.show(f"{text}; {rare}" if rare else text)
         self._is_first_example = False
 

@@ -58,5 +58,5 @@ class DistinctFailures:
         # One `assert` can fail with several messages, and a marker may expect only one of them.
         alike = [other for other in earlier if is_expected(other, session) == is_expected(failure, session)]
         same_sites = [other for other in alike if all(site in failure.sites for site in other.sites)]
-        # Without `--sim-keep-going` only an expected failure has been passed over, and its further sites were not asked for.
+        # Only `--sim-keep-going` asks for the further sites of a signature.
         return next(iter(same_sites if session.options.keep_going else alike), None)

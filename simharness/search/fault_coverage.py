@@ -1,8 +1,17 @@
 """How much of its list of single faults a search has tried (ruling V29)."""
 
+from collections.abc import Iterator
+from typing import Final
+
 import msgspec
 
-from simharness.search.site_list import Outcome, Rank, SiteList
+from simharness.model.safe_repr import printable
+from simharness.model.units import NS_PER_MS
+from simharness.search.fault_list import FaultList, Status
+from simharness.search.outcome import Outcome
+
+_MAX_ARGUMENTS: Final = 40
+"""The characters that the arguments may take in the summary. The page and the JSON have all."""
 
 
 class FaultCoverage(msgspec.Struct, frozen=True, kw_only=True):
@@ -10,42 +19,52 @@ class FaultCoverage(msgspec.Struct, frozen=True, kw_only=True):
 
     examples: int
     examples_with_fault: int
-    sites: int
-    pairs: int = msgspec.field(name="single_faults")
+    arguments: dict[str, str]
+    """Those of the baseline, as Python."""
+    single_faults: int
+    """The entries of its list: the sum of the next four."""
     tried: int
-    unreached: int
-    """The pairs that the search has given up. They are never counted as tried."""
-    pairs_at_writes: int
-    tried_at_writes: int
-    unlisted_sites: int
+    no_effect: int
+    rejected: int
+    pending: int
+    writes: int
+    """Its requests and file changes that may write."""
+    writes_tried: int
+    """Those with at least one fault that was tried."""
+    tried_elsewhere: int
+    """The faults that were tried in other baselines, or during a recovery."""
+    longest_outage_ns: int
     shared_starts: int
-    """0 if each example had its own start."""
+    """0 if the examples share no snapshots."""
     has_lines: bool = False
-    """Whether the sites are lines at which the test can stall."""
+    """Whether the entries are lines at which the test can stall."""
     copies: int = 0
     """The examples that began from the snapshot of an earlier one."""
     processes: int = 1
     """The processes that have run examples, with pytest's own."""
 
     def lines(self, option: str = "--sim-all-faults") -> list[str]:
-        """Return what was tried, and then what is left. `option` is the one that runs more examples."""
-        first = f"{counted(self.examples, 'example')}, {self.examples_with_fault} with a fault."
-        if not self.pairs:
-            return [f"{first} No site was found for a single fault."]
-        tried = f"Tried {_share(self.tried, self.pairs)} single faults at {counted(self.sites, 'site')}"
+        """Return what was tried, and what is left of the list. `option` is the one that runs more examples."""
+        first, share = counted(self.examples, "example"), _share(self.tried, self.single_faults)
+        if not self.single_faults:
+            return [f"{first}, {self.examples_with_fault} with a fault. No fault point was found for a single fault."]
+        arguments = printable(", ".join(f"{name}={value}" for name, value in self.arguments.items()))
+        if len(arguments) > _MAX_ARGUMENTS:
+            arguments = f"{arguments[:_MAX_ARGUMENTS]}..."
+        tried = f"{share} single faults in {f'the run with {arguments}' if arguments else 'one run'}"
         if self.has_lines:
-            tried = f"Tried a stall at {_share(self.tried, self.pairs)} {'line' if self.pairs == 1 else 'lines'}"
-        elif self.pairs_at_writes:
-            tried += f", and {_share(self.tried_at_writes, self.pairs_at_writes)} at writes"
-        lines = [f"{first} {tried}."]
-        if self.unreached:
-            lines.append(f"{self.unreached} could not be reached: their fault never struck, or another failure hid it.")
-        if self.unlisted_sites:
-            lines.append(f"The list is full, and leaves out {counted(self.unlisted_sites, 'more site')}.")
-        if left := self.pairs - self.tried - self.unreached:
-            subject = f"The other {left}" if self.unreached else "All of them"
-            lines.append(f"{subject} need about {counted(self._examples_for(left), 'more example')} ({option}).")
-        return lines
+            tried = f"a stall at {share} {'line' if self.single_faults == 1 else 'lines'}"
+        elif self.writes_tried and self.tried < self.single_faults:
+            writes = (
+                "each write" if self.writes_tried == self.writes else f"{self.writes_tried} of {self.writes} writes"
+            )
+            tried += f", and {writes} at least once"
+        rest = (
+            (self.no_effect, f"{self.no_effect} had no effect."),
+            (self.rejected, f"The test rejected {self.rejected}."),
+            (self.pending, f"To try the other {self.pending}, use {option}."),
+        )
+        return [f"{first}. Tried {tried}.", *filter(None, [" ".join(text for number, text in rest if number)])]
 
     def start_lines(self) -> list[str]:
         """Return how few starts were tried, and what that has saved, if the examples have shared them."""
@@ -58,31 +77,48 @@ class FaultCoverage(msgspec.Struct, frozen=True, kw_only=True):
             f"They share {counted(self.shared_starts, 'start')} of the services. {remedy}.",
         ]
 
-    def _examples_for(self, left: int) -> int:
-        """Estimate the examples for some pairs, at the rate so far. The first example tries none."""
-        if not self.tried:
-            return left
-        return max(1, left * (self.examples - 1) // (self.tried + self.unreached))
 
-
-def fault_coverage(sites: SiteList) -> FaultCoverage:
+def fault_coverage(listed: FaultList) -> FaultCoverage:
     """Count the entries of a list."""
-    at_writes = [entry for entry in sites if entry.rank is Rank.WRITE]
+    writes = [entries for entries in listed.by_request().values() if entries[0].is_write]
     return FaultCoverage(
-        examples=sites.examples,
-        examples_with_fault=sites.examples_with_effect,
-        sites=len(sites.sites),
-        pairs=len(sites),
-        tried=sum(bool(entry.tried_in) for entry in sites),
-        unreached=sum(entry.is_unreached for entry in sites),
-        pairs_at_writes=len(at_writes),
-        tried_at_writes=sum(bool(entry.tried_in) for entry in at_writes),
-        unlisted_sites=len(sites.unlisted),
-        shared_starts=len(sites.shared_starts),
-        has_lines=any(entry.pair.outcome is Outcome.STALLS for entry in sites),
-        copies=sites.copies,
-        processes=sites.processes,
+        examples=listed.examples,
+        examples_with_fault=listed.examples_with_effect,
+        arguments=listed.arguments,
+        single_faults=len(listed.entries),
+        tried=listed.count(Status.TRIED),
+        no_effect=listed.count(Status.NO_EFFECT),
+        rejected=listed.count(Status.REJECTED),
+        pending=listed.count(Status.PENDING),
+        writes=len(writes),
+        writes_tried=sum(any(entry.examples for entry in entries) for entries in writes),
+        tried_elsewhere=listed.tried_elsewhere,
+        longest_outage_ns=listed.longest_outage_ns,
+        shared_starts=len(listed.shared_starts),
+        has_lines=any(entry.outcome is Outcome.STALLS for entry in listed.entries),
+        copies=listed.copies,
+        processes=listed.processes,
     )
+
+
+def not_tried(listed: FaultList) -> Iterator[str]:
+    """Yield what a search has left out in the services of a test, beyond the rest of its list."""
+    if powered := [name for name, has_lost in listed.has_lost_power.items() if not has_lost]:
+        where = f" at {_names(powered)}" if any(listed.has_lost_power.values()) else ""
+        yield f"power loss{where} (power_loss=True)"
+    if listed.has_lost_power:  # faults may hit some service
+        seconds, ms = divmod(listed.longest_outage_ns // NS_PER_MS, 1_000)
+        length = f"{seconds}.{ms // 100}".removesuffix(".0")
+        yield "outages" if length == "0" else f"outages over {length} s (outage_seconds)"
+        yield "crashes between memory-mapped writes"
+    if listed.unlisted_files:
+        yield f"crashes between the file changes of {_names(listed.unlisted_files)} (file_faults=True)"
+    if listed.idle:
+        yield f"{_names(listed.idle)}, which did nothing during the faults"
+
+
+def _names(services: list[str]) -> str:
+    return " and ".join(f"`{name}`" for name in services)
 
 
 def _share(part: int, whole: int) -> str:

@@ -101,7 +101,6 @@ class Judge:
         stats.failed_examples[stats.examples] = failure.number  # for the page, if Ctrl-C comes
         failure = earlier or self._examine(failure, example, result, origin)
         stats.failed_examples[stats.examples] = failure.number
-        stats.sites.blame(stats.examples, failure.sites)
         raise failure_error(failure, session) from None
 
     def _runs_twice(self, example: Example, *, is_drawn: bool) -> bool:

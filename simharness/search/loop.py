@@ -50,6 +50,7 @@ class Budget:
         self._all_faults, seconds = session.options.all_faults, session.options.seconds
         self.is_time_up = session.observer.stopwatch(seconds) if seconds else lambda: False
         self._is_overrun = session.observer.stopwatch(seconds + GRACE_SECONDS) if seconds else lambda: False
+        self._max_examples = chosen.hypothesis.max_examples
         self._turns: Counter[str] = Counter()
 
     @property
@@ -59,7 +60,11 @@ class Budget:
 
     def examples_left(self) -> int:
         """Estimate how many examples are to come. A search without a fixed size probably goes on for as long again."""
-        return min(self._chosen.hypothesis.max_examples - self.examples, self.examples + DEFAULT_MAX_EXAMPLES)
+        return min(self._max_examples - self.examples, self.examples + DEFAULT_MAX_EXAMPLES)
+
+    def end_within(self, examples: int) -> None:
+        """Allow at most this many more examples."""
+        self._max_examples = min(self._max_examples, self.examples + examples)
 
     def ends_early(self) -> bool:
         """Tell whether `--sim-seconds` or `--sim-all-faults` ends the search now. Call this after each example."""
@@ -67,10 +72,10 @@ class Budget:
         return self.is_time_up() or (self._all_faults and self._is_list_done())
 
     def _is_list_done(self) -> bool:
-        if not (sites := self._result.sites):
+        if not self._result.fault_list.entries:
             return self.examples >= self._chosen.examples_without_list
         # A short list is done at once. The search must not be shorter for that than without `--sim-all-faults`.
-        return sites.is_done and self.examples >= self._chosen.usual_examples
+        return self._result.fault_list.is_done and self.examples >= self._chosen.usual_examples
 
     @contextmanager
     def stopping_overruns(self) -> Iterator[None]:

@@ -5,7 +5,7 @@ from enum import StrEnum
 from typing import TYPE_CHECKING, Any
 
 from simharness.model.snapshots import SnapshotUse
-from simharness.search.site_list import SiteList
+from simharness.search.fault_list import FaultList
 
 if TYPE_CHECKING:
     from simharness.search.goals import Goals
@@ -46,7 +46,7 @@ class SearchResult:
         """The kinds of faults in the scenarios of the examples, with or without an effect."""
         self.goals: Goals = {}
         """The goals of the examples, and whether one has reached each; see `vacuity`."""
-        self.sites = SiteList()
+        self.fault_list = FaultList()
         """For a service test: the single faults that the search has found and tried."""
         self.rows: list[bytes] = []
         self.bounded: dict[str, tuple[tuple[str, ...], bool]] = {}
@@ -90,8 +90,3 @@ class SearchResult:
             self.notes.append(f"examples are slower, because a snapshot of the start was refused: {use.not_copied}")
         self.reused += use.is_reused
         return use.is_reused and self.reused == 1
-
-    def start_sites(self) -> SiteList:
-        """Begin a new list and return it. The list of a search for a known failure does not carry over."""
-        self.sites = SiteList()
-        return self.sites

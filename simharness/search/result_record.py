@@ -21,7 +21,7 @@ from simharness.registry import KINDS
 from simharness.search.coverage import DECIDED, INCONCLUSIVE, ignored_counts
 from simharness.search.distinct_failures import is_expected
 from simharness.search.failures import folder
-from simharness.search.fault_coverage import FaultCoverage, fault_coverage
+from simharness.search.fault_coverage import FaultCoverage, fault_coverage, not_tried
 from simharness.search.goals import GoalKind
 from simharness.search.result import SearchResult, SearchVerdict
 from simharness.search.session_options import Session
@@ -132,7 +132,7 @@ def record_of(result: SearchResult, session: Session) -> ResultRecord:
         warnings=[*doubts, *_misspelt_events(result), *filter(None, [result.left_out]), *result.notes],
         faults={kind: result.counters[kind] for kind in sorted({*possible, *effects})},
         events=_events(result),
-        fault_coverage=fault_coverage(result.sites) if result.sites.examples else None,
+        fault_coverage=fault_coverage(result.fault_list) if result.fault_list.examples else None,
     )
 
 
@@ -151,12 +151,11 @@ def _events(result: SearchResult) -> dict[str, int]:
 
 
 def _not_tried(result: SearchResult) -> Iterator[str]:
-    """Yield what no number of examples would try in the services of a test."""
-    largest, sites = result.largest[1], result.sites
-    if sites.examples and largest and len(largest.peers) > 1:  # one peer is the test itself
-        if 0 < len(sites.shared_starts) < sites.examples:
-            yield "most startup races (use shared_starts=False)"
-        yield "crashes between memory-mapped writes"
+    """Yield what the search has left out in the services of a test."""
+    largest, listed = result.largest[1], result.fault_list
+    yield from not_tried(listed)
+    if largest and len(largest.peers) > 1 and 0 < len(listed.shared_starts) < listed.examples:  # one peer is the test
+        yield "most startup races (shared_starts=False)"
 
 
 def _doubts(result: SearchResult, possible_faults: list[str]) -> Iterator[str]:

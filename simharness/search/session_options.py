@@ -87,6 +87,8 @@ class Options(msgspec.Struct, frozen=True, kw_only=True):
     """A service test runs until its list of single faults is done. `seconds` and `examples` are then upper limits."""
     keep_going: bool = False
     """Go on after a failure, and report each distinct one."""
+    examples_after_failure: int = 0
+    """Without `keep_going`: how many more examples a service test runs after its first failure. It has no option but `-x`."""
     fail_unreached: bool = False
     """A search is Inconclusive if a required fault or event never occurs."""
     overrides: Overrides = Overrides()

@@ -53,6 +53,7 @@ class Service:
     replicas: int
     restart: RestartPolicy
     faults: bool
+    file_faults: bool
     executable: bool
     install: str
     settings: Mapping[str, Any]
@@ -177,6 +178,7 @@ def service(
     setup: str | Sequence[CommandLine] = (),
     restart: Literal["on-failure", "always", "no"] = "on-failure",
     faults: bool = True,
+    file_faults: bool = True,
     ready_seconds: int = 30,
     executable: bool = False,
     install: str = "",
@@ -197,6 +199,7 @@ def service(
         setup: Commands that prepare the disk before the first start. Their result is cached.
         restart: After which exits the service starts again, one virtual second later.
         faults: Whether `world.faults` may hit it. Pass False for a stub.
+        file_faults: Whether the search tries a crash at each change of its files. For a preset the default is False.
         ready_seconds: The test fails if the service is not ready after so many virtual seconds.
         executable: Run the system as Linux executables. Pass True if Python code starts processes or has sockets in C.
         install: How to install the command. With this text, a missing command skips the test; without it, the test fails.
@@ -223,6 +226,7 @@ def service(
     _require(type(ready_seconds) is int and ready_seconds > 0, "ready_seconds", "an integer of at least 1")
     _require(restart in _RESTARTS, "restart", f"one of {', '.join(_RESTARTS)}")
     _require(isinstance(faults, bool), "faults", "True or False; `world.faults` chooses the kinds")
+    _require(isinstance(file_faults, bool), "file_faults", "True or False")
     for name in settings:
         if name not in _SETTINGS:
             near = get_close_matches(_COMPOSE_NAMES.get(name, name), [*_SETTINGS, *signature(service).parameters], 1)
@@ -240,6 +244,7 @@ def service(
         replicas=replicas,
         restart=restart,
         faults=faults,
+        file_faults=file_faults,
         executable=executable,
         install=install,
         settings=settings,

@@ -147,5 +147,7 @@ def _searchable(test: ExistingTest, check: Callable[[Run, Events], Events]) -> S
         check=check,
         goals={},
         needs_effect=False,  # a test with one thread has one schedule
+        has_arguments=False,
+        only_stalls=True,
         start=test.session,
     )

@@ -10,7 +10,6 @@ from simharness.draws._hypothesis import Draws
 from simharness.fault_kinds.allowed import Faults
 from simharness.model.fault_blocks import STALL_AS_CLIENT_NS
 from simharness.model.fault_names import PEER_PAUSE, STALL
-from simharness.model.interactions import Site
 from simharness.model.mutations import PeerPause, Stall
 from simharness.model.program_events import PROGRAM_STALLED
 from simharness.model.records import EventRecord, Record
@@ -18,10 +17,8 @@ from simharness.model.service_test import FAULTS_BEGAN, FAULTS_ENDED, LINES_VISI
 from simharness.model.units import NS_PER_MS, PPM
 from simharness.search.fault_plan import FaultPlan
 from simharness.search.simulation import Simulation
-from simharness.search.site_list import Outcome, Pair
 from simharness.search.while_working import WorkSchedule
-from simharness.services.outcomes import AT_LINE, rank_of_line
-from simharness.services.planner import Assignment, Findings, Sighting
+from simharness.services.trials import Findings, Trial
 
 _TOTAL_ALONE_MS: Final = 4_000
 """How long faults may delay a function that is all there is to hit. That is less than the usual timeout of five seconds."""
@@ -30,9 +27,9 @@ _TOTAL_AS_CLIENT_MS: Final = 500
 _PAUSES_MS: Final = st.sampled_from((100, 300, 600, 1_100, 2_100, 3_100))
 """Each is a little more than a common period or timeout."""
 _KINDS_ALONE: Final = st.sampled_from((None, *[STALL] * 11, *[PEER_PAUSE] * 4))
-"""The first example has no fault. An example has one kind, so that the kinds need not share the total."""
-_KINDS_AS_CLIENT: Final = st.sampled_from((None, STALL))
-"""Watching the function takes processor time, and most tests with services look for bugs elsewhere."""
+"""An example has one kind, so that the kinds need not share the total."""
+_KINDS_AS_CLIENT: Final = st.sampled_from((None, STALL, STALL, STALL))
+"""Only examples with random faults draw this. They are few, so most of them stall."""
 _STALLS_MS: Final = Faults().stall_ms
 _STALL_PPM: Final = st.sampled_from((300_000, 100_000, 30_000, 200_000, 300_000, 100_000, 30_000, 10_000, 3_000, 1_000))
 """Many functions have only some dozen points. The low chances are for those with many thousands."""
@@ -115,9 +112,9 @@ class FunctionFaults(FaultPlan):
 class StallsAtLines(FaultPlan):
     """The only plan of a test with `max_stall_ns`. Its sites are the lines at which its peer can stall."""
 
-    def __init__(self, run: Simulation, draws: Draws, assignment: Assignment, max_stall_ns: int) -> None:
+    def __init__(self, run: Simulation, draws: Draws, trial: Trial, max_stall_ns: int) -> None:
         super().__init__(run)
-        self._draws, self._assignment, self._max_stall_ns = draws, assignment, max_stall_ns
+        self._draws, self._trial, self._max_stall_ns = draws, trial, max_stall_ns
         self._has_begun, self._seen = False, 0
 
     def advance(self, to_ns: int) -> None:
@@ -136,32 +133,26 @@ class StallsAtLines(FaultPlan):
         run.advance(to_ns)
 
     def _inject(self) -> None:
-        run, draws, assignment, length_ns = self._run, self._draws, self._assignment, self._max_stall_ns
+        run, draws, trial, length_ns = self._run, self._draws, self._trial, self._max_stall_ns
         left_ns = _TOTAL_ALONE_MS * NS_PER_MS
-        aims = {aim.pair.site.summary: aim for aim in assignment.aims}
         # Stalls of two threads at the same time can cancel each other. Only examples with random stalls try that.
-        exclusive = not assignment.has_random_faults
-        for line, aim in [*aims.items()][: max(1, left_ns // length_ns)]:
-            _stall_from_now(run, length_ns, line=line, nth=1 + draws.pick(range(aim.visits)), exclusive=exclusive)
+        exclusive = not trial.has_random_faults
+        for line, visits in trial.stalls[: max(1, left_ns // length_ns)]:
+            _stall_from_now(run, length_ns, line=line, nth=1 + draws.pick(range(visits)), exclusive=exclusive)
             left_ns -= length_ns
-        if assignment.has_random_faults and left_ns > 0:
-            points = assignment.visits
+        if trial.has_random_faults and left_ns > 0:
+            points = trial.line_visits
             ppm = min(_MAX_PPM, max(1, draws.pick(_MEAN_STALLS) * PPM // points)) if points else draws(_STALL_PPM)
             _stall_from_now(run, length_ns, prob_ppm=ppm, total_ns=left_ns)
 
     def findings(self, records: Iterable[Record]) -> Findings:
         """Return what the finished run has shown. A line counts as tried only after a stall of the full length."""
-        findings, lines = Findings(), list[VisitedLine]()
+        findings = Findings()
         for event in _events_of_test(records):
             if event["kind"] == LINES_VISITED:
-                lines += msgspec.convert(event["lines"], list[VisitedLine])
+                findings.lines += msgspec.convert(event["lines"], list[VisitedLine])
             elif event["kind"] == PROGRAM_STALLED:
                 findings.has_effect = True
                 if event["delay_ns"] == self._max_stall_ns:
-                    findings.tried.append(Pair(Site.of_line(TEST_PEER, event["line"]), Outcome.STALLS))
-        for line in sorted(lines, key=rank_of_line):  # a full list leaves out the last ones
-            site = Site.of_line(TEST_PEER, line.line)
-            findings.visits[site] = line.visits
-            sighting = Sighting(rank_of_line(line), is_after_fault=False, after=None)
-            findings.seen[Pair(site, Outcome.STALLS), AT_LINE] = sighting
+                    findings.stalled.append(event["line"])
         return findings

@@ -15,7 +15,8 @@ from simharness.model.source_watch import SourceWatch, watching_sources
 from simharness.overrides import Overrides
 from simharness.properties.seeded_examples import SEPARATOR
 from simharness.scenario.loader import load
-from simharness.services.planner import Planner, Trial
+from simharness.services.planner import Planner
+from simharness.services.trials import Trial
 from simharness.sweep import dask_cluster
 from simharness.sweep.process_pool import parallel_map
 from simharness.sweep.row_file import Header, RowFile, read_rows

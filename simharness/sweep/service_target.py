@@ -4,9 +4,6 @@ A worker judges its own run and returns only a row, because whole runs are too l
 trial and its findings. So a row from a file serves the planner as well as a new one, and a sweep can be resumed.
 """
 
-import zlib
-from base64 import b64decode, b64encode
-from collections import Counter
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
@@ -14,26 +11,24 @@ import msgspec
 from hypothesis.errors import InvalidArgument
 
 from simharness.model.errors import ArgumentError, InputError
-from simharness.model.interactions import Site
 from simharness.overrides import Overrides
 from simharness.properties.seeded_examples import DrawnExample, code_of_user
 from simharness.registry import KINDS
 from simharness.search.fault_coverage import FaultCoverage, fault_coverage
 from simharness.search.settings import seed_number
-from simharness.search.site_list import Pair, SiteList
-from simharness.services.outcomes import Way
-from simharness.services.planner import ONLY_RANDOM, Findings, Planner, Sighting, Trial
+from simharness.services.planner import Planner
+from simharness.services.trials import Findings, Trial
 from simharness.sweep.scenario_targets import LoadedTest, SearchableTarget
 from simharness.sweep.target import REJECTED, Case, Row
 
 if TYPE_CHECKING:
+    from simharness.search.fault_list import FaultList
     from simharness.services.search import SearchableService
 
 _MAX_LAG: Final = 1_024
 """A cluster has more cores than one machine."""
 _ATTEMPTS: Final = 100
 """How many runs of a single seed the test may reject."""
-_StoredFindings = tuple[list[tuple[tuple[Pair, Way], Sighting]], list[tuple[Site, int]], list[Pair], bool]
 
 
 class ServiceTarget(SearchableTarget):
@@ -47,7 +42,7 @@ class ServiceTarget(SearchableTarget):
 
     def __init__(self, name: str, overrides: Overrides, loaded: LoadedTest) -> None:
         super().__init__(name, overrides, loaded)
-        self._sites: dict[int, SiteList] = {}
+        self._lists: dict[int, FaultList] = {}
         """The fault list of each search, by its first seed."""
         try:
             with self._session():
@@ -57,12 +52,13 @@ class ServiceTarget(SearchableTarget):
 
     def begin_search(self, first_seed: int) -> Planner:
         """Return the planner of a sweep, or of one shard."""
-        self._sites[first_seed] = sites = SiteList()
-        return Planner(sites, seed_number(first_seed), shares_starts=self._test.shares_starts, max_lag=_MAX_LAG)
+        planner = self._test.planner(seed_number(first_seed), max_lag=_MAX_LAG)
+        self._lists[first_seed] = planner.fault_list
+        return planner
 
     def fault_coverage(self) -> list[FaultCoverage]:
         """Return what each search has tried so far."""
-        return [fault_coverage(sites) for sites in self._sites.values()]
+        return [fault_coverage(listed) for listed in self._lists.values()]
 
     def trial_row(self, seed: int, trial: Trial, *, twice: bool) -> Row:
         """Run a trial and judge it."""
@@ -71,13 +67,14 @@ class ServiceTarget(SearchableTarget):
             row: Row = {"seed": seed, "case": {}, "outcome": REJECTED, "digest": ""}
         else:
             row = self._row_of(seed, {}, drawn, twice=twice)
-        return row | {"trial": msgspec.json.decode(msgspec.json.encode(trial)), "findings": _compress(findings)}
+        planned: Row = msgspec.json.decode(msgspec.json.encode({"trial": trial, "findings": findings}))
+        return row | planned
 
     def draw(self, seed: int, case: Case) -> DrawnExample:
         """Return the example of a seed outside a search. It has random faults."""
         del case
         for attempt in range(_ATTEMPTS):
-            drawn, findings = self._run(seed, Trial(f"{seed} {attempt}", ONLY_RANDOM))
+            drawn, findings = self._run(seed, Trial(f"{seed} {attempt}", f"{seed} {attempt}", has_random_faults=True))
             if not findings.is_rejected:
                 return drawn
         raise ArgumentError(self.name, f"gave no example in {_ATTEMPTS} attempts; `assume` or a checker rejects all")
@@ -99,12 +96,6 @@ def trial_of(row: Row) -> Trial | None:
     return msgspec.convert(row["trial"], Trial) if row.get("trial") else None
 
 
-def _compress(findings: Findings) -> str:
-    """Return findings for a row. They name each site dozens of times, so as JSON they would be most of the file."""
-    stored = list(findings.seen.items()), list(findings.visits.items()), findings.tried, findings.has_effect
-    return b64encode(zlib.compress(msgspec.msgpack.encode(stored))).decode()
-
-
 def findings_of(row: Row) -> Findings:
     """Return what the trial of a row has found.
 
@@ -112,10 +103,8 @@ def findings_of(row: Row) -> Findings:
         InputError: If the row is damaged.
     """
     try:
-        data = zlib.decompress(b64decode(row.get("findings", "")))
-        seen, visits, tried, has_effect = msgspec.msgpack.decode(data, type=_StoredFindings)
-    except (ValueError, zlib.error, msgspec.DecodeError):
+        return msgspec.convert(row.get("findings"), Findings)
+    except msgspec.ValidationError:
         raise InputError(
             file="(row file)", field="findings", rule="is damaged; remove the file, and sweep again"
         ) from None
-    return Findings(dict(seen), Counter(dict(visits)), tried, has_effect, is_rejected=row["outcome"] == REJECTED)

@@ -17,7 +17,7 @@ from simharness.overrides import BUG, Overrides
 from simharness.search.goals import KEY_PATTERN, Goal, Goals
 from simharness.search.process_comparison import Comparison
 from simharness.search.vacuity import add_goals, missed_goals
-from simharness.services.planner import Trial
+from simharness.services.trials import Findings, Trial
 
 Row = dict[str, Any]
 """The result of one run, as a JSON object without floats. `RowForm` has its common fields."""
@@ -59,7 +59,7 @@ class RowForm(msgspec.Struct, kw_only=True):
     maxima: dict[str, _Count] = {}
     """Figures of which the sweep reports the maximum."""
     trial: Trial | None = None
-    findings: str = ""
+    findings: Findings | None = None
     """For a service test: what earlier rows have decided about the run, and what it tells later ones."""
 
 

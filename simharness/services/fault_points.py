@@ -1,0 +1,103 @@
+"""Reads the findings of a trial from its finished run: the fault points, and what its faults have done (ruling SV7)."""
+
+from collections import Counter
+from collections.abc import Collection, Iterator
+
+from simharness.fault_kinds.effects import Effects
+from simharness.fault_kinds.kinds import FAULTS
+from simharness.model.fault_ends import ends, over_ns
+from simharness.model.fault_names import PROCESS_SIGNAL
+from simharness.model.interactions import Site, interaction_of
+from simharness.model.mutations import LatencySpike, Mutation, Restart, kind_of, resolve_targets
+from simharness.model.records import EventRecord, MutationRecord
+from simharness.model.service_test import FAULTS_BEGAN, FAULTS_ENDED, TEST_PEER, TEST_RETURNED
+from simharness.run import Run
+from simharness.search.coverage import count
+from simharness.services import world
+from simharness.services.outcomes import LISTED_KINDS, faults_for, outcomes_at
+from simharness.services.trials import FaultPoint, Findings, Trial
+
+
+def read_findings(trial: Trial, run: Run, effects: Effects, without_files: Collection[str]) -> Findings:
+    """Return what a run has shown. The file changes of the services in `without_files` are not fault points."""
+    scenario = run.scenario
+    assert scenario.test is not None
+    findings, service_of = Findings(), scenario.test.service_by_peer()
+    timed = list(_visits_in_blocks(run, findings))
+    exposed = dict.fromkeys(service_of[peer] for block in findings.blocks for peer in block["peers"])
+    counters = count(run.records, scenario, (), effects)  # this also completes `effects`
+    points: list[FaultPoint] = []
+    if trial.faults:
+        findings.has_effect, points = _after_planned_fault(trial, run, effects, timed)
+    else:
+        findings.has_effect = any(counters[kind] for kind in world.FAULTS)
+    if trial.is_baseline:
+        points, findings.arguments = [point for _, point in timed], scenario.test.arguments
+    if any(kind_of(entry.mutation) == PROCESS_SIGNAL for entry in scenario.triggered):
+        for block in findings.blocks:  # many programs take a second stop signal as an order to exit at once
+            block["faults"] = [kind for kind in block["faults"] if kind != PROCESS_SIGNAL]
+    active: set[str] = set()
+    for point in points:
+        site, outcomes = point.visit.site, outcomes_at(point.visit, findings.blocks[point.block], scenario)
+        if not (site.is_file and site.service in without_files):
+            active.update((site.service, site.other))
+            findings.points += [point._replace(outcomes=tuple(outcomes))] if outcomes else []
+        elif outcomes and site.service not in findings.unlisted_files:
+            findings.unlisted_files.append(site.service)
+    findings.idle = [service for service in exposed if trial.is_baseline and service not in active]
+
+    applied = [record.mutation for record in run.records if isinstance(record, MutationRecord)]
+    restarted = [peer for fault in applied if isinstance(fault, Restart) for peer in fault.peers]
+    without_power = [
+        service_of.get(peer.id)
+        for peer in scenario.peers
+        if peer.id in restarted and peer.kind_config.get("power_loss")
+    ]
+    findings.has_lost_power = {service: service in without_power for service in exposed}
+    findings.longest_outage_ns = max(_outages_ns(applied, run), default=0)
+    return findings
+
+
+def _visits_in_blocks(run: Run, findings: Findings) -> Iterator[tuple[int, FaultPoint]]:
+    """Yield each interaction inside a block with its time, still without outcomes. Enter the test's own events in `findings`."""
+    visits, requests, is_open = Counter[Site](), dict[tuple[Site, int], int](), False
+    for record in run.records:
+        if not isinstance(record, EventRecord):
+            continue
+        if (visit := interaction_of(record.event)) is not None:
+            visits[visit.site] += 1
+            nth = requests[visit.site, visit.connection] = visits[visit.site]
+            if is_open:
+                request = requests.get((visit.site.listed, visit.connection), 0)
+                yield record.virtual_time_ns, FaultPoint(visit, nth, request, len(findings.blocks) - 1, ())
+        elif record.host_id == TEST_PEER:
+            kind = record.event["kind"]
+            findings.has_returned |= kind == TEST_RETURNED
+            findings.blocks += [dict(record.event)] if kind == FAULTS_BEGAN else []
+            is_open = kind == FAULTS_BEGAN or (is_open and kind != FAULTS_ENDED)
+
+
+def _after_planned_fault(
+    trial: Trial, run: Run, effects: Effects, timed: list[tuple[int, FaultPoint]]
+) -> tuple[bool, list[FaultPoint]]:
+    """Tell whether the last fault of a trial had an effect. If it is the only one, also return the next visit of each site."""
+    planned, scenario = trial.faults[-1], run.scenario
+    visit_ns = next((at_ns for at_ns, point in timed if (point.visit, point.nth) == (planned.visit, planned.nth)), None)
+    if visit_ns is None:  # the run has not repeated its baseline, as when a test keeps state in real files
+        return False, []
+    entry, kinds = faults_for(*planned, scenario)[0], {peer.id: peer.kind for peer in scenario.peers}
+    fault = resolve_targets(entry.mutation, visit_ns + entry.after.delay_ns, planned.visit.peer, kinds)[0]
+    following: dict[Site, FaultPoint] = {}
+    for at_ns, point in timed:
+        if at_ns > fault.at_ns and len(trial.faults) == 1:
+            following.setdefault(point.visit.site, point)
+    has_effect = fault.at_ns <= run.termination.at_ns and FAULTS[kind_of(fault)].effect(fault, effects)
+    return bool(has_effect), list(following.values())
+
+
+def _outages_ns(applied: list[Mutation], run: Run) -> Iterator[int]:
+    """Yield how long each fault has stopped a service or its messages."""
+    for index, fault in enumerate(applied):
+        if kind_of(fault) in LISTED_KINDS and not isinstance(fault, LatencySpike):
+            ended = (later.at_ns for later in applied[index + 1 :] if ends(later, fault, run.scenario))
+            yield min(next(ended, over_ns(fault)), run.termination.at_ns) - fault.at_ns
