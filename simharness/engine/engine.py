@@ -36,6 +36,8 @@ from simharness.model.disk import DISK_FAULT_ERRORS, CrashableDisk
 from simharness.model.errors import EngineAbort, SimharnessError
 from simharness.model.execution import DeliveryObserver, LiveEvaluator, Network, RecordSink, Termination
 from simharness.model.host import (
+    ChildKilled,
+    GraceExpired,
     Host,
     HostMessage,
     ProcessExited,
@@ -90,8 +92,8 @@ def _envelope_of(mutation: WorkerExit | ProcessExit | ProcessSignal) -> HostMess
     match mutation:
         case WorkerExit(reason=reason, status_code=status_code, signal=signal):
             return WorkerExited(reason, status_code, signal)
-        case ProcessExit():
-            return ProcessExited()
+        case ProcessExit(only_child=only_child):
+            return ChildKilled() if only_child else ProcessExited()
         case ProcessSignal():
             return TerminationRequested()
 
@@ -492,7 +494,7 @@ class Engine(HostRuntime):
 
     def _mutate(self, mutation: Mutation, index: int) -> None:  # noqa: C901  # the order of its steps is the point
         """Record a mutation, then apply it: first dropped messages, then link notices, then the effect on the host."""
-        if isinstance(mutation, RequestLoss):  # its crash has the record
+        if isinstance(mutation, RequestLoss | GraceExpired):  # the fault that it is part of has the record
             self._apply_to_peer(self._peers[mutation.peer], mutation, index)
             return
         peer = self._peers[mutation.peer] if isinstance(mutation, AimedMutation) else None
@@ -538,9 +540,14 @@ class Engine(HostRuntime):
                 peer.kill()
             case PeerResurrect(preserve_state=preserve_state):
                 self._resurrect(peer, preserve_state=preserve_state)
+            case GraceExpired(instance=instance) if peer.halted or peer.instance != instance:
+                pass  # the process has stopped in time
             case WorkerExit() | ProcessExit() | ProcessSignal():
-                peer.ended = peer.ended or not peer.dead
                 envelope = _envelope_of(mutation)
+                peer.ended = peer.ended or not (peer.dead or isinstance(envelope, ChildKilled))
+                if isinstance(mutation, ProcessSignal) and mutation.grace_ns is not None:
+                    kill_ns = now_ns + mutation.grace_ns
+                    self._mutate_later(GraceExpired(at_ns=kill_ns, peer=peer.id, instance=peer.instance))
                 self._deliver_envelope(peer, envelope, (now_ns, 0, ENVELOPE, peer, peer.instance, envelope))
             case PeerPause(duration_ns=duration_ns, last_sender_first=order):
                 if not (peer.dead or peer.recv_halted) and now_ns + duration_ns > max(now_ns, peer.paused_until_ns):

@@ -34,6 +34,7 @@ from simharness.model import canonical_json
 from simharness.model.disk import CrashableDisk
 from simharness.model.errors import EngineAbort, SimharnessError
 from simharness.model.execution import DeliveryObserver, LiveEvaluator, Network, RecordSink
+from simharness.model.fault_ends import kills_child
 from simharness.model.fault_targets import peers_hit
 from simharness.model.host import (
     Action,
@@ -462,6 +463,7 @@ class HostRuntime:
         return any(
             not triggered.after.delay_ns
             and isinstance(triggered.mutation, ProcessExit | PeerKill | Restart)
+            and not kills_child(triggered.mutation)
             and peers_hit(triggered.mutation)[:1] in ((RECORDER,), (peer_id,))  # a restart kills its first peer at once
             for triggered, _ in self._triggers
             if self._is_due(triggered.after, peer_id, site, ahead)

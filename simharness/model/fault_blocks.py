@@ -9,14 +9,16 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Any, Final
 
 from simharness.model.fault_ends import is_end
-from simharness.model.fault_names import STALL
+from simharness.model.fault_names import PROCESS_EXIT, STALL
 from simharness.model.fault_targets import peers_hit
 from simharness.model.interactions import INTERACTION, Site, interaction_of
+from simharness.model.long_faults import long_faults
 from simharness.model.mutations import (
     RECORDER,
     ConnectionReset,
     Mutation,
     ProcessExit,
+    ProcessSignal,
     Restart,
     Stall,
     Triggered,
@@ -34,7 +36,7 @@ STALL_AS_CLIENT_NS: Final = 100 * NS_PER_MS
 
 
 def forbidden_faults(scenario: Scenario, records: Iterable[Record], end_ns: int) -> Iterator[Mutation | Triggered]:
-    """Yield the faults that occurred in a run although their block does not allow their kind or their target."""
+    """Yield the faults that occurred in a run although their block does not allow their kind, target or length."""
     if scenario.test is None or scenario.test.max_stall_ns is not None:
         return
     edges: list[EventRecord] = []
@@ -51,6 +53,7 @@ def forbidden_faults(scenario: Scenario, records: Iterable[Record], end_ns: int)
                 block = record.event
                 visits[FAULTS_BEGAN].append((TEST_PEER, block))
     yield from (fault for fault in scenario.mutations if fault.at_ns <= end_ns and not _may_hit_function(fault, edges))
+    lengths_ns = long_faults(scenario.triggered, scenario)
     for entry in scenario.triggered:
         after, fault = entry.after, entry.mutation
         if after.nth > len(visits[after.counted]) or is_end(fault, scenario) or _is_part_of_crash(entry, scenario):
@@ -58,7 +61,10 @@ def forbidden_faults(scenario: Scenario, records: Iterable[Record], end_ns: int)
         recorder, block = visits[after.counted][after.nth - 1]
         targets = [recorder if peer == RECORDER else peer for peer in peers_hit(fault)]
         # A network fault has two ends, and the block needs to allow only one.
-        if kind_of(fault) not in block["faults"] or not any(peer in block["peers"] for peer in targets):
+        is_allowed = kind_of(fault) in block["faults"] and any(peer in block["peers"] for peer in targets)
+        if isinstance(fault, ProcessSignal) and fault.grace_ns is not None:
+            is_allowed &= PROCESS_EXIT in block["faults"]
+        if not is_allowed or (entry in lengths_ns and lengths_ns[entry] > block["outage_ns"]):
             yield entry
 
 

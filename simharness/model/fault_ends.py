@@ -27,11 +27,23 @@ LASTING: Final = (
     *(Partition, OneWayCut, PeerKill, WorkerExit, ProcessExit, ProcessSignal, RelayKill),
     *(RelayCapacityChange, ClockOffset, ClockDrift),
 )
-"""The faults that last until another mutation ends them."""
+"""The kinds whose faults last until another mutation ends them. `is_lasting` has the exception."""
+
+
+def kills_child(fault: Mutation) -> bool:
+    """Tell whether a fault kills one child process, and leaves its peer running."""
+    return isinstance(fault, ProcessExit) and bool(fault.only_child)
+
+
+def is_lasting(fault: Mutation) -> bool:
+    """Tell whether a fault lasts until another mutation ends it."""
+    return isinstance(fault, LASTING) and not kills_child(fault)
 
 
 def over_ns(fault: Mutation) -> int:
     """Return when a fault is over that ends by itself. For a lasting one it is the time at which it begins."""
+    if isinstance(fault, ConnectionReset):
+        return fault.at_ns + (fault.late_ns or 0)
     lasts_ns = fault.total_ns if isinstance(fault, Restart) else getattr(fault, "duration_ns", 0)
     return fault.at_ns + lasts_ns + getattr(fault, "delay_ns", 0)
 
@@ -54,6 +66,8 @@ def is_end(mutation: Mutation, scenario: Scenario) -> bool:
 def end_of(fault: Mutation, at_ns: int, scenario: Scenario) -> tuple[Mutation, ...]:
     """Return the mutations that end a fault at `at_ns`; none if it ends by itself, or has no duration."""
     match fault:
+        case ProcessExit(only_child=True):
+            return ()
         case Partition() | OneWayCut():
             return (Heal(at_ns=at_ns),)
         case PeerKill(peer=peer) | WorkerExit(peer=peer) | ProcessExit(peer=peer) | ProcessSignal(peer=peer):
@@ -88,7 +102,7 @@ def ends(later: Mutation, fault: Mutation, scenario: Scenario) -> bool:
 def active_after(active: tuple[Mutation, ...], mutation: Mutation, scenario: Scenario) -> tuple[Mutation, ...]:
     """Return the active lasting faults after a mutation: without those that it ends, and with itself if it lasts."""
     kept = tuple(fault for fault in active if not ends(mutation, fault, scenario))
-    return (*kept, mutation) if isinstance(mutation, LASTING) else kept
+    return (*kept, mutation) if is_lasting(mutation) else kept
 
 
 def target_of(mutation: Mutation) -> str | None:

@@ -6,7 +6,7 @@ from typing import Any, Literal, Protocol
 import msgspec
 
 from simharness.model.disk import Disk
-from simharness.model.mutations import ConnectionFault, ConnectionReset, HostFault
+from simharness.model.mutations import ConnectionFault, ConnectionReset, HostFault, ProcessExit
 from simharness.model.rng import HostRng
 from simharness.model.scenario import PeerDecl
 
@@ -101,6 +101,16 @@ class RequestLoss(ConnectionReset, frozen=True, kw_only=True, tag="request_loss"
     """Makes the receiver discard a request, for `ProcessExit.loses_request`. It is part of that crash, and has no record."""
 
 
+class GraceExpired(ProcessExit, frozen=True, kw_only=True, tag="grace_expired"):
+    """The SIGKILL of `ProcessSignal.grace_ns`. It is part of that fault, and has no record."""
+
+    instance: int
+
+
+class ChildKilled(msgspec.Struct, frozen=True, gc=False):
+    """Makes an executable lose a child process, for `ProcessExit.only_child`."""
+
+
 class ProcessExited(msgspec.Struct, frozen=True, gc=False):
     """The process of this host has died, but its machine still runs (ruling M8). Only kinds that accept `PROCESS_EXIT` receive it.
 
@@ -160,6 +170,7 @@ HostMessage = (
     | WorkerExited
     | SlowedDown
     | ProcessExited
+    | ChildKilled
     | TerminationRequested
     | ConnectionFault
 )

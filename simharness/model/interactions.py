@@ -93,6 +93,8 @@ class Interaction(msgspec.Struct, frozen=True, kw_only=True, tag_field="kind", t
     """The port of the client of that connection. None without TCP."""
     effect: Effect
     """A reply has that of its request."""
+    has_children: bool = False
+    """Whether the sender of a message is an executable with a child process."""
 
     @property
     def client(self) -> str:
@@ -103,6 +105,8 @@ class Interaction(msgspec.Struct, frozen=True, kw_only=True, tag_field="kind", t
         """Return the event that records it."""
         event: dict[str, Any] = msgspec.to_builtins(self)
         del event["effect"]
+        if not self.has_children:
+            del event["has_children"]
         return {**event, **_EVENT_FIELDS[self.effect]}
 
 

@@ -292,6 +292,8 @@ class ProcessExit(_Mutation, frozen=True, kw_only=True, tag="process_exit"):
     peer: str
     loses_request: bool | None = None
     """After the site of a request: the sender dies before that request leaves, so it never arrives."""
+    only_child: bool | None = None
+    """Kill only the child process of an executable that ran last, as the OOM killer may. The peer keeps running."""
 
 
 class ProcessSignal(_Mutation, frozen=True, kw_only=True, tag="process_signal"):
@@ -299,10 +301,12 @@ class ProcessSignal(_Mutation, frozen=True, kw_only=True, tag="process_signal"):
 
     Example:
         >>> stop = mutations.ProcessSignal(at_ns=2 * S, peer="worker")
-        >>> force = mutations.ProcessExit(at_ns=12 * S, peer="worker")  # as `docker stop` does
+        >>> docker_stop = mutations.ProcessSignal(at_ns=2 * S, peer="worker", grace_ns=10 * S)
     """
 
     peer: str
+    grace_ns: int | None = None
+    """Send SIGKILL if the process still runs after this time. None to wait forever."""
 
 
 class ClockOffset(_Mutation, frozen=True, kw_only=True, tag="clock_offset"):
@@ -493,6 +497,8 @@ class ConnectionReset(_Mutation, frozen=True, kw_only=True, tag="connection_rese
     """Only the connections to this peer count. After a site, only the connection of that visit does."""
     port: int | None = None
     """Only the connections with this port at one end count."""
+    late_ns: int | None = None
+    """Only the other end sees the reset at once. Its data in flight reaches `peer` after this time, as through a proxy."""
 
 
 class ConnectionDrop(_Mutation, frozen=True, kw_only=True, tag="connection_drop"):

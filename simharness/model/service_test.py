@@ -32,6 +32,7 @@ FAULTS_BEGAN: Final = "FaultsBegan"
 """The event with the `faults` and the `peers` that a block of `world.faults` allows.
 
 `peers` has only services. `own_faults` are the kinds for the peer of the test, and `is_alone` says that the block hits no other.
+`outage_ns` is the length of its longest faults.
 """
 FAULTS_ENDED: Final = "FaultsEnded"
 EVENTS_READ: Final = "EventsRead"

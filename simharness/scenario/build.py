@@ -28,6 +28,7 @@ from simharness.model.mutations import (
     Triggered,
     resolve_targets,
 )
+from simharness.model.program_events import EXECUTABLE_KIND
 from simharness.model.scenario import (
     LinkDecl,
     MeshDecl,
@@ -404,6 +405,8 @@ def _check_aim(mutation: str, values: dict[str, Any], kind_of: dict[str, Kind], 
         kind = kind_of.get(peer)
         if kind is not None and mutation not in accepted_mutations(kind):
             complain(field, f"host kind {kind.kind_tag} of {quote_text(peer)} accepts no {mutation}")
+        elif kind is not None and values.get("only_child") and kind.kind_tag != EXECUTABLE_KIND:
+            complain("only_child", f"{quote_text(peer)} is not an executable, so it has no child processes")
 
 
 def _snapshots(document: Document, duration_ns: int | None) -> Iterator[SnapshotDecl]:

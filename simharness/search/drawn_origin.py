@@ -23,6 +23,7 @@ from simharness.fault_kinds.kinds import FAULTS
 from simharness.fault_kinds.state import FaultState
 from simharness.model.assertions import Assertion
 from simharness.model.fault_ends import is_end, over_ns
+from simharness.model.long_faults import timeout_ns
 from simharness.model.mutations import (
     DuplicateBurst,
     Mutation,
@@ -101,7 +102,7 @@ class DrawnOrigin(Origin):
             key=attrgetter("at_ns"),
         )
         triggered = [fault for fault in (*base.triggered, *injected) if isinstance(fault, Triggered)]
-        end_ns = base.duration_ns if self.is_whole and self.quiet_from_ns is None else scenario.duration_ns
+        end_ns = timeout_ns(base, triggered) if self.is_whole and self.quiet_from_ns is None else scenario.duration_ns
         end_ns = max([end_ns, *[mutation.at_ns for mutation in mutations]])
         facts = Facts(scenario=base, end_ns=end_ns, quiet_from_ns=self.quiet_from_ns, mutations=tuple(mutations))
         end_ns = max([end_ns, *map(deadline_ns, bound(self.declared, facts))])

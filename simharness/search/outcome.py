@@ -11,12 +11,18 @@ class Outcome(Enum):
     DIES_AFTER = "the caller dies after it"
     HELD_BRIEFLY = "it is held briefly"
     REQUEST_LOST = "the request is lost"
+    TAKES_EFFECT_LATE = "it takes effect after the caller saw a reset"
+    CALLER_STOPPED = "the caller gets SIGTERM and restarts"
+    CHILD_KILLED = "a child process of the sender is killed"
+    LEASE_EXPIRES = "the caller is paused beyond leases"
     REPLY_HELD = "the reply or pushed message is held briefly"
     DIES_BEFORE = "the caller dies before it"
     HELD_LONG = "it is held beyond timeouts"
     CALLER_PAUSED = "the caller is paused beyond timeouts"
     OTHER_EXITS = "the other process dies"
     OTHER_LOSES_POWER = "the other machine dies"
+    OTHER_STOPPED = "the other process gets SIGTERM and restarts"
+    LONG_OUTAGE = "the other process is unavailable beyond leases"
     STALLS = "it stalls"
 
     @property
@@ -30,5 +36,9 @@ _WEIGHTS: Final = {
     Outcome.DIES_AFTER: 2,
     Outcome.HELD_BRIEFLY: 2,
     Outcome.REQUEST_LOST: 3,
+    Outcome.TAKES_EFFECT_LATE: 3,
+    Outcome.CALLER_STOPPED: 3,
+    Outcome.CHILD_KILLED: 4,
+    Outcome.LONG_OUTAGE: 8,
 }
 """Most known bugs need a reset, a dead caller or a brief hold. Long faults find few, and take the most CPU time."""

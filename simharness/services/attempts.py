@@ -11,11 +11,21 @@ from simharness.processes.python.unmocked import sleep
 from simharness.services.rejections import NothingToJudge, raise_first, rejection_of
 
 
-def growing_pauses(seconds: float, first: float = 0.05) -> Iterator[float]:
-    """Yield growing pauses until the time is over. Each attempt costs real time, and a pause almost none."""
-    deadline, pause = time.monotonic() + seconds, first
-    while (left := deadline - time.monotonic()) > 0:
-        yield min(pause, left)
+def growing_pauses(
+    seconds: float, extra_seconds: Callable[[float], float] = lambda _: 0, first: float = 0.05
+) -> Iterator[float]:
+    """Yield growing pauses until the time is over. Each attempt costs real time, and a pause almost none.
+
+    `extra_seconds` gets the elapsed time, and extends the limit. A call takes virtual time, so it comes only at the deadline.
+    """
+    began, pause = time.monotonic(), first
+    deadline = began + seconds
+    while True:
+        if (now := time.monotonic()) >= deadline:
+            deadline = began + seconds + extra_seconds(now - began)
+            if now >= deadline:
+                return
+        yield min(pause, deadline - now)
         pause = min(2 * pause, 1)
 
 
@@ -50,10 +60,11 @@ class Attempts:
         failure: type[Exception],
         *,
         on_retry: Callable[[object], None],
+        extra_seconds: Callable[[float], float],
     ) -> None:
         self._on_retry = on_retry
         self._function, self._is_good, self._is_fatal, self._failure = function, is_good, is_fatal, failure
-        self._seconds, self._pauses = seconds, growing_pauses(seconds)
+        self._seconds, self._pauses = seconds, growing_pauses(seconds, extra_seconds)
         self._unread_before = list(current_results().unread)
         self._rejection: NothingToJudge | None = None
 

@@ -11,10 +11,12 @@ from typing import Any, Final, NamedTuple
 
 from msgspec.structs import replace
 
-from simharness.model.fault_ends import end_of
+from simharness.model.fault_ends import end_of, kills_child
+from simharness.model.fault_names import PROCESS_EXIT
 from simharness.model.fault_targets import aimed_at, peers_hit
 from simharness.model.interactions import INTERACTION, Interaction
 from simharness.model.links import LinkRef
+from simharness.model.long_faults import MAX_SHORT_NS
 from simharness.model.mutations import (
     RECORDER,
     After,
@@ -38,10 +40,16 @@ from simharness.search.outcome import Outcome
 
 IN_FLIGHT_NS: Final = 1_000
 """A message has not arrived this long after it was sent."""
+_AT_WORK_NS: Final = 30 * NS_PER_MS
+"""By then the receiver works on a message. A shutdown that begins before it arrives has no work to finish."""
 _BRIEF_NS: Final = 500 * NS_PER_MS
 """Another request can run to its end in this time, and a timeout of one second does not expire."""
 _DOWN_NS: Final = 2 * NS_PER_S
-_BEYOND_TIMEOUTS_NS: Final = 10 * NS_PER_S
+_LATE_NS: Final = 3 * NS_PER_S
+"""The caller has time to reconnect and to check, and the usual keep-alive timeout of five seconds does not expire."""
+_GRACE_NS: Final = 10 * NS_PER_S
+"""That of `docker stop`."""
+_BEYOND_TIMEOUTS_NS: Final = MAX_SHORT_NS
 """TCP resends a lost message, so it is only lost if its sender gives up first. The usual timeout is five seconds."""
 
 
@@ -62,11 +70,12 @@ class _Cause(NamedTuple):
 
 
 class _Row(NamedTuple):
-    duration_ns: int
+    duration_ns: int | None
+    """None for the `outage_seconds` of the block."""
     causes: tuple[_Cause, ...]
 
 
-def _row(duration_ns: int, *causes: tuple[str, Mutation, _End]) -> _Row:
+def _row(duration_ns: int | None, *causes: tuple[str, Mutation, _End]) -> _Row:
     return _Row(duration_ns, tuple([_Cause(*cause) for cause in causes]))
 
 
@@ -79,6 +88,7 @@ _SPIKE: Final = LatencySpike(at_ns=0, links=(), factor_x100=1_000, duration_ns=0
 _PAUSE: Final = PeerPause(at_ns=0, peer="", duration_ns=0)
 _EXIT: Final = ProcessExit(at_ns=0, peer="")
 _SIGNAL: Final = ProcessSignal(at_ns=0, peer="")
+_KILL_CHILD: Final = replace(_EXIT, only_child=True)
 _RESTART: Final = Restart(at_ns=0, peers=(), down_ns=0)
 
 _TABLE: Final[Mapping[Outcome, _Row]] = {
@@ -93,7 +103,6 @@ _TABLE: Final[Mapping[Outcome, _Row]] = {
         _DOWN_NS,
         ("reply", _EXIT, _RECEIVER),
         ("reply", _RESTART, _RECEIVER),
-        ("reply", _SIGNAL, _RECEIVER),
         ("changed", _EXIT, _SENDER),
         ("changed", _RESTART, _SENDER),
     ),
@@ -127,10 +136,22 @@ _TABLE: Final[Mapping[Outcome, _Row]] = {
         ("request", _EXIT, _RECEIVER),
         ("reply", _EXIT, _SENDER),
         ("connect", _EXIT, _RECEIVER),
-        ("request", _SIGNAL, _RECEIVER),
     ),
     # The reply still arrives. So the caller relies on a write that may be lost, and no reset tells it of the restart.
     Outcome.OTHER_LOSES_POWER: _row(_DOWN_NS, ("reply", _RESTART, _SENDER), ("request", _RESTART, _RECEIVER)),
+    Outcome.TAKES_EFFECT_LATE: _row(_LATE_NS, ("request", replace(_RESET, late_ns=_LATE_NS), _RECEIVER)),
+    Outcome.CALLER_STOPPED: _row(_DOWN_NS, ("reply", _SIGNAL, _RECEIVER), ("request", _SIGNAL, _SENDER)),
+    Outcome.OTHER_STOPPED: _row(_DOWN_NS, ("request", _SIGNAL, _RECEIVER)),
+    Outcome.CHILD_KILLED: _row(0, ("request", _KILL_CHILD, _SENDER), ("reply", _KILL_CHILD, _SENDER)),
+    Outcome.LEASE_EXPIRES: _row(None, ("reply", _PAUSE, _RECEIVER)),
+    Outcome.LONG_OUTAGE: _row(
+        None,
+        ("request", _EXIT, _RECEIVER),
+        ("request", _RESTART, _RECEIVER),
+        ("request", _PARTITION, _SENDER),
+        ("request", _PAUSE, _RECEIVER),
+        ("request", _CUT, _SENDER),
+    ),
 }
 LISTED_KINDS: Final = frozenset(kind_of(cause.fault) for row in _TABLE.values() for cause in row.causes)
 """The kinds that cause an outcome. Others, such as a wrong clock, belong to no fault point and are only drawn at random."""
@@ -138,29 +159,51 @@ LISTED_KINDS: Final = frozenset(kind_of(cause.fault) for row in _TABLE.values() 
 
 def outcomes_at(visit: Interaction, block: Mapping[str, Any], scenario: Scenario) -> list[Outcome]:
     """Return all that can go wrong at a fault point. `block` is the event `FaultsBegan` of the open block."""
-    return [outcome for outcome in _TABLE if _first_allowed(outcome, visit, block) is not None]
+    return [outcome for outcome in _TABLE if _first_allowed(outcome, visit, block, scenario) is not None]
 
 
 def faults_for(
     outcome: Outcome, visit: Interaction, nth: int, block: Mapping[str, Any], scenario: Scenario
 ) -> tuple[Triggered, ...]:
     """Return the fault that causes one of `outcomes_at`, then its ends. `nth` counts the visits of the site in the run, from 1."""
-    fault, duration_ns = _first_allowed(outcome, visit, block), _TABLE[outcome].duration_ns
+    fault, duration_ns = _first_allowed(outcome, visit, block, scenario), _TABLE[outcome].duration_ns
     assert fault is not None
+    fault, duration_ns = with_grace(fault, block), block["outage_ns"] if duration_ns is None else duration_ns
     if isinstance(fault, Restart):
         fault = replace(fault, down_ns=duration_ns)
     elif isinstance(fault, PeerPause | ConnectionDrop | LatencySpike):
         fault = replace(fault, duration_ns=duration_ns)
     # Without a delay, a process dies in the middle of its turn, right at the change of the file.
-    after = After(event=INTERACTION, site=visit.site, nth=nth, delay_ns=0 if visit.site.is_file else IN_FLIGHT_NS)
+    delay_ns = 0 if visit.site.is_file else IN_FLIGHT_NS
+    if isinstance(fault, ProcessSignal) and fault.peer != RECORDER:
+        delay_ns = _AT_WORK_NS
+    after = After(event=INTERACTION, site=visit.site, nth=nth, delay_ns=delay_ns)
     later = replace(after, delay_ns=after.delay_ns + duration_ns)
     ends = [Triggered(after=later, mutation=end) for end in end_of(fault, 0, scenario)]
     return (Triggered(after=after, mutation=fault), *ends)
 
 
-def _first_allowed(outcome: Outcome, visit: Interaction, block: Mapping[str, Any]) -> Mutation | None:
+def with_grace(fault: Mutation, block: Mapping[str, Any]) -> Mutation:
+    """Let SIGKILL follow a SIGTERM, as in a deployment. A block that allows no crash waits for the shutdown instead."""
+    may_kill = isinstance(fault, ProcessSignal) and PROCESS_EXIT in block["faults"]
+    return replace(fault, grace_ns=_GRACE_NS) if may_kill else fault
+
+
+def _may_lose_child(visit: Interaction, scenario: Scenario) -> bool:
+    """A correct service may exit when it loses a child. That needs a policy that restarts it."""
+    service = scenario.test.services.get(visit.site.service) if scenario.test else None
+    return visit.has_children and service is not None and service.restart != "no"
+
+
+def _first_allowed(
+    outcome: Outcome, visit: Interaction, block: Mapping[str, Any], scenario: Scenario
+) -> Mutation | None:
+    if _TABLE[outcome].duration_ns is None and block["outage_ns"] <= MAX_SHORT_NS:
+        return None
     for cause in _TABLE[outcome].causes:
         if cause.site_type != visit.site.type or kind_of(cause.fault) not in block["faults"]:
+            continue
+        if kills_child(cause.fault) and not _may_lose_child(visit, scenario):
             continue
         fault = _aimed(cause, visit)
         needs_tcp = isinstance(fault, ConnectionFault) or getattr(fault, "loses_request", None)

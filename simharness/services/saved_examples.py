@@ -5,6 +5,7 @@ from collections.abc import Mapping
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
+from simharness.model.long_faults import timeout_ns
 from simharness.model.scenario import Scenario, faults_of
 from simharness.search.saved_examples import OutdatedError, choices_of, nearest, redrawn
 from simharness.shrink import passes
@@ -44,4 +45,4 @@ def update_for_test(
         saved, [fault for fault in faults_of(saved) if not passes.rename_peers([fault], ids)]
     )
     scenario = passes.with_mutations(scenario, passes.rename_peers(faults_of(scenario), ids))
-    return passes.cut_at(replace(scenario, peers=base.peers, test=test), base.duration_ns)
+    return passes.cut_at(replace(scenario, peers=base.peers, test=test), timeout_ns(base, scenario.triggered))

@@ -36,7 +36,9 @@ def half_open_connections(run: RunView, failed_ns: int) -> list[HalfOpen]:
     stops = [
         (event.at_ns, mutation["peer"])
         for event in run.trace.of_kind("Mutation")
-        if (mutation := event.event["mutation"])["kind"] in ("peer_kill", "process_exit") and event.at_ns < failed_ns
+        if (mutation := event.event["mutation"])["kind"] in ("peer_kill", "process_exit")
+        and event.at_ns < failed_ns
+        and not mutation.get("only_child")
     ]
     found = Counter(half for packets in connections.values() for half in _half_open(packets, stops, failed_ns))
     return [

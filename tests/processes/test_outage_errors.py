@@ -17,9 +17,9 @@ from simharness.model.program_events import Symptom
 from simharness.processes.host.outages import Outages
 from simharness.processes.python.outage_errors import (
     declare_outage_errors,
-    is_disk_error,
     is_exit_after_bug,
     is_outage_error,
+    symptom_of,
     unknown_class,
 )
 from tests.services.apps import cases
@@ -260,7 +260,10 @@ def test_an_exit_for_a_mistake_of_a_library_is_a_bug() -> None:
 
 
 def test_the_errors_of_a_disk_are_told_from_other_outages() -> None:
-    assert [name for name, make in OUTAGES.items() if is_disk_error(make())] == ["full disk", "full disk of PostgreSQL"]
+    assert [name for name, make in OUTAGES.items() if symptom_of(make()) == "disk error"] == [
+        "full disk",
+        "full disk of PostgreSQL",
+    ]
 
 
 @pytest.mark.parametrize(

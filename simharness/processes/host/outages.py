@@ -5,13 +5,13 @@ Services answer 500 or crash while their database is down. Such a failure is exc
 - what: it has a `Symptom`, so it is an error such as a lost connection, or an exit status;
 - where: a fault has hit this service, or one that it talks to, directly or through other services;
 - how: that kind of fault can cause this symptom;
-- when: that fault is active, or has ended at most 30 seconds ago.
+- when: that fault is active, or has ended at most 30 seconds ago. A long fault ends with its backoff.
 """
 
 from collections.abc import Mapping, Sequence
 from typing import Any, Final, assert_never
 
-from simharness.model.fault_ends import LASTING, ends, is_end, over_ns
+from simharness.model.fault_ends import ends, is_end, is_lasting, kills_child, over_ns
 from simharness.model.fault_targets import peers_hit
 from simharness.model.mutations import (
     BandwidthDrop,
@@ -66,6 +66,8 @@ class Outages:
     def __init__(self, scenario: Scenario) -> None:
         self._scenario = scenario
         self._contacts: dict[tuple[str, str], None] = {}
+        self.backoff_ends_ns: Mapping[Mutation, int] = {}
+        """The long faults so far, each with the time by which its clients have tried again."""
 
     def add_contact(self, sender: str, receiver: str) -> None:
         """Note a packet. Those of the test do not count: it talks to all services, but passes no outage on."""
@@ -103,7 +105,7 @@ class Outages:
             return f"{kinds} causes no {symptom}"
         if symptom is Symptom.EXIT_STATUS:
             # A status does not say what went wrong. After its own crash, the likely cause is the service's recovery code.
-            near = [fault for fault in near if not (isinstance(fault, _CRASHES) and peers_hit(fault) == (peer,))]
+            near = [fault for fault in near if not _is_crash_of(peer, fault)]
             if not near:
                 return f"{peer} must recover from its own crash"
         if any(self._is_recent(fault, mutations, now_ns) for fault in near):
@@ -119,10 +121,17 @@ class Outages:
 
     def _is_recent(self, fault: Mutation, mutations: Sequence[Mutation], now_ns: int) -> bool:
         end_ns = over_ns(fault)
-        if isinstance(fault, LASTING):
+        if is_lasting(fault):
             later = [other for other in mutations if other is not fault and ends(other, fault, self._scenario)]
             end_ns = min([now_ns, *[other.at_ns for other in later]])
-        return now_ns <= end_ns + _RECOVERY_NS
+        if isinstance(fault, ProcessSignal):  # its restart waits for the shutdown
+            end_ns = max(end_ns, fault.at_ns + (fault.grace_ns or 0))
+        return now_ns <= self.backoff_ends_ns.get(fault, end_ns) + _RECOVERY_NS
+
+
+def _is_crash_of(peer: str, fault: Mutation) -> bool:
+    """Tell whether a fault has killed a whole service. One that only loses a child may exit, to be restarted."""
+    return isinstance(fault, _CRASHES) and not kills_child(fault) and peers_hit(fault) == (peer,)
 
 
 def as_lost_worker(failure: Mapping[str, Any]) -> dict[str, Any]:
@@ -138,7 +147,9 @@ def _symptoms_of(fault: Mutation) -> tuple[Symptom, ...]:
     """
     match fault:
         case DiskFull() | DiskSyncFailure():  # the service may also crash, and then its clients lose their connections
-            return tuple(Symptom)
+            return (Symptom.OUTAGE_ERROR, Symptom.DISK_ERROR, Symptom.EXIT_STATUS)
+        case ProcessExit(only_child=True):
+            return (Symptom.OUTAGE_ERROR, Symptom.LOST_CHILD, Symptom.EXIT_STATUS)
         case ClockOffset() | ClockDrift():  # deadlines and sessions may expire early, but all services stay reachable
             return (Symptom.OUTAGE_ERROR,)
         case (

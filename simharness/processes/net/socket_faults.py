@@ -38,6 +38,9 @@ class SocketFaults:
             record = partial(self._record, PROGRAM_SOCKET_FAULT, fault=kind_of(fault), target=target)
             if isinstance(fault, ConnectionDrop):
                 stack.drop_packets(connection, origin_ns + fault.at_ns + fault.duration_ns, on_first_loss=record)
+            elif fault.late_ns:
+                stack.reset_other_end(connection, origin_ns + fault.at_ns + fault.late_ns)
+                record()
             else:
                 stack.reset_both_ends(connection)
                 if not isinstance(fault, RequestLoss):

@@ -55,6 +55,8 @@ class Stack:
         self._forwarded: dict[int, Endpoint] = {}
         self._dropped_until_ns: dict[tuple[Endpoint, Endpoint], int] = {}
         self._on_first_loss: dict[tuple[Endpoint, Endpoint], Callable[[], None]] = {}
+        self._held: dict[tuple[Endpoint, Endpoint], list[Segment]] = {}
+        """The segments that arrive when the drop of their connection ends."""
         self._listeners: dict[Endpoint, Listener] = {}
         self._datagram_ports: dict[Endpoint, list[DatagramPort]] = {}
         self._changed: dict[Connection, None] = {}
@@ -96,6 +98,12 @@ class Stack:
     def advance(self, now_ns: int) -> None:
         """Advance the time: connections resend data, probe the other side, or give up."""
         self._now_ns = now_ns
+        for key in [key for key in self._held if self._dropped_until_ns[key] <= now_ns]:
+            held = self._held.pop(key)
+            for segment in held:  # the other side answers their acknowledgement with a reset
+                self._receive_segment(*key, segment)
+            if not held and key in self._connections:
+                self.reset_both_ends(self._connections[key])
         for key, connection in list(self._connections.items()):
             if connection.expires_ns is not None and connection.expires_ns <= now_ns:
                 del self._connections[key]
@@ -105,10 +113,8 @@ class Stack:
 
     def next_timer_ns(self) -> int | None:
         """Return when `advance` must be called next. The value is valid after `take_outgoing`."""
-        return min(
-            (connection.timer_ns for connection in self._connections.values() if connection.timer_ns is not None),
-            default=None,
-        )
+        timers = [connection.timer_ns for connection in self._connections.values() if connection.timer_ns is not None]
+        return min(timers + [self._dropped_until_ns[key] for key in self._held], default=None)
 
     def take_outgoing(self) -> list[tuple[str, bytes]]:
         """Return the packets to send now, each with its target peer."""
@@ -154,6 +160,12 @@ class Stack:
         connection.reset()
         connection.lose()
         self.update(connection)
+
+    def reset_other_end(self, connection: Connection, until_ns: int) -> None:
+        """Send a reset to the other side, and hold its data in flight until a time. This side learns of the reset after that."""
+        self._emit(connection.local.address, connection.remote.address, connection.forged_reset())
+        self.drop_packets(connection, until_ns, on_first_loss=lambda: None)
+        self._held.setdefault((connection.local, connection.remote), [])
 
     def drop_packets(self, connection: Connection, until_ns: int, on_first_loss: Callable[[], None]) -> None:
         """Lose the packets of a connection in both directions until a time, also after this end has closed."""
@@ -330,6 +342,8 @@ class Stack:
         if isinstance(packet, Segment):
             if not self._is_dropped(local, remote):
                 self._receive_segment(local, remote, packet)
+            elif packet.data and (local, remote) in self._held:
+                self._held[local, remote].append(packet)
             return
         group = unpack_address(packet.group)
         if group and group != BROADCAST and not self.groups.has(group, target):

@@ -184,6 +184,10 @@ class Connection:
             self._replies.append(self._segment(self._next, RST | ACK))
             self._end(0)
 
+    def forged_reset(self) -> Segment:
+        """Return a segment that resets the other side. This side stays open."""
+        return self._segment(self._highest, RST | ACK)
+
     def take_error(self) -> int:
         """Return the pending errno and clear it. Return 0 if there is none."""
         error, self.error = self.error, 0

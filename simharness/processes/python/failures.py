@@ -19,7 +19,7 @@ from simharness.processes.host.event_log import EventLog
 from simharness.processes.python import frames
 from simharness.processes.python.error_marks import ErrorMark, add_mark, has_mark
 from simharness.processes.python.frames import CodeOrigin, SourceLine
-from simharness.processes.python.outage_errors import is_disk_error, is_exit_after_bug, is_outage_error, unknown_class
+from simharness.processes.python.outage_errors import is_exit_after_bug, symptom_of, unknown_class
 
 _UNREAD: Final = " (unread)"
 
@@ -144,9 +144,7 @@ class Failures:
 def _symptom(error: BaseException) -> Symptom | None:
     if isinstance(error, SystemExit):
         return None if is_exit_after_bug(error) else Symptom.EXIT_STATUS
-    if not is_outage_error(error):
-        return None
-    return Symptom.DISK_ERROR if is_disk_error(error) else Symptom.OUTAGE_ERROR
+    return symptom_of(error)
 
 
 def _comes_from_held(error: BaseException | None, visited: set[int]) -> bool:

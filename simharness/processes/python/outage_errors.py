@@ -13,6 +13,7 @@ from traceback import walk_tb
 from types import TracebackType
 from typing import Final, TypeVar
 
+from simharness.model.program_events import Symptom
 from simharness.model.service_test import MISTAKES
 from simharness.processes.python.frames import CodeOrigin, SourceLine, lines_of, spans, statements_in
 from simharness.processes.python.outage_table import (
@@ -31,6 +32,12 @@ _PARSE_ERRORS: Final = (ValueError, LookupError)
 """A client may get these from a reply that is cut off."""
 _MISSES: Final = (*_PARSE_ERRORS, AttributeError, ImportError, NotImplementedError)
 """Correct code catches these and does something else, such as a query after a cache miss."""
+_SYMPTOMS: Final = {
+    Meaning.LOST_CHILD: Symptom.LOST_CHILD,
+    Meaning.DISK: Symptom.DISK_ERROR,
+    Meaning.OUTAGE: Symptom.OUTAGE_ERROR,
+}
+"""If an error has several meanings, the first wins: fewer faults excuse it."""
 _declared: list[str] = []
 
 
@@ -41,12 +48,12 @@ def declare_outage_errors(names: Sequence[str]) -> None:
 
 def is_outage_error(error: BaseException) -> bool:
     """Tell whether an error, or one that it was raised from, says that a peer, the network or the disk was not available."""
-    return _judge(error) in (Meaning.OUTAGE, Meaning.DISK)
+    return _judge(error) in _SYMPTOMS
 
 
-def is_disk_error(error: BaseException) -> bool:
-    """Tell whether an error is an outage error that says that a disk is full or fails."""
-    return _judge(error) is Meaning.DISK
+def symptom_of(error: BaseException) -> Symptom | None:
+    """Return which kind of outage error this is; None for other errors."""
+    return _SYMPTOMS.get(_judge(error))
 
 
 def unknown_class(error: BaseException) -> str:
@@ -100,7 +107,7 @@ def _judge(error: BaseException, groups: Sequence[BaseException] = ()) -> Meanin
     if _has_mistake(error):
         return Meaning.BAD_REQUEST
     meanings = [_meaning_of(link, groups) for link in _chain_of(error) if not _is_among(link, groups)]
-    for meaning in (Meaning.BAD_REQUEST, Meaning.DISK, Meaning.OUTAGE):
+    for meaning in (Meaning.BAD_REQUEST, *_SYMPTOMS):
         if meaning in meanings:
             return meaning
     return Meaning.OUTAGE if meanings[-1:] == [Meaning.WRAPPER] else Meaning.UNKNOWN
@@ -109,7 +116,7 @@ def _judge(error: BaseException, groups: Sequence[BaseException] = ()) -> Meanin
 def _meaning_of(error: BaseException, groups: Sequence[BaseException]) -> Meaning:
     if isinstance(error, BaseExceptionGroup):  # each member must be an outage error
         members = [_judge(member, [*groups, error]) for member in error.exceptions]
-        return min(members, key=(Meaning.BAD_REQUEST, Meaning.UNKNOWN, Meaning.DISK, Meaning.OUTAGE).index)
+        return min(members, key=(Meaning.BAD_REQUEST, Meaning.UNKNOWN, *_SYMPTOMS).index)
     rule = _find_row(error, dict.fromkeys(_declared, declared_by_user), OUTAGE_TABLE) or Meaning.UNKNOWN
     try:
         return rule if isinstance(rule, Meaning) else rule(error)

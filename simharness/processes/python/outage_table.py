@@ -21,6 +21,8 @@ class Meaning(Enum):
     OUTAGE = auto()
     DISK = auto()
     """An outage of a disk: it is full, or fails."""
+    LOST_CHILD = auto()
+    """A child process was killed."""
     BAD_REQUEST = auto()
     """The request would fail without an outage too. No wrapper changes that."""
     WRAPPER = auto()
@@ -110,6 +112,11 @@ def _errno(error: OSError) -> Meaning:
     return Meaning.OUTAGE if error.errno in _NETWORK_ERRNOS else Meaning.UNKNOWN
 
 
+def _failed_command(error: Any) -> Meaning:
+    """Only SIGKILL counts. A shell reports it as the status 137."""
+    return Meaning.LOST_CHILD if error.returncode in (-9, 137) else Meaning.UNKNOWN
+
+
 def _sqlite(error: BaseException) -> Meaning:
     code = getattr(error, "sqlite_errorname", "")
     if code.startswith(("SQLITE_IOERR", "SQLITE_FULL")):
@@ -187,6 +194,8 @@ OUTAGE_TABLE: Final[Mapping[str, Rule]] = {
     **_rows("multiprocessing", "TimeoutError"),
     **_rows("smtplib", "SMTPServerDisconnected SMTPConnectError"),
     **_rows("subprocess", "TimeoutExpired"),
+    "subprocess.CalledProcessError": _failed_command,
+    "concurrent.futures.process.BrokenProcessPool": Meaning.LOST_CHILD,
     "sqlite3.Error": _sqlite,
     # HTTP, WebSocket and gRPC
     "urllib.error.HTTPError": _http,
@@ -274,6 +283,7 @@ OUTAGE_TABLE: Final[Mapping[str, Rule]] = {
     **_rows("sqlalchemy.exc", "TimeoutError DisconnectionError"),
     **_rows("django.db", "OperationalError InterfaceError", Meaning.WRAPPER),
     "kombu.exceptions.OperationalError": Meaning.WRAPPER,
+    "billiard.exceptions.WorkerLostError": Meaning.LOST_CHILD,
     **_rows("celery.exceptions", "TimeoutError"),
     **_rows("dramatiq", "BrokerConnectionError QueueJoinTimeout results.ResultTimeout"),
     **_rows("huey.exceptions", "ResultTimeout TaskTimeout"),

@@ -126,6 +126,7 @@ class Process:
         self.timers: dict[object, Any] = {}
         self.start_ns = self.busy_ns = 0
         """When it has started, and how much virtual time its finished slices have taken."""
+        self.last_ran_ns = 0
 
     def _open(self) -> None:
         self.pidfd = system_call("pidfd_open", self.pid)

@@ -1,0 +1,47 @@
+"""The time that a long fault adds to the limits of a service test (ruling SV19).
+
+The limits of `retry`, `eventually` and the test allow for faults of ten seconds. A fault that outlasts a lease would use them
+up, and fail correct code. Higher limits would hide slow recoveries in all examples. So the limits stay, and only the time of
+a long fault does not count. That includes its backoff: TCP and most clients double their pauses, so their next attempt may
+come as long after an outage as the outage has lasted.
+"""
+
+from collections.abc import Sequence
+from typing import Final
+
+from msgspec.structs import replace
+
+from simharness.model.fault_ends import ends, over_ns
+from simharness.model.mutations import PeerPause, Restart, Triggered
+from simharness.model.scenario import Scenario
+from simharness.model.units import NS_PER_S
+
+MAX_SHORT_NS: Final = 10 * NS_PER_S
+
+
+def long_faults(entries: Sequence[Triggered], scenario: Scenario) -> dict[Triggered, int]:
+    """Return the pauses and outages that last longer than `MAX_SHORT_NS`, each with its length in nanoseconds."""
+
+    def length_ns(entry: Triggered) -> int:
+        if isinstance(entry.mutation, PeerPause | Restart):
+            return over_ns(entry.mutation)
+        delays_ns = [
+            other.after.delay_ns - entry.after.delay_ns
+            for other in entries
+            if replace(other.after, delay_ns=entry.after.delay_ns) == entry.after
+            and ends(other.mutation, entry.mutation, scenario)
+        ]
+        return min([delay_ns for delay_ns in delays_ns if delay_ns > 0], default=0)
+
+    return {entry: lasts_ns for entry in entries if (lasts_ns := length_ns(entry)) > MAX_SHORT_NS}
+
+
+def with_backoff_ns(length_ns: int) -> int:
+    """Return the time from the start of a long fault until its clients have tried again."""
+    return 2 * length_ns
+
+
+def timeout_ns(base: Scenario, entries: Sequence[Triggered]) -> int:
+    """Return the duration that a scenario without faults needs once it has these. Only that of a service test grows."""
+    lengths_ns = long_faults(entries, base).values() if base.test else ()
+    return base.duration_ns + sum(map(with_backoff_ns, lengths_ns))

@@ -1,0 +1,42 @@
+"""A test for each worker of `ledger.py`, and one for its fix. Their limits are all shorter than a long fault."""
+
+import time
+
+import simharness as sim
+from tests.services.apps.ledger import ask
+
+
+def case(role, *kinds, fixed="", outage_seconds=70, **options):
+    command = "python -m tests.services.apps.ledger"
+    system = sim.system(
+        store=sim.service(f"{command} store", ready=80),
+        worker=sim.service(f"{command} {role}", after="store", env={"FIXED": fixed}, ready_seconds=1, **options),
+        timeout_seconds=40,
+    )
+
+    @sim.test(system)
+    def is_done_once(world):
+        with world.faults(*kinds, outage_seconds=outage_seconds):
+            time.sleep(3)
+            world.eventually(lambda: world.retry(ask, "READ"), seconds=15)
+        assert ask("READ") == ["done"]
+
+    return is_done_once
+
+
+def with_fix(role, **options):
+    return case(role, **options), case(role, fixed="1", **options)
+
+
+late, late_fixed = with_fix("checks_after_reset")
+lease, lease_fixed = with_fix("trusts_its_lease", replicas=2)
+push, push_fixed = with_fix("expects_push_in_time")
+flush, flush_fixed = with_fix("flushes_twice")
+outage, outage_fixed = with_fix("gives_up", outage_seconds=120)
+child, child_fixed = with_fix("ignores_its_child", executable=True)
+own_kill = case("kills_its_child", executable=True)
+deaf = case("ignores_sigterm")
+deaf_without_crashes = case("ignores_sigterm", sim.PROCESS_SIGNAL)
+cut_off = case("gives_up", sim.PARTITION)
+only_short = case("gives_up", outage_seconds=10)
+too_short = case("gives_up", outage_seconds=0)

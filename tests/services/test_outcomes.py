@@ -1,0 +1,105 @@
+"""SV19: each outcome exposes its bug with one fault, and the fixed code survives it."""
+
+import pytest
+from msgspec.structs import replace
+
+import simharness as sim
+from simharness.model.fault_blocks import forbidden_faults
+from simharness.model.interactions import INTERACTION, interaction_of
+from simharness.model.long_faults import timeout_ns
+from simharness.model.mutations import kind_of
+from simharness.scenario.emit import emit
+from simharness.search.outcome import Outcome
+from simharness.services.outcomes import LISTED_KINDS, faults_for, outcomes_at
+from simharness.shrink.passes import faults_with_ends
+from tests.processes.traced.support import what_is_missing
+from tests.services.apps import ledger_cases as cases
+from tests.services.test_runs import scenario_of
+
+pytestmark = pytest.mark.slow
+needs_tracer = pytest.mark.skipif(bool(what_is_missing()), reason="needs executables")
+
+
+def errors_of(run) -> str:
+    return "\n".join(event.event["error"] for event in run.trace.of_kind("ProgramFailed"))
+
+
+def forbidden_in(run) -> list:
+    return list(forbidden_faults(run.scenario, run.records, run.termination.at_ns))
+
+
+def baseline_of(test):
+    run = sim.simulate(base := scenario_of(test))
+    assert not errors_of(run)
+    visits = [interaction_of(event.event) for event in run.trace.of_kind(INTERACTION)]
+    return base, run.trace.of_kind("FaultsBegan")[0].event, visits
+
+
+def with_outcome(test, outcome: Outcome, site_type: str, word: str, nth: int = 1) -> sim.Scenario:
+    base, block, visits = baseline_of(test)
+    visit = next(visit for visit in visits if visit.site.type == site_type and word in visit.site.summary)
+    assert outcome in outcomes_at(visit, block, base)
+    faults = faults_for(outcome, visit, nth, block, base)
+    return replace(base, triggered=faults, duration_ns=timeout_ns(base, faults))
+
+
+@pytest.mark.parametrize(
+    ("name", "fault", "error"),
+    [
+        ("late", (Outcome.TAKES_EFFECT_LATE, "request", "done"), "['done', 'done']"),
+        ("lease", (Outcome.LEASE_EXPIRES, "reply", "READ"), "['done', 'done']"),
+        ("flush", (Outcome.CALLER_STOPPED, "reply", "done"), "['done', 'done']"),
+        ("push", (Outcome.REPLY_HELD, "reply", "WATCH", 2), "the last call returned []"),
+        ("outage", (Outcome.LONG_OUTAGE, "request", "READ"), "the last call returned []"),
+        pytest.param(
+            "child", (Outcome.CHILD_KILLED, "request", "READ"), "the last call returned []", marks=needs_tracer
+        ),
+    ],
+)
+def test_one_saved_fault_tells_a_bug_from_its_fix(name: str, fault: tuple, error: str, tmp_path) -> None:
+    assert error in errors_of(sim.simulate(with_outcome(getattr(cases, name), *fault)))
+    scenario = with_outcome(getattr(cases, f"{name}_fixed"), *fault)
+    tmp_path.joinpath("test.toml").write_text(emit(scenario), "utf-8")
+    run = sim.simulate(tmp_path / "test.toml")
+    assert (errors_of(run), forbidden_in(run)) == ("", [])
+    assert run.scenario.triggered == scenario.triggered
+    assert len(faults_with_ends(scenario)) == 1
+    assert len(run.trace.of_kind("Mutation")) >= 1
+
+
+def test_limits_allow_for_the_backoff_of_tcp() -> None:
+    run = sim.simulate(with_outcome(cases.cut_off, Outcome.LONG_OUTAGE, "request", "READ"))
+    assert not errors_of(run)
+    assert run.termination.at_ns > 100 * sim.NS_PER_S
+
+
+def test_sigkill_follows_a_single_sigterm_if_the_block_allows_crashes() -> None:
+    scenario = with_outcome(cases.deaf, Outcome.CALLER_STOPPED, "reply", "done")
+    first = scenario.triggered[0]
+    second = replace(first, after=replace(first.after, delay_ns=sim.NS_PER_S))
+    run = sim.simulate(replace(scenario, triggered=(*scenario.triggered, second)))
+    (printed,), (ended,) = run.trace.of_kind("ProgramPrinted"), run.trace.of_kind("ProgramEnded")
+    assert (errors_of(run), ended.event["signal"], ended.at_ns - printed.at_ns) == ("", 9, 10 * sim.NS_PER_S)
+
+    gentle = with_outcome(cases.deaf_without_crashes, Outcome.CALLER_STOPPED, "reply", "done")
+    assert "has got its stop signal, and has not ended" in errors_of(sim.simulate(gentle))
+    assert forbidden_in(sim.simulate(replace(gentle, triggered=scenario.triggered))) == [first]
+
+
+@needs_tracer
+def test_no_other_fault_excuses_a_killed_child() -> None:
+    run = sim.simulate(with_outcome(cases.own_kill, Outcome.REPLY_LOST, "reply", "READ"))
+    assert run.trace.of_kind("ProgramFailed")[0].event["not_excused"] == "connection_reset causes no lost child process"
+
+
+def test_a_block_decides_the_kinds_and_the_longest_fault() -> None:
+    base, block, visits = baseline_of(cases.only_short)
+    listed = {outcome for visit in visits for outcome in outcomes_at(visit, block, base)}
+    assert set(Outcome) - listed == {Outcome.LEASE_EXPIRES, Outcome.LONG_OUTAGE, Outcome.CHILD_KILLED, Outcome.STALLS}
+    for kind in LISTED_KINDS:
+        alone = {**block, "faults": [kind]}
+        faults = [faults_for(outcome, at, 1, alone, base) for at in visits for outcome in outcomes_at(at, alone, base)]
+        assert {kind_of(fault.mutation) for fault, *_ in faults} == {kind}
+    long = with_outcome(cases.outage, Outcome.LONG_OUTAGE, "request", "READ").triggered
+    assert forbidden_in(sim.simulate(replace(base, triggered=long))) == [long[0]]
+    assert "must be a number from 10" in errors_of(sim.simulate(scenario_of(cases.too_short)))
