@@ -61,11 +61,14 @@ def forbidden_faults(scenario: Scenario, records: Iterable[Record], end_ns: int)
         recorder, block = visits[after.counted][after.nth - 1]
         targets = [recorder if peer == RECORDER else peer for peer in peers_hit(fault)]
         # A network fault has two ends, and the block needs to allow only one.
-        is_allowed = kind_of(fault) in block["faults"] and any(peer in block["peers"] for peer in targets)
-        if isinstance(fault, ProcessSignal) and fault.grace_ns is not None:
-            is_allowed &= PROCESS_EXIT in block["faults"]
+        is_allowed = _has_allowed_kind(fault, block) and any(peer in block["peers"] for peer in targets)
         if not is_allowed or (entry in lengths_ns and lengths_ns[entry] > block["outage_ns"]):
             yield entry
+
+
+def _has_allowed_kind(fault: Mutation, block: Mapping[str, Any]) -> bool:
+    may_kill = isinstance(fault, ProcessSignal) and fault.grace_ns is not None
+    return kind_of(fault) in block["faults"] and (not may_kill or PROCESS_EXIT in block["faults"])
 
 
 def _may_hit_function(fault: Mutation, edges: Sequence[EventRecord]) -> bool:

@@ -93,8 +93,8 @@ class Interaction(msgspec.Struct, frozen=True, kw_only=True, tag_field="kind", t
     """The port of the client of that connection. None without TCP."""
     effect: Effect
     """A reply has that of its request."""
-    has_children: bool = False
-    """Whether the sender of a message is an executable with a child process."""
+    parents: tuple[str, ...] = ()
+    """The peers that have a child process while a message is sent."""
 
     @property
     def client(self) -> str:
@@ -105,8 +105,8 @@ class Interaction(msgspec.Struct, frozen=True, kw_only=True, tag_field="kind", t
         """Return the event that records it."""
         event: dict[str, Any] = msgspec.to_builtins(self)
         del event["effect"]
-        if not self.has_children:
-            del event["has_children"]
+        if event.pop("parents"):
+            event["parents"] = list(self.parents)
         return {**event, **_EVENT_FIELDS[self.effect]}
 
 

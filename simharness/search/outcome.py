@@ -13,7 +13,7 @@ class Outcome(Enum):
     REQUEST_LOST = "the request is lost"
     TAKES_EFFECT_LATE = "it takes effect after the caller saw a reset"
     CALLER_STOPPED = "the caller gets SIGTERM and restarts"
-    CHILD_KILLED = "a child process of the sender is killed"
+    CHILD_KILLED = "a child process is killed"
     LEASE_EXPIRES = "the caller is paused beyond leases"
     REPLY_HELD = "the reply or pushed message is held briefly"
     DIES_BEFORE = "the caller dies before it"

@@ -41,7 +41,7 @@ from simharness.search.outcome import Outcome
 IN_FLIGHT_NS: Final = 1_000
 """A message has not arrived this long after it was sent."""
 _AT_WORK_NS: Final = 30 * NS_PER_MS
-"""By then the receiver works on a message. A shutdown that begins before it arrives has no work to finish."""
+"""By then the receiver works on a message. Before that, a shutdown or a killed child has no work to lose."""
 _BRIEF_NS: Final = 500 * NS_PER_MS
 """Another request can run to its end in this time, and a timeout of one second does not expire."""
 _DOWN_NS: Final = 2 * NS_PER_S
@@ -142,7 +142,9 @@ _TABLE: Final[Mapping[Outcome, _Row]] = {
     Outcome.TAKES_EFFECT_LATE: _row(_LATE_NS, ("request", replace(_RESET, late_ns=_LATE_NS), _RECEIVER)),
     Outcome.CALLER_STOPPED: _row(_DOWN_NS, ("reply", _SIGNAL, _RECEIVER), ("request", _SIGNAL, _SENDER)),
     Outcome.OTHER_STOPPED: _row(_DOWN_NS, ("request", _SIGNAL, _RECEIVER)),
-    Outcome.CHILD_KILLED: _row(0, ("request", _KILL_CHILD, _SENDER), ("reply", _KILL_CHILD, _SENDER)),
+    Outcome.CHILD_KILLED: _row(
+        0, ("request", _KILL_CHILD, _SENDER), ("request", _KILL_CHILD, _RECEIVER), ("reply", _KILL_CHILD, _RECEIVER)
+    ),
     Outcome.LEASE_EXPIRES: _row(None, ("reply", _PAUSE, _RECEIVER)),
     Outcome.LONG_OUTAGE: _row(
         None,
@@ -175,7 +177,7 @@ def faults_for(
         fault = replace(fault, duration_ns=duration_ns)
     # Without a delay, a process dies in the middle of its turn, right at the change of the file.
     delay_ns = 0 if visit.site.is_file else IN_FLIGHT_NS
-    if isinstance(fault, ProcessSignal) and fault.peer != RECORDER:
+    if (isinstance(fault, ProcessSignal) or kills_child(fault)) and RECORDER not in peers_hit(fault):
         delay_ns = _AT_WORK_NS
     after = After(event=INTERACTION, site=visit.site, nth=nth, delay_ns=delay_ns)
     later = replace(after, delay_ns=after.delay_ns + duration_ns)
@@ -189,10 +191,11 @@ def with_grace(fault: Mutation, block: Mapping[str, Any]) -> Mutation:
     return replace(fault, grace_ns=_GRACE_NS) if may_kill else fault
 
 
-def _may_lose_child(visit: Interaction, scenario: Scenario) -> bool:
+def _may_lose_child(end: _End, visit: Interaction, scenario: Scenario) -> bool:
     """A correct service may exit when it loses a child. That needs a policy that restarts it."""
-    service = scenario.test.services.get(visit.site.service) if scenario.test else None
-    return visit.has_children and service is not None and service.restart != "no"
+    peer, name = (visit.peer, visit.site.service) if end is _SENDER else (visit.other_peer, visit.site.other)
+    service = scenario.test.services.get(name) if scenario.test else None
+    return peer in visit.parents and service is not None and service.restart != "no"
 
 
 def _first_allowed(
@@ -203,7 +206,7 @@ def _first_allowed(
     for cause in _TABLE[outcome].causes:
         if cause.site_type != visit.site.type or kind_of(cause.fault) not in block["faults"]:
             continue
-        if kills_child(cause.fault) and not _may_lose_child(visit, scenario):
+        if kills_child(cause.fault) and not _may_lose_child(cause.end, visit, scenario):
             continue
         fault = _aimed(cause, visit)
         needs_tcp = isinstance(fault, ConnectionFault) or getattr(fault, "loses_request", None)

@@ -17,7 +17,7 @@ from tests.services.apps import ledger_cases as cases
 from tests.services.test_runs import scenario_of
 
 pytestmark = pytest.mark.slow
-needs_tracer = pytest.mark.skipif(bool(what_is_missing()), reason="needs executables")
+needs_tracer = pytest.mark.skipif(bool(what_is_missing((), ())), reason="needs executables")
 
 
 def errors_of(run) -> str:
@@ -64,7 +64,7 @@ def test_one_saved_fault_tells_a_bug_from_its_fix(name: str, fault: tuple, error
     assert (errors_of(run), forbidden_in(run)) == ("", [])
     assert run.scenario.triggered == scenario.triggered
     assert len(faults_with_ends(scenario)) == 1
-    assert len(run.trace.of_kind("Mutation")) >= 1
+    assert {verdict.outcome for verdict in run.verdicts} == {"Pass"}
 
 
 def test_limits_allow_for_the_backoff_of_tcp() -> None:
