@@ -78,7 +78,8 @@ def test_sigkill_follows_a_single_sigterm_if_the_block_allows_crashes() -> None:
     first = scenario.triggered[0]
     second = replace(first, after=replace(first.after, delay_ns=sim.NS_PER_S))
     run = sim.simulate(replace(scenario, triggered=(*scenario.triggered, second)))
-    (printed,), (ended,) = run.trace.of_kind("ProgramPrinted"), run.trace.of_kind("ProgramEnded")
+    (printed,) = run.trace.of_kind("ProgramPrinted")
+    (ended,) = [event for event in run.trace.of_kind("ProgramEnded") if event.host == "worker"]
     assert (errors_of(run), ended.event["signal"], ended.at_ns - printed.at_ns) == ("", 9, 10 * sim.NS_PER_S)
 
     gentle = with_outcome(cases.deaf_without_crashes, Outcome.CALLER_STOPPED, "reply", "done")
