@@ -93,6 +93,8 @@ class Interaction(msgspec.Struct, frozen=True, kw_only=True, tag_field="kind", t
     """The port of the client of that connection. None without TCP."""
     effect: Effect
     """A reply has that of its request."""
+    parents: tuple[str, ...] = ()
+    """The peers that have a child process while a message is sent."""
 
     @property
     def client(self) -> str:
@@ -103,6 +105,8 @@ class Interaction(msgspec.Struct, frozen=True, kw_only=True, tag_field="kind", t
         """Return the event that records it."""
         event: dict[str, Any] = msgspec.to_builtins(self)
         del event["effect"]
+        if event.pop("parents"):
+            event["parents"] = list(self.parents)
         return {**event, **_EVENT_FIELDS[self.effect]}
 
 
