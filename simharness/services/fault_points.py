@@ -6,7 +6,6 @@ from collections.abc import Collection, Iterator
 from simharness.fault_kinds.effects import Effects
 from simharness.fault_kinds.kinds import FAULTS
 from simharness.model.fault_ends import ends, over_ns
-from simharness.model.fault_names import PROCESS_SIGNAL
 from simharness.model.interactions import Site, interaction_of
 from simharness.model.mutations import LatencySpike, Mutation, Restart, kind_of, resolve_targets
 from simharness.model.records import EventRecord, MutationRecord
@@ -33,9 +32,6 @@ def read_findings(trial: Trial, run: Run, effects: Effects, without_files: Colle
         findings.has_effect = any(counters[kind] for kind in world.FAULTS)
     if trial.is_baseline:
         points, findings.arguments = [point for _, point in timed], scenario.test.arguments
-    if any(kind_of(entry.mutation) == PROCESS_SIGNAL for entry in scenario.triggered):
-        for block in findings.blocks:  # many programs take a second stop signal as an order to exit at once
-            block["faults"] = [kind for kind in block["faults"] if kind != PROCESS_SIGNAL]
     active: set[str] = set()
     for point in points:
         site, outcomes = point.visit.site, outcomes_at(point.visit, findings.blocks[point.block], scenario)

@@ -17,7 +17,6 @@ from simharness.fault_kinds.kinds import FAULTS
 from simharness.fault_kinds.state import FaultState
 from simharness.model.errors import ArgumentError
 from simharness.model.fault_ends import end_of
-from simharness.model.fault_names import PROCESS_SIGNAL
 from simharness.model.fault_targets import aimed_at
 from simharness.model.interactions import INTERACTION, Interaction, Site, interaction_of
 from simharness.model.kind import KindRegistry
@@ -36,7 +35,7 @@ from simharness.run import kinds_of
 from simharness.search.fault_plan import FaultPlan
 from simharness.search.simulation import Simulation
 from simharness.services import world
-from simharness.services.outcomes import IN_FLIGHT_NS, LISTED_KINDS
+from simharness.services.outcomes import IN_FLIGHT_NS, LISTED_KINDS, with_grace
 
 SERVICE_FAULTS: Final = Faults(kinds=world.FAULTS, duration_ms=logarithmic(100, 10_000))
 """All that a block may allow. Some faults outlast the usual timeout of five seconds."""
@@ -95,9 +94,8 @@ class RandomFaults(FaultPlan):
         super().__init__(run)
         self._draws, self._host_kinds, self._seen = draws, host_kinds, 0
         self._visits = Counter[Site]()
-        self._signalled: set[str] = set()
-        """The peers that have got a stop signal. They get no second one: many programs take that as an order to exit at once."""
-        # Of the latest block: the kinds of faults, the peers that they may hit, and a schedule for each client.
+        # Of the latest block: its event, the kinds of faults, the peers that they may hit, and a schedule for each client.
+        self._block: Mapping[str, Any] = {}
         self._kinds: list[str] = []
         self._exposed: list[str] = []
         self._schedules: dict[str, _RandomSchedule] = {}
@@ -121,7 +119,7 @@ class RandomFaults(FaultPlan):
         run.advance(to_ns)
 
     def _begin_block(self, block: Mapping[str, Any]) -> None:
-        self._exposed, self._schedules = block["peers"], {}
+        self._block, self._exposed, self._schedules = block, block["peers"], {}
         self._kinds = [kind for kind in block["faults"] if self._exposed and FAULTS[kind].possible(self._state())]
         if not self._kinds or self._run.has_ended:
             return
@@ -146,16 +144,11 @@ class RandomFaults(FaultPlan):
         draws, exposed = self._draws, self._exposed
         receiver = visit.other_peer if visit else draws.pick(exposed)
         hits_sender = visit and visit.peer in exposed and (receiver not in exposed or draws.pick((True, False)))
-        target = visit.peer if visit and hits_sender else receiver
-        if kind == PROCESS_SIGNAL:
-            if target in self._signalled:
-                return
-            self._signalled.add(target)
         # `RECORDER` is whichever replica sends the message, so the fault stays in place while the arguments shrink.
         peer, other = (RECORDER, receiver) if hits_sender else (receiver, RECORDER)
         drawn = draws(FAULTS[kind].draws(SERVICE_FAULTS, self._state(), self._run.now_ns))
         outward, inward = LinkRef(source=peer, target=other), LinkRef(source=other, target=peer)
-        fault = aimed_at(drawn, peer=peer, cut=outward, links=(outward, inward))
+        fault = aimed_at(with_grace(drawn, self._block), peer=peer, cut=outward, links=(outward, inward))
         self._inject(fault, self._after(visit, draws(_DELAYS_NS)), draws(SERVICE_FAULTS.duration_ms) * NS_PER_MS)
 
     def _state(self) -> FaultState:
