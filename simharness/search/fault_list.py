@@ -18,7 +18,7 @@ class Status(Enum):
     """The test ended its example without a verdict, as with `assume`."""
 
 
-@dataclass(eq=False)
+@dataclass
 class Entry:
     """One outcome at one fault point."""
 

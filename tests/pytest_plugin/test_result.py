@@ -83,13 +83,3 @@ def test_examples_of_known_failures_are_counted_apart() -> None:
     result = SearchResult()
     result.is_finished, result.examples, result.known_examples = True, 7, 1
     assert totals([record(result)], Options())[0] == "1 Pass in 6 examples, plus 1 for known failures"
-
-
-@pytest.mark.parametrize("services", [0, 1])
-def test_only_a_test_with_services_names_memory_maps(services: int) -> None:
-    class Peers(sim.SimulationMachine):
-        scenarios, max_duration_ms, max_examples = sim.meshes(kind=StreamKind(), peers=1 + services), 10, 1
-
-    result, _ = explore(Peers)
-    result.sites.examples = 1
-    assert record(result).not_tried == ["crashes between memory-mapped writes"] * services

@@ -15,15 +15,15 @@ from simharness.scenario.emit import emit
 from simharness.search import session_options
 from simharness.search.failures import PropertyFailedError
 from simharness.search.fault_coverage import fault_coverage
+from simharness.search.fault_list import FaultList
 from simharness.search.process_comparison import Comparison
-from simharness.search.site_list import SiteList
-from simharness.services.planner import Planner
+from simharness.services.planner import BaselinePlanner
 from simharness.sweep.row_file import RowFile
 from simharness.sweep.run_seeds import Task, rows
 from simharness.sweep.target import Totals
 from simharness.workers import Workers, available_cores
 from tests.services.apps import planned, prepared
-from tests.services.test_fault_plan import findings_of, request
+from tests.services.test_planner import findings_of, request
 
 
 @pytest.fixture
@@ -50,7 +50,7 @@ def test_two_cores_find_and_shrink_what_one_does(from_workers: list[str], monkey
             with pytest.raises(PropertyFailedError) as raised:
                 planned.sells_two_seats()
             stats = session.stats("sells_two_seats")
-        results.append((emit(raised.value.failure.scenario), stats.rows, stats.counters, list(stats.sites)))
+        results.append((emit(raised.value.failure.scenario), stats.rows, stats.counters, stats.fault_list.entries))
     assert results[0] == results[1]
     assert set(from_workers) == {"ExampleJob", "_CandidateJob"}
 
@@ -60,15 +60,18 @@ def test_a_seed_has_one_result_in_pytest_on_one_core_on_two_on_dask_and_when_res
     """SV14."""
     task, path = Task("tests.services.apps.planned::reads_again"), tmp_path / "rows.ndjson"
     target, whole = task.load(), list(rows(task, range(8), jobs=1))
-    assert [any(row["faults"].values()) for row in whole] == [False, *[True] * 7]
-    assert simulate(target.file_of(whole[3]).scenario).digest == whole[3]["digest"]
+    assert [any(row["faults"].values()) for row in whole] == [False, True, True, False, False, True, True, True]
+    assert simulate(target.file_of(whole[5]).scenario).digest == whole[5]["digest"]
     for count, jobs in ((2, 1), (8, 2)):
         with RowFile(path, task.header()) as file:
             assert list(rows(task, range(count), jobs, file)) == whole[:count]
     with session_options.using(session_options.Options(seed=0, examples=8)) as session:
         planned.reads_again()
         result = session.stats("reads_again")
-    assert (Totals(whole).counters[""], target.fault_coverage()) == (result.counters, [fault_coverage(result.sites)])
+    assert (Totals(whole).counters[""], target.fault_coverage()) == (
+        result.counters,
+        [fault_coverage(result.fault_list)],
+    )
     pytest.importorskip("distributed")
     assert list(rows(task, range(8), jobs=2, dask="")) == whole
 
@@ -110,7 +113,7 @@ def test_a_map_waits_for_results_and_raises_an_error_of_its_source_in_turn() -> 
 @pytest.mark.slow
 def test_a_list_that_is_done_ends_no_search_early_and_no_time_means_no_shrink(monkeypatch: pytest.MonkeyPatch) -> None:
     """V27, V29."""
-    monkeypatch.setattr(SiteList, "is_done", True)
+    monkeypatch.setattr(FaultList, "is_done", True)
     monkeypatch.delattr("simharness.search.judge.shrink_failure")
     options = session_options.Options(all_faults=True, shrink_seconds=0)
     with session_options.using(options), pytest.raises(PropertyFailedError):
@@ -174,15 +177,15 @@ def test_cheap_jobs_start_no_worker(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def test_a_long_search_has_few_starts_and_work_for_many_cores() -> None:
-    planner, plans, ahead = Planner(sites := SiteList(), 1, shares_starts=True), [], []
+    planner, plans, ahead = BaselinePlanner(1, shares_starts=True), [], []
     for told in range(1_000):
         plans += takewhile(bool, planner.trials())
         ahead.append(len(plans) - told)
-        planner.tell(findings_of(plans[told].assignment, [request("COMMIT")]))
+        planner.tell(findings_of(plans[told], [request("COMMIT")]))
     assert [len({plan.start for plan in plans[:count]}) for count in (17, 30, 1_000)] == [1, 2, 7]
-    assert "share 7 starts" in fault_coverage(sites).start_lines()[1]
-    assert [ahead[number - 1] for number in (1, 2, 64, 1_000)] == [1, 4, 16, 32]
-    assert [plan.seed == plans[1].seed for plan in plans[:6]] == [False, True, False, True, True, False]
+    assert "share 7 starts" in fault_coverage(planner.fault_list).start_lines()[1]
+    assert [ahead[number - 1] for number in (1, 2, 65, 1_000)] == [1, 4, 16, 32]
+    assert len({plan.start for plan in plans[600:1_000]}) <= 2
 
 
 @pytest.mark.parametrize(

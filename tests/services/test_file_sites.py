@@ -18,6 +18,7 @@ from simharness.scenario.emit import emit
 from simharness.scenario.resolved import read_resolved
 from simharness.search.coverage import count
 from simharness.search.result import SearchResult
+from simharness.services.trials import Trial
 from simharness.view.failure_history import fault_lines
 from simharness.view.run_page import history_of
 from simharness.view.run_view import record_run
@@ -158,5 +159,15 @@ def test_a_search_finds_a_file_that_is_rewritten_in_place_and_names_the_change(r
 def test_an_atomic_rename_survives_a_death_at_each_change(runtime: str) -> None:
     stats, failure = search_of(file_store.saves_by_rename)
     assert failure is None
-    tried = {entry.pair.site.summary for entry in stats.sites if entry.tried_in}
+    tried = {entry.site.summary for entry in stats.fault_list.entries if entry.examples}
     assert tried >= {"create *", "write *", "rename state.json"}
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("runtime", ["program"], indirect=True)
+def test_the_files_of_a_preset_are_listed_only_on_request(runtime: str) -> None:
+    assert (sim.postgres().file_faults, sim.postgres(file_faults=True).file_faults) == (False, True)
+    test = file_store.saves_by_rename.searchable()
+    names = tuple(test.system.services)
+    findings = test.draw(Trial("0", "0"))._replace(without_files=names)(KINDS).findings
+    assert ({point.visit.site.is_file for point in findings.points}, findings.unlisted_files) == ({False}, [*names])

@@ -19,7 +19,7 @@ from simharness.search.failures import PropertyFailedError
 from simharness.search.goals import EFFECT, Goal, GoalKind
 from simharness.search.settings import SettingError
 from simharness.search.vacuity import missed_goals
-from simharness.services.planner import ONLY_RANDOM, Trial
+from simharness.services.trials import Trial
 from simharness.sweep.run_seeds import Task
 from tests.documents import ROOT, block, play
 from tests.services.apps import cases
@@ -138,7 +138,7 @@ def test_the_function_may_skip(test) -> None:
 def test_faults_have_no_effect_in_blocks_without_work() -> None:
     """V21: one block is empty, and the work of the other does not touch the service that it hits."""
     stats, failure = search_of(cases.works_beside_its_blocks)
-    assert (failure, stats.sites.examples_with_effect, stats.goals[EFFECT]) == (None, 0, False)
+    assert (failure, stats.fault_list.examples_with_effect, stats.goals[EFFECT]) == (None, 0, False)
     (line,) = missed_goals(stats.goals, stats.examples)
     assert line.startswith("no block of `world.faults` had work")
 
@@ -277,7 +277,7 @@ def test_arguments_do_not_depend_on_the_imported_modules(monkeypatch: pytest.Mon
     monkeypatch.setattr(cases, "temporary", test, raising=False)
     searchable = test.searchable()
     monkeypatch.delattr("hypothesis.internal.conjecture.providers._get_local_constants")
-    trials = [Trial(str(seed), ONLY_RANDOM) for seed in range(10)]
+    trials = [Trial(str(seed), str(seed)) for seed in range(10)]
     assert [*map(searchable.draw, trials)] == [*map(searchable.draw, trials)]
 
 

@@ -40,7 +40,7 @@ def test_a_search_starts_its_services_once_and_cold_runs_agree(monkeypatch: pyte
     assert (failure, stats.notes, stats.examples, stats.reused) == (None, [], 5, 4)
     assert stats.counters["process_exit"]
     assert len(starts) == 1 + stats.reruns  # the snapshot, and the second runs
-    assert fault_coverage(stats.sites).start_lines()[0].startswith("4 of 5 examples began from a snapshot.")
+    assert fault_coverage(stats.fault_list).start_lines()[0].startswith("4 of 5 examples began from a snapshot.")
 
 
 @pytest.mark.slow

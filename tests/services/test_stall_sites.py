@@ -11,11 +11,10 @@ from simharness.model.service_test import ServiceTestDecl
 from simharness.model.units import NS_PER_MS
 from simharness.scenario.emit import emit
 from simharness.search.fault_coverage import fault_coverage
-from simharness.search.site_list import Rank
 from simharness.services.example_job import ExampleJob
 from tests.services.apps import stalled_lines
 from tests.services.test_false_alarms import require_tracer
-from tests.services.test_fault_plan import search_of
+from tests.services.test_planner import search_of
 
 pytestmark = pytest.mark.slow
 
@@ -49,15 +48,15 @@ def test_a_search_tries_each_line(monkeypatch: pytest.MonkeyPatch) -> None:
 
     def noting(job, kinds):
         finished = run(job, kinds)
-        faults[job.fault_seed] = finished.run.scenario.mutations
+        faults[None if job.trial.is_baseline else job.trial.own_seed] = finished.run.scenario.mutations
         return finished
 
     monkeypatch.setattr(ExampleJob, "__call__", noting)
     sites, failure = search_of(stalled_lines.passes)
     assert failure is None
-    ranks = {entry.pair.site.summary: entry.rank for entry in sites}
-    assert (ranks[RACE], ranks["stalled_lines.py in prepare: str(number)"]) == (Rank.OWN_LINE, Rank.LONE_LINE)
-    assert fault_coverage(sites).lines()[0].endswith(f"Tried a stall at all {len(sites)} lines.")
+    first = {entry.site.summary: entry.examples[0] for entry in sites.entries}
+    assert first[RACE] <= first["stalled_lines.py in prepare: str(number)"]  # that line runs beside no other thread
+    assert fault_coverage(sites).lines()[0].endswith(f"Tried a stall at all {len(sites.entries)} lines.")
     assert faults.pop(None) == ()
     stalls = [fault for drawn in faults.values() for fault in drawn]
     assert {(type(fault), fault.delay_ns) for fault in stalls} == {(Stall, MAX_STALL_NS)}

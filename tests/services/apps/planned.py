@@ -1,8 +1,9 @@
 """Test functions whose bugs need a fault at one site. The tests beside this folder run them."""
 
 import time
+from contextlib import suppress
 
-from hypothesis import seed, settings
+from hypothesis import Phase, seed, settings
 from hypothesis import strategies as st
 
 import simharness as sim
@@ -66,3 +67,24 @@ _SLOW_TO_STOP = sim.service("python -m tests.services.apps.slow_to_stop", ready=
 def stops_gracefully(world):
     with world.faults(sim.PROCESS_SIGNAL, services="worker"):
         time.sleep(0.3)
+
+
+@seed(0)
+@settings(max_examples=8)
+@sim.test(STORE)
+def repeats_only_its_last_write(world):
+    with world.faults(sim.CONNECTION_RESET):
+        for _ in range(11):
+            with suppress(OSError):
+                ask("store", "COUNT")
+        world.retry(ask, "store", "COUNT")
+    assert ask("store", "READ") <= 12
+
+
+@seed(0)
+@settings(max_examples=30, phases=[Phase.generate])
+@sim.test(STORE)
+def has_two_bugs(world):
+    with world.faults(sim.CONNECTION_RESET):
+        assert world.retry(ask, "store", "COUNT") == 1
+        ask("store", "READ")

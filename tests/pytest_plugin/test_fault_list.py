@@ -6,15 +6,14 @@ import re
 from pathlib import Path
 
 import pytest
-from msgspec.structs import replace
 
 import simharness as sim
-from simharness.model.interactions import INTERACTION, Site
-from simharness.model.mutations import After, Triggered
+from simharness.model.interactions import Site
 from simharness.search.failures import Failure
-from simharness.search.fault_coverage import fault_coverage
+from simharness.search.fault_coverage import fault_coverage, not_tried
+from simharness.search.fault_list import Entry, FaultList, Status
+from simharness.search.outcome import Outcome
 from simharness.search.result import SearchResult
-from simharness.search.site_list import MAX_MISSES, Outcome, Pair, Rank, SiteList
 from simharness.view.search_page import cell_of
 from tests.properties.running import explore, project, run_pytest
 from tests.properties.toy import StreamKind
@@ -51,40 +50,39 @@ def site(summary: str) -> Site:
     return Site(service="api", type="request", other="db", summary=summary)
 
 
-def test_pairs_that_were_not_reached_are_not_tried() -> None:
-    sites = SiteList()
-    for summary, rank in (("COMMIT", Rank.WRITE), ("SELECT", Rank.READ)):
-        for outcome in list(Outcome)[:4]:
-            sites.add(Pair(site(summary), outcome), rank)
-    sites.examples, sites.examples_with_effect, entries = 11, 9, list(sites)
-    for entry in entries[:4]:
-        entry.tried_in.append(2)
-    assert fault_coverage(sites).lines() == [
-        "11 examples, 9 with a fault. Tried 4 of 8 single faults at 2 sites, and all 4 at writes.",
-        "All of them need about 10 more examples (--sim-all-faults).",
+def test_faults_without_an_effect_are_not_tried() -> None:
+    entries = [Entry(site("COMMIT"), nth, outcome, is_write=True) for outcome in list(Outcome)[:2] for nth in (1, 2)]
+    listed = FaultList(entries, arguments={"orders": "[1]"}, examples=9)
+    entries[0].mark_tried(2)
+    assert fault_coverage(listed).lines() == [
+        "9 examples. Tried 1 of 4 single faults in the run with orders=[1], and 1 of 2 writes at least once.",
+        "To try the other 3, use --sim-all-faults.",
     ]
-    for entry in entries[4:]:
-        entry.misses = MAX_MISSES
-    first, second = fault_coverage(sites).lines()
-    assert ("Tried 4 of 8" in first, second.startswith("4 could not be reached")) == (True, True)
+    entries[1].mark_tried(3)
+    entries[2].status, entries[3].status = Status.NO_EFFECT, Status.REJECTED
+    assert fault_coverage(listed).lines() == [
+        "9 examples. Tried 2 of 4 single faults in the run with orders=[1], and each write at least once.",
+        "1 had no effect. The test rejected 1.",
+    ]
 
 
-def test_a_fault_beside_the_cause_of_a_failure_is_tried_again() -> None:
-    reply = Site(service="db", type="reply", other="api", summary="COMMIT")
-    fault = Triggered(after=After(event=INTERACTION, site=reply), mutation=sim.mutations.Heal(at_ns=0))
-    scenario = replace(sim.Scenario(name="x", seed=0, duration_ns=1, peers=(), default_link=None), triggered=(fault,))
-    stats = SearchResult()
-    stats.failures, stats.failed_examples = (
-        {1: Failure(property_name="x", kind="k", headline="", scenario=scenario)},
-        {2: 1},
+def test_the_gaps_are_those_of_the_search() -> None:
+    assert list(not_tried(FaultList())) == []
+    assert list(not_tried(FaultList(has_lost_power={"api": False, "db": True}, unlisted_files=["db"]))) == [
+        *("power loss at `api` (power_loss=True)", "outages", "crashes between memory-mapped writes"),
+        "crashes between the file changes of `db` (file_faults=True)",
+    ]
+
+
+def test_the_page_blames_a_line_only_if_the_failure_needs_it() -> None:
+    scenario, stats = sim.Scenario(name="x", seed=0, duration_ns=1, peers=(), default_link=None), SearchResult()
+    stats.failures[1], stats.failed_examples[2] = (
+        Failure(property_name="x", kind="k", headline="", scenario=scenario),
+        1,
     )
-
-    for summary, tried_in in (("COMMIT", [2, 3]), ("BEGIN", [2]), ("INSERT", [2, 3]), ("DELETE", [])):
-        stats.sites.add(pair := Pair(site(summary), Outcome.REPLY_LOST), Rank.WRITE)
-        stats.sites.get(pair).tried_in += tried_in
-    stats.sites.blame(2, stats.failures[1].sites)
-    cells = [(cell_of(entry, stats).text, entry.is_open) for entry in stats.sites]
-    assert cells == [("failure", False), ("hidden by", True), ("passed 1", False), ("not tried", True)]
+    tried = (site("COMMIT"), [2]), (site("BEGIN"), [3]), (Site.of_line("test", "x"), [2])
+    entries = [Entry(at, 1, Outcome.STALLS, status=Status.TRIED, examples=examples) for at, examples in tried]
+    assert [cell_of(entry, stats).style for entry in entries] == ["fail", "pass", "inconclusive"]
 
 
 def test_a_property_has_no_list_and_keeps_its_number_of_examples() -> None:
@@ -109,7 +107,7 @@ def test_a_correct_service_passes_the_whole_list_alike_on_one_core_and_on_all(tm
             )
         finally:
             os.sched_setaffinity(0, cores)
-        found = re.search(r"test_pays: \d+ examples, \d+ with a fault\. Tried all .*", done.stdout)
+        found = re.search(r"test_pays: \d+ examples\. Tried all .*", done.stdout)
         assert (done.returncode, bool(found)) == (0, True), done.stdout
         (page,) = directory.glob(".simharness/searches/*")
         (verdicts,) = directory.glob(".simharness/properties/*")

@@ -1,0 +1,227 @@
+"""Baselines, their fault lists, and the order of a search (rulings SV3 and SV7)."""
+
+import socket
+from collections import Counter
+from collections.abc import Callable
+
+import pytest
+from msgspec.structs import replace
+
+import simharness as sim
+from simharness.draws._hypothesis import draw_from
+from simharness.model.interactions import INTERACTION, Effect, Interaction, Site, interaction_of
+from simharness.model.mutations import After, PeerResurrect, ProcessExit, Stall, Triggered
+from simharness.model.scenario import Scenario
+from simharness.search import session_options
+from simharness.search.failures import Failure, PropertyFailedError
+from simharness.search.fault_coverage import not_tried
+from simharness.search.fault_list import FaultList, Status
+from simharness.search.outcome import Outcome
+from simharness.services.outcomes import outcomes_at
+from simharness.services.planner import BaselinePlanner
+from simharness.services.scenarios import scenarios_of
+from simharness.services.trials import FaultPoint, Findings, Trial
+from simharness.shrink.passes import at_first_visits
+from tests.services.apps import planned
+
+
+@sim.test(sim.system(store=sim.service("python -m tests.services.apps.terse", ready=80)))
+def sends_two_commands(world):
+    with world.faults(), socket.create_connection(("store", 80)) as connection:
+        for command in (b"PING", b"INCR"):
+            connection.sendall(command)
+            connection.recv(100)
+
+
+def test_a_reply_is_named_by_its_request() -> None:
+    """SV3. Otherwise a saved fault would move to another reply when the code gets one more request."""
+    ((scenario, _),) = draw_from(scenarios_of(sends_two_commands.service_test, {}), ())
+    visits = [interaction_of(event.event) for event in sim.simulate(scenario).trace.of_kind(INTERACTION)]
+    assert [str(visit.site) for visit in visits] == [
+        "test to store: connect to port 80",
+        *("test to store: PING", "store to test: reply to PING"),
+        *("test to store: INCR", "store to test: reply to INCR"),
+    ]
+    assert {(visit.client, visit.connection) for visit in visits} == {("test", visits[0].connection)}
+
+
+# --- the list, without runs --------------------------------------------------------------------------------------------
+
+
+def request(summary: str, effect: Effect = Effect.WRITE, **fields) -> Interaction:
+    site = Site(service="api", type="request", other="db", summary=summary)
+    return Interaction(site=site, peer="api", other_peer="db", effect=effect, **{"tcp_port": 1, **fields})
+
+
+def findings_of(trial: Trial, visits: list[Interaction]) -> Findings:
+    """Return the findings of a passing run with these visits. Each has a cheap outcome and a costly one."""
+    findings, counts = Findings(has_returned=True, has_effect=not trial.is_baseline, blocks=[{}]), Counter()
+    for visit in visits if trial.is_baseline else ():
+        nth = counts[visit.site] = counts[visit.site] + 1
+        findings.points.append(FaultPoint(visit, nth, nth, 0, (Outcome.HELD_LONG, Outcome.REPLY_LOST)))
+    return findings
+
+
+def plan(run: Callable[[Trial], Findings], examples: int, **options) -> tuple[FaultList, list[Trial]]:
+    planner, trials = BaselinePlanner(0, **options), []
+    for _ in range(examples):
+        trials.append(next(planner.trials()))
+        planner.tell(run(trials[-1]))
+    return planner.fault_list, trials
+
+
+def test_guesses_order_the_list_and_drop_nothing() -> None:
+    visits = [request("start", Effect.ROUTINE), request("SELECT", Effect.READ), *[request("INSERT")] * 4]
+    listed, (baseline, *trials) = plan(lambda trial: findings_of(trial, visits), 20)
+    faults = [fault for trial in trials if trial.draw_seed == baseline.draw_seed for fault in trial.faults]
+    order = [f"{fault.visit.site.summary} {fault.nth}" for fault in faults if fault.outcome is Outcome.REPLY_LOST]
+    assert order == ["INSERT 1", "SELECT 1", "INSERT 4", "INSERT 2", "INSERT 3", "start 1"]
+    assert (baseline.is_baseline, faults[0].outcome) == (True, Outcome.REPLY_LOST)
+    assert len(faults) == len(listed.entries) == listed.count(Status.TRIED) == 12
+
+
+def test_the_list_is_that_of_the_largest_of_the_first_baselines() -> None:
+    """Each baseline has sites of its own, as when a path contains a drawn name."""
+
+    def run(trial: Trial) -> Findings:
+        size = {"0 1": 1, "0 4": 3, "0 5": 2}.get(trial.draw_seed, 9)
+        return findings_of(trial, [request(f"{trial.draw_seed}/{number}") for number in range(size)])
+
+    listed, trials = plan(run, 40, has_arguments=True)
+    assert [len(trial.faults) for trial in trials[:6]] == [0, 1, 1, 0, 0, 1]
+    assert [(entry.site.summary[:3], entry.status) for entry in listed.entries] == [("0 4", Status.TRIED)] * 6
+    assert all(fault.visit.site.summary.startswith(trial.draw_seed) for trial in trials for fault in trial.faults)
+    assert listed.tried_elsewhere == sum(len(trial.faults) for trial in trials) - 6 > 2
+
+
+def test_a_later_baseline_replaces_an_empty_one() -> None:
+    listed, trials = plan(lambda trial: findings_of(trial, [request("COMMIT")] * (trial.draw_seed != "0 1")), 20)
+    assert (trials[1].has_random_faults, listed.count(Status.TRIED)) == (True, 2)
+
+
+@pytest.mark.parametrize(
+    ("findings", "status"),
+    [(Findings(has_effect=True, is_rejected=True), Status.REJECTED), (Findings(), Status.NO_EFFECT)],
+)
+def test_a_fault_is_tried_only_with_an_effect_and_a_verdict(findings: Findings, status: Status) -> None:
+    listed, _ = plan(lambda trial: findings if trial.faults else findings_of(trial, [request("COMMIT")]), 20)
+    assert ([entry.status for entry in listed.entries], listed.tried_elsewhere) == ([status] * 2, 0)
+
+
+def test_a_block_limits_the_outcomes() -> None:
+    ((scenario, _),) = draw_from(scenarios_of(sends_two_commands.service_test, {}), ())
+
+    def outcomes(visit: Interaction, kinds: tuple[str, ...], exposed: str) -> set[Outcome]:
+        return set(outcomes_at(visit, {"faults": kinds, "peers": [exposed], "outage_ns": 0}, scenario))
+
+    kinds = sim.PROCESS_EXIT, sim.CONNECTION_RESET
+    assert outcomes(request("COMMIT"), kinds, "db") == {
+        Outcome.REQUEST_LOST,
+        Outcome.TAKES_EFFECT_LATE,
+        Outcome.OTHER_EXITS,
+    }
+    assert outcomes(request("COMMIT"), kinds, "api") == {
+        Outcome.REQUEST_LOST,
+        Outcome.TAKES_EFFECT_LATE,
+        Outcome.DIES_BEFORE,
+    }
+    assert outcomes(request("COMMIT"), (sim.PROCESS_EXIT,), "api") == {Outcome.DIES_BEFORE}
+    assert outcomes(request("datagram", tcp_port=None), kinds, "api") == set()
+    assert outcomes(request("COMMIT"), kinds, "worker") == set()
+
+
+# --- searches ----------------------------------------------------------------------------------------------------------
+
+
+def search_of(test, profile=session_options.FIX, **options) -> tuple[FaultList, Failure | None]:
+    with session_options.using(session_options.Options(seed=0, profile=profile, **options)) as session:
+        try:
+            test()
+        except PropertyFailedError as error:
+            return session.stats(test.__name__).fault_list, error.failure
+        return session.stats(test.__name__).fault_list, None
+
+
+@pytest.mark.slow
+def test_each_planned_fault_has_an_effect() -> None:
+    listed, failure = search_of(planned.reads_again)
+    assert (failure, listed.count(Status.TRIED), listed.count(Status.NO_EFFECT)) == (None, 6, 0)
+    assert listed.arguments != {"reads": "1"}
+
+
+@pytest.mark.slow
+def test_one_visit_of_a_site_does_not_count_for_the_others() -> None:
+    _, failure = search_of(planned.repeats_only_its_last_write)
+    assert [(entry.after.site.summary, entry.after.nth) for entry in failure.scenario.triggered] == [("COUNT", 12)]
+
+
+@sim.test(planned.SHOP)
+def leaves_out_a_service(world):
+    with world.faults(sim.RESTART, outage_seconds=10):
+        world.retry(planned.ask, "store", "READ")
+
+
+@pytest.mark.slow
+def test_a_pass_names_what_it_has_left_out() -> None:
+    assert list(not_tried(search_of(leaves_out_a_service, examples=2)[0])) == [
+        "power loss (power_loss=True)",
+        "outages over 2 s (outage_seconds)",
+        "crashes between memory-mapped writes",
+        "`api`, which did nothing during the faults",
+    ]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("more", "failures"), [(0, 1), (2, 2)])
+def test_a_few_more_examples_follow_a_failure(more: int, failures: int) -> None:
+    """V28."""
+    with session_options.using(session_options.Options(examples_after_failure=more)) as session:
+        with pytest.raises(PropertyFailedError, match="assert 2 == 1"):
+            planned.has_two_bugs()
+        result = session.stats("has_two_bugs")
+    assert (result.examples, len(result.failures)) == (2 + more, failures)
+
+
+@pytest.mark.slow
+def test_a_request_is_held_while_another_of_its_process_runs() -> None:
+    """Without a fault the first purchase ends before the second begins. A pause of the process would hold both."""
+    listed, failure = search_of(planned.sells_two_seats)
+    assert "assert 1 == 2" in failure.headline + "".join(failure.evidence)
+    assert 1 < listed.examples <= 5
+
+
+@pytest.mark.slow
+def test_recovery_gets_a_second_fault_and_the_file_repeats_both() -> None:
+    listed, failure = search_of(planned.recovers_only_once)
+    assert [entry.after.site.summary for entry in failure.scenario.triggered] == ["READ", "RESUME"]
+    assert {entry.site.summary for entry in listed.entries} == {"READ"}
+    assert (failure.blob, sim.simulate(failure.scenario).digest) == ("", failure.digest)
+
+
+@pytest.mark.slow
+def test_a_peer_gets_one_stop_signal() -> None:
+    """SV7. The requests of a shutdown are recovery sites, so they would get a second one."""
+    listed, failure = search_of(planned.stops_gracefully)
+    assert failure is None
+    assert {entry.site.summary for entry in listed.entries if entry.examples} == {"READ"}
+
+
+@pytest.mark.slow
+def test_a_stall_stays_at_its_line_while_the_arguments_shrink() -> None:
+    _, failure = search_of(planned.counts_in_two_threads, session_options.DEV)
+    (fault,) = failure.scenario.triggered
+    assert failure.scenario.test.arguments == {"orders": "1"}
+    assert "in count_up" in fault.mutation.line
+
+
+def test_faults_move_to_the_first_visits_with_their_ends() -> None:
+    ((scenario, _),) = draw_from(scenarios_of(sends_two_commands.service_test, {}), ())
+
+    def at_visit(nth: int, stall_ns: int) -> Scenario:
+        after = After(event=INTERACTION, site=request("COMMIT").site, nth=nth)
+        crash = Triggered(after=after, mutation=ProcessExit(at_ns=0, peer="store"))
+        end = Triggered(after=replace(after, delay_ns=5), mutation=PeerResurrect(at_ns=0, peer="store"))
+        stall = Stall(at_ns=stall_ns, peer="test", duration_ns=100 - stall_ns, delay_ns=1, line="x", nth=nth)
+        return replace(scenario, mutations=(stall,), triggered=(crash, end))
+
+    assert at_first_visits(at_visit(3, stall_ns=30)) == at_visit(1, stall_ns=0)
