@@ -34,6 +34,8 @@ class FaultCoverage(msgspec.Struct, frozen=True, kw_only=True):
     tried_elsewhere: int
     """The faults that were tried in other baselines, or during a recovery."""
     longest_outage_ns: int
+    not_tried: list[str]
+    """The kinds of faults and the services that the search has left out."""
     shared_starts: int
     """0 if the examples share no snapshots."""
     has_lines: bool = False
@@ -94,6 +96,7 @@ def fault_coverage(listed: FaultList) -> FaultCoverage:
         writes_tried=sum(any(entry.examples for entry in entries) for entries in writes),
         tried_elsewhere=listed.tried_elsewhere,
         longest_outage_ns=listed.longest_outage_ns,
+        not_tried=list(not_tried(listed)),
         shared_starts=len(listed.shared_starts),
         has_lines=any(entry.outcome is Outcome.STALLS for entry in listed.entries),
         copies=listed.copies,
