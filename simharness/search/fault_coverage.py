@@ -120,6 +120,11 @@ def not_tried(listed: FaultList) -> Iterator[str]:
         yield f"{_names(listed.idle)}, which did nothing during the faults"
 
 
+def not_tried_lines(gaps: list[str]) -> list[str]:
+    """Return one line with all that was not tried, or none."""
+    return [f"Not tried: {'; '.join(gaps)}."] if gaps else []
+
+
 def _names(services: list[str]) -> str:
     return " and ".join(f"`{name}`" for name in services)
 

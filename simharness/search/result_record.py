@@ -21,7 +21,7 @@ from simharness.registry import KINDS
 from simharness.search.coverage import DECIDED, INCONCLUSIVE, ignored_counts
 from simharness.search.distinct_failures import is_expected
 from simharness.search.failures import folder
-from simharness.search.fault_coverage import FaultCoverage, fault_coverage, not_tried
+from simharness.search.fault_coverage import FaultCoverage, fault_coverage, not_tried, not_tried_lines
 from simharness.search.goals import GoalKind
 from simharness.search.result import SearchResult, SearchVerdict
 from simharness.search.session_options import Session
@@ -82,7 +82,7 @@ class ResultRecord(msgspec.Struct, kw_only=True):
         """Return lines about what was tried, what was not, and what was ignored."""
         return [
             *(self.fault_coverage.lines() if self.fault_coverage else ()),
-            *([f"Not tried: {'; '.join(self.not_tried)}."] if self.not_tried else ()),
+            *not_tried_lines(self.not_tried),
             *(f"ignored {line}" for line in ignored_lines(self.ignored)),
         ]
 
