@@ -5,6 +5,7 @@ from typing import Final
 
 import msgspec
 
+from simharness.model.long_faults import MAX_SHORT_NS
 from simharness.model.safe_repr import printable
 from simharness.model.units import NS_PER_MS
 from simharness.search.fault_list import FaultList, Status
@@ -112,7 +113,9 @@ def not_tried(listed: FaultList) -> Iterator[str]:
     if listed.has_lost_power:  # faults may hit some service
         seconds, ms = divmod(listed.longest_outage_ns // NS_PER_MS, 1_000)
         length = f"{seconds}.{ms // 100}".removesuffix(".0")
-        yield "outages" if length == "0" else f"outages over {length} s (outage_seconds)"
+        # In a short search, the long outages are still in the list, and the option would not help.
+        option = " (outage_seconds)" * (listed.is_done or listed.longest_outage_ns > MAX_SHORT_NS)
+        yield "outages" if length == "0" else f"outages over {length} s{option}"
         yield "crashes between memory-mapped writes"
     if listed.unlisted_files:
         yield f"crashes between the file changes of {_names(listed.unlisted_files)} (file_faults=True)"

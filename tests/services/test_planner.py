@@ -165,7 +165,7 @@ def leaves_out_a_service(world):
 def test_a_pass_names_what_it_has_left_out() -> None:
     assert list(not_tried(search_of(leaves_out_a_service, examples=2)[0])) == [
         "power loss (power_loss=True)",
-        "outages over 2 s (outage_seconds)",
+        "outages over 2 s",
         "crashes between memory-mapped writes",
         "`api`, which did nothing during the faults",
     ]
