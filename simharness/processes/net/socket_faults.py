@@ -40,7 +40,7 @@ class SocketFaults:
                 stack.drop_packets(connection, origin_ns + fault.at_ns + fault.duration_ns, on_first_loss=record)
             elif fault.late_ns:
                 stack.reset_other_end(connection, origin_ns + fault.at_ns + fault.late_ns)
-                record()
+                record(late_ns=fault.late_ns)
             else:
                 stack.reset_both_ends(connection)
                 if not isinstance(fault, RequestLoss):
