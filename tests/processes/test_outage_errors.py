@@ -271,7 +271,7 @@ def test_the_errors_of_a_disk_are_told_from_other_outages() -> None:
     [
         (ClockOffset(at_ns=0, peer="api", offset_ns=1), [Symptom.OUTAGE_ERROR]),
         (PeerPause(at_ns=0, peer="api", duration_ns=1), [Symptom.OUTAGE_ERROR, Symptom.EXIT_STATUS]),
-        (DiskFull(at_ns=0, peer="api", duration_ns=1), list(Symptom)),
+        (DiskFull(at_ns=0, peer="api", duration_ns=1), [Symptom.OUTAGE_ERROR, Symptom.DISK_ERROR, Symptom.EXIT_STATUS]),
         (GiveCommand(at_ns=0, peer="api", call="put"), []),
     ],
 )
