@@ -57,6 +57,8 @@ class FaultCoverage(msgspec.Struct, frozen=True, kw_only=True):
         tried = f"{share} single faults in {f'the run with {arguments}' if arguments else 'one run'}"
         if self.has_lines:
             tried = f"a stall at {share} {'line' if self.single_faults == 1 else 'lines'}"
+        elif self.tried_elsewhere and not self.tried:  # the search has ended just after it chose this baseline
+            tried += f", and {self.tried_elsewhere} in other runs"
         elif self.writes_tried and self.tried < self.single_faults:
             writes = (
                 "each write" if self.writes_tried == self.writes else f"{self.writes_tried} of {self.writes} writes"
