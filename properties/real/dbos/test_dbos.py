@@ -10,7 +10,6 @@ import pytest
 import simharness as sim
 
 URL = "postgresql://postgres:x@db/postgres"
-FAULTS = sim.CONNECTION_RESET, sim.CONNECTION_DROP, sim.PROCESS_EXIT
 TABLES = "create table ledger (entry text); create table stock as select 0 as items"
 
 system = sim.system(
@@ -62,7 +61,7 @@ def test_transactions_commit_once(world):
 
     https://docs.dbos.dev/python/tutorials/workflow-tutorial#workflow-guarantees
     """
-    with world.faults(*FAULTS, linger_seconds=0.5):
+    with world.faults(linger_seconds=0.5):
         world.retry(post, "order/1")
 
     result = result_of(world, "1")
@@ -77,7 +76,7 @@ def test_messages_and_streams_arrive_once(world):
 
     https://docs.dbos.dev/python/tutorials/workflow-communication
     """
-    with world.faults(*FAULTS, services="app"):
+    with world.faults():
         world.retry(post, "produce/1")
 
     result = result_of(world, "1")
@@ -94,7 +93,7 @@ def test_a_queue_runs_each_workflow_and_one_at_a_time(world):
     https://docs.dbos.dev/python/reference/queues#enqueue
     https://docs.dbos.dev/python/tutorials/queue-tutorial#in-order-processing
     """
-    with world.faults(*FAULTS, services="app"):
+    with world.faults():
         for name in "12":
             world.retry(post, f"enqueue/{name}")
 
@@ -121,7 +120,7 @@ def test_missed_ticks_are_backfilled(world):
         time.sleep(2)
     world.kill("app")
     time.sleep(60)
-    with world.faults(sim.CONNECTION_RESET, services="db", linger_seconds=0.5):
+    with world.faults(services="db", linger_seconds=0.5):  # the test itself kills and starts the application
         world.start("app")
 
     time.sleep(10)
@@ -138,7 +137,7 @@ def test_workflows_resume_after_slow_commits(world, action, delay):
     """
     post(f"{action}/1")
     time.sleep(delay)
-    with world.faults(sim.CONNECTION_RESET, services="app", linger_seconds=0):
+    with world.faults(services="app", linger_seconds=0):  # the test needs the database to end the stall
         stall_standby(seconds=4)
 
     result = result_of(world, "1")

@@ -35,7 +35,8 @@ def test_a_rate_limit_holds(world):
 
     https://huey.readthedocs.io/en/latest/guide.html#rate-limiting
     """
-    with world.faults(sim.CONNECTION_DROP, linger_seconds=0):
+    # A pause or a late reply after the check would move an admitted call into the next window.
+    with world.faults(sim.CONNECTION_DROP, sim.CONNECTION_RESET, sim.PROCESS_EXIT, sim.RESTART, linger_seconds=0):
         for _ in range(6):
             world.retry(limited)
         time.sleep(6)
@@ -51,7 +52,7 @@ def test_a_lock_with_ttl_expires(world):
 
     https://huey.readthedocs.io/en/latest/api.html#Huey.lock_task
     """
-    with world.faults(sim.PROCESS_EXIT, sim.CONNECTION_RESET, services="consumer"):
+    with world.faults():
         world.retry(locked, "a")
 
     time.sleep(6)
@@ -78,6 +79,7 @@ def test_a_semaphore_is_renewed_while_its_task_runs(world):
 
 
 def check_shutdown(world):
+    # huey delivers at most once, so a kill or a lost reply may lose a task.
     with world.faults(sim.PROCESS_SIGNAL, services="consumer"):
         work.schedule(("delayed",), delay=2)
         work("retried", fails_once=True)

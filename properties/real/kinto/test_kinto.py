@@ -53,7 +53,7 @@ def test_if_match_loses_no_update(world):
             if name in names or call("PUT", f"{RECORDS}/first", {"data": {"names": [*names, name]}}, condition).ok:
                 return
 
-    with world.faults(services="api"):
+    with world.faults():
         world.concurrently(lambda name: world.retry(append, name), "ab")
     assert sim.total_set(["a", "b"], read(world)[0]["names"]), "an update is lost"
 
@@ -79,7 +79,7 @@ def test_a_batch_is_one_transaction(world):
             return []
         return [response["body"]["data"]["id"] for response in responses if response["status"] < 300]
 
-    with world.faults(services="api"):
+    with world.faults():
         acknowledged = world.concurrently(send, "ab")
     stored = {record["id"] for record in read(world)}
     attempted = ["shared", "a1", "a2", "b1", "b2"]
@@ -112,7 +112,7 @@ def test_polling_misses_no_change(world):
         if name == "b":
             poll()
 
-    with world.faults(services="api"):
+    with world.faults():
         world.concurrently(write_and_poll, [("a", 0), ("b", 0.1)])
     poll()
     assert sim.total_set(["first", "a", "b"], local.keys()), "a change is never synchronised"

@@ -26,7 +26,7 @@ def test_a_standalone_keeps_majority_writes(world):
     with pymongo.MongoClient("mongodb://db/?w=majority&journal=true", timeoutMS=5000) as client:
         orders = client.shop.orders
         world.retry(orders.find_one)  # connects, so that the faults hit the writes
-        with world.faults(sim.PROCESS_EXIT, sim.RESTART, services="db", linger_seconds=0):
+        with world.faults(linger_seconds=0):
             for number in range(5):
                 # The retry writes again: an update that changes nothing has nothing to wait for.
                 world.retry(orders.update_one, {"_id": number}, {"$inc": {"attempts": 1}}, upsert=True)

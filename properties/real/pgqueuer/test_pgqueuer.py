@@ -65,7 +65,7 @@ def test_no_job_is_lost_with_a_pool(world):
 
     https://janbjorge.github.io/pgqueuer/guides/performance-tuning/#connection-pooling
     """
-    with world.faults(sim.CONNECTION_RESET, services="worker"):
+    with world.faults():
         jobs = world.retry(enqueue, ["render_video"])
     wait_until_done(world, jobs)
 
@@ -97,7 +97,7 @@ def test_a_due_schedule_runs(world):
 
     https://janbjorge.github.io/pgqueuer/guides/scheduling/
     """
-    with world.faults(sim.PEER_PAUSE, sim.PARTITION, sim.LATENCY_SPIKE, sim.CONNECTION_DROP):
+    with world.faults():
         time.sleep(1)
     period = int(time.time() // 20) + 1
     time.sleep(period * 20 + 10 - time.time())

@@ -30,9 +30,9 @@ def known_bug(message, finding):
     return pytest.mark.xfail(raises=raises, strict=False, reason=f"findings/{finding}")
 
 
-def worker_faults(world, *kinds):
+def worker_faults(world):
     """Redis itself stays up, so it loses no data."""
-    return world.faults(*kinds, services=["worker"])
+    return world.faults(services=["worker"])
 
 
 def wait_for_end(world, *accepted):
@@ -58,7 +58,7 @@ def test_a_job_with_retries_ends(world):
 
     https://python-rq.org/docs/results/#dealing-with-interruptions, https://python-rq.org/docs/exceptions/
     """
-    with worker_faults(world, sim.PROCESS_EXIT, sim.CONNECTION_RESET):
+    with worker_faults(world):
         job = queue.enqueue(jobs.fail_once, retry=Retry(max=3, interval=1))
         time.sleep(1)
     (status,) = wait_for_end(world, job)
@@ -72,7 +72,7 @@ def test_a_dependent_job_runs_once(world):
 
     https://python-rq.org/docs/#job-dependencies
     """
-    with worker_faults(world, sim.PROCESS_EXIT, sim.CONNECTION_RESET, sim.CONNECTION_DROP):
+    with worker_faults(world):
         parents = [queue.enqueue(jobs.fail, job_id="bad"), queue.enqueue(jobs.work, 0.4, job_id="good")]
         child = queue.enqueue(jobs.work, job_id="child", depends_on=Dependency(parents, allow_failure=True))
     statuses = wait_for_end(world, *parents, child)
@@ -88,7 +88,7 @@ def test_a_job_repeats_as_often_as_asked(world):
 
     https://python-rq.org/docs/scheduling/#repeating-jobs
     """
-    with worker_faults(world, sim.CONNECTION_RESET):
+    with worker_faults(world):
         job = queue.enqueue(jobs.work, repeat=Repeat(times=1))
     (status,) = wait_for_end(world, job)
     assert status in ("finished", "failed"), "a job never ends"
@@ -116,7 +116,7 @@ def test_a_finished_job_stays_finished(world):
 
     https://python-rq.org/docs/#concurrency-rate-limits, https://python-rq.org/docs/exceptions/
     """
-    with worker_faults(world, sim.CONNECTION_RESET):
+    with worker_faults(world):
         accepted = [queue.enqueue(jobs.work, job_id=name, rate_limit=RateLimit("key", 1)) for name in "ab"]
     statuses = wait_for_end(world, *accepted)
     assert set(statuses) <= {"finished", "failed"}, "a job never ends"
@@ -135,6 +135,7 @@ def test_a_worker_stops_promptly(world):
     worker = Worker([queue])
     worker.subscribe()
     time.sleep(1)
+    # The test measures its own time, so a pause or an outage would exceed the limit.
     with world.faults(sim.STALL, services=["test"]):
         start = time.monotonic()
         worker.unsubscribe()

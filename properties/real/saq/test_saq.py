@@ -9,7 +9,7 @@ import simharness as sim
 
 URL = "redis://redis"
 system = sim.system(
-    redis=sim.redis("hz 1"),
+    redis=sim.redis("hz 1"),  # it would lose its data in a crash, so faults hit only the worker
     worker=sim.service(
         "saq -v app.settings",
         ready="Worker starting",
@@ -51,7 +51,7 @@ async def test_the_job_of_a_dead_worker_is_retried(world):
     await queue.enqueue("work", key="a", seconds=2, timeout=3, retries=5)
     await asyncio.sleep(1)
     world.restart("worker")
-    async with world.faults(sim.PROCESS_SIGNAL, sim.PROCESS_EXIT, sim.CONNECTION_RESET, services=["worker"]):
+    async with world.faults(services=["worker"]):
         await asyncio.sleep(12)
     status = await wait_for_end(queue, "a")
     assert status != "aborting", "a swept job is never retried"
@@ -72,6 +72,7 @@ async def test_a_scheduled_job_runs_once_after_a_redeployment(world):
     https://saq-py.readthedocs.io/en/latest/task.html#controlling-job-execution
     """
     queue = Queue.from_url(URL)
+    # After a kill or an outage, a job that has ended may run again.
     async with world.faults(sim.PROCESS_SIGNAL, services=["worker"]):
         await queue.enqueue("work", key="a", seconds=3, timeout=4, retries=9, scheduled=int(time.time()) + 1)
         await asyncio.sleep(3)
@@ -97,7 +98,7 @@ async def test_a_complete_job_stays_complete(world):
     """
     queue = Queue.from_url(URL)
     seen = []
-    async with world.faults(sim.CONNECTION_RESET, sim.CONNECTION_DROP, services=["worker"]):
+    async with world.faults(services=["worker"]):
         await queue.enqueue("work", key="a", seconds=0.5, timeout=3)
         for _ in range(20):
             await asyncio.sleep(0.1)
@@ -117,7 +118,8 @@ async def test_only_stuck_jobs_are_swept(world):
     https://saq-py.readthedocs.io/en/latest/autoapi/saq/worker/index.html
     """
     queue = Queue.from_url(URL)
+    # A kill or a reset may leave the job stuck, and the sweeper is then right to abort it.
     async with world.faults(sim.CONNECTION_DROP, sim.LATENCY_SPIKE, services=["worker"]):
         await asyncio.sleep(3.8)  # the next sweep is due soon
-        await queue.enqueue("work", key="a", seconds=0.5, timeout=60)
+        await queue.enqueue("work", key="a", seconds=0.5, timeout=600)  # longer than any outage
     assert await wait_for_end(queue, "a") == "complete", "a healthy job is aborted"

@@ -43,7 +43,7 @@ async def test_each_task_runs_and_has_a_result(world, count):
     https://taskiq-python.github.io/guide/cli.html#acknowledgements
     """
     names = [f"task-{number}" for number in range(count)]
-    async with world.faults(services=["worker", "redis"]):
+    async with world.faults():
         tasks = [await world.retry(send, name) for name in names]
 
     await asyncio.sleep(15)  # five times idle_timeout
@@ -100,6 +100,7 @@ async def test_an_hourly_task_waits_for_an_hour(world):
 
     https://taskiq-python.github.io/guide/scheduling-tasks.html#dynamic-scheduling
     """
+    # A scheduler that restarts may send the task again.
     async with world.faults(sim.CONNECTION_RESET, sim.CONNECTION_DROP, sim.PARTITION, sim.LATENCY_SPIKE):
         await asyncio.sleep(2)
 
