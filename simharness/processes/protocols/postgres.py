@@ -28,6 +28,8 @@ from simharness.processes.protocols.sql import (
 )
 
 _ASKS_FOR_ENCRYPTION: Final = re.compile(rb"\0\0\0\x08\x04\xd2\x16[\x2f\x30]")
+_NOTHING_FOUND: Final = re.compile(r"SELECT 0|SELECT 1 \((\w+=NULL, )+(\w+=NULL|\.\.\.)\)")
+"""The result of a function that has found no row. Such polls would crowd the writes out of a report."""
 _START_BYTES: Final = 8
 """The length and the version that begin the first message."""
 _CANCEL: Final = b"\x04\xd2\x16\x2e"
@@ -344,6 +346,8 @@ def _notification(message: _Message) -> str:
 
 def _effect(sql: str, results: str) -> Effect:
     effect = effect_of(sql)
+    if effect is Effect.MAY_WRITE and _NOTHING_FOUND.fullmatch(results):
+        return Effect.READ
     return Effect.READ if effect is Effect.WRITE and results in _NO_ROW_CHANGED else effect
 
 
