@@ -190,12 +190,13 @@ def failure_error(failure: Failure, session: Session) -> PropertyFailedError:
 
 def exception_of(failure: Failure) -> BaseException | None:
     """Return the exception behind a failure, or a stand-in for one from another process."""
-    if failure.kind == RULES_HOLD and (replayed := _replayed(failure)) and replayed.error:
+    if failure.kind == RULES_HOLD and (replayed := replayed_steps(failure)) and replayed.error:
         return replayed.error.error
     return None if failure.raised is None else failure.raised.stand_in()
 
 
-def _replayed(failure: Failure) -> Replayed | None:
+def replayed_steps(failure: Failure) -> Replayed | None:
+    """Return the run of the steps of a failure. If a step has failed and the failure lacks that run, the steps run now."""
     scenario = failure.scenario
     if failure.replayed is None and failure.kind == RULES_HOLD:
         claim = next(claim for claim in scenario.assertions if isinstance(claim, ReplayingAssertion))
@@ -205,7 +206,7 @@ def _replayed(failure: Failure) -> Replayed | None:
 
 def explanation(failure: Failure, session: Session, *, may_run: bool = True) -> tuple[list[str], list[str]]:
     """Return the lines of the claim with its evidence, and those of the steps as Python. Unknown steps take a run."""
-    replayed = _replayed(failure) if may_run else failure.replayed
+    replayed = replayed_steps(failure) if may_run else failure.replayed
     claim = [f"claim: {failure.claim}"] if failure.claim else []
     has_steps = failure.machine and failure.kind != SHARED_STATE and failure.scenario.test is None
     steps = _as_python(failure, replayed, f"{folder(failure, session)}/scenario.toml") if has_steps else []

@@ -22,7 +22,7 @@ from simharness.processes.host.env_files import env_file_notes
 from simharness.scenario.emit import emit
 from simharness.scenario.loader import loads
 from simharness.search.distinct_failures import DistinctFailures, goes_on_after, is_expected
-from simharness.search.failures import Failure, failure_error, file_name
+from simharness.search.failures import Failure, failure_error, file_name, replayed_steps
 from simharness.search.judge_run import Example, add_to_stats, judge_first_run, run_example, without_debugger
 from simharness.search.loop import Searchable, run_examples
 from simharness.search.saved_examples import OutdatedError, read_saved
@@ -199,6 +199,7 @@ class KnownFailures:
             return f"its file is inconclusive ({notes[0]})" if notes else "its file does not fail in the current test"
         failure = replace(
             result.failure,
+            replayed=replayed_steps(result.failure),  # else each match against a marker would run them again
             known_from=self._shown_path,
             machine=self._test.class_name,
             runtime=self._test.runtime,

@@ -85,7 +85,8 @@ def test_a_known_failure_runs_before_the_other_tests(tmp_path: Path) -> None:
     text = session(tmp_path, "", "-x")[1]
     assert ("1 failed in" in text, "kept: " in text) == (True, True)
     shutil.rmtree(tmp_path / ".simharness/failures")
-    assert "written: " in session(tmp_path, "", "-x")[1]
+    assert "kept: " not in session(tmp_path, "", "-x")[1]
+    assert list(tmp_path.glob(".simharness/failures/*/view.html"))
 
 
 def test_a_corrected_property_passes(tmp_path: Path) -> None:
@@ -162,7 +163,7 @@ def test_an_edit_of_a_rule_does_not_hide_the_failure_of_another_profile(tmp_path
     code, text = session(tmp_path, _NIGHTLY_BUG.format("_ = 1"), ci, "--verbosity=1")
     assert (code, bool(re.search(r"replay: +pytest .* --sim-profile=nightly --sim-examples=5", text))) == (1, True)
     code, text = session(tmp_path, _NIGHTLY_BUG.format("_ = 2"), ci, FIXED="1")
-    assert (code, known(tmp_path), "in 11 examples" in text, "is forgotten" in text) == (0, [], True, True), text
+    assert (code, known(tmp_path), "in 6 examples, plus 5" in text, "is forgotten" in text) == (0, [], True, True), text
 
 
 def test_a_limit_on_the_command_line_leaves_out_the_search_that_failed(tmp_path: Path) -> None:
