@@ -157,7 +157,9 @@ def _single_groups(requests: Sequence[Request], first_fault_ns: int) -> Iterator
         units.setdefault(request.transaction or -index, []).append(request)
     first_failed = {request.connection: request for request in reversed(requests) if request.has_failed}
     for unit in units.values():
-        shown = (Effect.READ, Effect.MAY_WRITE, Effect.WRITE, Effect.END) if _writes(unit) else (Effect.READ,)
+        # Some systems do all their work in stored functions. A row for each commit would take half of the report.
+        shows_end = any(request.effect is Effect.WRITE for request in unit)
+        shown = (Effect.READ, Effect.MAY_WRITE, Effect.WRITE, *[Effect.END] * shows_end)
         kept = [
             request
             for request in unit
