@@ -173,6 +173,8 @@ def value_of(
         case "peers" | "observers":
             least = 2 if of.__name__ in AMONG_PEERS else 1
             return st.lists(st.sampled_from(peers), min_size=least, unique=True).map(tuple)
+        case "loses_request" | "only_child":  # they need the site of a request, or an executable
+            return st.just(False)
         case "relay":
             return st.sampled_from(relays)
         case "links":
