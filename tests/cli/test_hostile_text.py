@@ -49,7 +49,7 @@ _COMMANDS = {
     "diff x y": 1,
     "view x --out view.html": 0,
     "view x --out view.svg": 0,
-    "view x y/scenario.toml --out both.html": 0,
+    "view y/scenario.toml --out file.html": 0,
     "explain x.toml --out why.html": 0,
     "shrink x.toml --out small.toml": 0,
     "swim render x --out tables": 0,
