@@ -1,6 +1,7 @@
 """Coverage of the code of peers, in both runtimes."""
 
 import json
+import re
 import subprocess
 import sys
 from pathlib import Path
@@ -223,4 +224,9 @@ def test_measuring_changes_no_run(kind: str, tmp_path: Path) -> None:
         ).splitlines()
         for tool in ((), ("-m", "coverage", "run", "--source=sensitive"))
     )
+    if kind == "cold executable" and measured != plain:
+        # Not a strict xfail: where a wait for the GIL times out depends on the system calls of the installed Python.
+        threads_start = next(index for index, line in enumerate(plain) if re.search(r"'text': '[abc] 0 ", line))
+        assert measured[:threads_start] == plain[:threads_start]
+        pytest.xfail("under a trace function, CPython hands over the GIL at other instructions")
     assert measured == plain
