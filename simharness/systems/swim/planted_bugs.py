@@ -19,7 +19,7 @@ _FOUND_BY: Final[Mapping[str, tuple[str, str, int, int]]] = {
     "COMBINED_PIGGYBACK": ("message_size", "message_size_bounded", 0, 4),
     "ACK_DISPATCHED_AS_PING": ("healthy_cluster", "healthy_cluster", 0, 4),
     "UNORDERED_MEMBERS": ("mesh_under_faults", "nondeterminism", 0, 4),
-    "OWN_PAUSE_COUNTED": ("pause_excused", "swim_rules_hold", 2, 4),
+    "OWN_PAUSE_COUNTED": ("pause_excused", "swim_rules_hold", 3, 4),
     "TIMER_SURVIVES_PAUSE": ("pause_excused", "swim_rules_hold", 3, 4),
     "TIMER_SURVIVES_ACK": ("cluster_operation", "swim_rules_hold", 4, 4),
     "PAUSE_RESTARTS_SUSPICIONS": ("death_during_pauses", "peer_detected_dead_within", 60, 4),
