@@ -32,13 +32,14 @@ class JsonReport:
         self._path = Path(config.invocation_params.dir, path)
         self._worker: str = getattr(config, "workerinput", {}).get("workerid", "")
         self._part_prefix = f".simharness-{session_state.seed(config)}-"
+        self._reports: list[pytest.TestReport] = []
         self._records: list[ResultRecord] = []
         if not self._worker:
             self._write(None)  # if this session is killed, the Pass of an earlier one must not remain
 
     def pytest_runtest_logreport(self, report: pytest.TestReport) -> None:
-        """Collect the records of a test."""
-        self._records += msgspec.convert(getattr(report, session_state.REPORTED, []), list[ResultRecord])
+        """Collect the reports, which hold the records."""
+        self._reports.append(report)
 
     def leave_for_controller(self, records: Sequence[ResultRecord]) -> None:
         """Pass on the records of an interrupted worker. After Ctrl-C the controller reads no more reports."""
@@ -50,6 +51,7 @@ class JsonReport:
         """Write the file. If that fails, so does the session."""
         if self._worker:
             return
+        self._records = msgspec.convert(session_state.records_in(self._reports), list[ResultRecord])
         for part in sorted(self._path.parent.glob(f"{self._part_prefix}*")):
             self._records += msgspec.convert(json.loads(part.read_bytes()), list[ResultRecord])
             part.unlink()

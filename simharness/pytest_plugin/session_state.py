@@ -2,7 +2,7 @@
 
 import secrets
 from argparse import ArgumentTypeError
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from functools import partial
 from types import FunctionType
 from typing import Any, Final
@@ -13,6 +13,8 @@ SEED: Final = pytest.StashKey[int]()
 """The random seed of the session's machines. The workers of pytest-xdist receive it from the controller."""
 REPORTED: Final = "_simharness"
 """The attribute of a test report that holds the `ResultRecord` of each search, as plain data."""
+REFUSED: Final = "_simharness_refused"
+"""The attribute of a test report that withdraws earlier Passes: the reason for each, by the id of its test."""
 
 
 ENV: Final = "simharness_env"
@@ -108,9 +110,18 @@ def service_test_of(obj: object) -> Any:
 def reported(terminalreporter: Any) -> list[Any]:
     """Return the records of all searches that ran, from all workers."""
     reports = (report for group in terminalreporter.stats.values() for report in group)
+    return records_in(report for report in reports if isinstance(report, pytest.TestReport))
+
+
+def records_in(reports: Iterable[pytest.TestReport]) -> list[Any]:
+    """Return the records of some reports. A Pass is Inconclusive if a teardown was refused, which may be many tests later."""
+    records, refused = list[Any](), dict[str, str]()
+    for report in reports:
+        records += getattr(report, REPORTED, ())
+        refused |= getattr(report, REFUSED, {})
     return [
-        record
-        for report in reports
-        if isinstance(report, pytest.TestReport)
-        for record in getattr(report, REPORTED, ())
+        {**record, "verdict": "Inconclusive", "untested": [refused[record["test"]]], "page": ""}
+        if record["test"] in refused
+        else record
+        for record in records
     ]

@@ -9,6 +9,7 @@ import ast
 import inspect
 import sys
 from collections.abc import Generator
+from contextlib import suppress
 from types import CodeType, FrameType
 from typing import Any
 
@@ -16,7 +17,7 @@ import pytest
 
 from simharness.model.project import project_packages
 from simharness.processes.python.frames import SourceLine, set_project
-from simharness.pytest_plugin.session_state import service_test_of
+from simharness.pytest_plugin.session_state import REFUSED, REPORTED, service_test_of
 from simharness.services.soft_assertions import verdict_plugin_among
 
 
@@ -26,11 +27,13 @@ class TeardownChecks:
     def __init__(self) -> None:
         self._active: dict[str, list[_Teardown]] = {}
         """The fixtures that are set up, by name. One may override another."""
+        self._refused: list[tuple[pytest.TestReport, str]] = []
+        """The passed tests that were refused since the last report, each with the reason."""
 
     @pytest.hookimpl(wrapper=True)
     def pytest_fixture_setup(self, fixturedef: "pytest.FixtureDef[object]") -> Generator[None, object, object]:
         """Enclose the finalizers of a fixture, which run in reverse order."""
-        teardown, active = _Teardown(fixturedef), self._active.setdefault(fixturedef.argname, [])
+        teardown, active = _Teardown(fixturedef, self._refused), self._active.setdefault(fixturedef.argname, [])
         active.append(teardown)
         fixturedef.addfinalizer(lambda: active.remove(teardown))
         fixturedef.addfinalizer(teardown.end)
@@ -38,25 +41,37 @@ class TeardownChecks:
         fixturedef.addfinalizer(teardown.begin)
         return value
 
-    def pytest_runtest_makereport(self, item: pytest.Item, call: pytest.CallInfo[None]) -> None:
-        """Note the fixtures of a service test that has passed."""
+    @pytest.hookimpl(wrapper=True)
+    def pytest_runtest_makereport(
+        self, item: pytest.Item, call: pytest.CallInfo[None]
+    ) -> Generator[None, pytest.TestReport, pytest.TestReport]:
+        """Note the fixtures of a service test that has passed. After a refusal, withdraw the Pass and the page that shows it."""
+        report = yield
         if call.when == "call" and call.excinfo is None and service_test_of(getattr(item, "function", None)):
             for name in getattr(item, "fixturenames", ()):
                 for teardown in self._active.get(name, ()):
-                    teardown.test = item.name
+                    teardown.passed.append(report)
+        if self._refused:
+            setattr(report, REFUSED, {passed.nodeid: reason for passed, reason in self._refused})
+            pages = [record["page"] for passed, _ in self._refused for record in getattr(passed, REPORTED, ())]
+            for page in filter(None, pages):
+                with suppress(OSError):
+                    item.config.invocation_params.dir.joinpath(page).unlink()
+            self._refused.clear()
+        return report
 
 
 class _Teardown:
-    def __init__(self, fixturedef: "pytest.FixtureDef[object]") -> None:
-        self._fixture = fixturedef.argname
-        self.test = ""
+    def __init__(self, fixturedef: "pytest.FixtureDef[object]", refused: list[tuple[pytest.TestReport, str]]) -> None:
+        self._fixture, self._refused = fixturedef.argname, refused
+        self.passed: list[pytest.TestReport] = []
         self._first_lines: dict[CodeType, int] = {}
         """The line at which each function has begun. A generator resumes at its `yield`."""
         self._modules: list[str] = []
         self._tracer: Any = None
 
     def begin(self) -> None:
-        if self.test:
+        if self.passed:
             set_project(project_packages())
             self._tracer = sys.gettrace()
             sys.settrace(self._on_call)
@@ -68,16 +83,17 @@ class _Teardown:
             self._modules.append(frame.f_globals.get("__name__", ""))
 
     def end(self) -> None:
-        if not self.test:
+        if not self.passed:
             return
         sys.settrace(self._tracer)
         places = [place for code, line in self._first_lines.items() if (place := _find_check(code, line))]
         if check := places[0] if places else self._modules and verdict_plugin_among(self._modules):
-            pytest.fail(
-                f"{self.test}: the fixture {self._fixture} checks at teardown ({check}), but cannot see what the test does "
-                "in its peer. Move the check into the test, or override the fixture in the test's module",
-                pytrace=False,
+            reason = (
+                f"the fixture {self._fixture} checks at teardown ({check}), but cannot see what the test does "
+                "in its peer. Move the check into the test, or override the fixture in the test's module"
             )
+            self._refused.extend((report, reason) for report in self.passed)
+            pytest.fail(f"{self.passed[-1].head_line}: {reason}", pytrace=False)
 
 
 def _is_own(frame: FrameType) -> bool:
