@@ -54,20 +54,24 @@ class FaultCoverage(msgspec.Struct, frozen=True, kw_only=True):
         arguments = printable(", ".join(f"{name}={value}" for name, value in self.arguments.items()))
         if len(arguments) > _MAX_ARGUMENTS:
             arguments = f"{arguments[:_MAX_ARGUMENTS]}..."
-        tried = f"{share} single faults in {f'the run with {arguments}' if arguments else 'one run'}"
+        run = f"the run with {arguments}" if arguments else "one run"
+        tried = f"{share} single faults in {run}"
         if self.has_lines:
             tried = f"a stall at {share} {'line' if self.single_faults == 1 else 'lines'}"
         elif self.tried_elsewhere and not self.tried:  # the search has ended just after it chose this baseline
-            tried += f", and {self.tried_elsewhere} in other runs"
+            tried = (
+                f"{counted(self.tried_elsewhere, 'fault')}, but none of the {self.single_faults} single faults in {run}"
+            )
         elif self.writes_tried and self.tried < self.single_faults:
             writes = (
                 "each write" if self.writes_tried == self.writes else f"{self.writes_tried} of {self.writes} writes"
             )
             tried += f", and {writes} at least once"
+        pending = "them" if 1 < self.pending == self.single_faults else f"the other {self.pending}"
         rest = (
             (self.no_effect, f"{self.no_effect} had no effect."),
             (self.rejected, f"The test rejected {self.rejected}."),
-            (self.pending, f"To try the other {self.pending}, use {option}."),
+            (self.pending, f"To try {pending}, use {option}."),
         )
         return [f"{first}. Tried {tried}.", *filter(None, [" ".join(text for number, text in rest if number)])]
 
@@ -109,9 +113,11 @@ def fault_coverage(listed: FaultList) -> FaultCoverage:
 
 def not_tried(listed: FaultList) -> Iterator[str]:
     """Yield what a search has left out in the services of a test, beyond the rest of its list."""
-    if powered := [name for name, has_lost in listed.has_lost_power.items() if not has_lost]:
-        where = f" at {_names(powered)}" if any(listed.has_lost_power.values()) else ""
-        yield f"power loss{where} (power_loss=True)"
+    powered = [name for name, has_lost in listed.has_lost_power.items() if not has_lost]
+    for is_set, option in ((True, ""), (False, " (power_loss=True)")):
+        if names := [name for name in powered if (name in listed.can_lose_power) == is_set]:
+            where = f" at {_names(names)}" if len(names) < len(listed.has_lost_power) else ""
+            yield f"power loss{where}{option}"
     if listed.has_lost_power:  # faults may hit some service
         seconds, ms = divmod(listed.longest_outage_ns // NS_PER_MS, 1_000)
         length = f"{seconds}.{ms // 100}".removesuffix(".0")
@@ -121,6 +127,8 @@ def not_tried(listed: FaultList) -> Iterator[str]:
         yield "crashes between memory-mapped writes"
     if listed.unlisted_files:
         yield f"crashes between the file changes of {_names(listed.unlisted_files)} (file_faults=True)"
+    if listed.entries and listed.unlisted_kinds:
+        yield f"{' and '.join(listed.unlisted_kinds)} faults, except at random"
     if listed.idle:
         yield f"{_names(listed.idle)}, which did nothing during the faults"
 

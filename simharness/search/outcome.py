@@ -17,6 +17,7 @@ class Outcome(Enum):
     LEASE_EXPIRES = "the caller is paused beyond leases"
     REPLY_HELD = "the reply or pushed message is held briefly"
     DIES_BEFORE = "the caller dies before it"
+    CALLER_LOSES_POWER = "the caller loses power"
     HELD_LONG = "it is held beyond timeouts"
     CALLER_PAUSED = "the caller is paused beyond timeouts"
     OTHER_EXITS = "the other process dies"

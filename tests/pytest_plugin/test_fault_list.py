@@ -74,6 +74,45 @@ def test_the_gaps_are_those_of_the_search() -> None:
     ]
 
 
+def test_a_setting_is_suggested_only_where_it_is_missing() -> None:
+    listed = FaultList(has_lost_power={"db": False}, can_lose_power=["db"])
+    assert next(not_tried(listed)) == "power loss"
+    listed.has_lost_power["api"] = False
+    assert list(not_tried(listed))[:2] == ["power loss at `db`", "power loss at `api` (power_loss=True)"]
+
+
+def test_a_search_may_end_before_it_begins_its_list() -> None:
+    entries = [Entry(site("COMMIT"), nth, Outcome.REPLY_LOST) for nth in range(3)]
+    assert fault_coverage(FaultList(entries, arguments={"n": "3"}, examples=5, tried_elsewhere=2)).lines() == [
+        "5 examples. Tried 2 faults, but none of the 3 single faults in the run with n=3.",
+        "To try them, use --sim-all-faults.",
+    ]
+
+
+_CHECKS_AT_TEARDOWN = """
+import pytest
+
+@pytest.fixture(scope="module", autouse=True)
+def checked():
+    yield
+    assert True
+
+def test_last(): pass
+"""
+
+
+@pytest.mark.slow
+def test_a_refused_teardown_withdraws_an_earlier_pass(tmp_path: Path) -> None:
+    """SV8."""
+    test = _TEST.format(settings="", faults="sim.CONNECTION_RESET", paths=["pay"]) + _CHECKS_AT_TEARDOWN
+    project(tmp_path, bank=_BANK.format(is_broken=False), test_bank=test)
+    text = run_pytest(tmp_path, "-q", "--sim-examples=2", "--sim-json=out.json").stdout
+    (search,) = json.loads(tmp_path.joinpath("out.json").read_bytes())["searches"]
+    assert "simharness: 1 Inconclusive in" in text
+    assert (search["verdict"], "checks at teardown" in search["untested"][0]) == ("Inconclusive", True)
+    assert not list(tmp_path.glob(".simharness/searches/*"))
+
+
 def test_the_page_blames_a_line_only_if_the_failure_needs_it() -> None:
     scenario, stats = sim.Scenario(name="x", seed=0, duration_ns=1, peers=(), default_link=None), SearchResult()
     stats.failures[1], stats.failed_examples[2] = (

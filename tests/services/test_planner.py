@@ -126,7 +126,7 @@ def test_a_block_limits_the_outcomes() -> None:
         Outcome.DIES_BEFORE,
     }
     assert outcomes(request("COMMIT"), (sim.PROCESS_EXIT,), "api") == {Outcome.DIES_BEFORE}
-    assert outcomes(request("datagram", tcp_port=None), kinds, "api") == set()
+    assert outcomes(request("datagram", tcp_port=None), kinds, "api") == {Outcome.DIES_AFTER}
     assert outcomes(request("COMMIT"), kinds, "worker") == set()
 
 
@@ -167,6 +167,24 @@ def test_a_pass_names_what_it_has_left_out() -> None:
         "power loss (power_loss=True)",
         "outages over 2 s",
         "crashes between memory-mapped writes",
+        "`api`, which did nothing during the faults",
+    ]
+
+
+@sim.test(planned.SHOP)
+def works_in_the_wrong_block(world):
+    world.pause("store", 20)
+    planned.ask("store", "READ")
+    for exposed in ("api", "store"):
+        with world.faults(sim.CONNECTION_RESET, sim.CLOCK_OFFSET, services=exposed):
+            for host in ("api", "store") if exposed == "store" else ():
+                planned.ask(host, "READ")
+
+
+@pytest.mark.slow
+def test_a_pass_counts_only_what_the_search_can_hit() -> None:
+    assert list(not_tried(search_of(works_in_the_wrong_block, examples=1)[0]))[1:] == [
+        *("outages", "crashes between memory-mapped writes", "clock_offset faults, except at random"),
         "`api`, which did nothing during the faults",
     ]
 

@@ -1,5 +1,6 @@
 """Test functions whose bugs need a fault at one site. The tests beside this folder run them."""
 
+import socket
 import time
 from contextlib import suppress
 
@@ -87,4 +88,27 @@ def repeats_only_its_last_write(world):
 def has_two_bugs(world):
     with world.faults(sim.CONNECTION_RESET):
         assert world.retry(ask, "store", "COUNT") == 1
+        ask("store", "READ")
+
+
+def _careless(flaw, **options):
+    return sim.service(f"python -m tests.services.apps.careless {flaw}", **options)
+
+
+@sim.test(sim.system(store=_SERVER, worker=_careless("acknowledges_before_it_syncs", after="store", power_loss=True)))
+def keeps_its_job(world):
+    with world.faults(services="worker"):
+        time.sleep(1)
+
+
+@sim.test(sim.system(worker=_careless("sends_two_datagrams")))
+def gets_both_datagrams(world):
+    with socket.socket(type=socket.SOCK_DGRAM) as channel, world.faults():
+        channel.bind(("", 9))
+        assert channel.recv(9) != channel.recv(9), "debited twice"
+
+
+@sim.test(sim.system(store=_careless("ignores_sigterm", ready=80, ready_seconds=3)))
+def ends_its_block_at_once(world):
+    with world.faults(linger_seconds=0):
         ask("store", "READ")
