@@ -112,7 +112,13 @@ def fault_coverage(listed: FaultList) -> FaultCoverage:
 
 
 def not_tried(listed: FaultList) -> Iterator[str]:
-    """Yield what a search has left out in the services of a test, beyond the rest of its list."""
+    """Yield what a search has left out in the services of a test."""
+    tried = {entry.outcome for entry in listed.entries if entry.status is not Status.PENDING}
+    untried = {entry.outcome for entry in listed.entries} - tried
+    # The order puts cheap outcomes first, so a search of a long list may end before it reaches the others.
+    if tried and (names := [outcome.value for outcome in Outcome if outcome in untried]):
+        more = f" and {counted(len(names) - 1, 'other outcome')}" * (len(names) > 1)
+        yield f'"{names[0]}"{more} of the list'
     powered = [name for name, has_lost in listed.has_lost_power.items() if not has_lost]
     for is_set, option in ((True, ""), (False, " (power_loss=True)")):
         if names := [name for name in powered if (name in listed.can_lose_power) == is_set]:

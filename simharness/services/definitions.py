@@ -307,7 +307,10 @@ def system(
         type(timeout_seconds) is int and timeout_seconds > 0, "timeout_seconds", "a positive integer", "sim.system"
     )
     for name, value in services.items():
-        _require(isinstance(value, Service), name, "the result of `sim.service(...)` or of a preset", "sim.system")
+        wanted = "the result of `sim.service(...)` or of a preset"
+        if name in (*_SETTINGS, *signature(service).parameters):
+            wanted = f"given to a service or a preset, as in `sim.redis({name}=...)`"
+        _require(isinstance(value, Service), name, wanted, "sim.system")
         is_free = name not in (TEST_PEER, "localhost") and service_of(name) == name
         _require(
             is_free, name, f"renamed: `{TEST_PEER}`, `localhost` and the endings of replicas are taken", "sim.system"

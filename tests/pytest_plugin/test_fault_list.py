@@ -74,6 +74,12 @@ def test_the_gaps_are_those_of_the_search() -> None:
     ]
 
 
+def test_a_pass_names_the_outcomes_that_it_has_not_reached() -> None:
+    entries = [Entry(site("COMMIT"), nth, outcome) for outcome in list(Outcome)[:3] for nth in (1, 2)]
+    entries[0].mark_tried(2)
+    assert list(not_tried(FaultList(entries))) == ['"the caller dies after it" and 1 other outcome of the list']
+
+
 def test_a_setting_is_suggested_only_where_it_is_missing() -> None:
     listed = FaultList(has_lost_power={"db": False}, can_lose_power=["db"])
     assert next(not_tried(listed)) == "power loss"
