@@ -50,7 +50,8 @@ def search_here(name: str, packages: str, options: Sequence[str]) -> Search:
     first, output = FirstFailure(), io.StringIO()
     with tempfile.TemporaryDirectory() as directory, chdir(directory), redirect_stdout(output), redirect_stderr(output):
         Path("test_target.py").write_text(TARGET.format(name=name.title().replace("_", "")), encoding="utf-8")
-        status = pytest.main(["-q", "-p", "no:cacheprovider", "-p", "no:anyio", *options], plugins=[first])
+        # A symptom may be in a library frame, which only the full report has.
+        status = pytest.main(["-v", "-p", "no:cacheprovider", "-p", "no:anyio", *options], plugins=[first])
     return Search(status == pytest.ExitCode.OK, first.at_s or processor_seconds(), output.getvalue())
 
 
