@@ -6,10 +6,10 @@ from typing import Final
 import msgspec
 
 from simharness.model.long_faults import MAX_SHORT_NS
+from simharness.model.outcome import Outcome
 from simharness.model.safe_repr import printable
 from simharness.model.units import NS_PER_MS
 from simharness.search.fault_list import FaultList, Status
-from simharness.search.outcome import Outcome
 
 _MAX_ARGUMENTS: Final = 40
 """The characters that the arguments may take in the summary. The page and the JSON have all."""

@@ -14,9 +14,9 @@ from typing import Final
 from msgspec.structs import replace
 
 from simharness.model.interactions import Site
+from simharness.model.outcome import Outcome
 from simharness.model.service_test import TEST_PEER
 from simharness.search.fault_list import Entry, Status
-from simharness.search.outcome import Outcome
 from simharness.services.planner import Planner
 from simharness.services.trials import Findings, Trial
 

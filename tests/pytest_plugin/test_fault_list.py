@@ -9,10 +9,10 @@ import pytest
 
 import simharness as sim
 from simharness.model.interactions import Site
+from simharness.model.outcome import Outcome
 from simharness.search.failures import Failure
 from simharness.search.fault_coverage import fault_coverage, not_tried
 from simharness.search.fault_list import Entry, FaultList, Status
-from simharness.search.outcome import Outcome
 from simharness.search.result import SearchResult
 from simharness.view.search_page import cell_of
 from tests.properties.running import explore, project, run_pytest

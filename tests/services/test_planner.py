@@ -11,13 +11,13 @@ import simharness as sim
 from simharness.draws._hypothesis import draw_from
 from simharness.model.interactions import INTERACTION, Effect, Interaction, Site, interaction_of
 from simharness.model.mutations import After, PeerResurrect, ProcessExit, Stall, Triggered
+from simharness.model.outcome import Outcome
+from simharness.model.outcome_faults import outcomes_at
 from simharness.model.scenario import Scenario
 from simharness.search import session_options
 from simharness.search.failures import Failure, PropertyFailedError
 from simharness.search.fault_coverage import not_tried
 from simharness.search.fault_list import FaultList, Status
-from simharness.search.outcome import Outcome
-from simharness.services.outcomes import outcomes_at
 from simharness.services.planner import BaselinePlanner
 from simharness.services.scenarios import scenarios_of
 from simharness.services.trials import FaultPoint, Findings, Trial

@@ -34,9 +34,9 @@ from simharness.model.mutations import (
     Triggered,
     kind_of,
 )
+from simharness.model.outcome import Outcome
 from simharness.model.scenario import Scenario
 from simharness.model.units import NS_PER_MS, NS_PER_S
-from simharness.search.outcome import Outcome
 
 IN_FLIGHT_NS: Final = 1_000
 """A message has not arrived this long after it was sent."""
