@@ -177,10 +177,13 @@ def outcomes_at(visit: Interaction, block: Mapping[str, Any], scenario: Scenario
 
 
 def faults_for(
-    outcome: Outcome, visit: Interaction, nth: int, block: Mapping[str, Any], scenario: Scenario
+    outcome: Outcome, visit: Interaction, nth: int, block: Mapping[str, Any], scenario: Scenario, lasts_ns: int = 0
 ) -> tuple[Triggered, ...]:
-    """Return the fault that causes one of `outcomes_at`, then its ends. `nth` counts the visits of the site in the run, from 1."""
-    fault, duration_ns = _first_allowed(outcome, visit, block, scenario), _TABLE[outcome].duration_ns
+    """Return the fault that causes one of `outcomes_at`, then its ends. `nth` counts the visits of the site in the run, from 1.
+
+    `lasts_ns` replaces the usual duration.
+    """
+    fault, duration_ns = _first_allowed(outcome, visit, block, scenario), lasts_ns or _TABLE[outcome].duration_ns
     assert fault is not None
     fault, duration_ns = with_grace(fault, block), block["outage_ns"] if duration_ns is None else duration_ns
     if isinstance(fault, Restart):
