@@ -11,6 +11,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from simharness.model.consistency import TIMEOUT_FACTOR
 from simharness.model.fault_ends import ends, over_ns
 from simharness.model.mutations import PeerPause, Restart, Triggered
 from simharness.model.scenario import Scenario
@@ -44,4 +45,5 @@ def with_backoff_ns(length_ns: int) -> int:
 def timeout_ns(base: Scenario, entries: Sequence[Triggered]) -> int:
     """Return the duration that a scenario without faults needs once it has these. Only that of a service test grows."""
     lengths_ns = long_faults(entries, base).values() if base.test else ()
-    return base.duration_ns + sum(map(with_backoff_ns, lengths_ns))
+    factor = TIMEOUT_FACTOR if base.test and base.test.consistency else 1
+    return base.duration_ns * factor + sum(map(with_backoff_ns, lengths_ns))

@@ -5,6 +5,7 @@ from typing import Final, Literal
 
 import msgspec
 
+from simharness.model.consistency import CHECK_BEGAN, STATE_COMPARED, ConsistencyTrial
 from simharness.model.interactions import INTERACTION
 
 TEST_PEER: Final = "test"
@@ -60,6 +61,8 @@ class Rejection(StrEnum):
     """The system in the code has other peers than the scenario, as when a saved file is older than the code."""
     OTHER_PARAMETERS = "other parameters"
     """The function does not take the arguments of the scenario."""
+    CANNOT_CHECK = "cannot check"
+    """`world.check_consistency` is used wrongly, or cannot record a request."""
     NOT_RUN = "not run"
     """pytest has not collected an existing test in the peer, or has ended before that test."""
 
@@ -75,6 +78,8 @@ def is_test_event(kind: str) -> bool:
         FAULTS_ENDED,
         EVENTS_READ,
         LINES_VISITED,
+        CHECK_BEGAN,
+        STATE_COMPARED,
         INTERACTION,
     )
 
@@ -131,6 +136,8 @@ class ServiceTestDecl(msgspec.Struct, frozen=True, kw_only=True):
     services: dict[str, ServiceDecl] = {}
     pytest: PytestDecl | None = None
     """If set, the peer runs an existing test, and only pytest decides whether it fails."""
+    consistency: ConsistencyTrial | None = None
+    """If set, this trial replaces the rest of the function inside `world.check_consistency`."""
 
     def service_by_peer(self) -> dict[str, str]:
         """Return the name of the service of each replica."""

@@ -11,7 +11,7 @@ import time
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
-from typing import Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 from simharness.model.errors import OutsideError, RefusedError
 
@@ -27,6 +27,7 @@ class SourceWatch:
     def __init__(self) -> None:
         self.began_ns = time.time_ns()
         self.versions: dict[str, _Version | None] = {}
+        self.cached_runs: dict[object, Any] = {}
 
 
 _CURRENT: Final[ContextVar[SourceWatch | None]] = ContextVar("simharness_source_watch", default=None)
@@ -44,6 +45,11 @@ def watching_sources(watch: SourceWatch | None = None) -> Iterator[None]:
         raise
     finally:
         _CURRENT.reset(token)
+
+
+def cached_runs() -> dict[object, Any]:
+    """Return a cache for results that depend on the sources. It lasts as long as the current watch, so it is never stale."""
+    return {} if (watch := _CURRENT.get()) is None else watch.cached_runs
 
 
 def note_sources(paths: Iterable[str]) -> None:

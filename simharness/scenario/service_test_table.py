@@ -39,6 +39,8 @@ def read_test(document: Document, peers: Sequence[PeerDecl]) -> ServiceTestDecl 
         return None
     values["services"] = services
     test = ServiceTestDecl(**values)
+    if test.consistency is not None and len(test.consistency.requests) not in (1, 2):
+        document.at_leaf("test.consistency.requests", "must have one or two positions")
     if len(peers) == len(document.entries("peers")):  # else a wrong peer is reported already
         _check_peers(document, test, peers)
     return test

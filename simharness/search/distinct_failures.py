@@ -54,6 +54,14 @@ class DistinctFailures:
         A repeat has the same signature, and a fault at each site of the earlier one. It may have more faults, because only the
         earlier one was shrunk.
         """
+        if (found := failure.inconsistency) is not None:  # it is distinct only with a new table or column
+            reports = {
+                difference: other
+                for other in self.by_number.values()
+                if other.number < failure.number and other.inconsistency
+                for difference in other.inconsistency.differences
+            }
+            return reports[found.differences[0]] if all(map(reports.get, found.differences)) else None
         session, earlier = self.session, self.with_signature_of(failure)
         # One `assert` can fail with several messages, and a marker may expect only one of them.
         alike = [other for other in earlier if is_expected(other, session) == is_expected(failure, session)]

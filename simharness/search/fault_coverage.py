@@ -5,6 +5,7 @@ from typing import Final
 
 import msgspec
 
+from simharness.consistency.trial_list import ConsistencyCoverage
 from simharness.model.long_faults import MAX_SHORT_NS
 from simharness.model.outcome import Outcome
 from simharness.model.safe_repr import printable
@@ -45,9 +46,12 @@ class FaultCoverage(msgspec.Struct, frozen=True, kw_only=True):
     """The examples that began from the snapshot of an earlier one."""
     processes: int = 1
     """The processes that have run examples, with pytest's own."""
+    consistency: ConsistencyCoverage | None = None
 
     def lines(self, option: str = "--sim-all-faults") -> list[str]:
         """Return what was tried, and what is left of the list. `option` is the one that runs more examples."""
+        if self.consistency is not None:
+            return self.consistency.lines(option)
         first, share = counted(self.examples, "example"), _share(self.tried, self.single_faults)
         if not self.single_faults:
             return [f"{first}, {self.examples_with_fault} with a fault. No fault point was found for a single fault."]
@@ -108,11 +112,13 @@ def fault_coverage(listed: FaultList) -> FaultCoverage:
         has_lines=any(entry.outcome is Outcome.STALLS for entry in listed.entries),
         copies=listed.copies,
         processes=listed.processes,
+        consistency=listed.consistency.coverage() if listed.consistency else None,
     )
 
 
 def not_tried(listed: FaultList) -> Iterator[str]:
     """Yield what a search has left out in the services of a test."""
+    yield from listed.consistency.not_tried if listed.consistency else ()
     tried = {entry.outcome for entry in listed.entries if entry.status is not Status.PENDING}
     untried = {entry.outcome for entry in listed.entries} - tried
     # The order puts cheap outcomes first, so a search of a long list may end before it reaches the others.

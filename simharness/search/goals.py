@@ -41,6 +41,12 @@ class GoalKind(StrEnum):
     """The plan of a service test injects a fault. One that the test injects by hand has an effect, but is no search."""
     WORK = auto()
     """A block of a service test has work that a fault could disturb."""
+    STATE = auto()
+    """A request of a consistency check succeeds and changes the state."""
+    OVERLAP = auto()
+    """A server of a consistency check handles two requests at once."""
+    TRIAL = auto()
+    """A consistency check runs a trial."""
 
 
 class Goal(NamedTuple):

@@ -72,6 +72,8 @@ class Budget:
         return self.is_time_up() or (self._all_faults and self._is_list_done())
 
     def _is_list_done(self) -> bool:
+        if (listed := self._result.fault_list.consistency) is not None:
+            return len(listed.examples) == len(listed.trials) and self.examples >= self._chosen.usual_examples
         if not self._result.fault_list.entries:
             return self.examples >= self._chosen.examples_without_list
         # A short list is done at once. The search must not be shorter for that than without `--sim-all-faults`.

@@ -68,6 +68,15 @@ _MESSAGES: Final = {
     ),
     GoalKind.EFFECT: "no fault had an effect in any example. Choose faults that hit what the hosts do, or run more examples",
     GoalKind.INJECTED: "no fault was injected in any example. Put more of the work inside `world.faults`, or run more examples",
+    GoalKind.STATE: (
+        "no HTTP request inside `world.check_consistency` succeeded and changed the state. Check their answers and `ignore`. "
+        "State outside of `sim.postgres`, `sim.mariadb` and SQLite needs `observe=`"
+    ),
+    GoalKind.OVERLAP: (
+        "{} answered no other request during a write, so no race was possible. Give it threads, workers or replicas, "
+        "as in `gunicorn --threads 2`. If it is deployed like this, pass `races=False`"
+    ),
+    GoalKind.TRIAL: "`world.check_consistency` ran no trial. Run more examples, and allow `races` or `faults`",
     GoalKind.WORK: (
         "no block of `world.faults` had work in any example: the services that it may hit had no request, "
         "and changed no file. So no fault tested anything. Move the work into the block"

@@ -35,7 +35,11 @@ def update_for_test(
         if name in drawn and (not choices or source in redrawn(drawn[name], choices))
     }
     test = replace(
-        base.test, seed=saved.test.seed, latency_ns=saved.test.latency_ns, arguments=base.test.arguments | kept
+        base.test,
+        seed=saved.test.seed,
+        latency_ns=saved.test.latency_ns,
+        arguments=base.test.arguments | kept,
+        consistency=saved.test.consistency,
     )
     # The faults of a replica that is gone move to the first replica of its service, if that service still exists.
     services = test.service_by_peer()
@@ -45,4 +49,6 @@ def update_for_test(
         saved, [fault for fault in faults_of(saved) if not passes.rename_peers([fault], ids)]
     )
     scenario = passes.with_mutations(scenario, passes.rename_peers(faults_of(scenario), ids))
-    return passes.cut_at(replace(scenario, peers=base.peers, test=test), timeout_ns(base, scenario.triggered))
+    return passes.cut_at(
+        replace(scenario, peers=base.peers, test=test), timeout_ns(replace(base, test=test), scenario.triggered)
+    )

@@ -13,7 +13,7 @@ from msgspec.structs import replace
 from simharness.draws.numbers import ints, seeds
 from simharness.model.errors import ArgumentError, Problem, ScenarioError, UnavailableError
 from simharness.model.links import LinkPolicy
-from simharness.model.program_events import PROGRAM_KIND
+from simharness.model.program_events import EXECUTABLE_KIND, PROGRAM_KIND
 from simharness.model.scenario import MeshDecl, PeerDecl, Scenario
 from simharness.model.service_test import INNER_SESSION, RUNNER, TEST_PEER, ServiceDecl, ServiceTestDecl
 from simharness.model.units import NS_PER_MS, NS_PER_S
@@ -137,6 +137,9 @@ def _resolve(test: ServiceTest) -> _Resolved:
     # The runner does not read the name of the module. It tells the template which packages to import ahead.
     configs = _configs(system, shared, file.parent, root, [module], [])
     forced = [name for name, service in {**system.services, TEST_PEER: system.test}.items() if service.executable]
+    # Only a run shows for certain. If the block is in another module, that run asks for `executable=True`.
+    if "check_consistency" in file.read_text("utf-8", "replace") and system.services:
+        return _Resolved(module, configs, Runtime(EXECUTABLE_KIND, "its module uses `check_consistency`"))
     return _Resolved(module, configs, choose_runtime(configs, forced, root))
 
 

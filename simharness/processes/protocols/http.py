@@ -10,6 +10,7 @@ from simharness.processes.protocols.payloads import PayloadFrame
 
 _START: Final = re.compile(rb"([A-Z]+) (\S+) HTTP/1\.[01]\r\n")
 _STATUS: Final = re.compile(rb"HTTP/1\.[01] (\d{3}) ?([^\r\n]*)\r\n")
+_HOST: Final = re.compile(rb"\r\nhost: *([^:\r\n]*)", re.IGNORECASE)
 _CHUNK: Final = re.compile(rb"([0-9a-fA-F]{1,8})[^\r\n]*\r\n")
 _SAFE_METHODS: Final = (b"GET", b"HEAD", b"OPTIONS")
 _SHOWN_HEADERS: Final = re.compile(r"idempoten|^if-|^etag$|^location$|^retry-after$|^upgrade$")
@@ -33,8 +34,24 @@ class _Reader:
         request = line and _message(data, line, lambda _: "")
         if not line or not request or request.is_last:
             return None, 0
-        path = _VALUE.sub("*", line[2].decode("latin-1").partition("?")[0])
-        return Intent(f"{line[1].decode()} {path}", _effect(line[1])), request.frame.end
+        return Intent(" ".join(method_and_path(data)), _effect(line[1])), request.frame.end
+
+
+def method_and_path(request: bytes) -> tuple[str, str]:
+    """Return the method of a request, and its path without the query and without ids."""
+    method, target, _ = request.split(b" ", 2)
+    return method.decode(), _VALUE.sub("*", target.decode("latin-1").partition("?")[0])
+
+
+def host_of(request: bytes) -> str:
+    """Return the name in the header `Host` of a request, without its port."""
+    host = _HOST.search(request)
+    return host[1].decode("latin-1") if host else ""
+
+
+def as_get(request: bytes, path: str) -> bytes:
+    """Return a GET of a path at the host of a request."""
+    return f"GET {path} HTTP/1.1\r\nHost: {host_of(request)}\r\n\r\n".encode("latin-1")
 
 
 def _effect(method: bytes) -> Effect:

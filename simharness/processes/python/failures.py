@@ -101,6 +101,12 @@ class Failures:
         if error is not None:
             self.after_error(error, signature)
 
+    def add_finding(self, signature: str, error: BaseException) -> None:
+        """Record a failed check of ours. `error` is not raised, but gives `xfail` its class and a debugger its frame."""
+        raised = Raised.of(error).as_table()
+        self._log.add(PROGRAM_FAILED, error=str(error), signature=signature, traceback="", raised=raised)
+        self.after_error(error, self._log.text(signature))
+
     def add_handled_error(self, error: BaseException, excuse: Excuse, at: Sequence[SourceLine] = ()) -> None:
         """Record an error that is logged or retried, once. It fails nothing, but a Pass lists it."""
         if not has_mark(error, ErrorMark.RECORDED) and not has_mark(error, ErrorMark.LISTED):
