@@ -11,6 +11,8 @@ import msgspec
 
 INTERACTION: Final = "ProgramInteraction"
 """The kind of the event. Its other fields come from `Interaction.as_event`."""
+AT_STATEMENT: Final = "a statement of SQLite"
+"""As `Stall.line`: the stall holds the thread of the peer's latest statement, which has not run yet."""
 
 
 class Effect(IntEnum):
@@ -44,13 +46,14 @@ class Site(msgspec.Struct, frozen=True, kw_only=True):
     """A class of interactions: who does what to whom. Replicas, connections and values make no difference."""
 
     service: str
-    type: Literal["connect", "request", "reply", "change", "changed", "line"]
+    type: Literal["connect", "request", "reply", "change", "changed", "statement", "line"]
     """`change` is just before a change of a file. `changed` is after the last change, before the packets that follow it.
 
+    A `statement` is just before SQLite runs it.
     A `line` of code is a site only for stalls. It has no interactions, so no fault can follow it.
     """
     other: str
-    """The service at the other side. For a file it is the service itself."""
+    """The service at the other side. For a file or a statement it is the service itself."""
     summary: str
     """The request without its values, such as `UPDATE orders` or `PUT /orders/*`. A reply has that of its request."""
 
@@ -75,7 +78,7 @@ class Site(msgspec.Struct, frozen=True, kw_only=True):
         """Return a text for people, such as `db to worker: reply to COMMIT`."""
         if self.type == "line":
             return self.summary
-        if self.is_file:
+        if self.is_file or self.type == "statement":
             return f"{self.service}: {'done with ' if self.type == 'changed' else ''}{self.summary}"
         what = {"connect": "connect to ", "request": "", "reply": "reply to "}[self.type]
         return f"{self.service} to {self.other}: {what}{self.summary or 'a message'}"
@@ -88,13 +91,18 @@ class Interaction(msgspec.Struct, frozen=True, kw_only=True, tag_field="kind", t
     peer: str
     other_peer: str
     connection: int = 0
-    """The number of its TCP connection, or of its pair of UDP ports, in the run. 0 for a file."""
+    """The number of its TCP connection, or of its pair of UDP ports, in the run. 0 for a file.
+
+    A statement has the number of its SQLite connection in its peer.
+    """
     tcp_port: int | None = None
     """The port of the client of that connection. None without TCP."""
     effect: Effect
     """A reply has that of its request."""
     parents: tuple[str, ...] = ()
     """The peers that have a child process while a message is sent."""
+    text: str = ""
+    """The SQL of a statement, with its values."""
 
     @property
     def client(self) -> str:
@@ -105,6 +113,8 @@ class Interaction(msgspec.Struct, frozen=True, kw_only=True, tag_field="kind", t
         """Return the event that records it."""
         event: dict[str, Any] = msgspec.to_builtins(self)
         del event["effect"]
+        if not self.text:
+            del event["text"]
         if event.pop("parents"):
             event["parents"] = list(self.parents)
         return {**event, **_EVENT_FIELDS[self.effect]}

@@ -14,7 +14,7 @@ from msgspec.structs import replace
 from simharness.model.fault_ends import end_of, kills_child
 from simharness.model.fault_names import PROCESS_EXIT
 from simharness.model.fault_targets import aimed_at, peers_hit
-from simharness.model.interactions import INTERACTION, Interaction
+from simharness.model.interactions import AT_STATEMENT, INTERACTION, Interaction
 from simharness.model.links import LinkRef
 from simharness.model.long_faults import MAX_SHORT_NS
 from simharness.model.mutations import (
@@ -31,6 +31,7 @@ from simharness.model.mutations import (
     ProcessExit,
     ProcessSignal,
     Restart,
+    Stall,
     Triggered,
     kind_of,
 )
@@ -54,7 +55,7 @@ _BEYOND_TIMEOUTS_NS: Final = MAX_SHORT_NS
 
 
 class _End(Enum):
-    """The end of a message that a fault hits. A process that changes a file counts as a sender."""
+    """The end of a message that a fault hits. A process that changes a file or runs a statement counts as a sender."""
 
     SENDER = auto()
     RECEIVER = auto()
@@ -92,6 +93,7 @@ _EXIT: Final = ProcessExit(at_ns=0, peer="")
 _SIGNAL: Final = ProcessSignal(at_ns=0, peer="")
 _KILL_CHILD: Final = replace(_EXIT, only_child=True)
 _RESTART: Final = Restart(at_ns=0, peers=(), down_ns=0)
+_HOLD: Final = Stall(at_ns=0, peer="", duration_ns=10 * NS_PER_MS, delay_ns=0, line=AT_STATEMENT)
 
 _TABLE: Final[Mapping[Outcome, _Row]] = {
     Outcome.REPLY_LOST: _row(
@@ -112,7 +114,9 @@ _TABLE: Final[Mapping[Outcome, _Row]] = {
         (_DATAGRAM, _RESTART, _SENDER),
     ),
     # TCP resends the message. Only its connection waits, so other messages of the same process overtake it.
-    Outcome.HELD_BRIEFLY: _row(_BRIEF_NS, ("request", _DROP, _RECEIVER), ("request", _SPIKE, _RECEIVER)),
+    Outcome.HELD_BRIEFLY: _row(
+        _BRIEF_NS, ("request", _DROP, _RECEIVER), ("request", _SPIKE, _RECEIVER), ("statement", _HOLD, _SENDER)
+    ),
     Outcome.REPLY_HELD: _row(_BRIEF_NS, ("reply", _DROP, _RECEIVER), ("reply", _PAUSE, _RECEIVER)),
     Outcome.REQUEST_LOST: _row(
         _BEYOND_TIMEOUTS_NS,
@@ -128,6 +132,8 @@ _TABLE: Final[Mapping[Outcome, _Row]] = {
         ("request", replace(_RESTART, loses_request=True), _SENDER),
         ("change", _EXIT, _SENDER),
         ("change", _RESTART, _SENDER),
+        ("statement", _EXIT, _SENDER),
+        ("statement", _RESTART, _SENDER),
     ),
     Outcome.CALLER_LOSES_POWER: _row(
         _DOWN_NS,
@@ -167,8 +173,10 @@ _TABLE: Final[Mapping[Outcome, _Row]] = {
         ("request", _CUT, _SENDER),
     ),
 }
-LISTED_KINDS: Final = frozenset(kind_of(cause.fault) for row in _TABLE.values() for cause in row.causes)
-"""The kinds that cause an outcome. Others, such as a wrong clock, belong to no fault point and are only drawn at random."""
+LISTED_KINDS: Final = frozenset(
+    kind_of(cause.fault) for row in _TABLE.values() for cause in row.causes if cause.fault is not _HOLD
+)
+"""The kinds that cause an outcome in `world.faults`. Others, such as a wrong clock, are only drawn at random."""
 
 
 def outcomes_at(visit: Interaction, block: Mapping[str, Any], scenario: Scenario) -> list[Outcome]:
@@ -190,8 +198,10 @@ def faults_for(
         fault = replace(fault, down_ns=duration_ns)
     elif isinstance(fault, PeerPause | ConnectionDrop | LatencySpike):
         fault = replace(fault, duration_ns=duration_ns)
+    elif isinstance(fault, Stall):
+        fault = replace(fault, delay_ns=duration_ns)
     # Without a delay, a process dies in the middle of its turn, right at the change of the file.
-    delay_ns = 0 if visit.site.is_file else IN_FLIGHT_NS
+    delay_ns = 0 if visit.site.is_file or visit.site.type == "statement" else IN_FLIGHT_NS
     if (isinstance(fault, ProcessSignal) or kills_child(fault)) and RECORDER not in peers_hit(fault):
         delay_ns = _AT_WORK_NS
     after = After(event=INTERACTION, site=visit.site, nth=nth, delay_ns=delay_ns)

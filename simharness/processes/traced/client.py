@@ -10,9 +10,9 @@ from simharness.processes.host.disk_calls import BeforeChange, FileChange, Proce
 from simharness.processes.host.outside import KILL_ADVICE, require_space
 from simharness.processes.host.process_protocol import DisconnectedError
 from simharness.processes.python.debugger_protocol import DebuggerAnswer, DebuggerRequest
-from simharness.processes.traced.protocol import AskPaths, Boot, DiskAnswer, Reply, Stop, Turn
+from simharness.processes.traced.protocol import AskPaths, AskSqlite, Boot, DiskAnswer, Reply, Stop, Turn
 
-Request = Boot | Turn | Stop | AskPaths
+Request = Boot | Turn | Stop | AskPaths | AskSqlite
 Message = Request | DiskAnswer | DebuggerAnswer
 
 

@@ -61,6 +61,8 @@ class PeerDisk:
             directory.mkdir()
         self.calls = ProgramDisk(self.files, self._scratch, HOME)
         self.has_fifos = self.has_links = False
+        self.sqlite_copies: list[dict[str, dict[str, bytes]]] = []
+        """What `sqlite_files.read` has copied in this run."""
         self._records: dict[FileKey, FileRecord] = {}
         self._numbers = 1
         self._sources: dict[str, str] = {}
@@ -111,6 +113,7 @@ class PeerDisk:
         self.has_fifos, self.has_links = stat.S_IFIFO in self._kinds, stat.S_IFLNK in self._kinds
         self.calls.log.restart()
         self.calls.temporary_paths.clear()
+        self.sqlite_copies.clear()
 
     def _mark_as_copy(self, path: str) -> os.stat_result:
         mode, entry = _mode_of(self._sources[path]), self._attributes.get(path)

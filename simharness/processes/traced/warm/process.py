@@ -31,6 +31,7 @@ from simharness.processes.python.thread_tracing import trace_threads
 from simharness.processes.traced.guest import CALL_GUEST, DUMP_GUEST, INTERRUPT_GUEST, LIBC, ThreadState, request
 from simharness.processes.traced.warm import guest_coverage, guest_random, lock_holders, process_end
 from simharness.processes.traced.warm.guest_stalls import GuestStalls
+from simharness.processes.traced.warm.guest_statements import GuestStatements
 
 
 class _TracerLog(EventLog):
@@ -78,6 +79,7 @@ class PythonProcess:
         unhandled.install(self._failures)
         deadlocks.install(lock_holders.current_thread)
         self._stalls = GuestStalls()
+        self._statements = GuestStatements()
         self._inherited: dict[int, object] = {}
         """Copies of the parent's futures, by address. The parent reads their errors, and runs those that are tasks."""
         os.register_at_fork(after_in_child=self._after_fork)
@@ -110,7 +112,7 @@ class PythonProcess:
             frames.set_entry(target)
         atexit.register(self._at_exit)
         sys.orig_argv[:] = start["command"]
-        request("begin_command")
+        request("begin_command", self._statements.flag_address)
         try:
             _run_main(kind, target, arguments)
         except SystemExit:
@@ -160,7 +162,7 @@ class PythonProcess:
         logging.getLogger().setLevel(logging.INFO)  # as in a template
         atexit.register(self._at_exit)
         atexit.register(report_last_error)  # the program may have a hook of its own
-        request("begin_command")
+        request("begin_command", self._statements.flag_address)
 
     def _at_exit(self) -> None:
         self._inspect("exit")
