@@ -1,6 +1,7 @@
 """The statements of SQLite are interactions, and the tracer reads the committed changes of its files."""
 # ruff: noqa: S608, S108  # fixed SQL, and paths of a guest
 
+import shutil
 import sqlite3
 from contextlib import closing
 from pathlib import Path
@@ -15,9 +16,10 @@ from simharness.model.outcome import Outcome
 from simharness.model.outcome_faults import faults_for, outcomes_at
 from simharness.model.snapshots import drop_snapshots, using_snapshots
 from simharness.model.table_changes import TableChanges
+from simharness.processes.host.disk_calls import PROJECT_CHANGES
 from simharness.processes.traced import sqlite_files
 from simharness.processes.traced.peer_disk import PeerDisk
-from simharness.processes.traced.protocol import HOME, Image
+from simharness.processes.traced.protocol import HOME, AskSqlite, Image
 from simharness.scenario.emit import emit
 from simharness.scenario.resolved import read_resolved
 from tests.processes.traced.support import what_is_missing
@@ -88,7 +90,7 @@ def test_only_committed_changes_are_read(disk: PeerDisk, tmp_path: Path, journal
             CREATE VIRTUAL TABLE search USING fts5(body);
             CREATE TABLE log (line); INSERT INTO log VALUES ('same'), ('old');
         """)
-        since = sqlite_files.read(disk, (), None, tmp_path).copy
+        since = sqlite_files.read(disk, AskSqlite(0, None), tmp_path).copy
         db.executescript("""
             INSERT INTO users VALUES (NULL, x'ff00'); INSERT INTO "a b" VALUES (7, NULL);
             INSERT INTO search VALUES ('word'); UPDATE log SET line = 'same';
@@ -96,7 +98,7 @@ def test_only_committed_changes_are_read(disk: PeerDisk, tmp_path: Path, journal
         """)
         with closing(sqlite3.connect(disk.volatile / "tmp/new")) as new:
             new.execute("CREATE TABLE log AS SELECT 1.5 AS line")
-        assert sqlite_files.read(disk, (), since, tmp_path).changes == {
+        assert sqlite_files.read(disk, AskSqlite(0, since), tmp_path).changes == {
             "users": TableChanges(added=[{"id": 1, "photo": "\\xff00"}], key=["id"], row_numbers={"id": "users"}),
             "a b": TableChanges(added=[{"n": 7, "admin": None}], key=["n"], row_numbers={"admin": "users"}),
             "search": TableChanges(added=[{"body": "word"}]),
@@ -104,4 +106,17 @@ def test_only_committed_changes_are_read(disk: PeerDisk, tmp_path: Path, journal
             "/tmp/new:log": TableChanges(added=[{"line": 1.5}]),
         }
     (disk.files / "peer/data").write_bytes(b"broken" * 200)
-    assert sqlite_files.read(disk, (), since, tmp_path).error == "data: file is not a database"
+    assert sqlite_files.read(disk, AskSqlite(0, since), tmp_path).error == "data: file is not a database"
+
+
+def test_a_file_that_is_copied_from_the_project_later_is_compared_with_its_original(
+    disk: PeerDisk, tmp_path: Path
+) -> None:
+    (project := tmp_path / "project").mkdir()
+    with closing(sqlite3.connect(project / "db")) as db:
+        db.execute("CREATE TABLE log AS SELECT 'seed' AS line")
+    since = sqlite_files.read(disk, AskSqlite(0, None, (), str(project)), tmp_path).copy
+    with closing(sqlite3.connect(shutil.copytree(project, f"{disk.files}{PROJECT_CHANGES}") + "/db")) as db, db:
+        db.execute("INSERT INTO log VALUES ('new')")
+    reply = sqlite_files.read(disk, AskSqlite(0, since, (), str(project)), tmp_path)
+    assert reply.changes == {"log": TableChanges(added=[{"line": "new"}])}

@@ -15,6 +15,8 @@ from simharness.processes.host.outside import require_space
 from simharness.processes.host.power_loss import UndoLog
 from simharness.processes.host.system_calls import Caller, SystemCall
 
+PROJECT_CHANGES: Final = "/.project"
+"""Where the disk of an executable keeps its changes to `directory`. The real path would make digests depend on the machine."""
 _COPIES: Final = {"sendfile": 0, "copy_file_range": 2, "splice": 2, "fallocate": 0}
 """Calls that write no bytes of the process, with the index of the descriptor."""
 _NAMINGS: Final = ("rename", "link", "symlink", "unlink", "mkdir", "mknod")
