@@ -31,10 +31,20 @@ _RESTARTS: Final = get_args(RestartPolicy)
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
+class SqlLogin:
+    """An account that may read all tables of a database server."""
+
+    dialect: Literal["postgres", "mariadb"]
+    port: int
+    user: str
+    password: str = ""
+
+
+@dataclasses.dataclass(frozen=True, kw_only=True)
 class Service:
     """The description of one service. `sim.service` and the presets return it, and `sim.system` takes it.
 
-    Its fields are the arguments of `sim.service`, `usual_port`, `client_env` and `version_command`.
+    Its fields are the arguments of `sim.service`, `usual_port`, `client_env`, `version_command` and `sql_login`.
 
     Example:
         >>> def memcached(**options) -> sim.Service:  # a custom preset
@@ -63,6 +73,8 @@ class Service:
     """Variables that lead the clients of a preset to `localhost`. `pytest --simulate` sets them for the test."""
     version_command: tuple[str, ...] = ()
     """A command that prints the version of a preset's server, and does not start it. `simharness doctor` runs it."""
+    sql_login: SqlLogin | None = None
+    """How a consistency check reads the tables of a preset's server."""
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
