@@ -101,4 +101,10 @@ def mariadb(world):
     assert changes == {"parts": TableChanges(added=[row]), "plain": TableChanges(added=[{"id": 8}], key=["id"])}, (
         changes
     )
+    app("""create table close (f float, t text, p point);
+        insert into close values (1234567, '', point(1, 2)), (0, 'a', null), (0, null, null)""")
+    (reader,) = server_readers(MARIADB).values()
+    app("update close set f = if(f, f + 1, 0), t = upper(coalesce(t, 'null'))")
+    added = [(row["f"], row["t"]) for row in reader.changes()["close"].added]
+    assert added == [(0, "A"), (0, "NULL"), (1234568, "")], added
     check_common_cases(MARIADB, connect, "lock tables items write")
