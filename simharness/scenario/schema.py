@@ -13,6 +13,7 @@ import msgspec
 
 from simharness.model.assertions import Assertion
 from simharness.model.canonical_json import unwritable
+from simharness.model.consistency import ConsistencyTrial, TrialFault
 from simharness.model.interactions import Site
 from simharness.model.links import LinkOverrides, LinkRef
 from simharness.model.mutations import MUTATION_TYPES, in_file
@@ -171,10 +172,8 @@ def _field(name: str, annotation: Any) -> Field:  # noqa: C901  # one case for e
         return Field(name, _text if name == "name" else _string)
     if annotation is bool:
         return Field(name, of_type(bool))
-    if annotation is Site:
-        return Field(name, _table(Site), lambda value: Site(**value))
-    if annotation is PytestDecl:
-        return Field(name, _table(PytestDecl), lambda value: msgspec.convert(value, PytestDecl))
+    if annotation in (Site, PytestDecl, ConsistencyTrial, TrialFault):
+        return Field(name, _table(annotation), lambda value: msgspec.convert(value, annotation))
     match get_origin(annotation), get_args(annotation):
         case origin, options if origin is Literal:
             also = _ALSO_SPELLED.get(name, {})
@@ -183,6 +182,8 @@ def _field(name: str, annotation: Any) -> Field:  # noqa: C901  # one case for e
             return Field(name, of_type(dict))
         case origin, (item, _) if origin is tuple and item is str:
             return Field(name, array(_string), tuple)
+        case origin, (item, _) if origin is tuple and item is int:
+            return Field(name, array(integer(*_bounds(name))), tuple)
         case origin, (item, _) if origin is tuple and item is LinkRef:
             return Field(name, array(_table(LinkRef)), _link_refs)
     raise TypeError(f"no TOML form for {name}: {annotation}")

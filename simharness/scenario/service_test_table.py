@@ -39,8 +39,10 @@ def read_test(document: Document, peers: Sequence[PeerDecl]) -> ServiceTestDecl 
         return None
     values["services"] = services
     test = ServiceTestDecl(**values)
-    if test.consistency is not None and len(test.consistency.requests) not in (1, 2):
-        document.at_leaf("test.consistency.requests", "must have one or two positions")
+    if test.consistency is not None and (
+        len(test.consistency.requests) not in (1, 2) or 0 in test.consistency.requests
+    ):
+        document.at_leaf("test.consistency.requests", "must have one or two positions, counted from 1")
     if len(peers) == len(document.entries("peers")):  # else a wrong peer is reported already
         _check_peers(document, test, peers)
     return test

@@ -139,6 +139,7 @@ def _resolve(test: ServiceTest) -> _Resolved:
     forced = [name for name, service in {**system.services, TEST_PEER: system.test}.items() if service.executable]
     # Only a run shows for certain. If the block is in another module, that run asks for `executable=True`.
     if "check_consistency" in file.read_text("utf-8", "replace") and system.services:
+        configs[TEST_PEER]["preload"].append("simharness.services.consistency_block")
         return _Resolved(module, configs, Runtime(EXECUTABLE_KIND, "its module uses `check_consistency`"))
     return _Resolved(module, configs, choose_runtime(configs, forced, root))
 

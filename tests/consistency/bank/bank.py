@@ -1,0 +1,129 @@
+"""A web application with correct and careless handlers. It uses PostgreSQL if `DATABASE_URL` is set, and else SQLite."""
+
+import os
+import sqlite3
+import sys
+import threading
+import time
+import uuid
+from contextlib import closing, suppress
+from http.server import BaseHTTPRequestHandler, HTTPServer, ThreadingHTTPServer
+
+if URL := os.environ.get("DATABASE_URL"):
+    import psycopg as driver
+else:
+    driver = sqlite3  # type: ignore[misc]
+ID = "serial PRIMARY KEY" if URL else "integer PRIMARY KEY"
+SCHEMA = (
+    f"CREATE TABLE accounts (id {ID}, balance int, version int)",
+    f"CREATE TABLE entries (id {ID}, token text, created text)",
+    f"CREATE TABLE users (id {ID}, name text UNIQUE)",
+    f"CREATE TABLE outbox (id {ID}, is_sent int)",
+    "INSERT INTO accounts (balance, version) VALUES (100, 0)",
+)
+LOCK = threading.Lock()
+
+
+def connect():
+    return closing(driver.connect(URL, autocommit=True) if URL else sqlite3.connect("bank.db", isolation_level=None))
+
+
+def add_entry(db):
+    db.execute(f"INSERT INTO entries (token, created) VALUES ('{uuid.uuid4()}', '{time.time()}')")
+
+
+def lost_update(db, lock=""):
+    (balance,) = db.execute(f"SELECT balance FROM accounts {lock}").fetchall()[0]
+    db.execute(f"UPDATE accounts SET balance = {balance + 10}")
+
+
+def half_done(db):
+    db.execute("UPDATE accounts SET balance = balance + 10")
+    add_entry(db)
+
+
+def unhandled(db):
+    if not db.execute("SELECT 1 FROM users").fetchall():
+        db.execute("INSERT INTO users (name) VALUES ('ann')")
+
+
+def unhandled_after_a_write(db):
+    if not db.execute("SELECT 1 FROM users").fetchall():
+        add_entry(db)
+        db.execute("INSERT INTO users (name) VALUES ('ann')")
+
+
+def random_rows(db):
+    for _ in range(uuid.uuid4().int % 50):
+        add_entry(db)
+
+
+def nothing(db):
+    pass
+
+
+def process_lock(db):
+    with LOCK:
+        lost_update(db)
+
+
+def row_lock(db):
+    db.execute("BEGIN" if URL else "BEGIN IMMEDIATE")
+    lost_update(db, "FOR UPDATE" if URL else "")
+    add_entry(db)
+    db.execute("COMMIT")
+
+
+def unique(db):
+    try:
+        unhandled(db)
+    except driver.IntegrityError:
+        return 409
+
+
+def optimistic(db):
+    balance, version = db.execute("SELECT balance, version FROM accounts").fetchall()[0]
+    update = f"UPDATE accounts SET balance = {balance + 10}, version = version + 1 WHERE version = {version}"
+    return 200 if db.execute(update).rowcount else 409
+
+
+def serializable(db):
+    while True:
+        with suppress(driver.errors.SerializationFailure), db.transaction():
+            db.execute("SET TRANSACTION ISOLATION LEVEL SERIALIZABLE")
+            add_entry(db)
+            return lost_update(db)
+
+
+def outbox(db):
+    db.execute("INSERT INTO outbox (is_sent) VALUES (0)")
+
+
+def work():
+    while True:
+        with suppress(driver.OperationalError), connect() as db:
+            while True:
+                time.sleep(7)
+                for (number,) in db.execute("SELECT id FROM outbox WHERE is_sent = 0").fetchall():
+                    db.execute("BEGIN")
+                    add_entry(db)
+                    db.execute(f"UPDATE outbox SET is_sent = 1 WHERE id = {number}")
+                    db.execute("COMMIT")
+
+
+class Handler(BaseHTTPRequestHandler):
+    def do_POST(self):
+        self.rfile.read(int(self.headers.get("Content-Length", 0)))
+        with connect() as db:
+            self.send_response(globals()[self.path[1:]](db) or 200)
+        self.end_headers()
+
+
+if sys.argv[1:] == ["migrate"]:
+    with connect() as connection:
+        for statement in SCHEMA:
+            connection.execute(statement)
+elif sys.argv[1:] == ["work"]:
+    work()
+elif __name__ == "__main__":
+    (HTTPServer if sys.argv[1:] == ["single"] else ThreadingHTTPServer)(("", 80), Handler).serve_forever()

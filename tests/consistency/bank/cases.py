@@ -1,0 +1,83 @@
+"""Service tests of `bank.py`. Most of them are meant to fail; `test_consistency.py` runs them."""
+
+import asyncio
+import http.client
+from contextlib import suppress
+from urllib.request import urlopen
+
+import pytest
+
+import simharness as sim
+
+MIGRATE = "python bank.py migrate"
+ON_SQLITE = sim.system(web=sim.service("python bank.py", ready=80, setup=MIGRATE))
+ON_POSTGRES = sim.system(
+    db=sim.postgres(setup=MIGRATE),
+    web=sim.service("python bank.py", ready=80, after="db", replicas=2),
+    worker=sim.service("python bank.py work", after="db"),
+    env={"DATABASE_URL": "postgresql://db/postgres"},
+)
+
+
+def post(handler):
+    urlopen(f"http://web/{handler}", b"form=1").close()
+
+
+@pytest.mark.parametrize(
+    "handler",
+    [
+        "lost_update",
+        "half_done",
+        "unhandled",
+        "unhandled_after_a_write",
+        "random_rows",
+        "nothing",
+        "process_lock",
+        "row_lock",
+    ],
+)
+@sim.test(ON_SQLITE)
+def test_sqlite(world, handler):
+    with world.check_consistency():
+        post(handler)
+
+
+@pytest.mark.parametrize("handler", ["row_lock", "unique", "optimistic", "serializable", "outbox", "process_lock"])
+@sim.test(ON_POSTGRES)
+def test_postgres(world, handler):
+    with world.check_consistency():
+        world.retry(post, handler)
+
+
+@sim.test(ON_SQLITE)
+def test_accepts_one_of_two(world):
+    with world.check_consistency(accept=["POST /lost_update twice: accounts.balance"], faults=False):
+        post("lost_update")
+        post("row_lock")
+
+
+@sim.test(ON_SQLITE)
+def test_accepts_too_much(world):
+    accept = ["POST /lost_update twice: accounts.balance", "POST /lost_update twice: accounts.version"]
+    with world.check_consistency(accept=accept):
+        post("lost_update")
+
+
+@sim.test(ON_SQLITE)
+async def test_async(world):
+    async with world.check_consistency(observe=lambda: asyncio.sleep(0, {"constant": 1})):
+        reader, writer = await asyncio.open_connection("web", 80)
+        writer.write(b"POST /lost_update HTTP/1.1\r\nHost: web\r\n\r\n")
+        assert b" 200 " in await reader.read()
+
+
+@sim.test(sim.system(web=sim.service("python bank.py single", ready=80, setup=MIGRATE)))
+def test_one_thread(world):
+    with world.check_consistency():
+        post("lost_update")
+
+
+@sim.test(ON_SQLITE)
+def test_tls(world):
+    with world.check_consistency(), suppress(OSError):
+        http.client.HTTPSConnection("web", 80, timeout=1).request("POST", "/lost_update")
