@@ -95,6 +95,7 @@ class ServiceSystem:
     """The settings of the peer that runs the test function. Its command is not used."""
     prepare: Callable[[Any], object] | None
     shared_starts: bool
+    directory: str | None = None
 
     def peers(self, name: str) -> tuple[str, ...]:
         """Return the peers of a service, such as `api-1` and `api-2`. The name of a replica gives only that one.
@@ -240,6 +241,7 @@ def service(
     _require(isinstance(faults, bool), "faults", "True or False; `world.faults` chooses the kinds")
     _require(isinstance(file_faults, bool), "file_faults", "True or False")
     for name in settings:
+        _require(name not in ("directory", "working_dir", "cwd"), name, 'given as `sim.system(directory=".")`')
         if name not in _SETTINGS:
             near = get_close_matches(_COMPOSE_NAMES.get(name, name), [*_SETTINGS, *signature(service).parameters], 1)
             rule = f"unknown option. Did you mean {near[0]}?" if near else "unknown option; see `help(sim.service)`"
@@ -272,6 +274,7 @@ _COMPOSE_NAMES: Final = {"depends_on": "after", "environment": "env", "healthche
 
 def system(
     *,
+    directory: str | PathLike[str] | None = None,
     env: Env | None = None,
     env_file: str | PathLike[str] | None = None,
     prepare: Callable[[Any], object] | None = None,
@@ -283,6 +286,8 @@ def system(
     """Describe a system for `test`. The name of each service is its host name.
 
     Args:
+        directory: Your project, relative to the test module, such as `"."` or `".."`. Commands, `setup` and the test function
+            start there. What a peer writes there stays on its own disk. It needs Linux. The default is an empty directory.
         env: Environment variables of all services and of the test function.
         env_file: A file with lines `NAME=value`. `env` wins over it. Saved files hold its path, but not its values.
         prepare: A function for what is the same in all examples, such as forming a cluster or a first request. It gets the
@@ -314,6 +319,8 @@ def system(
     test_peer = _test_peer(test or {})
     is_function = callable(prepare) and not (isgeneratorfunction(prepare) or isasyncgenfunction(prepare))
     _require(prepare is None or is_function, "prepare", "a function of the world, without `yield`", "sim.system")
+    is_path = isinstance(directory, str | PathLike) and directory != ""
+    _require(directory is None or is_path, "directory", 'a path, such as "."', "sim.system")
     _require(type(shared_starts) is bool, "shared_starts", "True or False", "sim.system")
     _require(
         type(timeout_seconds) is int and timeout_seconds > 0, "timeout_seconds", "a positive integer", "sim.system"
@@ -344,6 +351,7 @@ def system(
         test=test_peer,
         prepare=prepare,
         shared_starts=shared_starts,
+        directory=None if directory is None else str(directory),
     )
 
 

@@ -1,5 +1,6 @@
 """Turns a service test into scenarios: a peer for each replica, and one for the test function."""
 
+import dataclasses
 import os
 import re
 import sys
@@ -13,14 +14,14 @@ from msgspec.structs import replace
 from simharness.draws.numbers import ints, seeds
 from simharness.model.errors import ArgumentError, Problem, ScenarioError, UnavailableError
 from simharness.model.links import LinkPolicy
-from simharness.model.program_events import EXECUTABLE_KIND, PROGRAM_KIND
+from simharness.model.program_events import DIRECTORY_ADVICE, EXECUTABLE_KIND, PROGRAM_KIND
 from simharness.model.scenario import MeshDecl, PeerDecl, Scenario
 from simharness.model.service_test import INNER_SESSION, RUNNER, TEST_PEER, ServiceDecl, ServiceTestDecl
 from simharness.model.units import NS_PER_MS, NS_PER_S
 from simharness.processes.host import module_search
 from simharness.processes.host.env_files import fingerprint, read_variables
 from simharness.processes.net.names import service_of
-from simharness.processes.traced.command import find_program
+from simharness.processes.traced.command import find_program, objection_to_directory
 from simharness.search.scenario_parts import declare_peers, links
 from simharness.services.arguments import argument_text, require_plain_arguments
 from simharness.services.definitions import Service, ServiceSystem, ServiceTest, as_tuple, words_of
@@ -105,8 +106,12 @@ def peers_of_pytest(system: ServiceSystem, folder: str, runtime: Runtime) -> tup
         UnavailableError: If the server of a preset is not installed, or if a service needs the tracer and there is none.
     """
     root = Path(folder)
+    if runtime.kind != PROGRAM_KIND and not objection_to_directory(folder):
+        system = dataclasses.replace(system, directory=".")
     configs = _configs(system, {"python_path": _python_path(root)}, root, root, [], [INNER_SESSION])
     configs[TEST_PEER]["python_path"] = []
+    if system.directory:
+        configs[TEST_PEER]["start_in_home"] = True  # its session goes to the directory from which pytest was called
     if runtime.kind == PROGRAM_KIND:
         forced = [name for name, service in system.services.items() if service.executable]
         needed = choose_runtime({peer: configs[peer] for peer in system.by_peer}, forced, root)
@@ -148,6 +153,12 @@ def _configs(
     system: ServiceSystem, shared: dict[str, Any], folder: Path, root: Path, arguments: list[str], preload: list[str]
 ) -> dict[str, dict[str, Any]]:
     """Return the settings of all peers as executables. `arguments` and `preload` are those of the runner."""
+    if system.directory:
+        if rule := objection_to_directory(str(folder / system.directory)):
+            raise ArgumentError("sim.system(directory)", f"{rule}. A relative path starts at the test module")
+        directory = os.path.relpath(folder.joinpath(system.directory).resolve())
+        # On the search path, a template finds the project's modules and imports their packages ahead.
+        shared = shared | {"directory": directory, "python_path": [*dict.fromkeys((*shared["python_path"], directory))]}
     configs: dict[str, dict[str, Any]] = {
         peer: shared | _config(service, peer, system.peers(name), system, folder, root)
         for name, service in system.services.items()
@@ -210,14 +221,20 @@ def _config(
     service: Service, peer: str, replicas: Sequence[str], system: ServiceSystem, folder: Path, root: Path
 ) -> dict[str, Any]:
     """Return the settings of a peer as an executable."""
+
+    def located(words: Sequence[str]) -> list[str]:
+        return list(words) if system.directory else _with_script_path(words, folder, root)
+
     command = words_of(service.command(peer, replicas)) if callable(service.command) else service.command
     config = {
         **service.settings,
-        "command": _with_script_path(command, folder, root),
+        "command": located(command),
         **_environment(system, service, folder),
     }
     if service.setup:
-        config["setup"] = [_with_script_path(words, folder, root) for words in service.setup]
+        config["setup"] = [located(words) for words in service.setup]
+    if system.directory and service.usual_port is not None:  # the `data` of a preset is not that of the project
+        config["start_in_home"] = True
     if isinstance(files := config.get("files"), Mapping):
         config["files"] = {target: source and _path(source, folder) for target, source in files.items()}
     return config
@@ -260,4 +277,5 @@ def _require_command(peer: str, service: Service, config: Mapping[str, Any]) -> 
         return
     if service.install:
         raise UnavailableError(f"the command {name!r} of {peer} is not installed. To install it: {service.install}")
-    raise ArgumentError(f"service {peer}", f"there is no command {name!r}. Correct it, or install it")
+    advice = f" ({DIRECTORY_ADVICE})" if name.find("/") > 0 and "directory" not in config else ""
+    raise ArgumentError(f"service {peer}", f"there is no command {name!r}. Correct it, or install it{advice}")

@@ -98,7 +98,8 @@ def test_not_joined(): threading.Thread(target=threading.Event().wait).start()
 def test_not_exits(): os._exit(0)
 def test_not_ends_pytest(): pytest.exit("enough", returncode=0)
 def test_not_hangs(): threading.Event().wait()
-def test_not_writes(): open("file", "w")
+def test_passed_writes_beside_the_code(): open(__file__ + ".db", "x").close()
+def test_not_writes(): open("../file", "w")
 def test_not_unknown_call(): ctypes.CDLL(None).mq_open(b"/queue", 0)
 
 if "PEER" not in os.environ:

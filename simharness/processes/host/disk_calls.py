@@ -73,6 +73,8 @@ class ProgramDisk:
         # No later process finds a file without a name, so a kill between its changes shows nothing.
         real = "" if real.endswith(" (deleted)") else real
         own = real[len(self._prefix) - 1 :]
+        if self._home != "/" and f"{own}/".startswith(f"{PROJECT_CHANGES}/"):
+            own = self._home[:-1] + own.removeprefix(PROJECT_CHANGES)
         name = "." if real and f"{own}/" == self._home else own.removeprefix(self._home)
         name = name.encode("ascii", "replace").decode()  # a name need not be UTF-8
         self.before_change(FileChange(kind, name, self._is_scheduled, real in self.temporary_paths))
@@ -132,6 +134,10 @@ class ProgramDisk:
         if is_own and stat.S_ISREG(status.st_mode):
             self._change(name, caller, descriptor, path, status)
         return False
+
+    def sync_directory(self, path: Path) -> None:
+        """Sync a directory of the disk that the caller has not opened itself."""
+        self._sync(path, path.stat())
 
     def before_writable(self, pid: int, start: int, end: int) -> None:
         """Prepare for an `mprotect` that lets a process write to the addresses [start, end)."""

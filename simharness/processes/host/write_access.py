@@ -23,7 +23,8 @@ PROCESS_REMEDY: Final = (
 MACHINE_REMEDY: Final = "it would change the real machine or one of its processes. Leave this call out in tests"
 _FILE_REMEDY: Final = (
     "it would change {path}, which is outside the peer's directory. Use a relative path, HOME or TMPDIR, "
-    "or name the real file or directory in the setting `writable`"
+    "or name the real file or directory in the setting `writable`. "
+    'For a file of your project, `sim.system(directory=".")` keeps the change on the disk of the peer'
 )
 _MAC_GETPATH: Final = 50
 _MAX_LINKS: Final = 40

@@ -4,7 +4,9 @@ import errno
 import os
 import posixpath
 import re
+import sys
 from contextlib import suppress
+from pathlib import Path
 from typing import TYPE_CHECKING, Final, NamedTuple, NoReturn
 
 from simharness.processes.host.permissions import Need, Refusal, refusal_of
@@ -15,6 +17,7 @@ from simharness.processes.traced import site_hook, system_files
 from simharness.processes.traced.abi.fcntl import AT_FDCWD
 from simharness.processes.traced.abi.native import ARCHITECTURE, NUMBER
 from simharness.processes.traced.calls.action import RUN, RUN_FREE, Action
+from simharness.processes.traced.overlay import Overlay
 from simharness.processes.traced.peer_disk import VOLATILE
 from simharness.processes.traced.threads import Thread
 from simharness.processes.traced.virtual_files import link_of
@@ -30,6 +33,10 @@ _ALIASES: Final = {
 }
 _SYNCS: Final = ("fsync", "fdatasync", "sync", "syncfs", "msync")
 _FILES_REMEDY: Final = ". The setting `files` gives the peer a directory of its own at any path"
+_OPEN_ORIGINAL: Final = (
+    "the peer has opened the project's real {name} for reading, and that descriptor cannot follow it to the peer's disk. "
+    'Copy it there first, with `setup="touch {name}"`'
+)
 
 
 def _prefixes(paths: tuple[str, ...]) -> re.Pattern[str]:
@@ -51,6 +58,8 @@ class Location(NamedTuple):
     is_rewritten: bool
     """Whether the kernel needs `real` in place of the guest's path."""
     is_private: bool
+    project_path: str = ""
+    """The normalised path of the guest, if the overlay covers it."""
 
 
 class FileSystem:
@@ -74,6 +83,10 @@ class FileSystem:
             _prefixes((*template.visible, *template.writable)),
         )
         self._writable = (self._files, self._volatile, *machine.streams, *template.writable)
+        root = machine.start.directory
+        # A virtual environment in the project stays read-only, because templates have already imported from it.
+        inside = [path for path in (sys.prefix, sys.base_prefix, directory) if path.startswith(f"{root}/")]
+        self.overlay = Overlay(root, (*inside, *template.writable), self._disk, self._note_read)
         self.abstract_prefix = os.fsencode(f"\0{os.getpid()}.{machine.start.disk}")
         """Makes the abstract names of Unix sockets private."""
         self.real_paths: dict[str, None] = {}
@@ -110,6 +123,8 @@ class FileSystem:
 
     def guest_path(self, real: str) -> str:
         """Return a real path as a guest sees it."""
+        if f"{real}/".startswith(f"{self.overlay.changes}/"):
+            return self.overlay.root + real.removeprefix(self.overlay.changes)
         if real.startswith((f"{self._files}/", f"{self._volatile}/")):
             return real[len(self._files) :]
         if real.startswith("/proc/") and (match := re.fullmatch(r"/proc/(\d+)(.*)", real)):
@@ -132,9 +147,11 @@ class FileSystem:
             if not start.startswith("/"):
                 raise failure(errno.ENOTDIR)
             absolute = f"{self.guest_path(start)}/{path}"
-        if self._disk.has_links and (resolved := self._without_links(thread, absolute, last)) != absolute:
+        has_links = self._disk.has_links or (self.overlay.covers(absolute) and os.path.realpath(absolute) != absolute)
+        if has_links and (resolved := self._without_links(thread, absolute, last)) != absolute:
             return self._locate_absolute(thread, resolved, from_private=True)
-        if ".." not in path and f"{start}/".startswith((self._files, *self._temporary)):
+        is_own = f"{start}/".startswith((self._files, *self._temporary)) and not start.startswith(self.overlay.changes)
+        if is_own and ".." not in path:
             return Location(f"{start}/{path}", is_rewritten=False, is_private=True)
         return self._locate_absolute(thread, absolute, from_private=self.is_private(start))
 
@@ -155,10 +172,11 @@ class FileSystem:
         raise failure(errno.ELOOP)
 
     def _link_text(self, thread: Thread, absolute: str, *, is_last: bool) -> str:
-        """Return where a private symbolic link leads, or an empty text."""
+        """Return where a symbolic link of the peer or its project leads, or an empty text."""
         location = self._locate_absolute(thread, absolute, from_private=False)
         is_open_file = location.real.startswith("/proc/")  # it may have no name, so only the kernel can reach it
-        if not location.is_private or (is_open_file and is_last) or not os.path.islink(location.real):  # noqa: PTH114  # faster
+        is_own = location.is_private or location.project_path
+        if not is_own or (is_open_file and is_last) or not os.path.islink(location.real):  # noqa: PTH114  # faster
             return ""
         text = os.readlink(location.real)  # noqa: PTH115  # the target stays a text
         return self.guest_path(text) if is_open_file else text
@@ -181,12 +199,18 @@ class FileSystem:
             return Location(system_files.real_path(thread, plain), is_rewritten=True, is_private=True)
         if plain.startswith("/dev/") and plain not in DEVICES:
             raise failure(errno.ENXIO if plain == "/dev/tty" else errno.ENOENT)
+        return self._locate_real(absolute, plain, end, from_private=from_private)
+
+    def _locate_real(self, absolute: str, plain: str, end: str, *, from_private: bool) -> Location:
+        covered = plain if self.overlay.covers(plain) else ""
+        if covered and self.overlay.is_changed(plain):
+            return Location(self.overlay.on_disk(plain) + end, is_rewritten=True, is_private=True, project_path=plain)
         self.real_paths[plain] = None
         if plain.endswith(f"/{site_hook.NAME}") and (hook := self.site_hook_in(posixpath.dirname(plain))):
             return Location(hook, is_rewritten=True, is_private=False)
         if from_private:  # it has left a private directory by `..` or by a link
-            return Location(plain + end, is_rewritten=True, is_private=False)
-        return Location(absolute, is_rewritten=False, is_private=False)
+            return Location(plain + end, is_rewritten=True, is_private=False, project_path=covered)
+        return Location(absolute, is_rewritten=False, is_private=False, project_path=covered)
 
     def _without_dots(self, thread: Thread, absolute: str) -> tuple[str, bool]:
         """Return the normal form of a path, and whether the kernel would misread a `..` in it."""
@@ -196,6 +220,34 @@ class FileSystem:
             os.stat(f"{before.real}/")  # noqa: PTH116  # `..` needs a directory
             absolute = f"{self.guest_path(os.path.realpath(before.real))}/../{rest}"
         return "/" + posixpath.normpath(absolute).lstrip("/"), bool(before and before.is_rewritten)
+
+    def copy_on_write(self, thread: Thread, location: Location, change: Change) -> Location:
+        """Return the file that the current call must change. For one of the project, that is a copy on the disk."""
+        if not (path := location.project_path):
+            return location
+        if change is Change.ENTRY and path == self.overlay.root:
+            raise failure(errno.EBUSY)
+        is_write = thread.call_name in {"open", "openat", "creat", "truncate"}
+        if is_write and not location.is_private and self._is_open(path):
+            objection = _OPEN_ORIGINAL.format(name=posixpath.relpath(path, self.overlay.root))
+            raise EscapeError(f"the system call {thread.call_name} of {thread.process.name}", objection)
+        self.overlay.copy(path)
+        if change is Change.ENTRY:
+            self.overlay.copy_entries(path, is_moved=thread.call_name.startswith("rename"))
+        end = "/" if location.real.endswith(("/", "/.")) else ""
+        return Location(self.overlay.on_disk(path) + end, is_rewritten=True, is_private=True, project_path=path)
+
+    def _is_open(self, real: str) -> bool:
+        """Tell whether a guest has a descriptor of a regular file."""
+        return Path(real).is_file() and any(
+            str(link.readlink()) == real
+            for process in self._machine.processes.alive
+            for link in sorted(Path(f"/proc/{process.pid}/fd").glob("*"))
+        )
+
+    def _note_read(self, real: str) -> None:
+        self.real_paths[real] = None
+        self.opened.append(os.fsencode(real))
 
     def check_change(self, thread: Thread, path: str, real: str, change: Change, need: Need | None = None) -> str:
         """Return a real path without symbolic links, if a guest may change it.
@@ -218,6 +270,8 @@ class FileSystem:
             if need and (refusal := refusal_of(real, target, need, self._machine.start.template.project)):
                 self._refuse(refusal)
             call = f"the system call {thread.call_name}" + (f"({path!r})" if path else "")
+            if not path and self.overlay.covers(target) and Path(target).is_file():
+                objection = _OPEN_ORIGINAL.format(name=posixpath.relpath(target, self.overlay.root))
             raise EscapeError(f"{call} of {thread.process.name}", objection + _FILES_REMEDY)
         if target.startswith(self._volatile) and not target.startswith(self._temporary):
             # The tracer writes the files of `system_files` here, so no guest may put a link in their way.
@@ -248,6 +302,8 @@ class FileSystem:
         if link.startswith(self._files):
             self.has_shared_map |= thread.call_name == "mmap"
             self._disk.calls.before_descriptor_call(CHANGING_CALLS[thread.registers[NUMBER]], _caller(thread))
+        elif is_sync and self.overlay.is_merged(link):
+            self._disk.calls.sync_directory(Path(self.overlay.on_disk(link)))
         if is_sync:
             return 0 if link.startswith("/") else RUN  # no real sync is needed
         if not self.is_private(link):
@@ -273,6 +329,7 @@ class FileSystem:
         location = self.locate(thread, path, last=Change.ENTRY if creates else Change.CONTENT)
         self._new_socket = ""
         if creates:
+            location = self.copy_on_write(thread, location, Change.ENTRY)
             self._new_socket = self.check_change(thread, path, location.real, Change.ENTRY, Need.CREATE)
             if self._new_socket.startswith(self._files):
                 self._disk.calls.log.before_naming(self._disk.files / self._new_socket)

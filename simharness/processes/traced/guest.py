@@ -48,7 +48,7 @@ def enter_machine() -> Any:
     os.fork()
     start = request("start")
     os.setsid()
-    os.chdir("/peer")
+    os.chdir(start["working_directory"])
     for descriptor in (0, 1, 2):  # else all peers would share the flags of these files
         own = os.open(f"/dev/fd/{descriptor}", os.O_WRONLY if descriptor else os.O_RDONLY)
         os.dup2(own, descriptor)

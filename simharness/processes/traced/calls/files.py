@@ -33,11 +33,6 @@ from simharness.processes.traced.instructions import SCRATCH_BYTES, after_loadin
 from simharness.processes.traced.threads import Thread, Waiting
 from simharness.processes.traced.virtual_files import link_of
 
-_TOOL_DIRECTORIES: Final = (bytecode.CACHE_DIRECTORY, ".hypothesis", ".pytest_cache", ".simharness")
-"""Real directories do not list these, because a test creates them between two runs.
-
-Python lists each directory on its search path. One more name there moves later objects, and some programs use their `id`.
-"""
 _EXCLUSIVE: Final = os.O_CREAT | os.O_EXCL
 _BLOCK_BYTES: Final = 4096
 _DISK_BLOCKS: Final = (100 << 30) // _BLOCK_BYTES
@@ -108,6 +103,7 @@ def _openat(thread: Thread, directory: Int, address: int, flags: Int) -> Outcome
         return RUN if location.is_private else RUN_FREE
     is_new = False
     if flags & WRITE_FLAGS:
+        location = files.copy_on_write(thread, location, last)
         target = files.check_change(thread, path, location.real, last, need_of_open(flags))
         is_new = (
             not os.path.lexists(target) and not target.startswith("/proc/")
@@ -184,7 +180,7 @@ def _changed_file(thread: Thread, argument: PathArgument, arguments: list[int], 
         *_, flags, _ = arguments
         is_link = thread.call_name == "link" or not flags & AT_SYMLINK_FOLLOW
     change = Change.LINK if is_link else argument.change
-    location = files.locate(thread, path, directory, change)
+    location = files.copy_on_write(thread, files.locate(thread, path, directory, change), change)
     if location.is_rewritten and argument.path is not None:
         arguments[argument.path] = _stored(thread, location.real, slot)
     return files.check_change(thread, path, location.real, change, argument.need)
@@ -335,7 +331,9 @@ def _stored_words(thread: Thread, first: list[bytes], rest_at: int) -> int:
 def _with_path(thread: Thread, first: int, second: int, mask: Int) -> Outcome:
     if thread.call_name == "chdir":
         return thread.run(*_arguments_for(thread, 0, _locate(thread, AT_FDCWD, first)))
-    return thread.run(*_arguments_for(thread, 1, _locate(thread, AT_FDCWD, second, mask & IN_DONT_FOLLOW)))
+    watched = _locate(thread, AT_FDCWD, second, mask & IN_DONT_FOLLOW)
+    watched = thread.machine.files.copy_on_write(thread, watched, Change.LINK)  # only the copy will change
+    return thread.run(*_arguments_for(thread, 1, watched))
 
 
 @handles("getcwd")
@@ -343,6 +341,8 @@ def _getcwd(thread: Thread, address: int, size: int) -> Outcome:
     real = thread.process.link("cwd")
     if real.endswith(" (deleted)"):
         raise failure(errno.ENOENT)
+    if thread.machine.python.importing:  # a template stays on its own disk, so that it notices each relative path
+        real = thread.machine.start.template.working_directory
     path = os.fsencode(thread.machine.files.guest_path(real)) + b"\0"
     if len(path) > size:
         raise failure(errno.ERANGE)
@@ -362,21 +362,22 @@ def _list_directory(thread: Thread, descriptor: Int, address: int, size: Int) ->
         cookies = machine.files.cookies.setdefault("" if is_private else link, {"": 0})
         last = list(cookies)[offset] if 0 < offset < len(cookies) else ""
         path = f"/proc/self/fd/{copy}"  # listing the descriptor itself would move its offset
-        if not is_private:
+        if is_private:
+            entries = {name: name for name in sorted(os.listdir(path))}  # noqa: PTH208  # names
+        else:
             machine.files.real_paths[f"{link}/"] = None
-        hook = "" if is_private else machine.files.site_hook_in(link)
-        added = [site_hook.NAME] if hook else []
+            entries = machine.files.overlay.entries(link, path)
+            if hook := machine.files.site_hook_in(link):
+                entries[site_hook.NAME] = hook
         data = bytearray()
-        for name in sorted([".", "..", *added, *sorted(os.listdir(path))]):  # noqa: PTH208  # names
+        for name in sorted([".", "..", *entries]):
             if name <= last:
-                continue
-            if name in _TOOL_DIRECTORIES and not is_private:
                 continue
             encoded = os.fsencode(name)
             length = aligned(_NAME_AT + len(encoded) + 1, LONG.size)  # with the zero that ends the name
             if len(data) + length > size:
                 break
-            status = os.lstat(hook if name in added else name, dir_fd=copy)
+            status = os.lstat(entries.get(name, name), dir_fd=copy)
             # Real inode numbers differ between machines. The C library would skip an entry with the number 0.
             number = machine.disk.record(status).number if is_private else 1
             offset = cookies.setdefault(name, len(cookies))
@@ -401,8 +402,8 @@ def _fstatat(thread: Thread, directory: Int, path_at: int, address: int, flags: 
     location = thread.machine.files.locate(
         thread, path or ("." if flags & AT_EMPTY_PATH else ""), directory, _last(flags & AT_SYMLINK_NOFOLLOW)
     )
-    if not location.is_private and not location.is_rewritten:
-        return _stat_real(thread, location.real, address, follows=not flags & AT_SYMLINK_NOFOLLOW)
+    if not location.is_private and (location.project_path or not location.is_rewritten):
+        return _stat_real(thread, location, address, follows=not flags & AT_SYMLINK_NOFOLLOW)
     status = _status(thread, location.real, follows=not flags & AT_SYMLINK_NOFOLLOW)
     simulated = _simulated_status(thread, status)
     if stat.S_ISLNK(status.st_mode):  # its size is the length of its target
@@ -411,22 +412,28 @@ def _fstatat(thread: Thread, directory: Int, path_at: int, address: int, flags: 
     return 0
 
 
-def _stat_real(thread: Thread, path: str, address: int, *, follows: bool) -> Outcome:
-    """Give a directory that peers cannot change the time 0.
+def _stat_real(thread: Thread, location: Location, address: int, *, follows: bool) -> Outcome:
+    """Give a directory that the peer has not changed the time 0.
 
     Its real time changes when a tool creates its cache there. Python would then list it again, which moves later objects.
     """
+    path, overlay = location.real, thread.machine.files.overlay
     try:
         status = os.stat(path, follow_symlinks=follows)  # noqa: PTH116  # faster
     except OSError:
-        return RUN_FREE
+        return _stat_in_kernel(thread, location)
     if not stat.S_ISDIR(status.st_mode) or f"{path}/".startswith(("/proc/", *thread.machine.start.template.writable)):
-        return RUN_FREE
+        return _stat_in_kernel(thread, location)
+    mode, modified_ns = status.st_mode, 0
+    if overlay.is_merged(location.project_path):
+        own = overlay.on_disk(location.project_path)
+        mode, modified_ns = os.lstat(own).st_mode, thread.machine.disk.modified_ns(own)
+    seconds, rest_ns = divmod(modified_ns, 1_000_000_000)
     Stat(
         dev=status.st_dev,
         ino=status.st_ino,
         nlink=1,
-        mode=status.st_mode,
+        mode=mode,
         uid=status.st_uid,
         gid=status.st_gid,
         size=_BLOCK_BYTES,
@@ -435,12 +442,19 @@ def _stat_real(thread: Thread, path: str, address: int, *, follows: bool) -> Out
         blocks=0,
         atime=0,
         atime_nsec=0,
-        mtime=0,
-        mtime_nsec=0,
+        mtime=seconds,
+        mtime_nsec=rest_ns,
         ctime=0,
         ctime_nsec=0,
     ).write(thread, address)
     thread.finish(0)
+    return DONE_FREE
+
+
+def _stat_in_kernel(thread: Thread, location: Location) -> Outcome:
+    if not location.is_rewritten:
+        return RUN_FREE
+    thread.run(*_arguments_for(thread, int(thread.call_name == "newfstatat"), location))
     return DONE_FREE
 
 
@@ -499,7 +513,7 @@ def _faccessat(thread: Thread, directory: Int, address: int, mode: Int, flags: I
         return RUN_FREE
     rights = _status(thread, location.real, follows=follows).st_mode >> _OWNER_SHIFT
     writable = (*DEVICES, *thread.machine.start.template.writable)
-    if mode & os.W_OK and not location.is_private and not location.real.startswith(writable):
+    if mode & os.W_OK and not (location.is_private or location.project_path or location.real.startswith(writable)):
         return -errno.EACCES
     return 0 if rights & mode == mode else -errno.EACCES
 
