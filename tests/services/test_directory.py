@@ -37,7 +37,6 @@ def test_changes(world):
 """
 POWER = """
 import os, time
-print(sorted(os.listdir("state")), open("state/text").read())
 if os.path.exists("state/synced"):
     folder = os.open("state", os.O_RDONLY)
     os.remove("state/synced")
@@ -45,7 +44,8 @@ if os.path.exists("state/synced"):
     os.remove("state/unsynced")
     with open("state/text", "w") as file:
         file.write("lost")
-print("done")
+else:
+    raise ValueError(os.listdir("state"), open("state/text").read())
 time.sleep(100)
 """
 POWER_SCENARIO = """
@@ -127,13 +127,13 @@ def test_changes_act_as_in_a_real_copy_and_a_replay_sees_edits(project: Path) ->
 def test_a_power_loss_brings_back_the_files_of_the_project(project: Path) -> None:
     write(project / "state", dict.fromkeys(("synced", "unsynced", "text"), "old"))
     write(project, {"app.py": POWER, "power.toml": POWER_SCENARIO})
-    assert "['text', 'unsynced'] old" in expect(0, project, "simharness", "run", "--no-page", "power.toml")
+    assert "['text', 'unsynced'], 'old'" in expect(1, project, "simharness", "run", "--no-page", "power.toml")
 
 
 @pytest.mark.slow
 def test_a_reader_that_would_miss_a_write_aborts_the_run(project: Path) -> None:
     write(project, {"log": "", "app.py": "reader = open('log'); open('log', 'a')", "power.toml": POWER_SCENARIO})
-    assert 'setup="touch log"' in expect(1, project, "simharness", "run", "--no-page", "power.toml")
+    assert 'setup="touch log"' in expect(4, project, "simharness", "run", "--no-page", "power.toml")
 
 
 @pytest.mark.slow
