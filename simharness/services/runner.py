@@ -16,7 +16,6 @@ import sys
 import threading
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import closing
-from pathlib import Path
 from types import CodeType
 from typing import Any
 
@@ -125,7 +124,7 @@ def _finish(results: CheckerResults) -> None:
 def main() -> None:
     """Run a test. An error of its function ends this program, which fails the run."""
     STALL_GATE.is_open = False  # the world opens it
-    set_hypothesis_home_dir(Path.home() / ".hypothesis")  # not that of the template, or of the project
+    set_hypothesis_home_dir(".hypothesis")  # the default is a directory of the template
     declared = call(GetTest(), ServiceTestDecl)
     STALL_GATE.reports_lines = declared.max_stall_ns is not None
     global_random = _GlobalRandom()  # before a module can call `random.seed`, or bind it

@@ -19,7 +19,7 @@ def pytest_addoption(parser):
     parser.addoption("--flavour")
 
 def pytest_runtest_setup(item):
-    item.function  # only the original test has it
+    isinstance(item, pytest.DoctestItem) or item.function  # only the original test has it
 
 def pytest_runtest_protocol(item, nextitem):
     "Repeats a failed test, as plugins for flaky tests do."
@@ -199,8 +199,8 @@ def test_each_test_has_the_outcome_of_its_peer_or_is_not_simulated(tmp_path):
     names = re.findall(r"def (?:test_)?((?:passed|failed|skipped|xfail|xpass|not)\w*)", CASES)
     assert found == {name: OUTCOMES.get(name.partition("_")[0], "NOT SIMULATED") for name in names}, done.stdout
     assert done.returncode == 1
-    assert "6 failed, 4 passed, 1 skipped, 1 xfailed, 1 xpassed, 7 not simulated" in done.stdout
-    assert "5 tests passed in one run without faults; no schedule was tried" in done.stdout
+    assert "6 failed, 5 passed, 1 skipped, 1 xfailed, 1 xpassed, 7 not simulated" in done.stdout
+    assert "6 tests passed in one run without faults; no schedule was tried" in done.stdout
     assert "the test fails without any stall" in done.stdout
     assert "list it in `simharness_services`" in done.stdout
     assert len(ET.parse(tmp_path / "report.xml").findall(".//failure")) == 13  # noqa: S314  # our own file
