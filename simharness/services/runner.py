@@ -124,7 +124,8 @@ def _finish(results: CheckerResults) -> None:
 def main() -> None:
     """Run a test. An error of its function ends this program, which fails the run."""
     STALL_GATE.is_open = False  # the world opens it
-    set_hypothesis_home_dir(".hypothesis")  # the default is a directory of the template
+    # The default is a directory of the template. With `directory`, `.hypothesis` is the one that pytest changes.
+    set_hypothesis_home_dir(".hypothesis-of-peer")
     declared = call(GetTest(), ServiceTestDecl)
     STALL_GATE.reports_lines = declared.max_stall_ns is not None
     global_random = _GlobalRandom()  # before a module can call `random.seed`, or bind it

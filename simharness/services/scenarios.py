@@ -154,7 +154,7 @@ def _configs(
 ) -> dict[str, dict[str, Any]]:
     """Return the settings of all peers as executables. `arguments` and `preload` are those of the runner."""
     if system.directory:
-        if rule := objection_to_directory(str(folder / system.directory)):
+        if rule := objection_to_directory(str(folder.joinpath(system.directory))):
             raise ArgumentError("sim.system(directory)", f"{rule}. A relative path starts at the test module")
         directory = os.path.relpath(folder.joinpath(system.directory).resolve())
         # On the search path, a template finds the project's modules and imports their packages ahead.
