@@ -19,11 +19,12 @@ from simharness.model.errors import ArgumentError
 from simharness.model.scenario import ID_RULE, is_valid_id
 from simharness.model.service_test import TEST_PEER, RestartPolicy, replica_ids
 from simharness.processes.net.names import service_of
+from simharness.services.ready_line import ReadyLine
 
 CommandLine = str | Sequence[str]
 """A line for a shell, or the words of a command."""
 Env = Mapping[str, str | int]
-Ready = int | str | Callable[[str], object] | None
+Ready = int | str | ReadyLine | Callable[[str], object] | None
 
 _SHELL_SYNTAX: Final = re.compile(r"[$&|;<>`\n]|^\s*\w+=")
 _PORTS: Final = range(1, 65_536)
@@ -231,7 +232,11 @@ def service(
     """
     is_ready = ready is None or (type(ready) is int and ready in _PORTS) or (isinstance(ready, str) and ready.strip())
     is_function = callable(ready) and not iscoroutinefunction(ready)
-    _require(is_ready or is_function, "ready", "a port, a text of the output, or a plain function of the host name")
+    _require(
+        is_ready or is_function or isinstance(ready, ReadyLine),
+        "ready",
+        "a port, a text of the output, or a plain function of the host name",
+    )
     _require(type(replicas) is int and replicas > 0, "replicas", "an integer of at least 1")
     are_ports = isinstance(ports, list | tuple) and all(type(port) is int and port in _PORTS for port in ports)
     _require(are_ports, "ports", "a list of port numbers, such as [5432]")

@@ -20,6 +20,7 @@ from simharness.processes.traced import command
 from simharness.services import scenarios
 from simharness.services.attempts import growing_pauses
 from simharness.services.definitions import ServiceSystem
+from simharness.services.ready_line import ReadyLine
 from simharness.services.world import World
 from tests.benchmarks.timed_search import family_clock
 
@@ -108,7 +109,7 @@ def measure(arguments: dict[str, Any]) -> dict[str, float]:
     clock = family_clock()
     for peer, service in system.by_peer.items():  # these systems name a service after those that it needs
         launch(peer, configs[peer]["command"], configs[peer])
-        wait_until_ready(peer, service.ready)
+        wait_until_ready(peer, service.ready.text if isinstance(service.ready, ReadyLine) else service.ready)
     before = -1.0
     while clock() - before > 0.1:  # a service may still import modules when it looks ready
         before = clock()

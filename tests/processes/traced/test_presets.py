@@ -14,6 +14,7 @@ pytestmark = pytest.mark.slow
     "test",
     [
         pytest.param(presets.postgres_and_redis, marks=needs("postgres", "redis-server", packages=("psycopg",))),
+        pytest.param(presets.quiet_with_password, marks=needs("postgres", "redis-server")),
         pytest.param(presets.etcd, marks=needs("etcd")),
     ],
 )

@@ -29,6 +29,19 @@ def postgres_and_redis(world):
     assert shell("redis-cli -h cache mget seeded count") == "yes\n1"
 
 
+QUIET = sim.system(
+    db=sim.postgres("log_min_messages=panic", user="ann", database="shop", setup="psql -c 'create table orders ()'"),
+    cache=sim.redis("loglevel warning", "requirepass secret", "save ''", setup="redis-cli -a secret set seeded yes"),
+)
+
+
+@sim.test(QUIET)
+def quiet_with_password(world):
+    world.restart("db")
+    assert shell("psql -h db -U ann -Atc 'select count(*) from orders' shop") == "0"
+    assert shell("redis-cli -h cache -a secret get seeded") == "yes"
+
+
 @sim.test(sim.system(store=sim.etcd(replicas=3)))
 def etcd(world):
     import json
