@@ -19,6 +19,7 @@ _NOTES: Final[Mapping[str, str]] = {
     Rejection.XFAIL: "the test function expects to fail: {}",
     Rejection.EXIT: "the test function ends pytest: {}",
     Rejection.CANNOT_CHECK: "`world.check_consistency` is refused: {}",
+    Rejection.NOT_IMPORTED: "the test module fails to import: {}",
     Rejection.NOT_RUN: "the test has not run: {}",
     Rejection.OTHER_PEERS: "the system of the test now has other peers than the file: {}",
     Rejection.OTHER_PARAMETERS: "the test function now has other parameters than the file: {}",

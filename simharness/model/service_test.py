@@ -12,6 +12,9 @@ TEST_PEER: Final = "test"
 """The peer that runs the test function."""
 RUNNER: Final = "simharness.services.runner"
 """The module that this peer runs. It asks the orchestrator for the table `[test]`."""
+PROJECT_FILES: Final = ("pyproject.toml", "pytest.ini", "setup.cfg", "tox.ini")
+"""The nearest folder with one of these is the project of a test module."""
+DJANGO_SETTINGS: Final = "DJANGO_SETTINGS_MODULE"
 
 INNER_SESSION: Final = "simharness.pytest_plugin.inner_session"
 """The module whose function `run_session` runs an existing test."""
@@ -63,6 +66,8 @@ class Rejection(StrEnum):
     """The function does not take the arguments of the scenario."""
     CANNOT_CHECK = "cannot check"
     """`world.check_consistency` is used wrongly, or cannot record a request."""
+    NOT_IMPORTED = "not imported"
+    """The module of the test fails to import in its peer."""
     NOT_RUN = "not run"
     """pytest has not collected an existing test in the peer, or has ended before that test."""
 
@@ -133,6 +138,8 @@ class ServiceTestDecl(msgspec.Struct, frozen=True, kw_only=True):
     """The latency of all direct links from then on. With 0 they keep theirs."""
     max_stall_ns: int | None = None
     """If set, a search only stalls the peer of the test, each time for at most so long. No other peer gets a fault."""
+    django_settings: str | None = None
+    """The settings module of pytest-django, for a test module that does not import without it."""
     services: dict[str, ServiceDecl] = {}
     pytest: PytestDecl | None = None
     """If set, the peer runs an existing test, and only pytest decides whether it fails."""

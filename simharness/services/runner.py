@@ -14,9 +14,10 @@ import inspect
 import random
 import sys
 import threading
+import traceback
 from collections.abc import Callable, Mapping, Sequence
-from contextlib import closing
-from types import CodeType
+from contextlib import closing, suppress
+from types import CodeType, ModuleType
 from typing import Any
 
 from _pytest.assertion.rewrite import rewrite_asserts  # pytest has no public way to rewrite outside a session
@@ -59,6 +60,27 @@ class _RewritingFinder(importlib.abc.MetaPathFinder):
         if spec is not None and spec.origin is not None:
             spec.loader = _RewritingLoader(fullname, spec.origin)
         return spec
+
+
+def _import_rewritten(name: str) -> ModuleType:
+    sys.meta_path.insert(0, _RewritingFinder(name))
+    return importlib.import_module(name)
+
+
+def _import_test(name: str, django_settings: str | None) -> ModuleType | None:
+    """Return the module of the test, or None after rejecting the run."""
+    loaded = set(sys.modules)
+    with suppress(BaseException):  # the second attempt raises it again, unless the set-up was missing
+        return _import_rewritten(name)
+    from simharness.services.module_setup import import_after_setup  # noqa: PLC0415  # few tests need it
+
+    try:
+        return import_after_setup(name, django_settings, loaded, _import_rewritten)
+    except BaseException as error:  # noqa: BLE001  # a module may also exit or skip
+        lines = [frame for frame in traceback.extract_tb(error.__traceback__) if frame.name == "<module>"]
+        where = "".join(f" at {frame.filename.rpartition('/')[2]}:{frame.lineno}" for frame in lines[:1])
+        _reject(Rejection.NOT_IMPORTED, f"{type(error).__name__}{where}: {error}")
+        return None
 
 
 def _reject(cause: Rejection, reason: str = "", **more: object) -> None:
@@ -135,8 +157,8 @@ def main() -> None:
         run_session(declared.pytest, global_random.begin_example)
         return
     ignore_mocks()
-    sys.meta_path.insert(0, _RewritingFinder(module_name))
-    module = importlib.import_module(module_name)
+    if (module := _import_test(module_name, declared.django_settings)) is None:
+        return
     test = getattr(module, name).service_test
     record(TEST_IMPORTED, system=test.system.outline())
     if sorted(test.system.by_peer) != sorted(declared.service_by_peer()):  # the file is older than the code

@@ -15,7 +15,15 @@ from simharness.model.errors import ArgumentError, Problem, ScenarioError, Unava
 from simharness.model.links import LinkPolicy
 from simharness.model.program_events import EXECUTABLE_KIND, PROGRAM_KIND
 from simharness.model.scenario import MeshDecl, PeerDecl, Scenario
-from simharness.model.service_test import INNER_SESSION, RUNNER, TEST_PEER, ServiceDecl, ServiceTestDecl
+from simharness.model.service_test import (
+    DJANGO_SETTINGS,
+    INNER_SESSION,
+    PROJECT_FILES,
+    RUNNER,
+    TEST_PEER,
+    ServiceDecl,
+    ServiceTestDecl,
+)
 from simharness.model.units import NS_PER_MS, NS_PER_S
 from simharness.processes.host import module_search
 from simharness.processes.host.env_files import fingerprint, read_variables
@@ -30,7 +38,6 @@ _RUNNER_IMPORTS: Final = ["_pytest.assertion.rewrite", "simharness.draws._hypoth
 """A template does not look into the imports of an installed program."""
 _SCRIPT_IN_SHELL: Final = re.compile(r"\A#.*|(\bpython3? +)([\w.][\w./-]*\.py)\b")
 """A comment in the first line is the title of the command, and stays as it is."""
-_PROJECT_FILES: Final = ("pyproject.toml", "pytest.ini", "setup.cfg", "tox.ini")
 _PEER_FIELD: Final = re.compile(r"peers\[(\d+)\]\.kind_config\.(entry)?")
 _MAX_LATENCY_MS: Final = 10
 _LINKS: Final = links(latency_ms=ints(1, _MAX_LATENCY_MS), reorder_ppm=0)
@@ -75,6 +82,7 @@ def scenarios_of(test: ServiceTest, arguments: Mapping[str, st.SearchStrategy[An
     peers, services = _peers(system, resolved.configs, resolved.runtime), services_of(system)
     function = f"{resolved.module}:{test.bound_name()}"
     require_plain_arguments(test, arguments)
+    django_settings = os.environ.get(DJANGO_SETTINGS) if "pytest_django" in sys.modules else None
 
     @st.composite
     def scenarios(draw: st.DrawFn) -> Scenario:
@@ -88,7 +96,12 @@ def scenarios_of(test: ServiceTest, arguments: Mapping[str, st.SearchStrategy[An
             peers=peers,
             meshes=(MeshDecl(),),
             test=ServiceTestDecl(
-                function=function, arguments=sources, seed=seed, latency_ns=_latency_ns(seed), services=services
+                function=function,
+                arguments=sources,
+                seed=seed,
+                latency_ns=_latency_ns(seed),
+                services=services,
+                django_settings=django_settings,
             ),
         )
 
@@ -195,7 +208,7 @@ def _declare(peers: Mapping[str, tuple[str, Mapping[str, Any]]]) -> tuple[PeerDe
 def _python_path(root: Path) -> list[str]:
     """Return the directories of the project that pytest has put on the search path. `simharness run` needs them too."""
     marked = (
-        folder for folder in (root, *root.parents) if any(folder.joinpath(name).exists() for name in _PROJECT_FILES)
+        folder for folder in (root, *root.parents) if any(folder.joinpath(name).exists() for name in PROJECT_FILES)
     )
     projects = (next(marked, root), Path.cwd())
     folders = [Path(entry).resolve() for entry in sys.path if entry and not entry.startswith(sys.prefix)]
