@@ -65,7 +65,10 @@ class ConsistencyCoverage(msgspec.Struct, frozen=True, kw_only=True):
             f"Accepted, but {'no longer found. Remove' if is_done else 'not found so far'}": "; ".join(self.unused),
         }
         first = f"Ran {share} trials, with {self.pairs} pair{'s' * (self.pairs != 1)} of requests.{more}"
-        return [first, *(f"{title}: {text}." for title, text in lists.items() if text)]
+        return [
+            first if self.trials else "Ran no trial.",
+            *(f"{title}: {text}." for title, text in lists.items() if text),
+        ]
 
 
 def _first(names: list[str]) -> str:

@@ -39,7 +39,8 @@ from simharness.processes.python.stall_gate import STALL_GATE
 from simharness.pytest_plugin import plugin
 from simharness.pytest_plugin.inner_options import reset_outer_options, run_once
 from simharness.pytest_plugin.local_servers import system_of_config
-from simharness.services.world import World, call, record, record_return
+from simharness.services.peer_channel import call, record, record_return
+from simharness.services.world import World
 
 _RUNNERS: Final = ("pytest", "_pytest", "pluggy", "hypothesis")
 

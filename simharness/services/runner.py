@@ -37,8 +37,9 @@ from simharness.model.world_requests import BeginExample, GetTest
 from simharness.processes.python.failures import Failures
 from simharness.processes.python.hooks import before
 from simharness.processes.python.stall_gate import STALL_GATE
+from simharness.services.peer_channel import call, ignore_mocks, record, record_return
 from simharness.services.rejections import NothingToJudge, rejection_of
-from simharness.services.world import World, call, ignore_mocks, record, record_return
+from simharness.services.world import World
 
 
 class _RewritingLoader(importlib.machinery.SourceFileLoader):
