@@ -7,6 +7,7 @@ from typing import Any, Final, Literal
 import msgspec
 
 from simharness.model.assertions import Assertion
+from simharness.model.consistency import ConsistencyTrial
 from simharness.model.links import LinkOverrides, LinkPolicy, RelayDecl
 from simharness.model.mutations import GiveCommand, Mutation, Triggered
 from simharness.model.service_test import ServiceTestDecl
@@ -150,6 +151,11 @@ class Scenario(msgspec.Struct, frozen=True, kw_only=True):
 def faults_of(scenario: Scenario) -> tuple[Mutation | Triggered, ...]:
     """Return all mutations, then all that follow an event."""
     return (*scenario.mutations, *scenario.triggered)
+
+
+def trial_of(scenario: Scenario) -> ConsistencyTrial | None:
+    """Return the trial of a consistency check that a scenario runs, if any."""
+    return None if scenario.test is None else scenario.test.consistency
 
 
 def may_have_secrets(scenario: Scenario) -> bool:

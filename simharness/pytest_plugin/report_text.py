@@ -8,10 +8,12 @@ from collections.abc import Sequence
 from typing import Final
 
 from simharness.model.safe_repr import without_controls
+from simharness.model.scenario import trial_of
 from simharness.search.failures import Failure, brief_ending, explanation
 from simharness.search.session_options import Session
 from simharness.view.failure_history import History, fault_lines, history_lines, most_relevant, repeats_faults
 from simharness.view.short_text import COLUMNS, clipped, cut, height, without_library_frames
+from simharness.view.trial_report import TrialReport
 
 ROWS: Final = 32
 """A screen has 40 rows. The summary, pytest's last lines and the prompt take the others."""
@@ -21,6 +23,8 @@ _CAUSES: Final = "what led to it:"
 
 def full_history(failure: Failure, history: History | None) -> list[str]:
     """Return the faults and what led to a failure, for the full report."""
+    if trial := _trial(failure, history):
+        return [f"  {line}" for line in trial.lines()]
     return _faults(failure, history, is_brief=False) + _titled(_CAUSES, history_lines(_causes(failure, history)))
 
 
@@ -28,6 +32,10 @@ def brief_report(failure: Failure, session: Session, history: History | None, *,
     """Return the report for one screen."""
     headline, ending = cut(failure.headline, 3 * COLUMNS), brief_ending(failure, session, has_page=has_page)
     evidence, steps = explanation(failure, session)
+    if trial := _trial(failure, history):
+        start = [headline, *clipped(without_library_frames(evidence), ROWS // 3)]
+        body = [f"  {line}" for line in trial.lines(ROWS - height([*start, *ending]))]
+        return without_controls("\n".join([*start, *body, *ending]))
     parts = [without_library_frames(evidence), steps, _faults(failure, history, is_brief=True)]
     causes = _causes(failure, history)
     needs = [*map(height, parts), height(_titled(_CAUSES, history_lines(causes, is_brief=True)))]
@@ -37,6 +45,14 @@ def brief_report(failure: Failure, session: Session, history: History | None, *,
     causes = most_relevant(causes, max(room - height(body), _MIN_SHARE) - 1)
     lines = [headline, *body, *_titled(_CAUSES, history_lines(causes, is_brief=True)), *ending]
     return without_controls("\n".join(lines))
+
+
+def _trial(failure: Failure, history: History | None) -> TrialReport | None:
+    """Return the report of a trial. Without a history, it has no statements."""
+    if history is not None:
+        return history.trial
+    trial = trial_of(failure.scenario)
+    return TrialReport(trial, failure.inconsistency) if trial else None
 
 
 def _faults(failure: Failure, history: History | None, *, is_brief: bool) -> list[str]:

@@ -1,5 +1,6 @@
 """The best report so far of each failure of the running test. It always matches the folder of that failure (ruling V27)."""
 
+import json
 import shutil
 from collections.abc import Sequence
 from contextlib import suppress
@@ -10,6 +11,7 @@ from _pytest._code.code import ReprEntryNative, ReprExceptionInfo, ReprFileLocat
 from simharness.bundle.files import write_file
 from simharness.model.errors import OutsideError, RefusedError
 from simharness.model.safe_repr import without_controls
+from simharness.model.scenario import trial_of
 from simharness.pytest_plugin import artefacts
 from simharness.pytest_plugin.report_text import brief_report, full_history
 from simharness.search.failures import VIEW, Failure, describe, folder, folder_name, replay_lines
@@ -19,6 +21,7 @@ from simharness.view.short_text import COLUMNS, cut
 
 SMALLER: Final = "smaller.toml"
 """The smallest scenario of a shrink that has not ended. It is in the folder of the failure that the shrink began with."""
+_MAX_TRIAL_REPORTS: Final = 3
 _KEPT: Final = "kept: {0}/. Its page shows the earlier run; `simharness view {0}/scenario.toml` shows this one"
 
 
@@ -45,6 +48,8 @@ def listed(reports: Sequence[Report], session: Session, *, is_full: bool) -> str
     """Return the first report of each signature, or all reports. Several end with a list of what triggers each signature."""
     if len(reports) == 1:
         return reports[0].text(session, is_full=is_full)
+    if any(trial_of(report.failure.scenario) for report in reports):
+        return _listed_trials(reports, session, is_full=is_full)
     groups: list[list[Report]] = []
     for report in reports:
         if not any(report.failure.has_signature_of(group[0].failure) for group in groups):
@@ -60,6 +65,19 @@ def listed(reports: Sequence[Report], session: Session, *, is_full: bool) -> str
             lines.append(f"     {', and '.join(f'fault at {site}' for site in failure.sites) or 'no fault at a site'}")
             lines += [] if has_one_message else [cut(f"       {failure.headline}", COLUMNS)]
             lines.append(f"       {folder(failure, session)}/")
+    return "\n\n".join((*texts, without_controls("\n".join(lines))))
+
+
+def _listed_trials(reports: Sequence[Report], session: Session, *, is_full: bool) -> str:
+    """Return the first reports of a consistency check, a list of all, and the argument that accepts all differences."""
+    shown = enumerate(reports if is_full else reports[:_MAX_TRIAL_REPORTS], 1)
+    texts = [f"failure {number} of {len(reports)}: {item.text(session, is_full=is_full)}" for number, item in shown]
+    lines, entries = [f"{len(reports)} distinct failures"], list[str]()
+    for number, (failure, *_) in enumerate(reports, 1):
+        lines += [f"{number:>3}. {failure.signature}", f"       {folder(failure, session)}/"]
+        entries += failure.inconsistency.differences if failure.inconsistency else ()
+    if quoted := [f"      {json.dumps(entry, ensure_ascii=False)}," for entry in dict.fromkeys(entries)]:
+        lines += ["add those that are harmless to check_consistency():", "  accept=[", *quoted, "  ]"]
     return "\n\n".join((*texts, without_controls("\n".join(lines))))
 
 

@@ -15,11 +15,13 @@ from simharness.view.run_view import RunView, describe_event, faults_of, is_comm
 from simharness.view.states import SampledStates, StateSpan, sample_states, states_of
 from simharness.view.templating import render
 from simharness.view.timeline import Timeline, TimeWindow
+from simharness.view.trial_report import trial_report
 
 _WIDTH: Final = 1_050
 _SVG_FILE_WIDTH: Final = 900
 _PIXELS_PER_MESSAGE: Final = 16
 _MAX_OPENING_MESSAGES: Final = 500
+_TRIAL_MARGIN_NS: Final = 20_000_000
 _MAX_FIELDS: Final = 6
 _MAX_REQUESTS: Final = 2_000
 
@@ -60,6 +62,8 @@ def draw_run(
         picture = window_picture(window, states, Palette(), run.first_failure, width=_SVG_FILE_WIDTH)
         return render("lanes.svg", picture=picture, seconds=seconds)
     span = timeline.fault_to_failure() if start_ns is None and end_ns is None else None
+    if start_ns is None and end_ns is None and (trial := trial_report(run)) and trial.steps:
+        span = trial.steps[0].at_ns - _TRIAL_MARGIN_NS, min(trial.steps[-1].at_ns + _TRIAL_MARGIN_NS, run.end_ns)
     return render_page(timeline, window, samples, states, fields, explanation, span=span)
 
 

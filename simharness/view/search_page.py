@@ -42,6 +42,24 @@ def cell_of(entry: Entry, stats: SearchResult) -> Cell:
     )
 
 
+def trial_cells(stats: SearchResult) -> dict[str, list[Cell]]:
+    """Return the result of each trial of a consistency check, by its requests."""
+    cells: dict[str, list[Cell]] = {}
+    if (listed := stats.fault_list.consistency) is None:
+        return cells
+    for index, entry in enumerate(listed.trials):
+        if (example := listed.examples.get(index)) is None:
+            cell = Cell("none", f"{entry.description}: not tried")
+        elif (number := stats.failed_examples.get(example)) is None:
+            cell = Cell("pass", f"{entry.description}: passed")
+        else:
+            cell = Cell(
+                "fail", f"{entry.description}: failure", (stats.failures[number],) if number in stats.failures else ()
+            )
+        cells.setdefault(entry.title, []).append(cell)
+    return cells
+
+
 def draw_search(record: ResultRecord, stats: SearchResult, link_to: Callable[[Failure], str]) -> str:
     """Return the page of a search.
 
@@ -63,5 +81,6 @@ def draw_search(record: ResultRecord, stats: SearchResult, link_to: Callable[[Fa
         meaning=_MEANINGS[record.verdict],
         failures=list(stats.failures.values()),
         rows=rows,
+        trials=trial_cells(stats),
         link_to=link_to,
     )
