@@ -33,7 +33,8 @@ def brief_report(failure: Failure, session: Session, history: History | None, *,
     headline, ending = cut(failure.headline, 3 * COLUMNS), brief_ending(failure, session, has_page=has_page)
     evidence, steps = explanation(failure, session)
     if trial := _trial(failure, history):
-        start = [headline, *clipped(without_library_frames(evidence), ROWS // 3)]
+        share = max(ROWS - height([headline, *trial.lines(0), *ending]), _MIN_SHARE)
+        start = [headline, *clipped(without_library_frames(evidence), share)]
         body = [f"  {line}" for line in trial.lines(ROWS - height([*start, *ending]))]
         return without_controls("\n".join([*start, *body, *ending]))
     parts = [without_library_frames(evidence), steps, _faults(failure, history, is_brief=True)]

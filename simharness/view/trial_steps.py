@@ -8,6 +8,7 @@ have several, because pools share them. If a doubt remains, all statements of th
 import re
 from collections.abc import Iterator, Sequence
 from itertools import permutations
+from string import ascii_uppercase
 from typing import Final, NamedTuple
 
 from simharness.model.call_trace import Request
@@ -82,11 +83,15 @@ def _is_during(call: Request, outer: Request) -> bool:
     return outer.sent_at_ns < call.sent_at_ns and (outer.end_ns is None or call.sent_at_ns <= outer.end_ns)
 
 
+def _are_concurrent(one: Request, other: Request) -> bool:
+    """Tell whether one peer waits for both at once."""
+    return one.client == other.client and one.sent_at_ns < (other.end_ns or 0) and other.sent_at_ns < (one.end_ns or 0)
+
+
 def _senders(units: Sequence[Sequence[Request]], sent: dict[str, Request]) -> list[str]:
     """Return the sender of each transaction: a key of `sent`, a peer that serves no request, or a connection."""
     serving = {name: [request.server] for name, request in sent.items()}
     options: list[list[str]] = []
-    latest: dict[str, Sequence[Request]] = {}
     for unit in units:
         first = unit[0]
         names = [
@@ -94,19 +99,14 @@ def _senders(units: Sequence[Sequence[Request]], sent: dict[str, Request]) -> li
             for name, request in sent.items()
             if first.client in serving[name] and _is_during(first, request) and _is_during(unit[-1], request)
         ]
-        if len(names) > 1:
-            waiting = [
-                name
-                for name, own in latest.items()
-                for call in own
-                if call.client == first.client and _is_during(first, call) and first.sent_at_ns != call.end_ns
-            ]
-            names = [name for name in names if name not in waiting]
         for name in names if _HTTP.match(first.text) else ():  # a proxy passes the request on
             serving[name].append(first.server)
-        if len(names) == 1:
-            latest[names[0]] = unit
         options.append(names)
+    known = [(names[0], call) for unit, names in zip(units, options, strict=True) if len(names) == 1 for call in unit]
+    for unit, names in zip(units, options, strict=True):
+        if len(names) > 1:
+            waiting = {name for name, other in known for call in unit if _are_concurrent(call, other)}
+            names[:] = [name for name in names if name not in waiting]
     is_race = any(
         one.sent_at_ns == other.sent_at_ns or _is_during(one, other) for one, other in permutations(sent.values(), 2)
     )
@@ -123,12 +123,13 @@ def _senders(units: Sequence[Sequence[Request]], sent: dict[str, Request]) -> li
     for key in unknown:
         same_peer = [other for other in unknown if other[0] == key[0]]
         is_worker = len(same_peer) == 1 and not any(key[0] in peers for peers in serving.values())
-        labels[key] = key[0] if is_worker else f"{key[0]} connection {same_peer.index(key) + 1}"
+        round_, letter = divmod(same_peer.index(key), len(ascii_uppercase))  # a number would suggest that request
+        labels[key] = key[0] if is_worker else f"{key[0]} connection {ascii_uppercase[letter]}{round_ or ''}"
     # If two equal requests do the same and get the same answer, either one can be called the first.
     twins = [key for key, own in unknown.items() if all(len(options[index]) > 1 for index in own)]
     work = [[call.text.split()[:2] for index in unknown[key] for call in units[index]] for key in twins]
     are_equal = len({(request.text, request.reply) for request in sent.values()}) == 1
-    if are_equal and len(twins) == len(sent) and work[0] == work[-1] and not latest:
+    if are_equal and len(twins) == len(sent) and work[0] == work[-1] and not known:
         labels.update(zip(twins, sent, strict=True))
     return [labels.get(_connection(unit[0])) or names[0] for unit, names in zip(units, options, strict=True)]
 
