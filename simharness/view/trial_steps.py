@@ -13,8 +13,8 @@ from typing import Final, NamedTuple
 
 from simharness.model.call_trace import Request
 from simharness.model.checks import Event
+from simharness.model.fault_names import STALL
 from simharness.model.interactions import Effect, interaction_of
-from simharness.model.program_events import PROGRAM_STALLED
 from simharness.model.units import NS_PER_MS
 from simharness.view.requests import abbreviated
 from simharness.view.run_view import FaultSpan, seconds
@@ -47,7 +47,8 @@ def sqlite_calls(events: Sequence[Event], crashes: Sequence[FaultSpan]) -> list[
     calls: list[Request] = []
     is_open: dict[tuple[str, int], bool] = {}
     deaths = [(fault.peer, fault.start_ns) for fault in crashes]
-    holds = {(item.host, item.at_ns): item.event["delay_ns"] for item in events if item.kind == PROGRAM_STALLED}
+    faults = [(event.at_ns, event.event["mutation"]) for event in events if event.kind == "Mutation"]
+    holds = {(fault["peer"], at_ns): fault["delay_ns"] for at_ns, fault in faults if fault["kind"] == STALL}
     for event in events:
         if (visit := interaction_of(event.event)) is None or visit.site.type != "statement":
             continue
