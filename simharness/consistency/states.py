@@ -37,9 +37,9 @@ Mask = tuple[str | _Step, ...]
 """A table, a column, and the path within its value."""
 
 
-def mask_name(mask: Mask) -> str:
-    """Return a mask for people, such as `orders.created`."""
-    return ".".join(step.value if isinstance(step, _Step) else step for step in mask)
+def mask_name(mask: Mask) -> tuple[str, str]:
+    """Return the table of a mask, and the rest for people, such as `details.created`."""
+    return str(mask[0]), ".".join(step.value if isinstance(step, _Step) else step for step in mask[1:])
 
 
 def _text(value: object) -> str:

@@ -24,7 +24,8 @@ class CheckFindings(msgspec.Struct, kw_only=True, omit_defaults=True):
     """What a baseline or a trial adds to the list."""
 
     trials: list[ListedTrial] = []
-    masks: list[str] = []
+    masks: list[tuple[str, str]] = []
+    """Each is a table, and a column or a path in one."""
     ignored: list[str] = []
     accept: list[str] = []
     accepted: list[str] = []
@@ -45,7 +46,7 @@ class ConsistencyCoverage(msgspec.Struct, frozen=True, kw_only=True):
     """The pairs and single requests that have had no trial."""
     unfinished: list[str]
     """Those that have had some of their trials."""
-    masks: list[str]
+    masks: dict[str, list[str]]
     ignored: list[str]
     accepted: list[str]
     unused: list[str]
@@ -59,7 +60,7 @@ class ConsistencyCoverage(msgspec.Struct, frozen=True, kw_only=True):
         lists = {
             "Untried": _first(self.untried),
             "Partly tried": _first(self.unfinished),
-            "Masked": ", ".join(self.masks),
+            "Masked": ", ".join(f"{table} ({', '.join(paths)})" for table, paths in self.masks.items()),
             "Ignored": ", ".join(self.ignored),
             "Accepted": "; ".join(self.accepted),
             f"Accepted, but {'no longer found. Remove' if is_done else 'not found so far'}": "; ".join(self.unused),
@@ -95,13 +96,14 @@ class TrialList:
         pending = dict.fromkeys(entry.title for index, entry in enumerate(self.trials) if index not in self.examples)
         accept = sorted({entry for found in self.findings for entry in found.accept})
         accepted = sorted({entry for found in self.findings for entry in found.accepted})
+        masks = sorted({mask for found in self.findings for mask in found.masks})
         return ConsistencyCoverage(
             trials=len(self.trials),
             tried=len(self.examples),
             pairs=sum(len(trial.requests) > 1 for trial in tried.values()),
             untried=[title for title in pending if title not in tried],
             unfinished=[title for title in pending if title in tried],
-            masks=sorted({mask for found in self.findings for mask in found.masks}),
+            masks={table: [path for other, path in masks if other == table] for table, _ in masks},
             ignored=sorted({name for found in self.findings for name in found.ignored}),
             accepted=accepted,
             unused=[entry for entry in accept if entry not in accepted],

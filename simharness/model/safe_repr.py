@@ -106,7 +106,7 @@ def responsible_frame(error: BaseException) -> "FrameSummary | None":
     Without such code, return the last frame outside of the standard library, if there is one.
     """
     frames = [frame for frame in frames_of(error) if not _is_standard(frame.filename)]
-    return next((frame for frame in reversed(frames) if _is_under_test(frame.filename)), frames[-1] if frames else None)
+    return next((frame for frame in reversed(frames) if is_under_test(frame.filename)), frames[-1] if frames else None)
 
 
 def frames_of(error: BaseException) -> "list[FrameSummary]":
@@ -120,7 +120,7 @@ def _is_standard(file: str) -> bool:
     return file.startswith(_STANDARD) and installed_module(file) is None
 
 
-def _is_under_test(file: str) -> bool:
+def is_under_test(file: str) -> bool:
     """Tell whether a file belongs neither to a library nor to the harness. The systems are code under test."""
     if file.startswith(_HARNESS):
         return file.startswith(_SYSTEMS)

@@ -15,6 +15,7 @@ from simharness.model.call_trace import Request
 from simharness.model.checks import Event
 from simharness.model.fault_names import STALL
 from simharness.model.interactions import Effect, interaction_of
+from simharness.model.table_changes import OBSERVED
 from simharness.model.units import NS_PER_MS
 from simharness.view.requests import abbreviated
 from simharness.view.run_view import FaultSpan, seconds
@@ -142,7 +143,7 @@ def steps_of(
 
     def is_on_tables(call: Request) -> bool:
         is_sql = _SQL.match(call.text) or _CONTROL.match(call.text)
-        return _mentions(call.text, tables) or ("observe" in tables and not is_sql)
+        return _mentions(call.text, tables) or (any(table.startswith(OBSERVED) for table in tables) and not is_sql)
 
     units = _transactions(calls)
     shows_all = not any(map(is_on_tables, calls))  # a trigger or a cascade may have written the table

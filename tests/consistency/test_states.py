@@ -1,0 +1,88 @@
+"""Masks, the comparison of states, and what an oracle allows."""
+
+from collections import Counter
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from simharness.consistency.conductor import Allowed, Oracle
+from simharness.consistency.states import differences, learn_masks, mask_name, unstable_tables, without_ignored
+from simharness.model.consistency import Inconsistency
+from simharness.model.table_changes import State, TableChanges
+from simharness.services.observed_state import ObservedState
+
+_VALUES = st.sampled_from([None, 0, 1, "1"])
+_TABLES = st.dictionaries(st.integers(1, 4), st.tuples(_VALUES, _VALUES)).map(
+    lambda rows: [{"id": key, "a": a, "b": b} for key, (a, b) in rows.items()]
+)
+
+
+def change(before: list[dict], after: list[dict]) -> State:
+    return without_ignored({"t": TableChanges(removed=before, added=after, key=["id"])}, ())
+
+
+def subjects(actual: State, expected: State, masks=()) -> list[str]:
+    return [subject for row in differences(actual, expected, list(masks)) for subject in row.subjects]
+
+
+@given(_TABLES, _TABLES, _TABLES)
+def test_comparing_changes_is_comparing_whole_tables(before, first, second) -> None:
+    rows = [{row["id"]: row for row in table} for table in (first, second)]
+    unequal = Counter(str(key) for key in rows[0] | rows[1] if rows[0].get(key) != rows[1].get(key))
+    assert Counter(row.key["id"] for row in differences(change(before, first), change(before, second), ())) == unequal
+
+
+@pytest.mark.parametrize(("due", "found"), [(7, []), (None, ["t.due"]), (1, ["t.due"])])
+def test_a_mask_hides_neither_null_nor_a_stale_value(due, found) -> None:
+    serial, other, trial = [change([{"id": 1, "due": 1}], [{"id": 1, "due": value}]) for value in (5, 6, due)]
+    assert subjects(trial, serial, learn_masks(serial, other)) == found
+
+
+def test_a_mask_covers_one_path_of_a_document() -> None:
+    def state(token: str, count: int) -> State:
+        return change([], [{"id": 1, "doc": f'{{"by": {{"{token}": {count}}}, "at": "{token}"}}'}])
+
+    masks = list(learn_masks(state("x", 1), state("y", 1)))
+    assert [mask_name(mask)[1] for mask in masks] == ["doc.by.(keys)", "doc.at"]
+    assert [subjects(state("z", count), state("x", 1), masks) for count in (1, 2)] == [[], ["t.doc"]]
+
+
+def test_no_mask_explains_another_number_of_rows() -> None:
+    one, two = change([], [{"id": 1}]), change([], [{"id": 2}, {"id": 3}])
+    assert (list(learn_masks(one, two)), unstable_tables(one, two, [("t", "id")])) == ([], ["t"])
+
+
+def test_an_ignored_column_leaves_the_others() -> None:
+    state = change([{"id": 1, "seen": 1}], [{"id": 1, "seen": 2}, {"id": 2, "seen": 2}])
+    assert without_ignored(state, ["*.seen"]) == change([], [{"id": 2}])
+
+
+def test_one_noisy_key_of_observe_masks_no_other() -> None:
+    def state(noise: int, stock: int) -> State:
+        return ObservedState(
+            iter([{}, {"at": noise, b"session:a%d" % noise: noise, "stock": stock}]).__next__
+        ).changes()
+
+    masks = learn_masks(state(1, 5), state(2, 5))
+    assert subjects(state(3, 4), state(1, 5), masks) == ["observe:stock.value"]
+
+
+@pytest.mark.parametrize(
+    ("names", "statuses", "allowed"),
+    [
+        ("ab", [200, 200], [2]),
+        ("ab", [200, 409], [1, 2]),
+        ("ab", [409, 200], [2]),
+        ("ab", [500, 0], [0, 1, 2]),
+        ("a", [200], [1]),
+        ("a", [500, 200], [1, 2]),
+        ("a", [0, 404], [1, 2]),
+    ],
+)
+def test_the_answers_decide_which_states_are_allowed(names, statuses, allowed) -> None:
+    states = [change([], [{"id": number} for number in range(count)]) for count in range(4)]
+    orders = [(), (0,), (0, len(names) - 1)]
+    oracle = Oracle("x", list(names), None, list(map(Allowed, orders, states)), {}, [])
+    verdicts = [oracle.judge(state, statuses, ()) for state in states]
+    assert [count for count, verdict in enumerate(verdicts) if not isinstance(verdict, Inconsistency)] == allowed

@@ -1,0 +1,99 @@
+"""`world.check_consistency` from end to end, on the application in `tests/consistency/bank`."""
+
+import json
+import shutil
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from tests.processes.traced.support import needs
+
+pytestmark = pytest.mark.slow
+BANK = Path(__file__).parents[2] / "consistency" / "bank"
+LOST_UPDATE = "POST /lost_update twice: accounts.balance"
+
+
+@pytest.fixture
+def bank(tmp_path: Path) -> Path:
+    return Path(shutil.copytree(BANK, tmp_path / "bank"))
+
+
+def run(bank: Path, *words: str) -> subprocess.CompletedProcess[str]:
+    return subprocess.run([sys.executable, "-m", *words], cwd=bank, capture_output=True, text=True, check=False)
+
+
+def search(bank: Path, test: str, *options: str) -> tuple[dict, str]:
+    shutil.rmtree(bank / ".simharness/known", ignore_errors=True)
+    done = run(
+        bank, "pytest", f"cases.py::{test}", "--hypothesis-seed=0", "--sim-jobs=1", "--sim-json=../out.json", *options
+    )
+    (record,) = json.loads(bank.with_name("out.json").read_text())["searches"]
+    return record, done.stdout
+
+
+def at_night(*values):
+    return pytest.param(*values, marks=pytest.mark.nightly)
+
+
+def test_a_saved_file_fails_until_the_bug_is_fixed(bank: Path) -> None:
+    (failure,) = search(bank, "test_sqlite[half_done]")[0]["failures"]
+    source = bank.joinpath("bank.py").read_text()
+
+    def replay(handler: str) -> int:
+        bank.joinpath("bank.py").write_text(source.replace("class Handler", f"half_done = {handler}\nclass Handler"))
+        return run(bank, "simharness", "run", "--no-page", f"{failure['folder']}/scenario.toml").returncode
+
+    assert replay("lambda db: lost_update(db) or outbox(db)") == 1, "other statements, and the same bug"
+    assert replay("row_lock") == 0
+
+
+@pytest.mark.parametrize(
+    ("test", "signatures"),
+    [
+        ("test_async", [LOST_UPDATE]),
+        at_night("test_sqlite[row_lock]", []),
+        at_night("test_sqlite[process_lock]", []),
+        at_night("test_sqlite[unhandled]", ["IntegrityError at bank.py"]),
+        at_night("test_sqlite[unhandled_after_a_write]", ["twice: extra rows in entries", "under a fault: extra rows"]),
+        at_night("test_accepts_one_of_two", ["POST /lost_update with POST /row_lock: accounts.balance"]),
+    ],
+)
+def test_each_finding_is_reported_once(bank: Path, test: str, signatures: list[str]) -> None:
+    record, text = search(bank, test)
+    assert (record["verdict"], len(record["failures"])) == ("Fail" if signatures else "Pass", len(signatures)), text
+    assert all(part in failure["signature"] for part, failure in zip(signatures, record["failures"], strict=True))
+
+
+@pytest.mark.parametrize(
+    ("test", "verdict", "message"),
+    [
+        ("test_one_thread", "Inconclusive", "web answered no other request during a write"),
+        ("test_tls", "Unfinished", "which use TLS"),
+        at_night("test_sqlite[nothing]", "Inconclusive", "succeeded and changed the state"),
+        at_night("test_sqlite[random_rows]", "Unfinished", "Add `ignore=['entries']`"),
+        at_night(
+            "test_accepts_too_much", "Pass", "no longer found. Remove: POST /lost_update twice: accounts.version."
+        ),
+    ],
+)
+def test_it_says_what_it_could_not_check(bank: Path, test: str, verdict: str, message: str) -> None:
+    record, text = search(bank, test)
+    assert (record["verdict"], message in text) == (verdict, True), text
+
+
+@needs("postgres", packages=("psycopg",))
+@pytest.mark.parametrize("handler", ["unique", *map(at_night, ("row_lock", "optimistic", "serializable", "outbox"))])
+def test_a_correct_handler_has_no_alarm(bank: Path, handler: str) -> None:
+    record, text = search(bank, f"test_postgres[{handler}]")
+    assert (record["verdict"], "Ran all" in text) == ("Pass", True), text
+
+
+@pytest.mark.nightly
+@needs("postgres", packages=("psycopg",))
+def test_a_lock_in_one_process_does_not_protect_two_replicas(bank: Path) -> None:
+    record, text = search(bank, "test_postgres[process_lock]", "-x")
+    assert [failure["signature"] for failure in record["failures"]] == ["POST /process_lock twice: accounts.balance"], (
+        text
+    )
