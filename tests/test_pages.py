@@ -7,10 +7,17 @@ import pytest
 
 from tests.documents import PAGES, ROOT, STEPS, WITH_SERVERS, apply_diff, blocks, follow, play
 
+NIGHTLY = ("docs/tutorials/django.md",)
+
 
 @pytest.mark.slow
 @pytest.mark.parametrize(
-    "page", [page for page in PAGES if page not in WITH_SERVERS and any(item.kind in STEPS for item in blocks(page))]
+    "page",
+    [
+        pytest.param(page, marks=[pytest.mark.nightly] if page in NIGHTLY else [])
+        for page in PAGES
+        if page not in WITH_SERVERS and any(item.kind in STEPS for item in blocks(page))
+    ],
 )
 def test_a_reader_can_follow_the_page(page: str, tmp_path: Path) -> None:
     for package in re.findall(r"<!-- needs: (\w+) -->", ROOT.joinpath(page).read_text("utf-8")):
