@@ -10,8 +10,10 @@ A mask hides only what a request has written. NULL stays apart from a value, and
 import json
 from collections import Counter
 from collections.abc import Collection, Iterable, Iterator, Sequence
+from contextlib import suppress
 from enum import Enum
 from fnmatch import fnmatchcase
+from fractions import Fraction
 from typing import Any, Final, NamedTuple
 
 from msgspec.structs import replace
@@ -73,6 +75,12 @@ def without_ignored(state: State, ignore: Sequence[str]) -> State:
     return left
 
 
+def matching_patterns(state: State, ignore: Sequence[str]) -> list[str]:
+    """Return the patterns that match a changed table, or one of its columns."""
+    columns = {f"{table}.{name}" for table, rows in state.items() for row in rows.added + rows.removed for name in row}
+    return [pattern for pattern in ignore if any(fnmatchcase(name, pattern) for name in (*state, *columns))]
+
+
 def _with_old_rows(changes: TableChanges) -> Iterator[tuple[Row, Row]]:
     """Yield each added row with the row that it has replaced, which is empty for an insert."""
     old = {_text([row.get(column) for column in changes.key]): row for row in changes.removed if changes.key}
@@ -97,6 +105,27 @@ def learn_masks(first: State, second: State) -> Iterator[Mask]:
         rows = _written(changes), _written(second.get(table, _UNCHANGED))
         if len(rows[0]) == len(rows[1]):
             yield from _masks_of_fields((table,), *rows)
+
+
+def increase(state: State, mask: Mask) -> Fraction:
+    """Return by how much updates have raised the sum of a number; 0 for other values, row numbers and tables with inserts."""
+    changes = state.get(str(mask[0]), _UNCHANGED)
+
+    def number(value: Any) -> Fraction:
+        for step in mask[1:]:
+            value = value[step]
+        return Fraction(float(value))  # a token such as `1e99999999` would take `Fraction` minutes
+
+    with suppress(KeyError, TypeError, ValueError, OverflowError):
+        if mask[1] not in changes.row_numbers:
+            return sum((number(row) - number(old) for row, old in _with_old_rows(changes)), Fraction())
+    return Fraction()
+
+
+def adds_up(once: State, twice: State, mask: Mask) -> bool:
+    """Tell whether a second request moves a number as far as the first, apart from rounding."""
+    step = increase(once, mask)
+    return abs(increase(twice, mask) - 2 * step) * 10**6 < abs(step)
 
 
 def _masks_of_fields(path: Mask, first: list[Row], second: list[Row]) -> Iterator[Mask]:

@@ -27,6 +27,8 @@ class CheckFindings(msgspec.Struct, kw_only=True, omit_defaults=True):
     masks: list[tuple[str, str]] = []
     """Each is a table, and a column or a path in one."""
     ignored: list[str] = []
+    matched: list[str] = []
+    """The entries of `ignored` that match what a request changes."""
     accept: list[str] = []
     accepted: list[str] = []
     """The entries of `accept` that have occurred."""
@@ -48,6 +50,8 @@ class ConsistencyCoverage(msgspec.Struct, frozen=True, kw_only=True):
     """Those that have had some of their trials."""
     masks: dict[str, list[str]]
     ignored: list[str]
+    unmatched: list[str]
+    """The entries of `ignore` that match nothing that a request changes by itself."""
     accepted: list[str]
     unused: list[str]
     """The entries of `accept` that have not occurred."""
@@ -62,6 +66,7 @@ class ConsistencyCoverage(msgspec.Struct, frozen=True, kw_only=True):
             "Partly tried": _first(self.unfinished),
             "Masked": ", ".join(f"{table} ({', '.join(paths)})" for table, paths in self.masks.items()),
             "Ignored": ", ".join(self.ignored),
+            "Ignored, but changed by no single request": ", ".join(self.unmatched),
             "Accepted": "; ".join(self.accepted),
             f"Accepted, but {'no longer found. Remove' if is_done else 'not found so far'}": "; ".join(self.unused),
         }
@@ -97,6 +102,7 @@ class TrialList:
         accept = sorted({entry for found in self.findings for entry in found.accept})
         accepted = sorted({entry for found in self.findings for entry in found.accepted})
         masks = sorted({mask for found in self.findings for mask in found.masks})
+        matched = {name for found in self.findings for name in found.matched}
         return ConsistencyCoverage(
             trials=len(self.trials),
             tried=len(self.examples),
@@ -104,7 +110,8 @@ class TrialList:
             untried=[title for title in pending if title not in tried],
             unfinished=[title for title in pending if title in tried],
             masks={table: [path for other, path in masks if other == table] for table, _ in masks},
-            ignored=sorted({name for found in self.findings for name in found.ignored}),
+            ignored=sorted(matched),
+            unmatched=sorted({name for found in self.findings for name in found.ignored} - matched),
             accepted=accepted,
             unused=[entry for entry in accept if entry not in accepted],
         )

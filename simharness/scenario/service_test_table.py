@@ -43,6 +43,8 @@ def read_test(document: Document, peers: Sequence[PeerDecl]) -> ServiceTestDecl 
         len(test.consistency.requests) not in (1, 2) or 0 in test.consistency.requests
     ):
         document.at_leaf("test.consistency.requests", "must have one or two positions, counted from 1")
+    elif test.consistency is not None and len(test.consistency.names) not in (0, len(test.consistency.requests)):
+        document.at_leaf("test.consistency.names", "must have one name for each request")
     if len(peers) == len(document.entries("peers")):  # else a wrong peer is reported already
         _check_peers(document, test, peers)
     return test

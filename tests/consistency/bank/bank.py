@@ -58,6 +58,29 @@ def random_rows(db):
         add_entry(db)
 
 
+def random_balance(db):
+    db.execute(f"UPDATE accounts SET balance = {uuid.uuid4().int % 10**6}")
+
+
+def in_background(db):
+    def job():
+        time.sleep(1)
+        with connect() as own:
+            lost_update(own)
+
+    outbox(db)
+    threading.Thread(target=job).start()
+
+
+def logs_refusals(db):
+    db.execute("BEGIN IMMEDIATE")
+    add_entry(db)
+    is_new = db.execute("INSERT OR IGNORE INTO users (name) VALUES ('ann')").rowcount
+    db.execute("COMMIT")
+    db.execute("DELETE FROM outbox")  # a crash here loses only the answer
+    return 200 if is_new else 409
+
+
 def nothing(db):
     pass
 

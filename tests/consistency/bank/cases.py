@@ -2,6 +2,7 @@
 
 import asyncio
 import http.client
+import time
 from contextlib import suppress
 from urllib.request import urlopen
 
@@ -31,6 +32,8 @@ def post(handler):
         "unhandled",
         "unhandled_after_a_write",
         "random_rows",
+        "random_balance",
+        "logs_refusals",
         "nothing",
         "process_lock",
         "row_lock",
@@ -81,3 +84,32 @@ def test_one_thread(world):
 def test_tls(world):
     with world.check_consistency(), suppress(OSError):
         http.client.HTTPSConnection("web", 80, timeout=1).request("POST", "/lost_update")
+
+
+@sim.test(ON_SQLITE)
+def test_random_seed_data(world):
+    post("random_balance")
+    with world.check_consistency(faults=False):
+        post("lost_update")
+
+
+@sim.test(ON_SQLITE)
+def test_background(world):
+    with world.check_consistency(faults=False):
+        post("in_background")
+        post("row_lock")
+
+
+@sim.test(ON_SQLITE)
+def test_endless_retries(world):
+    with world.check_consistency():
+        while True:
+            with suppress(OSError):
+                return post("lost_update")
+            time.sleep(60)
+
+
+@sim.test(ON_SQLITE)
+def test_ignores_too_much(world):
+    with world.check_consistency(ignore=["entries", "entrys"], faults=False):
+        post("half_done")

@@ -45,7 +45,11 @@ def test_a_saved_file_fails_until_the_bug_is_fixed(bank: Path) -> None:
         bank.joinpath("bank.py").write_text(source.replace("class Handler", f"half_done = {handler}\nclass Handler"))
         return run(bank, "simharness", "run", "--no-page", f"{failure['folder']}/scenario.toml").returncode
 
-    assert replay("lambda db: lost_update(db) or outbox(db)") == 1, "other statements, and the same bug"
+    cases = bank / "cases.py"
+    cases.write_text(cases.read_text().replace("  post(handler)", "  post('unique'), post(handler)"))
+    moved = "lambda db: db.execute('DELETE FROM outbox') and lost_update(db) or outbox(db)"
+    assert replay(moved) == 1, "another position, other statements, and the same bug"
+    assert replay("nothing") != 0
     assert replay("row_lock") == 0
 
 
@@ -55,6 +59,10 @@ def test_a_saved_file_fails_until_the_bug_is_fixed(bank: Path) -> None:
         ("test_async", [LOST_UPDATE]),
         at_night("test_sqlite[row_lock]", []),
         at_night("test_sqlite[process_lock]", []),
+        at_night("test_sqlite[logs_refusals]", []),
+        at_night("test_sqlite[random_balance]", []),
+        at_night("test_random_seed_data", [LOST_UPDATE]),
+        at_night("test_background", ["twice: accounts.balance", "with POST /row_lock: accounts.balance"]),
         at_night("test_sqlite[unhandled]", ["IntegrityError at bank.py"]),
         at_night("test_sqlite[unhandled_after_a_write]", ["twice: extra rows in entries", "under a fault: extra rows"]),
         at_night("test_accepts_one_of_two", ["POST /lost_update with POST /row_lock: accounts.balance"]),
@@ -71,6 +79,8 @@ def test_each_finding_is_reported_once(bank: Path, test: str, signatures: list[s
     [
         ("test_one_thread", "Inconclusive", "web answered no other request during a write"),
         ("test_tls", "Unfinished", "which use TLS"),
+        at_night("test_endless_retries", "Unfinished", "Limit the retries"),
+        at_night("test_ignores_too_much", "Pass", "changed by no single request: entrys."),
         at_night("test_sqlite[nothing]", "Inconclusive", "succeeded and changed the state"),
         at_night("test_sqlite[random_rows]", "Unfinished", "Add `ignore=['entries']`"),
         at_night(
@@ -81,6 +91,13 @@ def test_each_finding_is_reported_once(bank: Path, test: str, signatures: list[s
 def test_it_says_what_it_could_not_check(bank: Path, test: str, verdict: str, message: str) -> None:
     record, text = search(bank, test)
     assert (record["verdict"], message in text) == (verdict, True), text
+
+
+@pytest.mark.nightly
+def test_a_second_session_shows_all_known_findings(bank: Path) -> None:
+    search(bank, test := "test_sqlite[unhandled_after_a_write]")
+    text = run(bank, "pytest", f"cases.py::{test}").stdout
+    assert ("Not serializable" in text, "Not recovered" in text) == (True, True), text
 
 
 @needs("postgres", packages=("psycopg",))
