@@ -47,7 +47,7 @@ def test_a_saved_file_fails_until_the_bug_is_fixed(bank: Path) -> None:
 
     cases = bank / "cases.py"
     cases.write_text(cases.read_text().replace("  post(handler)", "  post('unique'), post(handler)"))
-    moved = "lambda db: db.execute('DELETE FROM outbox') and lost_update(db) or outbox(db)"
+    moved = "lambda db: db.execute('DELETE FROM entries') and lost_update(db) or outbox(db)"
     assert replay(moved) == 1, "another position, other statements, and the same bug"
     assert replay("nothing") != 0
     assert replay("row_lock") == 0
