@@ -31,6 +31,8 @@ class _Step(Enum):
 
     KEYS = "(keys)"
     """The keys of an object, as in a mapping by id."""
+    ORDER = "(order)"
+    """The order of an array."""
     ITEM = "*"
     """Any item of an array, or any value of an object whose keys are masked."""
 
@@ -140,6 +142,8 @@ def _masks_of_values(path: Mask, first: list[Any], second: list[Any]) -> Iterato
         return
     if all(isinstance(value, list) for value in (*first, *second)):
         items = [[item for value in side for item in value] for side in (first, second)]
+        # Items with noise may be sorted by it, such as by a random id.
+        yield (*path, _Step.ORDER)
         yield from _masks_of_values((*path, _Step.ITEM), *items)
     elif not all(isinstance(value, dict) for value in (*first, *second)):
         yield path
@@ -151,14 +155,15 @@ def _masks_of_values(path: Mask, first: list[Any], second: list[Any]) -> Iterato
 
 
 def _masked(value: object, path: Mask, masks: Collection[Mask]) -> object:
-    """Return a value in the form that is compared. Arrays are multisets, like rows."""
+    """Return a value in the form that is compared."""
     if value is not None and path in masks:
         return _MASKED
     if isinstance(value, dict) and (*path, _Step.KEYS) not in masks:
         return {name: _masked(item, (*path, name), masks) for name, item in value.items()}
     if isinstance(value, dict | list):
         items = value.values() if isinstance(value, dict) else value
-        return sorted((_masked(item, (*path, _Step.ITEM), masks) for item in items), key=_text)
+        compared = [_masked(item, (*path, _Step.ITEM), masks) for item in items]
+        return sorted(compared, key=_text) if isinstance(value, dict) or (*path, _Step.ORDER) in masks else compared
     return value
 
 

@@ -60,7 +60,9 @@ def _plain(value: object) -> Any:
         return value.decode("utf-8", "backslashreplace")
     if isinstance(value, Mapping):
         return {str(_plain(key)): _plain(item) for key, item in value.items()}
-    if isinstance(value, list | tuple | set | frozenset):
+    if isinstance(value, set | frozenset):
+        return sorted(map(_plain, value), key=repr)
+    if isinstance(value, list | tuple):
         return [_plain(item) for item in value]
     try:
         return msgspec.to_builtins(value)

@@ -48,6 +48,11 @@ def test_a_mask_covers_one_path_of_a_document() -> None:
     assert [subjects(state("z", count), state("x", 1), masks) for count in (1, 2)] == [[], ["t.doc"]]
 
 
+def test_the_order_of_an_array_counts_unless_it_is_noise() -> None:
+    one, other = [change([], [{"id": 1, "ranks": ranks}]) for ranks in ([1, 2], [2, 1])]
+    assert (subjects(one, other), subjects(one, other, learn_masks(one, other))) == (["t.ranks"], [])
+
+
 def test_no_mask_explains_another_number_of_rows() -> None:
     one, two = change([], [{"id": 1}]), change([], [{"id": 2}, {"id": 3}])
     assert (list(learn_masks(one, two)), unstable_tables(one, two, [("t", "id")])) == ([], ["t"])
