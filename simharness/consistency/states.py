@@ -11,6 +11,7 @@ import json
 from collections import Counter
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from contextlib import suppress
+from decimal import Context
 from enum import Enum
 from fnmatch import fnmatchcase
 from fractions import Fraction
@@ -79,7 +80,7 @@ def without_ignored(state: State, ignore: Sequence[str]) -> State:
 
 def matching_patterns(state: State, ignore: Sequence[str]) -> list[str]:
     """Return the patterns that match a changed table, or one of its columns."""
-    columns = {f"{table}.{name}" for table, rows in state.items() for row in rows.added + rows.removed for name in row}
+    columns = [f"{table}.{name}" for table, rows in state.items() for row in rows.added + rows.removed for name in row]
     return [pattern for pattern in ignore if any(fnmatchcase(name, pattern) for name in (*state, *columns))]
 
 
@@ -116,9 +117,10 @@ def increase(state: State, mask: Mask) -> Fraction:
     def number(value: Any) -> Fraction:
         for step in mask[1:]:
             value = value[step]
-        return Fraction(float(value))  # a token such as `1e99999999` would take `Fraction` minutes
+        # A token such as `1e99999999` would take `Fraction` minutes. This context refuses it.
+        return Fraction(Context(Emin=-400, Emax=400).create_decimal(value))
 
-    with suppress(KeyError, TypeError, ValueError, OverflowError):
+    with suppress(KeyError, TypeError, ValueError, ArithmeticError):
         if mask[1] not in changes.row_numbers:
             return sum((number(row) - number(old) for row, old in _with_old_rows(changes)), Fraction())
     return Fraction()

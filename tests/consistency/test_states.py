@@ -7,7 +7,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from simharness.consistency.conductor import Allowed, Oracle
-from simharness.consistency.states import differences, learn_masks, mask_name, unstable_tables, without_ignored
+from simharness.consistency.states import adds_up, differences, learn_masks, mask_name, unstable_tables, without_ignored
 from simharness.model.consistency import Inconsistency
 from simharness.model.table_changes import State, TableChanges
 from simharness.services.observed_state import ObservedState
@@ -51,6 +51,15 @@ def test_a_mask_covers_one_path_of_a_document() -> None:
 def test_the_order_of_an_array_counts_unless_it_is_noise() -> None:
     one, other = [change([], [{"id": 1, "ranks": ranks}]) for ranks in ([1, 2], [2, 1])]
     assert (subjects(one, other), subjects(one, other, learn_masks(one, other))) == (["t.ranks"], [])
+
+
+@pytest.mark.parametrize(
+    ("values", "is_counter"),
+    [((1, 3, 5), True), ((0.1, 0.2, 0.1 + 0.2), True), ((1, 3, 3), False), (("1e99999999", "x", None), False)],
+)
+def test_a_counter_moves_by_the_same_amount_each_time(values, is_counter) -> None:
+    before, once, twice = [[{"id": 1, "n": value}] for value in values]
+    assert adds_up(change(before, once), change(before, twice), ("t", "n")) == is_counter
 
 
 def test_no_mask_explains_another_number_of_rows() -> None:
