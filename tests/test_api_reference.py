@@ -20,6 +20,7 @@ from simharness.properties.seeded_examples import SeededExamples
 from simharness.registry import KINDS
 from simharness.sweep.run_seeds import Task
 from tests.documents import block
+from tests.processes.traced.support import what_is_missing
 
 PAGE = "docs/reference/api.md"
 MAIN_CLASSES = (
@@ -116,13 +117,16 @@ def test_an_example_works(name: str, project: Path) -> None:
 
 @pytest.mark.slow
 def test_the_examples_of_service_tests_pass(project: Path) -> None:
-    """Each runs once, with real services. The examples of the methods of `World` form one test function."""
-    body = indent("".join(code(DOCSTRINGS[name]) for name in IN_A_SERVICE_TEST), "    ")
+    """Each runs once, with real services. The examples of the methods of `World` form one test function, but for one."""
+    alone = "World.check_consistency"  # it allows no other block in its test
+    body = indent("".join(code(DOCSTRINGS[name]) for name in IN_A_SERVICE_TEST if name != alone), "    ")
     head = "import simharness as sim\nfrom hypothesis import strategies as st\n"
     files = {
         "world_example.py": f"{head}{code(DOCSTRINGS['World'])}@sim.test(web)\ndef test_methods(world):\n{body}",
         "decorator_example.py": head + code(DOCSTRINGS["test"]),
     }
+    if not what_is_missing((), ()):
+        files["check_example.py"] = files["world_example.py"].replace(body, indent(code(DOCSTRINGS[alone]), "    "))
     for file, text in files.items():
         project.joinpath(file).write_text(text, "utf-8")
         for function in findall(r"def (test_\w+)", text):
