@@ -7,12 +7,13 @@ import socket
 import subprocess
 import sys
 import time
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final
 
 _POLLS_PER_S: Final = 10
+_READ_S: Final = 0.02
 _WATCHDOG: Final = """
 trap '' HUP
 read child; read _
@@ -118,8 +119,11 @@ def run_module(
     directory: Path | None = None,
     environment: Mapping[str, str] | None = None,
     limit_s: int | None = None,
+    wait: Callable[[], None] | None = None,
 ) -> subprocess.CompletedProcess[bytes]:
     """Run `python -m module arguments...` to its end, with `scratch` as its temporary directory, and capture its output.
+
+    `wait` replaces `limit_s`: it is called repeatedly while the child runs, and kills the child by raising an exception.
 
     Raises:
         subprocess.TimeoutExpired: If it takes longer than `limit_s`.
@@ -132,5 +136,12 @@ def run_module(
         cwd=directory,
         env={**os.environ, **(environment or {}), "TMPDIR": scratch},
     ) as child:
-        stdout, stderr = child.communicate(timeout=limit_s)
-    return subprocess.CompletedProcess(child.args, child.returncode, stdout, stderr)
+        while True:
+            try:
+                stdout, stderr = child.communicate(timeout=limit_s if wait is None else _READ_S)
+            except subprocess.TimeoutExpired:
+                if wait is None:
+                    raise
+                wait()
+            else:
+                return subprocess.CompletedProcess(child.args, child.returncode, stdout, stderr)

@@ -1,11 +1,17 @@
 """`simharness watch`: runs a scenario or a property after each change of a source file, and shows the changed verdicts.
 
-Each run is a new process, so it uses the current code on disk.
+pytest needs seconds to start, and a search may take minutes. So the saved failures of the target run first, as plain scenario
+files, and an edit cancels the current run. Each run is a new process: one that reloads modules could keep old code.
 """
 
 import argparse
+import glob
 import sys
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections import Counter
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from contextlib import suppress
+from functools import partial
+from importlib.util import cache_from_source
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Any, Final, NamedTuple
@@ -20,7 +26,7 @@ from simharness.model.safe_repr import printable
 _SETTLE_MS: Final = 50
 """How long to wait for further changes: an editor writes a file in several steps."""
 
-_IDLE_MS: Final = 200
+_IDLE_MS: Final = 50
 """How long the watcher waits before it says that nothing has changed."""
 
 _SUFFIXES: Final = (".py", ".toml")
@@ -29,6 +35,8 @@ _OUTPUT_DIRECTORIES: Final = (".simharness", ".hypothesis", ".build", "build", "
 _SCRATCH: Final = ".simharness-watch-"
 """The name prefix of temporary output directories. They are ignored, because they can lie inside a watched directory."""
 
+
+_Wait = Callable[[], None]
 
 Verdicts = Mapping[str, str]
 """The outcome of each assertion, in declared order."""
@@ -47,37 +55,86 @@ def _is_source(path: str) -> bool:
 
 def add_options(parser: argparse.ArgumentParser) -> None:
     """Add the arguments of the command."""
-    parser.add_argument("target", metavar="TARGET", help="scenario file, or pytest id of a property")
+    parser.add_argument("target", metavar="TARGET", help="scenario file, folder of properties, or pytest id")
 
 
 def run(args: argparse.Namespace) -> int:
     """Run the target now and after every change, until Ctrl-C."""
     file = args.target.partition("::")[0]
-    if not Path(file).is_file():
-        rule = "watch a scenario file, or a property by its pytest id such as tests/test_store.py::Store"
+    if not (file and Path(file).exists()):
+        rule = "watch a scenario file, a folder, or a property by its pytest id such as tests/test_store.py::Store"
         raise InputError(file=args.target, field="TARGET", rule=rule)
-    run_target = _run_scenario if file.endswith(".toml") else _run_property
-    print_report = _print_json if args.json else _print_text
-    known: Verdicts | None = None
-    for changed in _changes(_watched_directories(file)):
-        if not args.json:
-            print(f"running      {printable(args.target)}", flush=True)
-        result = run_target(args.target)
-        if reader_is_gone():
-            break
-        if result.trouble and not result.verdicts:  # compare the next run with the last one that had verdicts
-            print_report(WatchReport(changed, result.verdicts, [], result.trouble))
-            continue
-        first = [f"{what}: {outcome}" for what, outcome in result.verdicts.items()]
-        new = first if known is None else changes(known, result.verdicts)
-        print_report(WatchReport(changed, result.verdicts, new, result.trouble))
-        if _ABORT not in result.verdicts:  # an aborted run has none either
-            known = result.verdicts
+    edits, reporter = _Edits(file), _Reporter(is_json=args.json)
+    for changed in edits:
+        with suppress(_EditedError):
+            reporter.begin(changed)
+            for name, run_it in _runs(args.target):
+                reporter.announce(name)
+                result = run_it(edits.check)
+                edits.check()
+                if reader_is_gone():
+                    return PASSED
+                reporter.report(name, result)
     return PASSED
 
 
-def _changes(directories: Sequence[Path]) -> Iterator[tuple[str, ...]]:
-    """Yield an empty tuple when the watcher has started, so that changes during the first run are seen; then yield each change."""
+def _runs(target: str) -> Iterator[tuple[str, Callable[[_Wait], "_RunResult"]]]:
+    """Yield the name and the function of each run that follows an edit."""
+    file, separator, names = target.partition("::")
+    if file.endswith(".toml"):
+        yield target, partial(_run_scenario, target)
+        return
+    from simharness.search.known_failures import saved_scenarios  # noqa: PLC0415  # needs Hypothesis, an extra
+
+    path, counts = Path(file).resolve(), Counter[str]()
+    for root in (path, *path.parents):  # one of them is the root directory of pytest
+        for test_id, text in saved_scenarios(root):
+            if f"{root}/{test_id}::".startswith(tuple(f"{path}{separator}{names}{end}" for end in ("/", "::", "["))):
+                counts[test_id] += 1
+                yield f"saved failure {counts[test_id]} of {test_id}", partial(_run_saved, text)
+    yield target, partial(_run_property, target)
+
+
+class _EditedError(Exception):
+    """The code has changed since the current run began."""
+
+
+class _Edits:
+    """Yields an empty tuple for the first run, and then the names of the files of each edit."""
+
+    def __init__(self, file: str) -> None:
+        self._target, self._changes = Path(file).resolve(), _changes(_watched_directories(file))
+        self._pending: set[Path] = set()
+
+    def __iter__(self) -> Iterator[tuple[str, ...]]:
+        # The watcher has started by its first result, so it sees an edit during the first run.
+        for number, paths in enumerate(self._changes):
+            changed, self._pending = sorted({*self._pending, *paths}), set()
+            for path in changed:
+                _remove_bytecode(path)
+            if changed or not number:
+                yield tuple(map(_short_path, changed))
+
+    def check(self) -> None:
+        """Wait briefly for an edit. Other TOML files than the target cancel no run, because that run may have written them.
+
+        Raises:
+            _EditedError: If Python code or the target has changed.
+        """
+        paths = next(self._changes, ())
+        self._pending.update(paths)
+        if any(path.suffix == ".py" or path == self._target for path in paths):
+            raise _EditedError
+
+
+def _remove_bytecode(source: Path) -> None:
+    """Remove the caches of Python and pytest. They miss an edit that keeps the size and comes within the same second."""
+    for cached in sorted(Path(cache_from_source(str(source))).parent.glob(f"{glob.escape(source.stem)}.*.pyc")):
+        cached.unlink(missing_ok=True)
+
+
+def _changes(directories: Sequence[Path]) -> Iterator[tuple[Path, ...]]:
+    """Yield the source files that have changed, or an empty tuple after a short wait."""
     try:
         from watchfiles import DefaultFilter, watch  # noqa: PLC0415  # an extra
     except ImportError:
@@ -86,19 +143,16 @@ def _changes(directories: Sequence[Path]) -> Iterator[tuple[str, ...]]:
             "(in a clone: pip install -e '.[watch]')"
         ) from None
     is_kept = DefaultFilter(ignore_dirs=(*DefaultFilter.ignore_dirs, *_OUTPUT_DIRECTORIES))
-    begun = False
     watcher = watch(
         *directories,
-        watch_filter=lambda change, path: _is_source(path) and is_kept(change, path),
+        watch_filter=None,  # with a filter, it would not yield while a run keeps writing other files
         debounce=_SETTLE_MS,
         step=_SETTLE_MS,
         rust_timeout=_IDLE_MS,
         yield_on_timeout=True,
     )
     for changed in watcher:
-        if changed or not begun:
-            yield tuple(sorted({_short_path(Path(path)) for _, path in changed}))
-        begun = True
+        yield tuple(sorted({Path(path) for change, path in changed if _is_source(path) and is_kept(change, path)}))
 
 
 def _short_path(path: Path) -> str:
@@ -122,11 +176,38 @@ class WatchReport(NamedTuple):
     verdicts: Verdicts
     new: list[str]
     trouble: str
+    target: str
+    """The target of the command, or the name of one of its saved failures."""
+
+
+class _Reporter:
+    """Prints each result, compared with the previous one of the same name."""
+
+    def __init__(self, *, is_json: bool) -> None:
+        self._is_json = is_json
+        self._changed: tuple[str, ...] = ()
+        self._known: dict[str, Verdicts] = {}
+
+    def begin(self, changed: tuple[str, ...]) -> None:
+        self._changed = changed
+        if changed and not self._is_json:
+            print(f"changed      {', '.join(changed)}")
+
+    def announce(self, name: str) -> None:
+        if not self._is_json:
+            print(f"running      {printable(name)}", flush=True)
+
+    def report(self, name: str, result: _RunResult) -> None:
+        new = [f"{what}: {outcome}" for what, outcome in result.verdicts.items()]
+        if result.verdicts or not result.trouble:  # compare the next run with the last one that had verdicts
+            new = changes(self._known[name], result.verdicts) if name in self._known else new
+            if _ABORT not in result.verdicts:  # an aborted run has none either
+                self._known[name] = result.verdicts
+        print_report = _print_json if self._is_json else _print_text
+        print_report(WatchReport(self._changed, result.verdicts, new, result.trouble, name))
 
 
 def _print_text(report: WatchReport) -> None:
-    if report.changed:
-        print(f"changed      {', '.join(report.changed)}")
     for line in report.new or (() if report.trouble else ("no verdict changed",)):
         print(f"  {line}")
     if report.verdicts:
@@ -142,17 +223,28 @@ def _print_json(report: WatchReport) -> None:
 
 def _watched_directories(file: str) -> tuple[Path, ...]:
     """Return the watched directories: the working directory, that of the target, and that of the package. None contains another."""
-    directories = {Path.cwd(), Path(file).resolve().parent, Path(__file__).resolve().parents[1]}
+    target = Path(file).resolve()
+    directories = {Path.cwd(), target if target.is_dir() else target.parent, Path(__file__).resolve().parents[1]}
     return tuple(
         sorted(directory for directory in directories if not any(other in directory.parents for other in directories))
     )
 
 
-def _run_scenario(target: str) -> _RunResult:
+def _run_saved(text: str, wait: _Wait) -> _RunResult:
+    """Run the scenario of a known failure as it was saved. Only pytest adapts it to an edited test, or forgets it."""
+    with TemporaryDirectory(prefix=_SCRATCH) as scratch:
+        file = Path(scratch, "scenario.toml")
+        file.write_text(text, "utf-8")
+        return _run_scenario(str(file), wait)
+
+
+def _run_scenario(target: str, wait: _Wait) -> _RunResult:
     """Run a scenario; return its verdicts, or the reason why it did not run. For an abort, return the text of `run` too."""
     with TemporaryDirectory(prefix=_SCRATCH) as scratch:
         bundle = str(Path(scratch, "bundle"))
-        child = run_module("simharness", "run", target, "--json", "--out", bundle, scratch=scratch)
+        child = run_module(
+            "simharness", "run", target, "--json", "--no-page", "--out", bundle, scratch=scratch, wait=wait
+        )
     try:
         report = canonical_json.parse(child.stdout)
     except ValueError:
@@ -160,17 +252,21 @@ def _run_scenario(target: str) -> _RunResult:
     if "runs" not in report:
         return _RunResult({}, child.stderr.decode(errors="replace").strip())
     run = report["runs"][0]
-    return _RunResult(verdicts_of_run(run), child.stderr.decode(errors="replace").strip() if "error" in run else "")
+    errors = [child.stderr.decode(errors="replace").strip()] if "error" in run else []
+    return _RunResult(verdicts_of_run(run), "\n".join([*run.get("warnings", ()), *errors]))
 
 
-def _run_property(target: str) -> _RunResult:
+def _run_property(target: str, wait: _Wait) -> _RunResult:
     """Run a property. Its verdict is the exit code of pytest, whose text is shown unless that is 0.
 
     The run uses the usual output directory, so that it shares known failures with other sessions.
     """
     before = _row_files()
+    options = ["-q", "--tb=short", "-p", "no:cacheprovider"]
+    if Path(target).is_dir():  # one bug may fail every property, and the report comes only at the end
+        options.append("-x")
     with TemporaryDirectory(prefix=_SCRATCH) as scratch:
-        child = run_module("pytest", target, "-q", "--tb=short", "-p", "no:cacheprovider", scratch=scratch)
+        child = run_module("pytest", target, *options, scratch=scratch, wait=wait)
     files = [file for file, version in _row_files().items() if before.get(file) != version]
     rows = [canonical_json.parse(line) for file in files for line in file.read_bytes().splitlines()]
     text = (child.stdout + child.stderr).decode(errors="replace").strip()

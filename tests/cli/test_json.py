@@ -137,4 +137,4 @@ def test_supervisor(simharness: Terminal) -> None:
 def test_bugs_and_watch() -> None:
     """A planted bug and a turn of the watch loop, without a search and without watching."""
     assert [*BugRow.__struct_fields__] == [*documented("bugs")[0]]
-    assert [*WatchReport((), {}, [], "")._asdict()] == [*documented("watch")]
+    assert [*WatchReport((), {}, [], "", "")._asdict()] == [*documented("watch")]

@@ -49,7 +49,7 @@ def test_verdicts_of_reports() -> None:
     assert verdicts_of_property(rows) == {"x": "Inconclusive"}
 
 
-@pytest.mark.parametrize("target", ["missing.toml", "missing.py::TestX", "."])
+@pytest.mark.parametrize("target", ["missing.toml", "missing.py::TestX", "::TestX"])
 def test_bad_target(target: str, capsys: pytest.CaptureFixture[str]) -> None:
     """Neither a file nor in one: refused before anything is run."""
     assert main(["watch", target]) == 2
@@ -143,4 +143,8 @@ def test_a_property_runs_again_on_the_edited_code(project: Path, watching) -> No
     node = project / "simharness" / "systems" / "swim" / "node.py"
     edit(node, "self._probe.excuse_pause(self._tick)", "pass")
     assert watcher.turn()["new"] == [f"{check}: Pass -> Fail", "pytest: Pass -> Fail"]
+    node.write_text(ROOT.joinpath(node.relative_to(project)).read_text())
+    saved = watcher.turn()
+    assert saved["target"] == "saved failure 1 of test_pause.py::PauseExcused::runTest"
+    assert saved["verdicts"] == {f"a0 {check}()": "Pass"}
     assert watcher.end() == (130, b"interrupted\n")

@@ -1,5 +1,8 @@
 """What one turn of `watch` says: that it has begun, and all that `run` would say of an abort."""
 
+import os
+import py_compile
+from collections.abc import Iterator
 from pathlib import Path
 
 import orjson
@@ -73,3 +76,40 @@ def test_a_turn_that_goes_well(simharness: Terminal) -> None:
     """Verdicts, and no trouble."""
     turn = orjson.loads(simharness("watch", simharness.write("y.toml", HOLDS), "--json").out)
     assert (list(turn["verdicts"].values()), turn["trouble"]) == (["Pass"], "")
+
+
+@pytest.mark.slow
+def test_an_edit_cancels_the_run(simharness: Terminal, one_turn: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The old process ends without a report. The new one ignores bytecode that looks current."""
+    source, pid = one_turn / "boom.py", one_turn / "pid"
+    hangs = "import os, signal; os.symlink(str(os.getpid()), 'pid'); signal.pause()"
+    source.write_text(hangs.ljust(len(_BOOM)))
+    os.utime(source, (1, 1))
+    py_compile.compile(str(source))
+
+    def edits(_: object) -> Iterator[tuple[Path, ...]]:
+        while not pid.is_symlink():
+            yield ()
+        source.write_text(_BOOM)
+        os.utime(source, (1, 1))
+        yield from [(source,), ()]
+
+    monkeypatch.setattr(watch_command, "_changes", edits)
+    simharness.write("x.toml", '[[peers]]\nid = "c"\nkind = "boom"\ninitial_state = "ready"\n')
+    turn = orjson.loads(simharness("watch", "x.toml", "--json").out)
+    assert turn["changed"] == ["boom.py"]
+    assert "the third wheel" in turn["trouble"]
+    with pytest.raises(ProcessLookupError):
+        os.kill(int(pid.readlink().name), 0)
+
+
+def test_only_the_saved_failures_of_the_target_run(tmp_path: Path) -> None:
+    """A longer name is another test, and a failure under `--bug` belongs to another session."""
+    ids = ("p/t.py::A::runTest", "p/t.py::AB::runTest", "pq/t.py::A::runTest")
+    records = [{"seed": 1, "profile": "dev", "scenario": "x", "test_id": test_id} for test_id in ids]
+    known = tmp_path / ".simharness" / "known"
+    known.mkdir(parents=True)
+    known.joinpath("a.json").write_bytes(orjson.dumps([*records, {**records[0], "needs_options": True}]))
+    for target, count in (("p/t.py::A", 1), ("p/t.py", 2), ("p", 2), (".", 3)):
+        names = [name for name, _ in watch_command._runs(f"{tmp_path}/{target}")]
+        assert names == [*[f"saved failure 1 of {test_id}" for test_id in ids[:count]], f"{tmp_path}/{target}"]
