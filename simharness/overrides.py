@@ -51,6 +51,10 @@ class Overrides(NamedTuple):
         """Return the command-line options that give the same overrides."""
         return [f"{option_flag}={text}" for text in self.options] + [f"--bug={name}" for name in self.bugs]
 
+    def warnings(self) -> list[str]:
+        """Return a line for each option that weakens verdicts."""
+        return _warnings((option, value) for group in self.settings for _, option, value in group)
+
     def reconfigure(self, kind: str, config: Mapping[str, Any]) -> Mapping[str, Any]:
         """Return a peer's `kind_config` with the values in it. The kind's validation reports malformed tables."""
         for group in self.settings:
@@ -102,6 +106,26 @@ def bugs_switched_on(scenario: Scenario) -> tuple[str, ...]:
     return tuple(
         sorted({name for peer in scenario.peers for name in _values(options[peer.kind], peer.kind, peer.kind_config)})
     )
+
+
+def option_warnings(scenario: Scenario) -> list[str]:
+    """Return a line for each option that weakens the verdicts of a scenario, such as `rules switched off: A, B`."""
+    owners = {kind: system_with("kinds", kind) for kind in dict.fromkeys([peer.kind for peer in scenario.peers])}
+    return _warnings(
+        (option, value)
+        for peer in scenario.peers
+        if (system := owners[peer.kind]) is not None
+        for option in system.options.values()
+        for value in _values(option, peer.kind, peer.kind_config)
+    )
+
+
+def _warnings(settings: Iterable[tuple[Option, object]]) -> list[str]:
+    values: dict[str, set[str]] = {}
+    for option, value in settings:
+        if option.warning:
+            values.setdefault(option.warning, set()).add(str(value))
+    return [f"{warning}: {', '.join(sorted(names))}" for warning, names in values.items()]
 
 
 def without_bugs(kind: str, config: Mapping[str, Any]) -> Mapping[str, Any]:

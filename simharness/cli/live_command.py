@@ -15,7 +15,7 @@ from simharness.model.errors import EngineAbort
 from simharness.model.safe_repr import printable
 from simharness.model.scenario import Scenario
 from simharness.model.units import NS_PER_MS, NS_PER_S
-from simharness.overrides import Overrides, bugs_switched_on
+from simharness.overrides import Overrides, bugs_switched_on, option_warnings
 from simharness.registry import Kinds
 from simharness.scenario.loader import load
 
@@ -47,7 +47,7 @@ def run(args: argparse.Namespace) -> int:
     out = Path(args.out) if args.out is not None else _RUNS.joinpath(default_name(args.file))
     check_run(loaded, out, args.address, file=file)
     if not args.json:
-        formatting.print_bugs(bugs)
+        formatting.print_bugs(bugs, option_warnings(scenario))
         processes = formatting.count(len(scenario.peers) + len(scenario.relays), "process", "processes")
         head = f"{file}  seed {scenario.seed}  {formatting.exact_seconds(scenario.duration_ns)} real  {processes}"
         print(f"scenario     {head}", flush=True)

@@ -12,7 +12,7 @@ from simharness.cli.exit_codes import FAILED, PASSED
 from simharness.model.errors import InputError
 from simharness.model.execution import UNLIMITED
 from simharness.model.program_events import PROGRAM_STARTED
-from simharness.overrides import bugs_switched_on
+from simharness.overrides import bugs_switched_on, option_warnings
 from simharness.registry import Kinds
 from simharness.run import run_to_bundle
 from simharness.scenario.loader import load
@@ -36,7 +36,7 @@ def run(args: argparse.Namespace) -> int:
     kinds = Kinds()
     loaded = load(original.root.joinpath("scenario.toml"), kinds)
     if not args.json:
-        formatting.print_bugs(bugs_switched_on(loaded.scenario))
+        formatting.print_bugs(bugs_switched_on(loaded.scenario), option_warnings(loaded.scenario))
     formatting.print_env_file_notes(loaded.scenario, is_json=args.json)
     with tempfile.TemporaryDirectory(prefix="simharness-replay-") as scratch:
         result = run_to_bundle(loaded, Path(scratch, "bundle"), kinds, drive=progress.finish, limits=UNLIMITED)

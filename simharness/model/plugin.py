@@ -35,6 +35,7 @@ class Option(NamedTuple):
             The kind must keep the field in the resolved `kind_config`, because that shows that the option was applied.
         choices: The valid values, or `module:attribute` of an iterable of them.
         is_list: Whether the field is a list. Then a value is appended, and the option may be repeated.
+        warning: For an option that weakens a verdict. Reports show it with the values, also if a scenario file sets the field.
 
     Example:
         >>> sync = sim.extension.Option({"kv": "sync"}, choices=("always", "never"))
@@ -44,6 +45,7 @@ class Option(NamedTuple):
     fields: Mapping[str, str]
     choices: tuple[str, ...] | str
     is_list: bool = False
+    warning: str = ""
 
 
 class Plugin(NamedTuple):

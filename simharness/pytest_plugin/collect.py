@@ -9,6 +9,7 @@ import pytest
 from simharness.model.errors import RefusedError, UnavailableError
 from simharness.model.safe_repr import printable
 from simharness.model.source_watch import watching_sources
+from simharness.overrides import option_warnings
 from simharness.processes.host.env_files import env_file_notes
 from simharness.properties.machine import SimulationMachine
 from simharness.pytest_plugin.reports import Reports
@@ -58,7 +59,8 @@ class ScenarioItem(pytest.Item):
             raise UnavailableError(reason)
         now = session_options.current()
         loaded = load(self.path, now.kinds, reconfigure=with_session_options)
-        for note in env_file_notes(loaded.scenario):
+        by_file = [line for line in option_warnings(loaded.scenario) if line not in now.options.overrides.warnings()]
+        for note in (*env_file_notes(loaded.scenario), *by_file):
             self.warn(pytest.PytestWarning(note))
         result = judge_example(
             run_example(loaded.scenario, now.kinds), now.kinds, twice=now.options.twice, test_id=self.nodeid

@@ -18,7 +18,7 @@ from simharness.model.execution import BUDGET_RULES, DEFAULT_LIMITS
 from simharness.model.mutations import kind_of
 from simharness.model.scenario import Scenario, may_have_secrets, mutation_counts
 from simharness.model.snapshots import using_snapshots
-from simharness.overrides import Overrides
+from simharness.overrides import Overrides, option_warnings
 from simharness.properties.machine import property_named
 from simharness.properties.seeded_examples import SEPARATOR, DrawnExample, examples_of
 from simharness.registry import KINDS
@@ -188,7 +188,7 @@ class FileTarget(ExampleTarget):
 
     def __init__(self, name: str, overrides: Overrides, scenario: Scenario) -> None:
         super().__init__(name, overrides)
-        self._scenario = scenario
+        self._scenario, self.warnings = scenario, option_warnings(scenario)
 
     def draw(self, seed: int, case: Case) -> DrawnExample:
         """Return the file's scenario with another seed."""

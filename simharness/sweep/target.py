@@ -119,6 +119,8 @@ class SweepTarget:
         self, name: str, overrides: Overrides = _NO_OVERRIDES, chosen: Mapping[str, Sequence[str]] = _NO_OPTIONS
     ) -> None:
         self.name, self.overrides = name, overrides
+        self.warnings = overrides.warnings()
+        """A line for each option that weakens the verdicts."""
         self.settings = {option: chosen.get(option, values)[0] for option, values in self.options.items()}
         """The value of each of `options`."""
         selected = [

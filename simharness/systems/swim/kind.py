@@ -73,6 +73,8 @@ class SwimTable(msgspec.Struct):
     """`true` enables it with all defaults."""
     check_model: bool = False
     """Run the model of the protocol beside the node. It records the first broken rule for `swim_rules_hold`."""
+    rules_off: list[str] = []
+    """The rules of the model that the node may break, or `ALL`."""
 
 
 class SwimKind(Kind):
@@ -148,7 +150,7 @@ def _with_defaults(config: Mapping[str, Any], tick_ns: int) -> dict[str, Any]:
     table["bugs"] = [bug.value for bug in Bug if bug in profile.bugs or bug in config["bugs"]]
     if table["lifeguard"] is True:
         table["lifeguard"] = msgspec.to_builtins(Lifeguard())
-    for field in ("metadata", "lifeguard", "check_model"):
+    for field in ("metadata", "lifeguard", "check_model", "rules_off"):
         if not table.get(field):
             table.pop(field, None)
     return {field: table[field] for field in SwimTable.__struct_fields__ if field in table}
@@ -171,6 +173,11 @@ def _duration_errors(table: Mapping[str, Any], written: Mapping[str, Any], tick_
 
 def _list_errors(config: Mapping[str, Any], facts: PeerFacts) -> Iterator[tuple[str, str]]:
     yield from facts.undeclared_peers(config, "seeds")
+    for index, name in enumerate(config.get("rules_off", ())):
+        from simharness.systems.swim.model.lockstep import RULES_OFF_CHOICES  # noqa: PLC0415  # slow to import
+
+        if name not in RULES_OFF_CHOICES:
+            yield f"rules_off[{index}]", f"unknown rule {name!r}; choose from {', '.join(RULES_OFF_CHOICES)}"
     for field in ("seeds", "names", "bugs"):
         first_index: dict[str, int] = {}
         for index, item in enumerate(config[field]):

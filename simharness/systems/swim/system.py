@@ -61,6 +61,12 @@ SYSTEM: Final = Plugin(
     options={
         "bug": Option({"swim": "bugs", "stage": "node.bugs"}, "simharness.systems.swim.config:Bug", is_list=True),
         "profile": Option({"swim": "profile", "stage": "node.profile"}, "simharness.systems.swim.config:PROFILES"),
+        "rule_off": Option(
+            {"swim": "rules_off", "stage": "node.rules_off"},
+            "simharness.systems.swim.model.lockstep:RULES_OFF_CHOICES",
+            is_list=True,
+            warning="rules switched off",
+        ),
     },
     commands={
         "swim": Subcommand(

@@ -47,12 +47,18 @@ class _SwimRulesHoldChecker(Checker):
 
 
 def _explain(host: str | None, event: Payload) -> str:
+    from simharness.systems.swim.model.lockstep import RULES  # noqa: PLC0415  # slow to import
+
     lines = [
         f"{host} broke the rule {event['rule']}",
         f"rule:     {event['sentence']}",
         f"expected: {event['expected']}",
         f"seen:     {event['seen']}",
+        f"source:   {RULES[event['rule']].location}",
+        f"to allow: pytest --sim-option=swim.rule_off={event['rule']}",
     ]
+    if "after" in event:
+        lines.append(f"note:     {host} first broke {event['after']}, which is off. This may be a consequence")
     for step in event["steps"]:
         first, *rest = step["lines"]
         lines += [f"at {step['at_ns'] // NS_PER_MS} ms, {host} {first}", *[f"    {line}" for line in rest]]

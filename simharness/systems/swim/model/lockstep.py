@@ -1,6 +1,10 @@
-"""Runs all groups of rules beside one process of a node, until the first rule is broken (ruling S27)."""
+"""Runs all groups of rules beside one process of a node, until the first rule is broken (ruling S27).
 
-from collections.abc import Iterable, Iterator
+A rule that is switched off still raises `Broken`. That ends the current step for its group, and the model goes on. The group may
+now disagree with the node and blame another rule, so that report names both. Dropping the group would switch all its rules off.
+"""
+
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from typing import Any, Final
 
 from simharness.systems.swim.diagnostics import DiagnosticEvent, GossipReceived
@@ -35,13 +39,18 @@ GROUPS: Final[tuple[type[Rules], ...]] = (
 )
 """Each step goes to the groups in this order. The membership is first, because the others take its transitions as given."""
 
+RULES: Final[Mapping[str, Rule]] = {rule.name: rule for group in Rule.__subclasses__() for rule in group}
+_ALL: Final = "ALL"
+RULES_OFF_CHOICES: Final = (*sorted(RULES), _ALL)
+
 
 class Model:
     """The model of one process."""
 
-    def __init__(self, start: Start) -> None:
-        self._start = start
-        self._groups = [group(start) for group in GROUPS]
+    def __init__(self, start: Start, rules_off: Collection[str] = ()) -> None:
+        self._start, self._rules_off = start, rules_off
+        self._ignored: Rule | None = None  # the first broken rule that is switched off
+        self._groups = [] if _ALL in rules_off else [group(start) for group in GROUPS]
         self._tick = 0
         self._ticked_ns: int | None = None
         self.broken: dict[str, Any] | None = None
@@ -68,7 +77,7 @@ class Model:
         step = Step(now_ns, self._tick, given, tuple(sent), tuple(events))
         try:
             for group in self._groups:
-                group.step(step)
+                self._check(group, step)
         except Broken as broken:
             named = (*broken.earlier, step)
             steps = [one for place, one in enumerate(named) if all(one is not other for other in named[:place])]
@@ -80,6 +89,22 @@ class Model:
                 "seen": broken.seen,
                 "steps": [{"at_ns": step.now_ns, "lines": list(self._lines(step))} for step in in_order],
             }
+            if self._ignored is not None:
+                self.broken["after"] = self._ignored.name
+
+    def _check(self, group: Rules, step: Step) -> None:
+        try:
+            group.step(step)
+        except Broken as broken:
+            if broken.rule.name not in self._rules_off:
+                raise
+            self._ignored = self._ignored or broken.rule
+        except Exception as error:
+            if self._ignored is None:
+                raise
+            raise RuntimeError(
+                f"the model cannot follow a node that breaks {self._ignored.name}; use swim.rule_off={_ALL}"
+            ) from error
 
     def _lines(self, step: Step) -> Iterator[str]:
         directory = self._start.directory

@@ -1,7 +1,9 @@
 """A rule, a group of rules, and the error for a rule that is broken."""
 
+import inspect
 from collections.abc import Iterable
 from enum import Enum
+from functools import cached_property
 
 from simharness.systems.swim.model.describe import describe
 from simharness.systems.swim.model.steps import Start, Step
@@ -9,6 +11,17 @@ from simharness.systems.swim.model.steps import Start, Step
 
 class Rule(Enum):
     """Each group has one subclass. The name of a member is that of the rule, and its value is the rule in one sentence."""
+
+    @cached_property
+    def location(self) -> str:
+        """The `file:line` that states the rule. The path begins at the package, so a report is the same on every machine."""
+        file = f"{type(self).__module__.replace('.', '/')}.py"
+        try:
+            lines, first = inspect.getsourcelines(type(self))
+        except (OSError, SyntaxError):  # the source is not installed, or is being edited
+            return file
+        numbers = [number for number, line in enumerate(lines, first) if line.split()[:2] == [self.name, "="]]
+        return f"{file}:{min(numbers, default=first)}"
 
 
 class Broken(Exception):  # noqa: N818  # it reads as a verdict: `raise Broken(...)`
