@@ -230,8 +230,17 @@ class SwimHost:
         if config.get("check_model"):
             others = tuple([member for member in members if member[0] != own])
             self._model = Model(
-                Start(own, settings, others, tuple(seeds), incarnation, bool(instance), directory, self.node.resolve),
-                config.get("rules_off", ()),
+                Start(
+                    own,
+                    settings,
+                    others,
+                    tuple(seeds),
+                    incarnation,
+                    bool(instance),
+                    directory,
+                    self.node.resolve,
+                    rules_off=config.get("rules_off", ()),
+                )
             )
 
     def tick(self, now_ns: int) -> Sequence[Action]:

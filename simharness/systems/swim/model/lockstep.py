@@ -4,7 +4,7 @@ A rule that is switched off still raises `Broken`. That ends the current step fo
 now disagree with the node and blame another rule, so that report names both. Dropping the group would switch all its rules off.
 """
 
-from collections.abc import Collection, Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from typing import Any, Final
 
 from simharness.systems.swim.diagnostics import DiagnosticEvent, GossipReceived
@@ -47,10 +47,10 @@ RULES_OFF_CHOICES: Final = (*sorted(RULES), _ALL)
 class Model:
     """The model of one process."""
 
-    def __init__(self, start: Start, rules_off: Collection[str] = ()) -> None:
-        self._start, self._rules_off = start, rules_off
+    def __init__(self, start: Start) -> None:
+        self._start = start
         self._ignored: Rule | None = None  # the first broken rule that is switched off
-        self._groups = [] if _ALL in rules_off else [group(start) for group in GROUPS]
+        self._groups = [] if _ALL in start.rules_off else [group(start) for group in GROUPS]
         self._tick = 0
         self._ticked_ns: int | None = None
         self.broken: dict[str, Any] | None = None
@@ -96,7 +96,7 @@ class Model:
         try:
             group.step(step)
         except Broken as broken:
-            if broken.rule.name not in self._rules_off:
+            if broken.rule.name not in self._start.rules_off:
                 raise
             self._ignored = self._ignored or broken.rule
         except Exception as error:

@@ -1,6 +1,6 @@
 """What the model sees of one process of a node: how it starts, and each input with what the node then did."""
 
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from typing import NamedTuple
 
 import msgspec
@@ -26,6 +26,8 @@ class Start(NamedTuple):
     """`directory.name(node)` is the host name, for the text of a broken rule."""
     resolve: Callable[[str], NodeId | None]
     """Asks the node for the address of a name, as an application does. It changes nothing."""
+    rules_off: Collection[str] = ()
+    """The names of the rules that the node may break."""
 
 
 class Tick(msgspec.Struct, frozen=True):
