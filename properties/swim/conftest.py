@@ -6,7 +6,7 @@ from typing import Final
 import pytest
 
 _ORDER: Final = (
-    "ClusterOperation",
+    *("ClusterOperation", "LargeClusterOperation"),
     *("JoinCost", "SlowNetwork", "ReturningPeer", "SlowHost", "MessageSize", "SmallRelayQueue"),
     *(
         "HealthyCluster",

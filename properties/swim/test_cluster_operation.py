@@ -103,6 +103,27 @@ _TEXTS: Final = st.sampled_from(("one", "two", None, "long".ljust(250, "x")))
 _PAUSE_MS: Final = st.sampled_from((100, 20, 40, 300, 700))
 """The time after an operation. After a short one, the next operation overtakes its gossip."""
 
+_SETTINGS: Final = {
+    "peers": (4, 3, 5, 6),
+    "latency_ms": (10, 5, 20, 30),
+    "jitter_ms": (0, 0, 3),
+    "burst_ppm": (0, 100_000, 300_000),
+    "relayed": (0, 0, 0, 0, 1),
+    "joining": (0, 1),
+    "newcomers": (0, 1, 2),
+    "timeout_ms": (160, 200, 300),
+    "suspicion_ms": (800, 400, 1_600),
+    "lifeguard": (0, 1),
+    "confirmations": (2, 0, 1, 3),
+    "message_bytes": (MIN_MESSAGE_BYTES, 4_096, 1_500, 0),
+    "updates": (6, 1, 2, 20),
+    "fanout": (3, 1, 2),
+    "gossip_lambda": (3, 1, 2),
+    "incarnation": (0, 0, 50),
+    "names": (1, 0, 3, 10),
+    "text_bytes": (10, 100, 250),
+}
+
 
 class ClusterOperation(SwimProperty):
     """Whatever the operator does and whatever fails, each node keeps the rules of the protocol. Afterwards each view is true.
@@ -112,27 +133,7 @@ class ClusterOperation(SwimProperty):
     model of the protocol and the assertions below.
     """
 
-    scenarios = sim.space(
-        _cluster,
-        peers=(4, 3, 5, 6),
-        latency_ms=(10, 5, 20, 30),
-        jitter_ms=(0, 0, 3),
-        burst_ppm=(0, 100_000, 300_000),
-        relayed=(0, 0, 0, 0, 1),
-        joining=(0, 1),
-        newcomers=(0, 1, 2),
-        timeout_ms=(160, 200, 300),
-        suspicion_ms=(800, 400, 1_600),
-        lifeguard=(0, 1),
-        confirmations=(2, 0, 1, 3),
-        message_bytes=(MIN_MESSAGE_BYTES, 4_096, 1_500, 0),
-        updates=(6, 1, 2, 20),
-        fanout=(3, 1, 2),
-        gossip_lambda=(3, 1, 2),
-        incarnation=(0, 0, 50),
-        names=(1, 0, 3, 10),
-        text_bytes=(10, 100, 250),
-    )
+    scenarios = sim.space(_cluster, **_SETTINGS)
     faults = sim.faults(
         *(sim.PARTITION, sim.ONE_WAY_CUT, sim.HEAL, sim.LOSS_BURST, sim.LATENCY_SPIKE, sim.DUPLICATE_BURST),
         *(sim.MESSAGE_LOSS, sim.MESSAGE_DELAY, sim.PEER_KILL, sim.PEER_RESURRECT, sim.PEER_PAUSE, sim.PEER_SLOW),
@@ -223,3 +224,19 @@ class ClusterOperation(SwimProperty):
         orders = [order for order in self.run.mutations if isinstance(order, GiveCommand) and order.call == "register"]
         declared = [(peer.id, name) for peer in self.run.base.peers for name in peer.kind_config["names"][:1]]
         return [(order.peer, order.argument["name"]) for order in reversed(orders)] + declared
+
+
+class LargeClusterOperation(ClusterOperation):
+    """Each node keeps the rules of the protocol in a cluster whose member list needs three messages or more.
+
+    The runs are short and have no quiet phase, because a large cluster takes long to settle.
+    """
+
+    scenarios = sim.space(
+        _cluster, **{**_SETTINGS, "peers": (16, 20), "message_bytes": (MIN_MESSAGE_BYTES,), "joining": (1, 0)}
+    )
+    assertions = ()
+    max_duration_ms = 2_000
+    quiet_ms = 0
+    max_steps = 8
+    max_examples = 4

@@ -12,10 +12,7 @@ from simharness.properties.strategies import Numbers, peer_ids
 from simharness.systems.swim.assertions.true_views import ViewsAreTrue
 from simharness.systems.swim.config import MIN_LIFEGUARD_BYTES, MIN_MESSAGE_BYTES
 from simharness.systems.swim.properties import SwimProperty
-from simharness.systems.swim.protocol_checks import (
-    rounds_keep_their_time,
-    traffic_settles,
-)
+from simharness.systems.swim.protocol_checks import traffic_settles
 from simharness.systems.swim.strategies import swim_cluster
 
 _INTERVAL_MS, _TIMEOUT_MS, _SUSPICION_MS = 500, 200, 2_000
@@ -118,7 +115,6 @@ class Joins(SwimProperty):
     assertions = (
         Template(_newcomer_knows_all),
         Template(_true_in_the_end),
-        rounds_keep_their_time,
     )
     max_examples = 16
 

@@ -230,7 +230,18 @@ class SwimHost:
         if config.get("check_model"):
             others = tuple([member for member in members if member[0] != own])
             self._model = Model(
-                Start(own, settings, others, tuple(seeds), incarnation, bool(instance), directory, self.node.resolve)
+                Start(
+                    own,
+                    settings,
+                    others,
+                    tuple(seeds),
+                    incarnation,
+                    bool(instance),
+                    directory,
+                    self.node.resolve,
+                    self.node.entries,
+                    self.node.digest,
+                )
             )
 
     def tick(self, now_ns: int) -> Sequence[Action]:

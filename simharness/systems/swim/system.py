@@ -23,6 +23,7 @@ SYSTEM: Final = Plugin(
     properties={
         "asymmetric_loss": f"{LIBRARY}/swim/test_battery.py:AsymmetricLoss",
         "cluster_operation": f"{LIBRARY}/swim/test_cluster_operation.py:ClusterOperation",
+        "large_cluster_operation": f"{LIBRARY}/swim/test_cluster_operation.py:LargeClusterOperation",
         "confirmed_death": f"{LIBRARY}/swim/test_failure_detection.py:ConfirmedDeath",
         "joins": f"{LIBRARY}/swim/test_lifecycle.py:Joins",
         "names_by_gossip": f"{LIBRARY}/swim/test_lifecycle.py:NamesByGossip",

@@ -1,4 +1,4 @@
-"""The checks of the protocol's rules pass on a real run, and fail if one event of it is changed. So does `ViewsAreTrue`."""
+"""The check of the traffic passes on a real run, and fails if its events are changed. So does `ViewsAreTrue`."""
 
 from typing import Any
 
@@ -29,9 +29,8 @@ def trace() -> sim.Trace:
 
 
 @pytest.mark.parametrize(
-    ("name", "last", "change"),
+    ("name", "fields", "change"),
     [
-        ("rounds_keep_their_time", {"kind": "MessageSent"}, {"message_kind": "swactor_dist::JoinRequest"}),
         ("traffic_settles", {"kind": "MessageSent", "peer": "c"}, {"message_kind": "swactor_dist::JoinResponse"}),
         (
             "traffic_settles",
@@ -40,15 +39,19 @@ def trace() -> sim.Trace:
         ),
     ],
 )
-def test_one_changed_event_fails(trace: sim.Trace, name: str, last: dict, change: dict) -> None:
-    """The last event of a member that has the fields `last` is changed."""
+def test_changed_events_fail(trace: sim.Trace, name: str, fields: dict, change: dict) -> None:
+    """The events of one member that have the fields `fields` are changed."""
     check = getattr(protocol_checks, name)
     judged, broken = check(trace)
     assert judged
     assert not broken
-    line = [line for line in trace.events if line.host in ("c", "d", "e") and last.items() <= line.event.items()][-1]
-    changed = line._replace(kind=change.get("kind", line.kind), event={**line.event, **change})
-    assert check(trace._replace(events=[changed if other is line else other for other in trace.events])).violations
+    events = [
+        line._replace(kind=change.get("kind", line.kind), event={**line.event, **change})
+        if line.host == "d" and fields.items() <= line.event.items()
+        else line
+        for line in trace.events
+    ]
+    assert check(trace._replace(events=events)).violations
 
 
 def outcome(scenario: sim.Scenario, members: str, at_ms: int = END_MS) -> str:

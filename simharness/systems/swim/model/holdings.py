@@ -1,22 +1,45 @@
-"""The members, names and metadata that a node must hold, given its inputs so far."""
+"""The rules of the names and metadata that a node holds.
 
-from collections.abc import Iterable, Sequence
-from typing import Final
+The model reads the entries of the node after a step, and checks that the input allows each change. So the node chooses its
+timestamps and generations, how it breaks ties, and when it deletes an old tombstone.
+"""
 
-import orjson
+from collections.abc import Sequence
 
 from simharness.systems.swim.diagnostics import Transition
 from simharness.systems.swim.ids import NodeId
-from simharness.systems.swim.members import MemberState
-from simharness.systems.swim.messages import MetadataEntry, NameEntry, Record
-from simharness.systems.swim.model.steps import Start, Step
+from simharness.systems.swim.messages import JoinRequest, MetadataEntry, NameEntry
+from simharness.systems.swim.model.gossip import gossip_of
+from simharness.systems.swim.model.rules import Rule, Rules
+from simharness.systems.swim.model.steps import Start, Step, leaves
+from simharness.systems.swim.names import COLLECT_AFTER, rank
+from simharness.systems.swim.operations import Farewell, Register, SetMetadata, Unregister
 
 Entry = NameEntry | MetadataEntry
 Key = tuple[NodeId, str | None]
 """The owner of an entry, and the name. None stands for the metadata of the owner."""
 
-_TOMBSTONE_LIFE: Final = 3_600
-"""In logical time."""
+
+class HoldingRule(Rule):
+    """The rules of the entries that a node holds."""
+
+    LATEST_OWNER_HAS_THE_NAME = (
+        "A name resolves to its latest registration that is not withdrawn and whose owner is not Dead."
+    )
+    LATEST_NAME_ENTRY_WINS = (
+        "Of the entries of another node for a name, a node holds the one with the highest timestamp. "
+        "All nodes break ties alike."
+    )
+    LATEST_METADATA_WINS = "Of the metadata of another node, a node holds the first one of the highest generation."
+    ONLY_OLD_TOMBSTONES_ARE_DELETED = "A node deletes no entry but a tombstone that has reached the age for collection."
+    OWNER_WRITES_ITS_NAMES = (
+        "A node writes an entry, later than all that it has seen, exactly when it registers or withdraws a name, "
+        "or when an entry of its earlier process says something else."
+    )
+    OWNER_WRITES_ITS_METADATA = (
+        "A node publishes its metadata with a higher generation exactly when it is set, "
+        "or when metadata of its earlier process would win."
+    )
 
 
 def key_of(entry: Entry) -> Key:
@@ -24,147 +47,126 @@ def key_of(entry: Entry) -> Key:
     return entry.node, entry.name if isinstance(entry, NameEntry) else None
 
 
-def as_json(entry: Entry) -> bytes:
-    """Return an entry as it is on the wire. Size limits and the digest are defined on this text."""
-    node = list(entry.node)
-    if isinstance(entry, MetadataEntry):
-        texts = {"relay_url": entry.relay_url, "node_name": entry.node_name}
-        return orjson.dumps({"node_id": node, **texts, "generation": entry.generation})
-    counters = {"timestamp": entry.timestamp, "generation": entry.generation, "tombstone": entry.tombstone}
-    return orjson.dumps({"name": entry.name, "actor_addr": list(entry.actor_addr), "node_id": node, **counters})
+def _precedence(entry: Entry) -> tuple[object, ...]:
+    """The entry itself comes last, so that a node whose `rank` leaves a tie to the order of arrival breaks a rule."""
+    return (entry.timestamp, rank(entry), entry) if isinstance(entry, NameEntry) else (entry.generation,)
 
 
-def fitting(entries: Iterable[Entry], room: int | None) -> int:
-    """Return how many of the first entries fit into `room` bytes, each with a separator. None is no limit."""
-    count = used = 0
-    for entry in entries:
-        used += len(as_json(entry)) + 1
-        if room is not None and used > room:
-            break
-        count += 1
-    return count
-
-
-def _precedence(entry: NameEntry) -> tuple[int, int, NodeId, bool, NodeId]:
-    return entry.timestamp, entry.generation, entry.node, entry.tombstone, entry.actor_addr
-
-
-class Holdings:
-    """The state that the rules of names and of joins compare the messages of a node with."""
+class Holdings(Rules):
+    """What one process holds. Changes of the membership are taken as given, because other rules verify them."""
 
     def __init__(self, start: Start) -> None:
-        self._node = start.node
-        self._clock = 0
-        self._registered: list[str] = []
-        self.members = {node: Record(node, MemberState.ALIVE, incarnation) for node, incarnation in start.members}
-        self.entries: dict[Key, Entry] = {}
-        self.owed: dict[Key, int] = {}
-        """How many more probes must carry an entry, in the order in which the entries became news."""
-        self.causes: dict[Key, list[Step]] = {}
-        """For the report: the step that stored an entry, and the latest one that brought a different entry."""
-        self.unsettled: dict[str, None] = {}
-        """The names whose owner may have changed since the node was last asked."""
-        self.current: Step | None = None
-        """The step that is being followed."""
-        for name in start.config.names:
-            self.register(name)
-        if (start.config.relay_url, start.config.node_name) != (None, None):
-            self.publish(start.config.relay_url, start.config.node_name)
-
-    def follow(self, change: Transition) -> None:
-        """Take a change of the membership as given. Other rules verify it."""
-        self.members[change.peer] = Record(change.peer, MemberState[change.after.upper()], change.incarnation)
-        if "Dead" in (change.before, change.after):
-            self.unsettled.update({entry.name: None for entry in self.names() if entry.node == change.peer})
-
-    def is_dead(self, node: NodeId) -> bool:
-        """Return whether the node holds another one Dead."""
-        return node in self.members and self.members[node].state is MemberState.DEAD
+        super().__init__(start)
+        self._registered = dict.fromkeys(start.config.names)
+        self._published = start.config.relay_url, start.config.node_name
+        self._old: list[NameEntry] = []
+        self.is_dead = {node: False for node, _ in start.members}
+        self.entries = {key_of(entry): entry for entry in start.entries()}
+        self._latest = max([entry.timestamp for entry in self._names()], default=0)
+        self.causes: dict[Key, Step] = {}
+        """The step that stored each entry."""
+        self.changed: list[Entry] = []
+        """The entries that the latest step stored."""
 
     def living(self) -> list[NodeId]:
-        """Return the other members that are not Dead, in the order of ids."""
-        return sorted([node for node, member in self.members.items() if member.state is not MemberState.DEAD])
+        """Return the other members that are not Dead."""
+        return [node for node, is_dead in self.is_dead.items() if not is_dead]
 
-    def names(self) -> list[NameEntry]:
-        """Return the registrations and the tombstones."""
+    def step(self, step: Step) -> None:
+        """Check how a step changes the entries, and the owners of names."""
+        gossip, written, self.changed = gossip_of(step.input), self._operate(step), []
+        if written or gossip.names or gossip.metadata or self._old or isinstance(step.input, JoinRequest):
+            self._read_entries(step, written, [*gossip.names, *gossip.metadata])
+        touched = [entry.name for entry in self.changed if isinstance(entry, NameEntry)]
+        for event in step.events:
+            if isinstance(event, Transition):
+                self.is_dead[event.peer] = event.after == "Dead"
+                touched += [entry.name for entry in self._names() if entry.node == event.peer]
+        for name in touched:
+            rivals = [entry for entry in self._names() if entry.name == name]
+            valid = [entry for entry in rivals if not entry.tombstone and not self.is_dead.get(entry.node)]
+            address, seen = max(valid, key=_precedence).actor_addr if valid else None, self.start.resolve(name)
+            if seen != address:
+                expected = f"{name} at {self.show(address or 'no node')}, of {self.show(rivals)}"
+                self.report(HoldingRule.LATEST_OWNER_HAS_THE_NAME, expected, self.show(seen or "no node"))
+
+    def _names(self) -> list[NameEntry]:
         return [entry for entry in self.entries.values() if isinstance(entry, NameEntry)]
 
-    def metadata(self) -> list[MetadataEntry]:
-        """Return the metadata of all nodes."""
-        return [entry for entry in self.entries.values() if isinstance(entry, MetadataEntry)]
+    def _operate(self, step: Step) -> list[Key]:
+        """Follow an operation, and return the keys that it writes."""
+        given, own = step.input, self.start.node
+        if isinstance(given, Register):
+            self._registered[given.name] = None
+            return [(own, given.name)]
+        if isinstance(given, SetMetadata):
+            self._published = given.relay_url, given.node_name
+            return [(own, None)]
+        if isinstance(given, Unregister) and given.name in self._registered:
+            del self._registered[given.name]
+            return [(own, given.name)]
+        if isinstance(given, Farewell) or leaves(self.start, step):
+            gone, self._registered = self._registered, {}
+            return [(own, name) for name in gone]
+        return []
 
-    def winner(self, name: str) -> NameEntry | None:
-        """Return the latest registration of a name that is not withdrawn, and whose owner is not Dead."""
-        rivals = [entry for entry in self.names() if entry.name == name and not entry.tombstone]
-        return max([entry for entry in rivals if not self.is_dead(entry.node)], key=_precedence, default=None)
+    def _read_entries(self, step: Step, written: list[Key], received: list[Entry]) -> None:
+        before, self.entries = self.entries, {key_of(entry): entry for entry in self.start.entries()}
+        self.changed = [entry for key, entry in self.entries.items() if entry != before.get(key)]
+        deleted = [key for key in before if key not in self.entries]
+        for key in dict.fromkeys([*written, *deleted, *map(key_of, [*received, *self.changed])]):
+            rivals = [entry for entry in (before.get(key), *received) if entry and key_of(entry) == key]
+            held, winner = self.entries.get(key), max(rivals, key=_precedence, default=None)
+            if key in deleted:
+                if winner not in self._old or key in written:
+                    self.report(
+                        HoldingRule.ONLY_OLD_TOMBSTONES_ARE_DELETED,
+                        self.show(winner),
+                        "no entry",
+                        [self.causes.get(key)],
+                    )
+            elif key == (self.start.node, None):
+                self._check_own_metadata(held, before.get(key), rivals, is_written=key in written)
+            elif key[0] == self.start.node:
+                self._check_own_name(key, winner, is_written=key in written)
+            elif held != winner:
+                rule = HoldingRule.LATEST_METADATA_WINS if key[1] is None else HoldingRule.LATEST_NAME_ENTRY_WINS
+                self.report(
+                    rule, self.show(winner or "no entry"), self.show(held or "no entry"), [self.causes.get(key)]
+                )
+        self.causes.update({key_of(entry): step for entry in self.changed})
+        names = self._names()
+        self._latest = max([self._latest, *[entry.timestamp for entry in names]])
+        # The clock of the node may be ahead of the latest timestamp, so half the age is enough.
+        self._old = [
+            entry for entry in names if entry.tombstone and self._latest - entry.timestamp >= COLLECT_AFTER // 2
+        ]
 
-    def register(self, name: str) -> None:
-        """Follow a registration by this process."""
-        if name not in self._registered:
-            self._registered.append(name)
-        self._write(name, self._node)
+    def _check_own_name(self, key: Key, winner: Entry | None, *, is_written: bool) -> None:
+        held, address = self.entries.get(key), self.start.node if key[1] in self._registered else None
 
-    def withdraw(self, names: Sequence[str] | None = None) -> list[NameEntry]:
-        """Follow the withdrawal of some names of this process, or of all. Return the tombstones."""
-        gone = [name for name in self._registered if names is None or name in names]
-        self._registered = [name for name in self._registered if name not in gone]
-        return [self._write(name, self._node) for name in gone]
+        def is_true(entry: NameEntry) -> bool:
+            return address == (None if entry.tombstone else entry.actor_addr)
 
-    def publish(self, relay_url: str | None, node_name: str | None, above: int = 0) -> None:
-        """Follow new metadata of this process."""
-        held = self.entries.get((self._node, None))
-        generation = max(above, held.generation if held else 0) + 1
-        self._store(MetadataEntry(self._node, relay_url, node_name, generation), news=True)
+        if is_written or (isinstance(winner, NameEntry) and not is_true(winner)):
+            latest = max(self._latest, winner.timestamp if isinstance(winner, NameEntry) else 0)
+            if not (isinstance(held, NameEntry) and is_true(held) and held.timestamp > latest):
+                expected = f"a {'registration' if address else 'tombstone'} of {key[1]} with a timestamp above {latest}"
+                self.report(HoldingRule.OWNER_WRITES_ITS_NAMES, expected, self.show(held or "no entry"))
+        elif held != winner:
+            self.report(
+                HoldingRule.OWNER_WRITES_ITS_NAMES, self.show(winner or "no entry"), self.show(held or "no entry")
+            )
 
-    def receive(self, entry: Entry, *, news: bool) -> None:
-        """Follow a received entry. With `news`, the node must pass it on if it wins."""
-        key = key_of(entry)
-        held = self.entries.get(key)
-        if entry == held:
-            return
-        if self.current is not None:
-            self.causes[key] = [*self.causes.get(key, [])[:1], self.current]
-        if isinstance(entry, NameEntry):
-            if not isinstance(held, NameEntry) or _precedence(entry) > _precedence(held):
-                self._accept(entry, news=news)
-            return
-        own = held if isinstance(held, MetadataEntry) else MetadataEntry(entry.node, None, None, 0)
-        if entry.node != self._node and entry.generation > own.generation:
-            self._store(entry, news=news)
-        elif entry.node == self._node and entry.generation >= own.generation:  # an earlier process wrote it
-            self.publish(own.relay_url, own.node_name, above=entry.generation)
-
-    def forget_old_tombstones(self) -> None:
-        """Drop the old tombstones that no probe must carry any more."""
-        for entry in self.names():
-            if entry.tombstone and key_of(entry) not in self.owed and self._clock - entry.timestamp > _TOMBSTONE_LIFE:
-                del self.entries[key_of(entry)]
-
-    def _accept(self, entry: NameEntry, *, news: bool) -> None:
-        self._clock = max(self._clock, entry.timestamp + 1)
-        self._store(entry, news=news)
-        if entry.node != self._node:
-            return
-        # An earlier process wrote the entry. It stays only if it says what this process would say.
-        if entry.name not in self._registered:
-            if not entry.tombstone:
-                self._write(entry.name, entry.actor_addr)
-        elif entry.tombstone or entry.actor_addr != self._node:
-            self._write(entry.name, self._node)
-
-    def _write(self, name: str, address: NodeId) -> NameEntry:
-        self._clock += 1
-        held = self.entries.get((self._node, name))
-        generation = held.generation + 1 if held else 1
-        entry = NameEntry(name, address, self._node, self._clock, generation, name not in self._registered)
-        self._store(entry, news=True)
-        return entry
-
-    def _store(self, entry: Entry, *, news: bool) -> None:
-        key = key_of(entry)
-        self.entries[key] = entry
-        self.causes[key] = [] if self.current is None else [self.current]
-        if isinstance(entry, NameEntry):
-            self.unsettled[entry.name] = None
-        if news:  # the bit length of n - 1 is ceil(log2 n), for a cluster of n
-            self.owed[key] = 3 * max(1, len(self.living()).bit_length())
+    def _check_own_metadata(
+        self, held: Entry | None, before: Entry | None, rivals: Sequence[Entry], *, is_written: bool
+    ) -> None:
+        latest = max([entry.generation for entry in rivals if entry != held], default=0)
+        is_true = isinstance(held, MetadataEntry) and (held.relay_url, held.node_name) == self._published
+        if held is None or not is_true or held.generation <= latest:
+            expected = f"{self._published} with a generation above {latest}"
+            self.report(HoldingRule.OWNER_WRITES_ITS_METADATA, expected, self.show(held or "no entry"))
+        elif (
+            held != before and not is_written and all(entry == before or entry.generation < latest for entry in rivals)
+        ):
+            self.report(HoldingRule.OWNER_WRITES_ITS_METADATA, "no new generation", self.show(held))

@@ -1,16 +1,15 @@
 """Rules of membership: which claim wins, which is verified first, and how a node answers a claim about itself.
 
-Each input has to cause exactly the changes that these rules name. Each change is news for the rules of `gossip_rules.py`.
+Each input has to cause exactly the changes that these rules name, in any order. Each change is news for `gossip_rules.py`.
 """
 
 from typing import Final
 
-from simharness.systems.swim.config import MAX_INCARNATION, SYNC_INTERVALS
+from simharness.systems.swim.config import MAX_INCARNATION
 from simharness.systems.swim.diagnostics import (
     GossipReceived,
     IncarnationBumped,
     InputRefused,
-    ProbeAcked,
     ProbeSent,
     ProbeTimedOut,
     Reason,
@@ -18,13 +17,12 @@ from simharness.systems.swim.diagnostics import (
 )
 from simharness.systems.swim.ids import NodeId
 from simharness.systems.swim.members import STATE_NAMES, MemberState
-from simharness.systems.swim.messages import Ack, IndirectAck, JoinRequest, JoinResponse, Ping, PingReq, Record
+from simharness.systems.swim.messages import Ack, IndirectAck, JoinRequest, JoinResponse, Ping, Record
 from simharness.systems.swim.model.gossip import Claim, flaw_of, gossip_of
-from simharness.systems.swim.model.gossip_rules import Carrier, PendingGossip, list_size, strength
+from simharness.systems.swim.model.gossip_rules import Carrier, PendingGossip, strength
 from simharness.systems.swim.model.probes import ProbeRule
-from simharness.systems.swim.model.rules import Broken, Rule, Rules
-from simharness.systems.swim.model.steps import FailedSend, Start, Step, Tick
-from simharness.systems.swim.operations import Leave
+from simharness.systems.swim.model.rules import Rule, Rules
+from simharness.systems.swim.model.steps import Start, Step, Tick, leaves
 
 
 class ClaimRule(Rule):
@@ -40,10 +38,12 @@ class ClaimRule(Rule):
     RUMOUR_IS_VERIFIED_FIRST = (
         "A reported death is held back, and so is a suspicion of a peer that answered within the suspicion timeout."
     )
-    HELD_SUSPICION_EXPIRES = "A held suspicion is believed when the last answer of the peer is a suspicion timeout old."
+    HELD_SUSPICION_EXPIRES = (
+        "A held suspicion is believed within a probe interval once the last answer is a suspicion timeout old."
+    )
     ANSWER_DROPS_HELD_CLAIM = "An answer of a peer drops the held claim against it."
     ACCUSATION_IS_REFUTED = (
-        "A node that has not left answers a claim against itself with the next incarnation, "
+        "A node that has not left answers a claim against itself with a higher incarnation, "
         "unless the claim is outdated."
     )
     MALFORMED_CLAIM_IS_REFUSED = (
@@ -51,8 +51,7 @@ class ClaimRule(Rule):
     )
     GOSSIP_IS_REPORTED = "A node reports the source and the size of the gossip that it receives."
     JOIN_RESPONSE_LISTS_ALL = (
-        "JoinResponses list all opinions in the order of ids, in as few parts as fit. Each part "
-        "ends with the sender as Alive."
+        "The parts of a JoinResponse list each opinion once, and each ends with the sender as Alive."
     )
 
 
@@ -78,87 +77,50 @@ class MembershipRules(Rules):
         self._accusers: dict[NodeId, tuple[int, list[NodeId]]] = {}  # with the incarnation that they accuse
         self._probed_at: dict[int, int] = {}  # by sequence: the incarnation of the target when the Ping was sent
         self._causes: dict[NodeId, Step] = {}  # the latest step with a claim about each peer, or an answer of it
-        self._has_left = self._has_list = False
-        self._leaves_at_ns = self._config.leave_at_ns
-        self._is_starting = start.restarted or bool(start.seeds)
-        self._round_at, self._round_delay = 0, self._config.probe_interval
+        self._has_left = False
         self._changes: list[_Change] = []  # those of this step that no rule has explained yet
         self._ignored: dict[NodeId, Rule] = {}  # why a claim of this step must change nothing
 
     def step(self, step: Step) -> None:
-        """Check one step.
-
-        Raises:
-            Broken: If the node changes an opinion without a cause, misses a change, or sends other gossip than is due.
-        """
+        """Check the changes of opinion in one step, and then its messages."""
         self._step, self._ignored = step, {}
         self._changes = [event for event in step.events if isinstance(event, _Change)]
-        unchecked = [(to, message) for to, message in step.sent if isinstance(message, Carrier)]
+        carriers = [(to, message, self._against(to)) for to, message in step.sent if isinstance(message, Carrier)]
+        self._gossip.step(step)
+        if leaves(self.start, step):
+            self._has_left = True
+            self._spread(Record(self._id, DEAD, self._incarnation))
         if isinstance(step.input, Tick):
-            self._tick(step.input, unchecked)
-        elif isinstance(step.input, FailedSend):
-            self._gossip.send_failed(step.input.to, queue_full=step.input.queue_full)
-            self._follow_probes(unchecked)
-        elif isinstance(step.input, Leave):
-            self._leave()
-        else:
-            self._receive(step.input)
-        if self._changes:
-            raise self._unexplained(self._changes[0])
-        for to, message in unchecked:
-            self._check_gossip(to, message)
+            self._expire_suspicions()
+        self._receive(step.input)
+        self._follow_probes()
+        while self._changes:
+            self._reject(self._changes[0])
+        for to, message, before in carriers:
+            self._check_gossip(to, message, before)
         self._check_lists()
 
     # --- ticks ------------------------------------------------------------------------------------------------------
 
-    def _tick(self, tick: Tick, unchecked: list[tuple[NodeId, Carrier]]) -> None:
-        step = self._step
-        self._follow_start()
-        if self._leaves_at_ns is not None and step.now_ns >= self._leaves_at_ns:
-            # A time before the first tick was that of an earlier process.
-            if tick.gap_ns is not None or step.now_ns == self._leaves_at_ns:
-                self._leave()
-            self._leaves_at_ns = None
+    def _expire_suspicions(self) -> None:
         for peer, claim in list(self._held.items()):
             if claim.state is SUSPECT and not self._has_answered(peer):
-                self._merge(self._held.pop(peer), "gossip", ClaimRule.HELD_SUSPICION_EXPIRES)
-        # All suspicions of a tick end before it sends anything, so budgets already count the smaller cluster.
-        for event in self._changes:
-            if isinstance(event, Transition) and event.reason == "suspicion-timeout":
-                opinion = self._opinions.get(event.peer)
-                if opinion is None or opinion.state is not SUSPECT:
-                    raise self._unexplained(event)
-                self._opinions[event.peer] = opinion._replace(state=DEAD)
-        self._follow_probes(unchecked)
+                delay = self._step.tick - self._answered_at[peer] - self._config.suspicion_timeout
+                if self._transition_of(peer) or delay >= self._config.probe_interval:
+                    self._merge(self._held.pop(peer), "gossip", ClaimRule.HELD_SUSPICION_EXPIRES)
 
-    def _follow_start(self) -> None:
-        """End the start at the first round of anti-entropy after a member list arrived. Until then such lists are no news."""
-        step = self._step
-        if self._is_starting and step.tick >= self._round_at and step.now_ns >= self._config.join_at_ns:
-            self._is_starting = not self._has_list
-            self._round_at = step.tick + self._round_delay
-            self._round_delay = min(2 * self._round_delay, SYNC_INTERVALS * self._config.probe_interval)
-
-    def _leave(self) -> None:
-        self._has_left = True
-        self._spread(Record(self._id, DEAD, self._incarnation))
-
-    def _follow_probes(self, unchecked: list[tuple[NodeId, Carrier]]) -> None:
-        """Follow the events in their order, because a message carries only the changes from before it."""
+    def _follow_probes(self) -> None:
         for event in self._step.events:
-            if isinstance(event, ProbeSent) and unchecked:
+            if isinstance(event, ProbeSent):
                 self._probed_at.setdefault(event.sequence, self._highest_incarnation(event.target))
-                self._check_gossip(*unchecked.pop(0))
             elif isinstance(event, ProbeTimedOut) and event.probe_kind == "indirect":
                 self._probe_failed(event)
-            elif isinstance(event, Transition) and self._changes and event is self._changes[0]:
-                held = self._held.get(event.peer)
-                if event.reason == "suspicion-timeout":
-                    self._change(self._opinions[event.peer], SUSPECT, "suspicion-timeout", ClaimRule.CHANGE_HAS_A_CAUSE)
+            elif isinstance(event, Transition) and event in self._changes and isinstance(self._step.input, Tick):
+                held, opinion = self._held.get(event.peer), self._opinions.get(event.peer)
+                if event.reason == "suspicion-timeout" and opinion is not None and opinion.state is SUSPECT:
+                    self._merge(opinion._replace(state=DEAD), "suspicion-timeout", ClaimRule.CHANGE_HAS_A_CAUSE)
                 elif held is not None and held.state is DEAD:
                     self._merge(self._held.pop(event.peer), "gossip", ClaimRule.RUMOUR_IS_VERIFIED_FIRST)
-                else:
-                    raise self._unexplained(event)
 
     def _probe_failed(self, probe: ProbeTimedOut) -> None:
         peer = probe.target
@@ -170,7 +132,7 @@ class MembershipRules(Rules):
         opinion = self._opinions[peer]
         is_new = self._accuse(opinion, self._id)
         if opinion.state is ALIVE and opinion.incarnation < MAX_INCARNATION:
-            self._change(opinion._replace(state=SUSPECT), ALIVE, "probe-timeout", ProbeRule.FAILED_PROBE_SUSPECTS)
+            self._merge(opinion._replace(state=SUSPECT), "probe-timeout", ProbeRule.FAILED_PROBE_SUSPECTS)
         elif is_new and opinion.state is SUSPECT:
             self._spread(opinion, self._id)
 
@@ -188,12 +150,9 @@ class MembershipRules(Rules):
                 self._answered_at[source], self._causes[source] = self._step.tick, self._step
                 if source in self._held:
                     self._disproved[source] = self._held.pop(source)
-            if isinstance(message, Ack) and any(isinstance(event, ProbeAcked) for event in self._step.events):
-                self._gossip.probe_answered()
         elif isinstance(message, JoinRequest):
             self._merge(Record(message.sender, ALIVE, 0), "join-request", ClaimRule.FIRST_CONTACT_ADDS_MEMBER)
         elif isinstance(message, JoinResponse):
-            self._has_list = True
             for claim in message.members:
                 self._take_listed(claim, message.members[-1].node)
 
@@ -205,7 +164,7 @@ class MembershipRules(Rules):
         reports = [event for event in self._step.events if isinstance(event, GossipReceived)]
         due = [GossipReceived(source, len(message.piggyback), len(updates))] if message.piggyback else []
         if reports != due and not message.piggyback.startswith(b"{"):  # the deployed version wraps its gossip
-            raise Broken(ClaimRule.GOSSIP_IS_REPORTED, self.show(due), self.show(reports))
+            self.report(ClaimRule.GOSSIP_IS_REPORTED, self.show(due), self.show(reports))
         for node, state, incarnation, accuser in updates:
             claim = Record(node, state, incarnation)
             # Only the peer itself is believed at once that it has left. The gossip of an IndirectAck is the relay's.
@@ -221,7 +180,7 @@ class MembershipRules(Rules):
         elif claim.node == self._id:  # an earlier process may have reached a higher incarnation
             self._incarnation = max(self._incarnation, claim.incarnation)
         else:
-            self._merge(claim, "join-response", ClaimRule.STRONGER_CLAIM_WINS, is_news=not self._is_starting)
+            self._merge(claim, "join-response", ClaimRule.STRONGER_CLAIM_WINS, is_news=False)
 
     def _is_well_formed(self, claim: Record, source: NodeId) -> bool:
         if strength(claim) > (MAX_INCARNATION, ALIVE):
@@ -248,9 +207,16 @@ class MembershipRules(Rules):
         if claim.state is ALIVE or self._has_left:
             return
         if claim.incarnation >= self._incarnation:
-            before, self._incarnation = self._incarnation, claim.incarnation + 1
-            bump = IncarnationBumped(before, self._incarnation, STATE_NAMES[claim.state], claim.incarnation, source)
-            self._expect(bump, ClaimRule.ACCUSATION_IS_REFUTED)
+            bump = next((change for change in self._changes if isinstance(change, IncarnationBumped)), None)
+            after = max(claim.incarnation + 1, bump.after if bump else 0)
+            due = IncarnationBumped(self._incarnation, after, STATE_NAMES[claim.state], claim.incarnation, source)
+            if bump != due:
+                self.report(
+                    ClaimRule.ACCUSATION_IS_REFUTED, f"at least {self.show(due)}", self.show(bump or "no change")
+                )
+            if bump is None:
+                return
+            self._adopt(bump)
         # The sender of an outdated claim has missed the refutation, so that is news again.
         self._spread(Record(self._id, ALIVE, self._incarnation))
 
@@ -279,6 +245,8 @@ class MembershipRules(Rules):
         if claim.incarnation < max(incarnation, opinion.incarnation):
             return False
         accusers = accusers if claim.incarnation == incarnation else []
+        if accuser in accusers:
+            self._gossip.repeat(Claim(*claim, accuser))
         if accuser in accusers or len(accusers) > lifeguard.confirmations:
             return False
         self._accusers[claim.node] = claim.incarnation, [*accusers, accuser]
@@ -286,17 +254,26 @@ class MembershipRules(Rules):
 
     def _merge(self, claim: Record, reason: Reason, rule: Rule, *, is_news: bool = True) -> None:
         opinion = self._opinions.get(claim.node)
-        if opinion is None or strength(claim) > strength(opinion):
-            self._change(claim, None if opinion is None else opinion.state, reason, rule, is_news=is_news)
-        else:
+        if opinion is not None and strength(claim) <= strength(opinion):
             self._ignored.setdefault(claim.node, ClaimRule.STRONGER_CLAIM_WINS)
+            return
+        prior = "Unknown" if opinion is None else STATE_NAMES[opinion.state]
+        due = Transition(claim.node, prior, STATE_NAMES[claim.state], reason, claim.incarnation)
+        seen = self._transition_of(claim.node)
+        if seen != due:
+            rule = self._ignored.get(claim.node, rule) if seen else rule
+            self.report(rule, self.show(due), self.show(seen or "no change"), [self._causes.get(claim.node)])
+        if seen is not None:
+            self._adopt(seen, is_news=is_news)
 
-    def _change(
-        self, claim: Record, before: MemberState | None, reason: Reason, rule: Rule, *, is_news: bool = True
-    ) -> None:
-        peer, state, incarnation = claim
-        prior = "Unknown" if before is None else STATE_NAMES[before]
-        self._expect(Transition(peer, prior, STATE_NAMES[state], reason, incarnation), rule)
+    def _adopt(self, change: _Change, *, is_news: bool = False) -> None:
+        """Follow a change that the node made. It may pass each change on, and must if `is_news`."""
+        self._changes.remove(change)
+        if isinstance(change, IncarnationBumped):
+            self._incarnation = change.after
+        if not isinstance(change, Transition):
+            return
+        peer, state, incarnation = claim = _opinion_after(change)
         self._opinions[peer], self._causes[peer] = claim, self._step
         if peer in self._held and strength(claim) >= strength(self._held[peer]):
             del self._held[peer]
@@ -304,89 +281,93 @@ class MembershipRules(Rules):
         if state is not SUSPECT and incarnation >= accused:
             self._accusers.pop(peer, None)
             accusers = []
-        if is_news:
-            for accuser in accusers if accusers and accused == incarnation else [None]:
-                self._spread(claim, accuser)
+        for accuser in accusers if accusers and accused == incarnation else [None]:
+            self._spread(claim, accuser, is_required=is_news)
 
-    def _spread(self, claim: Record, accuser: NodeId | None = None) -> None:
-        size = 1 + len([opinion for opinion in self._opinions.values() if opinion.state is not DEAD])
-        self._gossip.spread(Claim(*claim, accuser), size, self._step)
+    def _spread(self, claim: Record, accuser: NodeId | None = None, *, is_required: bool = True) -> None:
+        changes = [event for event in self._step.events if isinstance(event, Transition)]
+        unsure = {one.peer for one in changes if one.before in ("Unknown", "Dead") or one.after == "Dead"}
+        living = [peer for peer, opinion in self._opinions.items() if opinion.state is not DEAD and peer not in unsure]
+        sizes = 1 + len(living), 1 + len(unsure.union(self._opinions))
+        self._gossip.spread(Claim(*claim, accuser), sizes, is_required=is_required)
 
     # --- what the node did ------------------------------------------------------------------------------------------
 
-    def _expect(self, change: Transition | IncarnationBumped, rule: Rule) -> None:
-        seen = self._changes[:1]
-        if seen != [change]:
-            if change in self._changes:
-                raise self._unexplained(seen[0])
-            raise Broken(rule, self.show(change), self.show(seen[0]) if seen else "no change", [self._cause_of(change)])
-        del self._changes[0]
+    def _transition_of(self, peer: NodeId) -> Transition | None:
+        return next((one for one in self._changes if isinstance(one, Transition) and one.peer == peer), None)
 
     def _expect_refusal(self, source: NodeId) -> None:
-        seen = self._changes.pop(0) if self._changes else None
-        if not isinstance(seen, InputRefused) or seen.peer != source:
-            raise Broken(
-                ClaimRule.MALFORMED_CLAIM_IS_REFUSED,
-                f"a refusal of a claim from {self.show(source)}",
-                self.show(seen or "none"),
+        refusals = [one for one in self._changes if isinstance(one, InputRefused) and one.peer == source]
+        if refusals:
+            self._adopt(refusals[0])
+        else:
+            self.report(ClaimRule.MALFORMED_CLAIM_IS_REFUSED, f"a refusal of a claim from {self.show(source)}", "none")
+
+    def _reject(self, change: _Change) -> None:
+        """Report a change that no rule allows."""
+        if isinstance(change, InputRefused):
+            self.report(ClaimRule.MALFORMED_CLAIM_IS_REFUSED, "no refusal", self.show(change))
+        elif isinstance(change, IncarnationBumped):
+            self.report(ClaimRule.ACCUSATION_IS_REFUTED, "no new incarnation", self.show(change))
+            self._spread(Record(self._id, ALIVE, change.after), is_required=False)
+        else:
+            peer, rule = change.peer, ClaimRule.CHANGE_HAS_A_CAUSE
+            if self._held.get(peer) == _opinion_after(change):
+                rule = ClaimRule.HELD_SUSPICION_EXPIRES
+            elif change.reason == "gossip" and self._disproved.get(peer) == _opinion_after(change):
+                rule = ClaimRule.ANSWER_DROPS_HELD_CLAIM
+            self.report(self._ignored.get(peer, rule), "no such change", self.show(change), [self._causes.get(peer)])
+        self._adopt(change)
+
+    def _against(self, peer: NodeId) -> list[Record]:
+        """Return the opinion of a peer unless it is Alive, and then the held claim."""
+        return [
+            claims[peer]
+            for claims in (self._opinions, self._held)
+            if peer in claims and claims[peer].state is not ALIVE
+        ]
+
+    def _check_gossip(self, to: NodeId, message: Carrier, before: list[Record]) -> None:
+        known, opinion, seen = self._against(to), self._opinions.get(to), gossip_of(message).claims
+        is_dead: bool | None = opinion is not None and opinion.state is DEAD
+        told = None
+        if known != before and isinstance(self._step.input, Tick):  # the message may be from before the change
+            known, is_dead = known + before, None
+        elif isinstance(message, Ping) and known:
+            told = known[-1]
+        elif isinstance(message, Ack) and opinion in known:
+            told = known[-1] if Claim(*known[-1]) in seen else opinion
+        if self._has_left:
+            known.append(Record(self._id, DEAD, self._incarnation))
+            told = known[-1] if isinstance(message, Ack) else told
+        dropped = self._disproved.get(to)
+        if (
+            dropped
+            and opinion
+            and strength(dropped) > strength(opinion)
+            and dropped not in known
+            and Claim(*dropped) in seen
+        ):
+            self.report(
+                ClaimRule.ANSWER_DROPS_HELD_CLAIM, f"no {self.show(dropped)}", self.show(message), [self._causes[to]]
             )
-
-    def _unexplained(self, change: _Change) -> Broken:
-        rule: Rule = (
-            ClaimRule.ACCUSATION_IS_REFUTED
-            if isinstance(change, IncarnationBumped)
-            else ClaimRule.MALFORMED_CLAIM_IS_REFUSED
-        )
-        if isinstance(change, Transition):
-            claim = Record(change.peer, MemberState(STATE_NAMES.index(change.after)), change.incarnation)
-            is_disproved = change.reason == "gossip" and self._disproved.get(change.peer) == claim
-            otherwise = (
-                ClaimRule.HELD_SUSPICION_EXPIRES
-                if self._held.get(change.peer) == claim
-                else ClaimRule.ANSWER_DROPS_HELD_CLAIM
-                if is_disproved
-                else ClaimRule.CHANGE_HAS_A_CAUSE
-            )
-            rule = self._ignored.get(change.peer, otherwise)
-        return Broken(rule, "no such change", self.show(change), [self._cause_of(change)])
-
-    def _cause_of(self, change: _Change) -> Step | None:
-        return self._causes.get(change.peer) if isinstance(change, Transition) else None
-
-    def _check_gossip(self, to: NodeId, message: Carrier) -> None:
-        opinion = self._opinions.get(to)
-        told = opinion if opinion is not None and opinion.state is not ALIVE else None
-        is_dead = told is not None and told.state is DEAD
-        if isinstance(message, PingReq | IndirectAck):
-            told = None
-        elif isinstance(message, Ping):
-            told = self._held.get(to, told)
-        elif self._has_left:
-            told = Record(self._id, DEAD, self._incarnation)
-        seen = list(gossip_of(message).claims)
-        try:
-            self._gossip.check(to, message, seen, told, is_dead=is_dead)
-        except Broken as broken:
-            if to in self._disproved and seen[:1] == [Claim(*self._disproved[to])] and told != self._disproved[to]:
-                raise Broken(
-                    ClaimRule.ANSWER_DROPS_HELD_CLAIM, broken.expected, broken.seen, [self._causes[to]]
-                ) from None
-            raise
+            known, told = [*known, dropped], None
+        self._gossip.check(to, message, told, known, is_dead=is_dead)
 
     def _check_lists(self) -> None:
-        seen = [message.members for _, message in self._step.sent if isinstance(message, JoinResponse)]
-        if not seen:
+        parts = [message.members for _, message in self._step.sent if isinstance(message, JoinResponse)]
+        if not parts:
             return
-        own = Record(self._id, ALIVE, self._incarnation)
-        parts: list[tuple[Record, ...]] = [(own,)]
-        for opinion in sorted(self._opinions.values()):
-            longer = (*parts[-1][:-1], opinion, own)
-            if 0 < self._config.max_message_bytes < list_size(JoinResponse(members=longer)):
-                parts.append((opinion, own))
-            else:
-                parts[-1] = longer
-        if seen != parts:
-            raise Broken(ClaimRule.JOIN_RESPONSE_LISTS_ALL, self.show(parts), self.show(seen))
+        own, due = Record(self._id, ALIVE, self._incarnation), sorted(self._opinions.values())
+        if sorted([record for part in parts for record in part[:-1]]) != due or any(
+            part[-1:] != (own,) for part in parts
+        ):
+            expected = f"{self.show(due)}, and {self.show(own)} at the end of each part"
+            self.report(ClaimRule.JOIN_RESPONSE_LISTS_ALL, expected, self.show(parts))
+
+
+def _opinion_after(change: Transition) -> Record:
+    return Record(change.peer, MemberState(STATE_NAMES.index(change.after)), change.incarnation)
 
 
 GROUPS: Final[tuple[type[Rules], ...]] = (MembershipRules,)

@@ -1,59 +1,31 @@
-"""The rules of names and metadata. What a node holds shows in what it sends, and in how it resolves a name."""
+"""The rules of how names and metadata spread. The node chooses their order, and how it divides them into messages."""
 
-from collections.abc import Iterable, Sequence
+from collections import Counter
 from typing import Final
 
-import orjson
-
-from simharness.systems.swim.diagnostics import ProbeAcked, Transition
+from simharness.systems.swim.diagnostics import Transition
 from simharness.systems.swim.ids import NodeId
-from simharness.systems.swim.messages import (
-    Ack,
-    JoinRequest,
-    MetadataEntry,
-    MetadataGossip,
-    NameEntry,
-    Ping,
-    RegistryGossip,
-)
+from simharness.systems.swim.messages import Ack, JoinRequest, MetadataGossip, NameEntry, Ping, RegistryGossip
 from simharness.systems.swim.model.exchange_rules import Exchange, ExchangeRule
 from simharness.systems.swim.model.gossip import gossip_of
-from simharness.systems.swim.model.holdings import Entry, Holdings, as_json, fitting, key_of
-from simharness.systems.swim.model.rules import Broken, Rule, Rules
-from simharness.systems.swim.model.steps import FailedSend, Start, Step, Tick
-from simharness.systems.swim.operations import Farewell, Leave, Register, SetMetadata, Unregister
-
-_PACKET_BYTES: Final = 1_400
-_COLLECT_TICKS: Final = 1_000
+from simharness.systems.swim.model.gossip_rules import MAX_BUDGETS, Congestion, GossipRule, budget
+from simharness.systems.swim.model.holdings import Entry, Holdings, Key, key_of
+from simharness.systems.swim.model.rules import Rule, Rules
+from simharness.systems.swim.model.steps import Start, Step, leaves
+from simharness.systems.swim.names import _TRANSMITS, PACKET_BYTES
+from simharness.systems.swim.operations import Farewell
+from simharness.systems.swim.wire import RECORDS_BASE, encoded_size, metadata_json, name_json
 
 
 class NameRule(Rule):
-    """The rules of names and metadata."""
+    """The rules of the names and metadata that a node sends."""
 
-    LATEST_OWNER_HAS_THE_NAME = (
-        "A name resolves to its latest registration that is not withdrawn and whose owner is not Dead."
-    )
-    LATEST_NAME_ENTRY_WINS = (
-        "Of the entries of another node for a name, a node holds the received one with the highest timestamp, "
-        "then generation; in a tie, the tombstone."
-    )
-    LATEST_METADATA_WINS = "Of the metadata of another node, a node holds the first one of the highest generation."
-    OWNER_WRITES_ITS_NAMES = (
-        "A node writes an entry, later than all that it has seen, exactly when it registers or withdraws a name, "
-        "or when an entry of its earlier process says something else."
-    )
-    OWNER_WRITES_ITS_METADATA = (
-        "A node publishes its metadata with the next generation exactly when it is set, "
-        "or when metadata of its earlier process would win."
-    )
     ONLY_NEWS_IS_PASSED_ON = (
-        "A new name or metadata goes into at most 3 x ceil(log2 n) probes; "
+        "A new name or metadata goes into at most four times its budget of probes; "
         "the state that a node gets as it joins, into none."
     )
-    PROBES_CARRY_THE_NEWS = (
-        "Each Ping and Ack has the new metadata, then the new names, that fit into 1,400 bytes, the least sent first; "
-        "a Ping to a Dead peer has none, nor has any probe until the node has recovered from a congestion."
-    )
+    PROBES_CARRY_THE_NEWS = "A Ping or Ack with room has a name or metadata, as long as one has not used up its budget."
+    NAMES_FIT_THE_PACKET = "Names and metadata do not make a Ping or Ack longer than the packet size."
     LEAVING_PUSHES_WITHDRAWALS = (
         "A node that leaves or ends sends the tombstones of its names to each member that is not Dead; "
         "apart from that, names and metadata have messages of their own only in answer to a JoinRequest."
@@ -61,154 +33,86 @@ class NameRule(Rule):
 
 
 class NameRules(Rules):
-    """Compares each name and each metadata that a node sends with what it must hold."""
+    """Compares each name and each metadata that a node sends with what it holds."""
 
     def __init__(self, start: Start) -> None:
         super().__init__(start)
         self._held = Holdings(start)
         self._exchange = Exchange(start, self._held)
-        self._leaves_at_ns = start.config.leave_at_ns
+        self._congestion = Congestion(start.config.max_piggyback)
         self._left = False
-        self._acks_to_recover = 0
+        self._required, self._allowed = Counter[Key](), Counter[Key]()  # how many more probes carry each entry
+        self._longest = 0
+        for entry in self._held.entries.values():
+            self._spread(entry, 1 + len(start.members), is_pushed=False)
 
     def step(self, step: Step) -> None:
-        """Follow one step, in the order in which its parts take effect."""
+        """Check one step."""
         given, held = step.input, self._held
-        held.current = step
+        before = held.entries
+        held.step(step)
+        self._congestion.follow(step)
+        # A step does not show whether the opinion of these peers changed before or after a send.
+        changing = [event.peer for event in step.events if isinstance(event, Transition)]
+        living = [peer for peer in held.living() if peer not in changing] if held.changed else []
+        for entry in held.changed:
+            is_pushed = isinstance(given, RegistryGossip | MetadataGossip) and entry in given.entries
+            self._spread(entry, 1 + len(living), is_pushed=is_pushed)
+        self._left = self._left or leaves(self.start, step)
         if not isinstance(given, JoinRequest):
-            self._exchange.check_round(step)
-        pushed = self._operate(step)
-        changes = [event for event in step.events if isinstance(event, Transition)]
-        # The sender of a Ping becomes a member after its gossip is merged, so it does not count for the budgets.
-        self._follow([change for change in changes if change.reason != "ping-received"])
-        gossip = gossip_of(given)
-        is_news = not (self._exchange.joining and isinstance(given, RegistryGossip | MetadataGossip))
-        received: tuple[Entry, ...] = (*gossip.names, *gossip.metadata)
-        for entry in received:
-            held.receive(entry, news=is_news)
-        self._follow([change for change in changes if change.reason == "ping-received"])
-        if isinstance(given, JoinRequest) and self._exchange.check_answer(step, given, left=self._left):
-            self._check_pushed(step, {given.sender: list(held.entries.values())}, ExchangeRule.STATE_IS_COMPLETE)
-        elif pushed or step.sent:
-            self._check_pushed(step, pushed, NameRule.LEAVING_PUSHES_WITHDRAWALS)
-        self._check_probes(step, changes)
-        self._check_owners()
-        if isinstance(given, Tick) and step.tick % _COLLECT_TICKS == 0:
-            held.forget_old_tombstones()
-
-    def _follow(self, changes: Iterable[Transition]) -> None:
-        for change in changes:
-            self._held.follow(change)
-
-    def _operate(self, step: Step) -> dict[NodeId, list[Entry]]:
-        """Follow an operation, or the configured leave. Return the tombstones that each member must get."""
-        given, held = step.input, self._held
-        if isinstance(given, Tick) and self._leaves_at_ns is not None and step.now_ns >= self._leaves_at_ns:
-            # A time before the first tick was that of an earlier process.
-            if given.gap_ns is not None or step.now_ns == self._leaves_at_ns:
-                given = Leave()
-            self._leaves_at_ns = None
-        if isinstance(given, Register):
-            held.register(given.name)
-        elif isinstance(given, Unregister):
-            held.withdraw([given.name])
-        elif isinstance(given, SetMetadata):
-            held.publish(given.relay_url, given.node_name)
-        elif isinstance(given, Leave | Farewell):
-            self._left = self._left or isinstance(given, Leave)
-            tombstones: list[Entry] = [*held.withdraw()]
-            return dict.fromkeys(held.living(), tombstones)
-        return {}
-
-    def _check_pushed(self, step: Step, due: dict[NodeId, list[Entry]], rule: Rule) -> None:
-        """Check the messages that have only names or only metadata."""
-        frames = [(to, message) for to, message in step.sent if isinstance(message, RegistryGossip | MetadataGossip)]
-        for peer in dict.fromkeys([*due, *[to for to, _ in frames]]):
-            messages = [message for to, message in frames if to == peer]
-            seen: list[Entry] = [entry for message in messages for entry in message.entries]
-            expected = due.get(peer, [])
-            if expected:
-                self._check_held(seen)
-            if sorted(map(as_json, seen)) != sorted(map(as_json, expected)):
-                missing = [entry for entry in expected if entry not in seen]
-                surplus = [entry for entry in seen if seen.count(entry) > expected.count(entry)]
-                difference = f"{len(seen)}; missing {self.show(missing)}, surplus {self.show(surplus)}"
-                raise Broken(
-                    rule, f"{len(expected)} entries to {self.show(peer)}", difference, self._causes(missing[:1])
-                )
-            for kind in (RegistryGossip, MetadataGossip):
-                self._exchange.check_packing(kind, [one.entries for one in messages if isinstance(one, kind)])
-
-    def _check_probes(self, step: Step, changes: Sequence[Transition]) -> None:
-        held = self._held
-        if isinstance(step.input, FailedSend) and step.input.queue_full:
-            self._acks_to_recover = self.start.config.max_piggyback
-        elif isinstance(step.input, Ack) and any(isinstance(event, ProbeAcked) for event in step.events):
-            self._acks_to_recover = max(0, self._acks_to_recover - 1)
+            self._exchange.step(step)
+            withdrawn = held.changed if isinstance(given, Farewell) or leaves(self.start, step) else []
+            self._check_pushed(step, living, withdrawn, NameRule.LEAVING_PUSHES_WITHDRAWALS)
+        elif self._exchange.check_answer(step, given, left=self._left):
+            self._check_pushed(step, [given.sender], list(held.entries.values()), ExchangeRule.STATE_IS_COMPLETE)
         for to, probe in step.sent:
-            if not isinstance(probe, Ping | Ack):
-                continue
-            gossip = gossip_of(probe)
-            seen: list[Entry] = [*gossip.metadata, *gossip.names]
-            self._check_held(seen)
-            for entry in seen:
-                if key_of(entry) not in held.owed:
-                    expected = f"no further probe with {self.show(entry)}"
-                    raise Broken(NameRule.ONLY_NEWS_IS_PASSED_ON, expected, self.show(probe), self._causes([entry]))
-            # Within one tick, the step does not show whether the Ping or the death of its receiver came first.
-            maybe_alive = seen and isinstance(step.input, Tick) and any(change.peer == to for change in changes)
-            is_bare = self._acks_to_recover or (isinstance(probe, Ping) and held.is_dead(to) and not maybe_alive)
-            due = [] if is_bare else self._news(probe)
-            if seen != due:
-                causes = self._causes([entry for entry in due if entry not in seen][:1])
-                raise Broken(NameRule.PROBES_CARRY_THE_NEWS, self.show(due), self.show(seen), causes)
-            for key in map(key_of, seen):
-                held.owed[key] -= 1
-                if not held.owed[key]:
-                    del held.owed[key]
+            if isinstance(probe, Ping | Ack):
+                is_wasted = isinstance(probe, Ping) and (None if to in changing else held.is_dead.get(to, False))
+                self._check_probe(probe, before, is_wasted=is_wasted)
 
-    def _news(self, probe: Ping | Ack) -> list[Entry]:
-        """Return the entries that belong into a probe."""
-        held = self._held
-        if not held.owed:
-            return []
-        bare = {"from": list(probe.sender), "sequence": probe.sequence, "piggyback": list(probe.piggyback)}
-        limit = min(self.start.config.max_message_bytes or _PACKET_BYTES, _PACKET_BYTES)
-        room = limit - len(orjson.dumps(bare)) - len(b',"names":[],"metadata":[]}')
-        waiting = [held.entries[key] for key in sorted(held.owed, key=lambda key: -held.owed[key])]
-        due: list[Entry] = []
-        for kind in (MetadataEntry, NameEntry):
-            candidates = [*due, *[entry for entry in waiting if isinstance(entry, kind)]]
-            due = candidates[: fitting(candidates, room)]
-        return due
+    def _spread(self, entry: Entry, cluster_size: int, *, is_pushed: bool) -> None:
+        """Give a new entry its budget. One from a message of its own reaches the other nodes in the same way."""
+        self._required[key_of(entry)] = 0 if is_pushed else budget(_TRANSMITS, cluster_size)
+        if not (is_pushed and self._exchange.joining) or entry.node == self.start.node:
+            self._allowed[key_of(entry)] = MAX_BUDGETS * budget(_TRANSMITS, 1 + len(self._held.is_dead))
+        self._longest = max(
+            self._longest, len(name_json(entry) if isinstance(entry, NameEntry) else metadata_json(entry))
+        )
 
-    def _check_held(self, seen: Iterable[Entry]) -> None:
-        """Check that each sent entry is the one that wins."""
+    def _check_pushed(self, step: Step, receivers: list[NodeId], due: list[Entry], rule: Rule) -> None:
+        """Check the messages that have only names or only metadata."""
+        pushed = {peer: Counter[Entry]() for peer in receivers if due}
+        for to, message in step.sent:
+            if isinstance(message, RegistryGossip | MetadataGossip):
+                pushed.setdefault(to, Counter()).update(message.entries)
+        for peer, seen in pushed.items():
+            missing, surplus = list(Counter(due) - seen), list(seen - Counter(due))
+            if missing or surplus:
+                difference = f"missing {self.show(missing)}, surplus {self.show(surplus)}"
+                self.report(rule, f"{len(due)} entries to {self.show(peer)}", difference)
+
+    def _check_probe(self, probe: Ping | Ack, before: dict[Key, Entry], *, is_wasted: bool | None) -> None:
+        held, gossip, size = self._held, gossip_of(probe), encoded_size(probe)
+        seen: list[Entry] = [*gossip.metadata, *gossip.names]
+        if seen and is_wasted:
+            self.report(GossipRule.NO_GOSSIP_FOR_THE_DEAD, "no names or metadata", self.show(probe))
+        if seen and self._congestion.stops_gossip:
+            self.report(GossipRule.CONGESTION_STOPS_GOSSIP, "no names or metadata", self.show(probe))
+        if seen and size > PACKET_BYTES:
+            self.report(NameRule.NAMES_FIT_THE_PACKET, f"at most {PACKET_BYTES} bytes", f"{size} in {self.show(probe)}")
         for entry in seen:
-            winner = self._held.entries.get(key_of(entry))
-            if entry == winner:
-                continue
-            is_own = entry.node == self.start.node
-            if isinstance(entry, NameEntry):
-                rule = NameRule.OWNER_WRITES_ITS_NAMES if is_own else NameRule.LATEST_NAME_ENTRY_WINS
-            else:
-                rule = NameRule.OWNER_WRITES_ITS_METADATA if is_own else NameRule.LATEST_METADATA_WINS
-            raise Broken(rule, self.show(winner or "no such entry"), self.show(entry), self._causes([entry]))
-
-    def _check_owners(self) -> None:
-        """Ask the node for each name that the step has touched. No message shows which of several owners it chooses."""
-        held = self._held
-        names, held.unsettled = held.unsettled, {}
-        for name in names:
-            winner, seen = held.winner(name), self.start.resolve(name)
-            if seen != (winner and winner.actor_addr):
-                rivals = [entry for entry in held.names() if entry.name == name]
-                expected = f"{name} at {self.show(winner.actor_addr if winner else 'no node')}, of {self.show(rivals)}"
-                rule = NameRule.LATEST_OWNER_HAS_THE_NAME
-                raise Broken(rule, expected, f"{name} at {self.show(seen or 'no node')}", self._causes(rivals))
-
-    def _causes(self, entries: Iterable[Entry]) -> list[Step]:
-        return [step for entry in entries for step in self._held.causes.get(key_of(entry), [])]
+            key = key_of(entry)
+            if self._allowed[key] <= 0 or entry not in (held.entries.get(key), before.get(key)):
+                expected = f"no further probe with {self.show(entry)}"
+                self.report(NameRule.ONLY_NEWS_IS_PASSED_ON, expected, self.show(probe), [held.causes.get(key)])
+            self._allowed[key] -= 1
+            self._required[key] -= 1
+        room = min(self.start.config.max_message_bytes or PACKET_BYTES, PACKET_BYTES) - size - RECORDS_BASE
+        if not seen and is_wasted is False and self._congestion.is_over and room > 2 * self._longest:
+            for key, count in self._required.items():
+                if count > 0 and key in before and before[key] == held.entries.get(key, before[key]):
+                    expected = f"{self.show(before[key])} in {count} more probes"
+                    self.report(NameRule.PROBES_CARRY_THE_NEWS, expected, self.show(probe), [held.causes.get(key)])
 
 
 GROUPS: Final[tuple[type[Rules], ...]] = (NameRules,)

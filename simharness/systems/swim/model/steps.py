@@ -1,6 +1,6 @@
 """What the model sees of one process of a node: how it starts, and each input with what the node then did."""
 
-from collections.abc import Callable
+from collections.abc import Callable, Collection, Iterable
 from typing import NamedTuple
 
 import msgspec
@@ -8,8 +8,8 @@ import msgspec
 from simharness.systems.swim.config import SwimConfig
 from simharness.systems.swim.diagnostics import DiagnosticEvent
 from simharness.systems.swim.ids import Directory, NodeId
-from simharness.systems.swim.messages import Message
-from simharness.systems.swim.operations import Operation
+from simharness.systems.swim.messages import Message, MetadataEntry, NameEntry
+from simharness.systems.swim.operations import Leave, Operation
 
 
 class Start(NamedTuple):
@@ -26,6 +26,12 @@ class Start(NamedTuple):
     """`directory.name(node)` is the host name, for the text of a broken rule."""
     resolve: Callable[[str], NodeId | None]
     """Asks the node for the address of a name, as an application does. It changes nothing."""
+    entries: Callable[[], Iterable[NameEntry | MetadataEntry]] = tuple
+    """Asks the node for the names, tombstones and metadata that it holds."""
+    digest: Callable[[], str] = str
+    """Asks the node for the digest of its state."""
+    rules_off: Collection[str] = ()
+    """The names of the rules that the node may break."""
 
 
 class Tick(msgspec.Struct, frozen=True):
@@ -61,3 +67,11 @@ class Step(NamedTuple):
     input: Input
     sent: tuple[Sent, ...] = ()
     events: tuple[DiagnosticEvent, ...] = ()
+
+
+def leaves(start: Start, step: Step) -> bool:
+    """Return whether the node leaves in a step. A configured time before the first tick was that of an earlier process."""
+    at_ns = start.config.leave_at_ns
+    if isinstance(step.input, Tick) and at_ns is not None:
+        return 0 <= step.now_ns - at_ns < (1 if step.input.gap_ns is None else step.input.gap_ns)
+    return isinstance(step.input, Leave)

@@ -8,10 +8,11 @@ import pytest
 from simharness.systems.swim import dissemination
 from simharness.systems.swim import node as node_module
 from simharness.systems.swim.bugs import node_class
-from simharness.systems.swim.config import MAX_INCARNATION, Bug, SwimConfig
+from simharness.systems.swim.config import MAX_INCARNATION, Bug, Lifeguard, SwimConfig
 from simharness.systems.swim.diagnostics import GossipReceived
 from simharness.systems.swim.dissemination import GossipQueue
 from simharness.systems.swim.ids import Directory, NodeId, node_id
+from simharness.systems.swim.lifeguard import Accusations
 from simharness.systems.swim.members import MemberList, MemberState
 from simharness.systems.swim.messages import Ack, JoinRequest, Ping, PingReq
 from simharness.systems.swim.model.membership_rules import MembershipRules
@@ -26,13 +27,20 @@ A, B, C, D = map(node_id, "abcd")
 ALIVE, SUSPECT, DEAD = MemberState
 
 
-def ping(*claims: tuple[Any, MemberState, int]) -> Ping:
+def ping(*claims: tuple[Any, ...]) -> Ping:
     return Ping(B, 1, pack_updates([update_json(*claim) for claim in claims]))
 
 
-def first_broken(inputs: Sequence[Input], *bugs: Bug) -> str | None:
+def first_broken(inputs: Sequence[Input], *bugs: Bug, off: Sequence[str] = ()) -> str | None:
     """Give the inputs to node `a` of four, and return the name of the first rule that it breaks."""
-    config = SwimConfig(tick_period_ns=1, probe_interval=50, probe_timeout=50, suspicion_timeout=3, gossip_lambda=1)
+    config = SwimConfig(
+        tick_period_ns=1,
+        probe_interval=50,
+        probe_timeout=50,
+        suspicion_timeout=3,
+        gossip_lambda=1,
+        lifeguard=Lifeguard(max_suspicion_factor=3, max_health_score=3, confirmations=2),
+    )
     start = Start(
         A,
         config,
@@ -42,6 +50,7 @@ def first_broken(inputs: Sequence[Input], *bugs: Bug) -> str | None:
         restarted=False,
         directory=Directory(tuple("abcd")),
         resolve=lambda _: None,
+        rules_off=off,
     )
     node = node_class(frozenset(bugs))(directory=start.directory, self_id=A, config=config, members=start.members)
     rules, tick = MembershipRules(start), 0
@@ -84,7 +93,12 @@ def test_a_planted_bug_breaks_its_rule(rule: str, bug: Bug, inputs: list[Input])
     assert first_broken(inputs, bug) == rule
 
 
-ENQUEUE, TAKE = GossipQueue.enqueue, GossipQueue.take
+ENQUEUE, TAKE, ACCUSE = GossipQueue.enqueue, GossipQueue.take, Accusations.accuse
+
+
+def accuse_again(accusations: Accusations, *arguments: Any) -> bool:
+    ACCUSE(accusations, *arguments)
+    return True
 
 
 def suspect_without_a_probe(node: SwimNode, peer: NodeId, *_: Any, **__: Any) -> list[Output]:
@@ -111,11 +125,11 @@ FAULTY_PARTS: list[tuple[str, tuple[Any, str, Any], list[Input]]] = [
     (
         "HELD_SUSPICION_EXPIRES",
         (UnverifiedSuspicions, "expired", lambda *_: []),
-        [Ack(C, 9), ping((C, SUSPECT, 0)), *[Tick(1)] * 3],
+        [Ack(C, 9), ping((C, SUSPECT, 0)), *[Tick(1)] * 53],
     ),
     ("MALFORMED_CLAIM_IS_REFUSED", (SwimNode, "_credible", lambda *_: True), [ping((C, DEAD, MAX_INCARNATION))]),
     ("JOIN_RESPONSE_LISTS_ALL", (MemberList, "__iter__", lambda _: iter(())), [JoinRequest(sender=B)]),
-    ("UPDATE_IS_SENT_ITS_BUDGET", (MemberList, "cluster_size", 5), [ping((C, ALIVE, 1))] * 3),
+    ("UPDATE_IS_SENT_ITS_BUDGET", (MemberList, "cluster_size", 2), [ping((C, ALIVE, 1))] * 3),
     (
         "NEWER_UPDATE_RENEWS_BUDGET",
         (GossipQueue, "enqueue", enqueue_without_renewal),
@@ -132,9 +146,15 @@ FAULTY_PARTS: list[tuple[str, tuple[Any, str, Any], list[Input]]] = [
         [ping((C, ALIVE, 1))],
     ),
     ("GOSSIP_IS_NEWS", (GossipQueue, "enqueue", enqueue_next_incarnation), [ping((C, ALIVE, 1))]),
-    ("URGENT_GOSSIP_GOES_FIRST", (dissemination, "_priority", lambda _: 0), [ping((C, ALIVE, 1), (D, SUSPECT, 0))]),
+    ("GOSSIP_ENDS", (dissemination, "transmit_budget", lambda *_: -1), [ping((C, ALIVE, 1))] * 9),
+    ("ACCUSER_COUNTS_ONCE", (Accusations, "accuse", accuse_again), [ping((C, SUSPECT, 0, D)), ping(), ping()] * 2),
     (
-        "GOSSIP_FILLS_ITS_LIMITS",
+        "REFUTATION_IS_URGENT",
+        (GossipQueue, "take", lambda queue, limit, room, *_: TAKE(queue, limit, room)),
+        [ping(*[(node_id(host), DEAD, 0) for host in "efghijklmnopa"])],
+    ),
+    (
+        "MESSAGE_KEEPS_ITS_LIMITS",
         (GossipQueue, "take", lambda queue, *_: TAKE(queue, 99)),
         [ping(*[(node_id(host), ALIVE, 0) for host in "efghijklmnop"])],
     ),
@@ -153,3 +173,11 @@ def test_a_faulty_part_breaks_its_rule(
     assert first_broken(inputs) is None
     monkeypatch.setattr(*fault)
     assert first_broken(inputs) == rule
+    assert first_broken(inputs, off=[rule]) == ("UPDATE_IS_SENT_ITS_BUDGET" if rule == "GOSSIP_IS_NEWS" else None)
+
+
+def test_the_model_follows_a_node_that_breaks_a_rule_that_is_off() -> None:
+    """It takes over the believed death, accepts its gossip, and still finds the second bug."""
+    inputs, off = [ping((C, DEAD, 0)), ping((C, ALIVE, 1)), ping((A, DEAD, 4))], ["RUMOUR_IS_VERIFIED_FIRST"]
+    assert first_broken(inputs, Bug.DEATH_RUMOUR_BELIEVED, off=off) is None
+    assert first_broken(inputs, Bug.DEATH_RUMOUR_BELIEVED, Bug.ONE_STEP_REFUTE, off=off) == "ACCUSATION_IS_REFUTED"
