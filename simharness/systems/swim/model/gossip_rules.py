@@ -65,6 +65,8 @@ class Congestion:
         self.window = max_piggyback
         """A message has room for at least this many updates."""
         self.stops_gossip = False
+        self.has_resumed = True
+        """Whether gossip was seen since the congestion. If not, the congestion is the likely cause of missing gossip."""
 
     @property
     def is_over(self) -> bool:
@@ -74,7 +76,7 @@ class Congestion:
     def follow(self, step: Step) -> None:
         """Follow the input of a step."""
         if isinstance(step.input, FailedSend) and step.input.queue_full:
-            self.window, self.stops_gossip = 0, True
+            self.window, self.stops_gossip, self.has_resumed = 0, True, False
         elif isinstance(step.input, Ack | IndirectAck):
             self.stops_gossip = False
             if isinstance(step.input, Ack) and any(isinstance(event, ProbeAcked) for event in step.events):
@@ -179,6 +181,7 @@ class PendingGossip(Rules):
         if gossip and self._congestion.stops_gossip:
             self.report(GossipRule.CONGESTION_STOPS_GOSSIP, "no gossip", self.show(gossip))
         for update in gossip:
+            self._congestion.has_resumed = True
             self._check_allowed(update)
         must_refute = isinstance(message, Ack) and self._congestion.is_over and not refutes
         must_refute = must_refute and (is_told or any(update.node != to for update in seen))
@@ -232,7 +235,7 @@ class PendingGossip(Rules):
             rule = GossipRule.FAILED_SEND_SPENDS_NO_GOSSIP
         elif repeats and not news.sent:
             rule = GossipRule.ACCUSER_COUNTS_ONCE
-        elif not self._congestion.is_over:
+        elif not self._congestion.has_resumed:
             rule = GossipRule.CONGESTION_STOPS_GOSSIP
         elif news.sent - news.failed == news.inherited:
             rule = GossipRule.NEWER_UPDATE_RENEWS_BUDGET

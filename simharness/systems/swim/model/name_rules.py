@@ -101,7 +101,7 @@ class NameRules(Rules):
         if seen and size > PACKET_BYTES:
             self.report(NameRule.NAMES_FIT_THE_PACKET, f"at most {PACKET_BYTES} bytes", f"{size} in {self.show(probe)}")
         for entry in seen:
-            key = key_of(entry)
+            key, self._congestion.has_resumed = key_of(entry), True
             if self._allowed[key] <= 0 or entry not in (held.entries.get(key), before.get(key)):
                 expected = f"no further probe with {self.show(entry)}"
                 self.report(NameRule.ONLY_NEWS_IS_PASSED_ON, expected, self.show(probe), [held.causes.get(key)])
@@ -112,7 +112,9 @@ class NameRules(Rules):
             for key, count in self._required.items():
                 if count > 0 and key in before and before[key] == held.entries.get(key, before[key]):
                     expected = f"{self.show(before[key])} in {count} more probes"
-                    self.report(NameRule.PROBES_CARRY_THE_NEWS, expected, self.show(probe), [held.causes.get(key)])
+                    has_resumed = self._congestion.has_resumed
+                    rule = NameRule.PROBES_CARRY_THE_NEWS if has_resumed else GossipRule.CONGESTION_STOPS_GOSSIP
+                    self.report(rule, expected, self.show(probe), [held.causes.get(key)])
 
 
 GROUPS: Final[tuple[type[Rules], ...]] = (NameRules,)
