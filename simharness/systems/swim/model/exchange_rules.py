@@ -3,13 +3,16 @@
 The node chooses the time of a round, its partners and its hash function. The rules bound how long a peer waits.
 """
 
+from msgspec.structs import replace
+
 from simharness.systems.swim.config import SYNC_INTERVALS
 from simharness.systems.swim.diagnostics import Transition
-from simharness.systems.swim.ids import NodeId
-from simharness.systems.swim.messages import JoinRequest, JoinResponse, NameEntry
+from simharness.systems.swim.ids import NodeId, node_id
+from simharness.systems.swim.messages import JoinRequest, JoinResponse, MetadataGossip, NameEntry, RegistryGossip
 from simharness.systems.swim.model.holdings import Holdings
 from simharness.systems.swim.model.rules import Rule, Rules
 from simharness.systems.swim.model.steps import Start, Step, Tick
+from simharness.systems.swim.node import SwimNode
 
 
 class ExchangeRule(Rule):
@@ -26,6 +29,9 @@ class ExchangeRule(Rule):
     DIGEST_STATES_WHAT_IS_HELD = (
         "A JoinRequest has a digest that changes with the members, deaths, registrations and metadata; "
         "it has none while a node that joins or has restarted waits for its first answer."
+    )
+    EQUAL_STATES_HAVE_ONE_DIGEST = (
+        "A digest depends neither on the node nor on the order in which it learned its state."
     )
     OTHER_DIGEST_GETS_THE_STATE = (
         "A node sends its state exactly to a JoinRequest with another digest than its own; "
@@ -113,7 +119,28 @@ class Exchange(Rules):
             self.report(ExchangeRule.OTHER_DIGEST_IS_ASKED_BACK, f"{count} requests", self.show(requests))
         for own in requests:
             self._check_request(own, digest, final=True)
+        if due and request.final:  # an exchange has not made the digests equal
+            self._compare_digests()
         return bool(receivers)
+
+    def _compare_digests(self) -> None:
+        """Give the entries to two new nodes in opposite orders, because one node alone cannot show a difference."""
+        config = replace(self.start.config, names=(), relay_url=None, node_name=None)
+        ids, entries, digests = [node_id("first copy"), node_id("second copy")], list(self._held.entries.values()), []
+        for own, other in (ids, ids[::-1]):
+            node = SwimNode(directory=self.start.directory, self_id=own, config=config, members=[(other, 0)])
+            entries.reverse()
+            node.handle(
+                RegistryGossip(sender=other, entries=tuple(one for one in entries if isinstance(one, NameEntry))), 0
+            )
+            node.handle(
+                MetadataGossip(sender=other, entries=tuple(one for one in entries if not isinstance(one, NameEntry))), 0
+            )
+            digests.append(node.digest())
+        if digests[0] != digests[1]:
+            self.report(
+                ExchangeRule.EQUAL_STATES_HAVE_ONE_DIGEST, f"one digest of {self.show(entries)}", " and ".join(digests)
+            )
 
     def _check_request(self, request: JoinRequest, digest: str, *, final: bool) -> None:
         expected = JoinRequest(sender=self.start.node, digest=digest, final=final)

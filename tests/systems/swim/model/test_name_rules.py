@@ -53,6 +53,7 @@ WRONG_LINES: dict[Rule, tuple[type, str, str, str]] = {
     ExchangeRule.ROUNDS_KEEP_THEIR_TIME: (AntiEntropy, "start_round", "2 * self", "0 * self"),
     ExchangeRule.ROUNDS_REACH_EACH_PEER: (AntiEntropy, "_next_member", "[member]", "[self._seeds[0]]"),
     ExchangeRule.DIGEST_STATES_WHAT_IS_HELD: (AntiEntropy, "digest", "if not entry", "if entry"),
+    ExchangeRule.EQUAL_STATES_HAVE_ONE_DIGEST: (AntiEntropy, "digest", "sorted([name", "list([name"),
     ExchangeRule.OTHER_DIGEST_GETS_THE_STATE: (SwimNode, "_compare", "request.digest == digest", "False"),
     ExchangeRule.OTHER_DIGEST_IS_ASKED_BACK: (SwimNode, "_compare", "request.digest and not", "not"),
     ExchangeRule.STATE_IS_COMPLETE: (Outbox, "join_response", "everything()", "everything()[1:]"),
