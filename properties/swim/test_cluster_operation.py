@@ -2,7 +2,7 @@
 
 from collections.abc import Iterator
 from itertools import permutations
-from typing import Any, Final
+from typing import Any, ClassVar, Final
 
 from hypothesis import strategies as st
 from hypothesis.stateful import precondition, rule
@@ -142,7 +142,7 @@ class ClusterOperation(SwimProperty):
         preserve_state=st.just(value=False),  # else the process of a peer that has left could go on for ever
         events=None,
     )
-    assertions: tuple[Template, ...] = (NoFlapWhileProbesOk.each_peer(), Template(_true_in_the_end))
+    assertions: ClassVar[tuple[Template, ...]] = (NoFlapWhileProbesOk.each_peer(), Template(_true_in_the_end))
     step_ms = st.sampled_from((1_000, 100, 300))
     max_duration_ms = _RULES_MS
     quiet_ms = _QUIET_MS
