@@ -239,6 +239,8 @@ class SwimHost:
                     bool(instance),
                     directory,
                     self.node.resolve,
+                    self.node.entries,
+                    self.node.digest,
                     rules_off=config.get("rules_off", ()),
                 )
             )
