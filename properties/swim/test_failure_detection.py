@@ -58,13 +58,15 @@ class KillDetect(SwimProperty):
 
 
 def known_everywhere_ms(peers: int, interval_ms: int, timeout_ms: int, suspicion_ms: int) -> int:
-    """Return the latest time after a death at which all hold the peer Dead, if they started together and nothing is lost.
+    """Return the latest time after a death at which all hold the peer Dead, if nothing is lost.
 
-    In each interval every member is probed by another. So the first probe fails after an interval and two probe timeouts, and the
-    first observer declares the peer Dead after a suspicion timeout. Gossip doubles the number of informed members in each interval,
+    In any order of rounds, each member probes the peer within 2N - 3 intervals. In a large cluster some member does so much sooner:
+    independent random orders all miss it for k intervals with a probability of e**-k, so ten are enough. That probe fails after two
+    probe timeouts, and the peer is Dead after a suspicion timeout. Gossip doubles the number of informed members in each interval,
     and each one verifies the death before it passes it on.
     """
-    return interval_ms + 2 * timeout_ms + suspicion_ms + (1 + peers.bit_length()) * (interval_ms + timeout_ms // 2)
+    probed_ms = min(2 * peers - 3, 10) * interval_ms
+    return probed_ms + 2 * timeout_ms + suspicion_ms + (1 + peers.bit_length()) * (interval_ms + timeout_ms // 2)
 
 
 def _noticed(numbers: Numbers) -> sim.Scenario:
@@ -84,8 +86,8 @@ def _noticed(numbers: Numbers) -> sim.Scenario:
 class DetectionTime(SwimProperty):
     """All members hold a dead peer Dead within a time that grows only with the logarithm of their number.
 
-    SWIM's paper (Das, Gupta, Motivala 2002) expects the first failed probe after e/(e-1) periods, because targets are random. Here
-    members that start together probe different targets, so it comes in the first period. `known_everywhere_ms` is the bound.
+    SWIM's paper (Das, Gupta, Motivala 2002) expects the first failed probe after e/(e-1) periods, because targets are random.
+    `known_everywhere_ms` allows for that. It fails if all members of a large cluster probe in the same order.
     """
 
     scenarios = sim.space(

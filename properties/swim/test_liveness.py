@@ -164,22 +164,24 @@ def _slowed(numbers: Numbers) -> sim.Scenario:
 
 
 class SlowHost(SwimProperty):
-    """No peer is suspected while names spread and one peer handles only five messages a second. Probes alone need two.
+    """Suspicions stay rare while names spread and one peer handles only five messages a second. Probes alone need two.
 
-    Five peers have a name each. The slow one stays slow for the whole 40 s.
+    Five peers have a name each. The slow one stays slow for the whole 40 s. Unless the probe order spreads them evenly,
+    the Pings of all others may reach it at once. So a few suspicions are allowed, each with five to eight transitions.
     Exists for NAMES_DELAY_PROBES, where probes wait behind messages with names.
     """
 
     scenarios = sim.space(_slowed, peers=(5,), latency_ms=range(5, 41, 5), factor_x100=(2_000,))
-    assertions = (sim.EventCount(event_kind="SwimTransition", max=0),)
+    assertions = (sim.EventCount(event_kind="SwimTransition", max=20), only_dead_peers_declared_dead)
     max_examples = 5
 
 
 def _delayed(numbers: Numbers) -> sim.Scenario:
     ids = peer_ids(numbers["peers"])
     links = tuple(sim.LinkRef(source=source, target=target) for source in ids for target in ids if source != target)
-    spike = LatencySpike(at_ns=0, links=links, factor_x100=numbers["factor_x100"], duration_ns=_OVERLOAD_MS * NS_PER_MS)
-    return _cluster(numbers, _OVERLOAD_MS, [spike], snapshots_ms=(0, _OVERLOAD_MS))
+    end_ms = 2 * _OVERLOAD_MS
+    spike = LatencySpike(at_ns=0, links=links, factor_x100=numbers["factor_x100"], duration_ns=end_ms * NS_PER_MS)
+    return _cluster(numbers, end_ms, [spike], snapshots_ms=(0, end_ms))
 
 
 def _calm_in_the_second_half(facts: Facts) -> Iterator[Assertion]:
@@ -187,9 +189,10 @@ def _calm_in_the_second_half(facts: Facts) -> Iterator[Assertion]:
 
 
 class SlowNetwork(SwimProperty):
-    """While round trips take up to four probe timeouts, no peer is declared Dead, and after 20 probe intervals none is suspected.
+    """While round trips take up to four probe timeouts, no peer is declared Dead, and after 40 probe intervals none is suspected.
 
-    All links of three or four peers are slow for the whole 40 s.
+    All links of three or four peers are slow for the whole 80 s. A node learns each peer's timeout from its probes of that peer,
+    which takes longer in some probe orders.
     Exists for NO_BACKOFF, where late Acks do not lengthen the timeouts.
     """
 

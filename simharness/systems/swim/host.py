@@ -239,6 +239,7 @@ class SwimHost:
                     bool(instance),
                     directory,
                     self.node.resolve,
+                    self.node.detector,
                     rules_off=config.get("rules_off", ()),
                 )
             )

@@ -8,7 +8,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from typing import Any, Final
 
 from simharness.systems.swim.diagnostics import DiagnosticEvent, GossipReceived
-from simharness.systems.swim.model import membership_rules, name_rules, probe_rules
+from simharness.systems.swim.model import answers, membership_rules, name_rules, probes, suspicions, timers
 from simharness.systems.swim.model.describe import describe
 from simharness.systems.swim.model.gossip import flaw_of
 from simharness.systems.swim.model.rules import Broken, Rule, Rules
@@ -34,7 +34,10 @@ class WireRules(Rules):
 GROUPS: Final[tuple[type[Rules], ...]] = (
     WireRules,
     *membership_rules.GROUPS,
-    *probe_rules.GROUPS,
+    answers.AnswerRules,
+    timers.TimerRules,
+    suspicions.SuspicionRules,
+    probes.ProbeRules,
     *name_rules.GROUPS,
 )
 """Each step goes to the groups in this order. The membership is first, because the others take its transitions as given."""

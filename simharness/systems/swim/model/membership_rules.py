@@ -21,9 +21,9 @@ from simharness.systems.swim.members import STATE_NAMES, MemberState
 from simharness.systems.swim.messages import Ack, IndirectAck, JoinRequest, JoinResponse, Ping, PingReq, Record
 from simharness.systems.swim.model.gossip import Claim, flaw_of, gossip_of
 from simharness.systems.swim.model.gossip_rules import Carrier, PendingGossip, list_size, strength
-from simharness.systems.swim.model.probes import ProbeRule
 from simharness.systems.swim.model.rules import Broken, Rule, Rules
 from simharness.systems.swim.model.steps import FailedSend, Start, Step, Tick
+from simharness.systems.swim.model.suspicions import SuspicionRule
 from simharness.systems.swim.operations import Leave
 
 
@@ -163,14 +163,14 @@ class MembershipRules(Rules):
     def _probe_failed(self, probe: ProbeTimedOut) -> None:
         peer = probe.target
         if peer not in self._opinions or self._highest_incarnation(peer) > self._probed_at.get(probe.sequence, 0):
-            self._ignored[peer] = ProbeRule.FAILED_PROBE_SUSPECTS
+            self._ignored[peer] = SuspicionRule.FAILED_PROBE_SUSPECTS
             return
         if peer in self._held and self._held[peer].state is SUSPECT:
-            self._merge(self._held.pop(peer), "gossip", ProbeRule.FAILED_PROBE_SUSPECTS)
+            self._merge(self._held.pop(peer), "gossip", SuspicionRule.FAILED_PROBE_SUSPECTS)
         opinion = self._opinions[peer]
         is_new = self._accuse(opinion, self._id)
         if opinion.state is ALIVE and opinion.incarnation < MAX_INCARNATION:
-            self._change(opinion._replace(state=SUSPECT), ALIVE, "probe-timeout", ProbeRule.FAILED_PROBE_SUSPECTS)
+            self._change(opinion._replace(state=SUSPECT), ALIVE, "probe-timeout", SuspicionRule.FAILED_PROBE_SUSPECTS)
         elif is_new and opinion.state is SUSPECT:
             self._spread(opinion, self._id)
 

@@ -54,6 +54,11 @@ class Rules:
         """
         raise NotImplementedError  # each group defines it
 
+    def report(self, rule: Rule, expected: str, seen: str, earlier: Iterable[Step | None] = ()) -> None:
+        """Raise `Broken`, unless the rule is switched off. The caller then follows what the node did."""
+        if rule.name not in self.start.rules_off:
+            raise Broken(rule, expected, seen, earlier)
+
     def show(self, value: object) -> str:
         """Return an id, a claim, an entry, a message, an event, or a collection of them, as text with host names."""
         return describe(value, self.start.directory)

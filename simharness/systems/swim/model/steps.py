@@ -10,6 +10,7 @@ from simharness.systems.swim.diagnostics import DiagnosticEvent
 from simharness.systems.swim.ids import Directory, NodeId
 from simharness.systems.swim.messages import Message
 from simharness.systems.swim.operations import Operation
+from simharness.systems.swim.probe import DetectorState
 
 
 class Start(NamedTuple):
@@ -26,6 +27,8 @@ class Start(NamedTuple):
     """`directory.name(node)` is the host name, for the text of a broken rule."""
     resolve: Callable[[str], NodeId | None]
     """Asks the node for the address of a name, as an application does. It changes nothing."""
+    detector: Callable[[], DetectorState]
+    """Asks the node for the state of its failure detector."""
     rules_off: Collection[str] = ()
     """The names of the rules that the node may break."""
 

@@ -42,6 +42,7 @@ def first_broken(inputs: Sequence[Input], *bugs: Bug) -> str | None:
         restarted=False,
         directory=Directory(tuple("abcd")),
         resolve=lambda _: None,
+        detector=lambda: node.detector(),  # noqa: PLW0108  # the node does not exist yet
     )
     node = node_class(frozenset(bugs))(directory=start.directory, self_id=A, config=config, members=start.members)
     rules, tick = MembershipRules(start), 0
