@@ -57,8 +57,6 @@ def _explain(host: str | None, event: Payload) -> str:
         f"source:   {RULES[event['rule']].location}",
         f"to allow: pytest --sim-option=swim.rule_off={event['rule']}",
     ]
-    if "after" in event:
-        lines.append(f"note:     {host} first broke {event['after']}, which is off. This may be a consequence")
     for step in event["steps"]:
         first, *rest = step["lines"]
         lines += [f"at {step['at_ns'] // NS_PER_MS} ms, {host} {first}", *[f"    {line}" for line in rest]]

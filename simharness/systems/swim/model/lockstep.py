@@ -1,14 +1,10 @@
-"""Runs all groups of rules beside one process of a node, until the first rule is broken (ruling S27).
-
-A rule that is switched off still raises `Broken`. That ends the current step for its group, and the model goes on. The group may
-now disagree with the node and blame another rule, so that report names both. Dropping the group would switch all its rules off.
-"""
+"""Runs all groups of rules beside one process of a node, until the first rule is broken (ruling S27)."""
 
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Any, Final
 
 from simharness.systems.swim.diagnostics import DiagnosticEvent, GossipReceived
-from simharness.systems.swim.model import membership_rules, name_rules, probe_rules
+from simharness.systems.swim.model import answers, membership_rules, name_rules, probes, suspicions, timers
 from simharness.systems.swim.model.describe import describe
 from simharness.systems.swim.model.gossip import flaw_of
 from simharness.systems.swim.model.rules import Broken, Rule, Rules
@@ -28,13 +24,16 @@ class WireRules(Rules):
         """Decode each sent message."""
         for sent in step.sent:
             if flaw := flaw_of(sent.message):
-                raise Broken(WireRule.GOSSIP_IS_READABLE, "claims", f"{self.show(sent)}: {flaw}")
+                self.report(WireRule.GOSSIP_IS_READABLE, "claims", f"{self.show(sent)}: {flaw}")
 
 
 GROUPS: Final[tuple[type[Rules], ...]] = (
     WireRules,
     *membership_rules.GROUPS,
-    *probe_rules.GROUPS,
+    answers.AnswerRules,
+    timers.TimerRules,
+    suspicions.SuspicionRules,
+    probes.ProbeRules,
     *name_rules.GROUPS,
 )
 """Each step goes to the groups in this order. The membership is first, because the others take its transitions as given."""
@@ -49,7 +48,6 @@ class Model:
 
     def __init__(self, start: Start) -> None:
         self._start = start
-        self._ignored: Rule | None = None  # the first broken rule that is switched off
         self._groups = [] if _ALL in start.rules_off else [group(start) for group in GROUPS]
         self._tick = 0
         self._ticked_ns: int | None = None
@@ -77,7 +75,7 @@ class Model:
         step = Step(now_ns, self._tick, given, tuple(sent), tuple(events))
         try:
             for group in self._groups:
-                self._check(group, step)
+                group.step(step)
         except Broken as broken:
             named = (*broken.earlier, step)
             steps = [one for place, one in enumerate(named) if all(one is not other for other in named[:place])]
@@ -89,22 +87,6 @@ class Model:
                 "seen": broken.seen,
                 "steps": [{"at_ns": step.now_ns, "lines": list(self._lines(step))} for step in in_order],
             }
-            if self._ignored is not None:
-                self.broken["after"] = self._ignored.name
-
-    def _check(self, group: Rules, step: Step) -> None:
-        try:
-            group.step(step)
-        except Broken as broken:
-            if broken.rule.name not in self._start.rules_off:
-                raise
-            self._ignored = self._ignored or broken.rule
-        except Exception as error:
-            if self._ignored is None:
-                raise
-            raise RuntimeError(
-                f"the model cannot follow a node that breaks {self._ignored.name}; use swim.rule_off={_ALL}"
-            ) from error
 
     def _lines(self, step: Step) -> Iterator[str]:
         directory = self._start.directory

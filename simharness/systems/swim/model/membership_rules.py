@@ -20,9 +20,9 @@ from simharness.systems.swim.members import STATE_NAMES, MemberState
 from simharness.systems.swim.messages import Ack, IndirectAck, JoinRequest, JoinResponse, Ping, Record
 from simharness.systems.swim.model.gossip import Claim, flaw_of, gossip_of
 from simharness.systems.swim.model.gossip_rules import Carrier, PendingGossip, strength
-from simharness.systems.swim.model.probes import ProbeRule
 from simharness.systems.swim.model.rules import Rule, Rules
 from simharness.systems.swim.model.steps import Start, Step, Tick, leaves
+from simharness.systems.swim.model.suspicions import SuspicionRule
 
 
 class ClaimRule(Rule):
@@ -125,14 +125,14 @@ class MembershipRules(Rules):
     def _probe_failed(self, probe: ProbeTimedOut) -> None:
         peer = probe.target
         if peer not in self._opinions or self._highest_incarnation(peer) > self._probed_at.get(probe.sequence, 0):
-            self._ignored[peer] = ProbeRule.FAILED_PROBE_SUSPECTS
+            self._ignored[peer] = SuspicionRule.FAILED_PROBE_SUSPECTS
             return
         if peer in self._held and self._held[peer].state is SUSPECT:
-            self._merge(self._held.pop(peer), "gossip", ProbeRule.FAILED_PROBE_SUSPECTS)
+            self._merge(self._held.pop(peer), "gossip", SuspicionRule.FAILED_PROBE_SUSPECTS)
         opinion = self._opinions[peer]
         is_new = self._accuse(opinion, self._id)
         if opinion.state is ALIVE and opinion.incarnation < MAX_INCARNATION:
-            self._merge(opinion._replace(state=SUSPECT), "probe-timeout", ProbeRule.FAILED_PROBE_SUSPECTS)
+            self._merge(opinion._replace(state=SUSPECT), "probe-timeout", SuspicionRule.FAILED_PROBE_SUSPECTS)
         elif is_new and opinion.state is SUSPECT:
             self._spread(opinion, self._id)
 

@@ -50,6 +50,7 @@ def first_broken(inputs: Sequence[Input], *bugs: Bug, off: Sequence[str] = ()) -
         restarted=False,
         directory=Directory(tuple("abcd")),
         resolve=lambda _: None,
+        detector=lambda: node.detector(),  # noqa: PLW0108  # the node does not exist yet
         rules_off=off,
     )
     node = node_class(frozenset(bugs))(directory=start.directory, self_id=A, config=config, members=start.members)

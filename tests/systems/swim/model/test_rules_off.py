@@ -10,9 +10,8 @@ from simharness.cli.main import main
 from simharness.model.errors import InputError
 from simharness.overrides import Overrides
 from simharness.scenario.emit import emit
-from simharness.systems.swim.messages import Ack, Ping
 from simharness.systems.swim.model import lockstep
-from simharness.systems.swim.model.rules import Broken, Rules
+from simharness.systems.swim.model.rules import Rules
 from simharness.systems.swim.model.steps import Step
 from simharness.systems.swim.strategies import with_model
 from tests.documents import ROOT
@@ -42,11 +41,12 @@ def test_the_location_is_the_statement() -> None:
 
 
 def test_other_rules_of_the_group_stay_on(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Their report names the rule that was broken first."""
+    """Also in the same step."""
 
     class Strict(Rules):
         def step(self, step: Step) -> None:
-            raise Broken(lockstep.RULES[OTHER if isinstance(step.input, Ack | Ping) else OFF], "nothing", "a step")
+            for name in (OFF, OTHER):
+                self.report(lockstep.RULES[name], "nothing", "a step")
 
     monkeypatch.setattr(lockstep, "GROUPS", (Strict,))
     note = str(sim.simulate(with_model(CLUSTER, {"rules_off": [OFF]})).verdicts[0].note)
@@ -54,8 +54,6 @@ def test_other_rules_of_the_group_stay_on(monkeypatch: pytest.MonkeyPatch) -> No
     assert f"source:   {lockstep.RULES[OTHER].location}" in note
     for names in ([OFF, OTHER], ["ALL"]):
         assert sim.simulate(with_model(CLUSTER, {"rules_off": names})).verdicts[0].outcome == "Pass"
-    events = sim.simulate(with_model(CLUSTER, {"rules_off": [OFF]})).trace.of_kind("SwimRuleBroken")
-    assert events[-1].event["after"] == OFF
 
 
 def test_a_misspelt_option_is_refused() -> None:
