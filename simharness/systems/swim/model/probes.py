@@ -7,12 +7,12 @@ reject every change of the node, right or wrong.
 from collections import defaultdict, deque
 from dataclasses import dataclass
 
-from simharness.systems.swim.diagnostics import ProbeAcked, ProbeKind, ProbeSent, ProbeTimedOut
+from simharness.systems.swim.diagnostics import IncarnationBumped, ProbeAcked, ProbeKind, ProbeSent, ProbeTimedOut
 from simharness.systems.swim.ids import NodeId
 from simharness.systems.swim.messages import Ack, IndirectAck, Ping, PingReq
 from simharness.systems.swim.model.evidence import ALIVE, DEAD, SUSPECT, DetectorRules, accusations_in, answering_peer
 from simharness.systems.swim.model.rules import Rule
-from simharness.systems.swim.model.steps import FailedSend, Start, Step, Tick
+from simharness.systems.swim.model.steps import FailedSend, Start, Step, Tick, leaves
 from simharness.systems.swim.probe import DetectorState
 
 
@@ -218,7 +218,9 @@ class ProbeRules(DetectorRules):
         tick, interval = step.tick, self.config.probe_interval * self.now.factor
         is_suspect = peer in self.before.suspects or peer in self.now.suspects
         is_dead = self.states.get(peer, DEAD) is DEAD
-        is_probe = not is_suspect and not is_dead
+        # A node may push news about itself in extra Pings, which need neither a turn nor an answer.
+        has_news = leaves(self.start, step) or any(isinstance(event, IncarnationBumped) for event in step.events)
+        is_probe = not (is_suspect or is_dead or has_news)
         # Between two ticks, part of the current one has passed. So the timeout counts from the next.
         since = tick + (not isinstance(step.input, Tick))
         ping = _Ping(since, tick + interval * 3 // 2, is_probe, follows_pause, is_repeat)
