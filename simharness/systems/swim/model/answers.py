@@ -5,7 +5,7 @@ from typing import NamedTuple
 from simharness.systems.swim.ids import NodeId
 from simharness.systems.swim.messages import Ack, IndirectAck, IndirectNack, Ping, PingReq
 from simharness.systems.swim.model.rules import Rule, Rules
-from simharness.systems.swim.model.steps import Start, Step
+from simharness.systems.swim.model.steps import Start, Step, relayed_pings
 
 
 class AnswerRule(Rule):
@@ -61,6 +61,7 @@ class AnswerRules(Rules):
         seen = [f"Ack {ack.sequence} to {self._name(to)}" for to, ack in step.sent if isinstance(ack, Ack)]
         self._expect(AnswerRule.PING_GETS_ONE_ACK, due, seen)
         if isinstance(given, PingReq):
+            pings = relayed_pings(step)
             seen = [f"a Ping to {self._name(to)}" for _, to in pings]
             self._expect(AnswerRule.REQUEST_IS_RELAYED, [f"a Ping to {self._name(given.target)}"], seen)
             for ping in pings:

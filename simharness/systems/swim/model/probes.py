@@ -12,7 +12,7 @@ from simharness.systems.swim.ids import NodeId
 from simharness.systems.swim.messages import Ack, IndirectAck, Ping, PingReq
 from simharness.systems.swim.model.evidence import ALIVE, DEAD, SUSPECT, DetectorRules, accusations_in, answering_peer
 from simharness.systems.swim.model.rules import Rule
-from simharness.systems.swim.model.steps import FailedSend, Start, Step, Tick, leaves
+from simharness.systems.swim.model.steps import FailedSend, Start, Step, Tick, leaves, relayed_pings
 from simharness.systems.swim.probe import DetectorState
 
 
@@ -93,9 +93,13 @@ class ProbeRules(DetectorRules):
     def step(self, step: Step) -> None:
         """Check one step."""
         super().step(step)
-        own = () if isinstance(step.input, PingReq) else step.sent  # that Ping is for another node
-        pings = [(to, sent.sequence) for to, sent in own if isinstance(sent, Ping)]
-        requests = [(to, sent) for to, sent in own if isinstance(sent, PingReq)]
+        relayed = relayed_pings(step)
+        pings = [
+            (to, sent.sequence)
+            for to, sent in step.sent
+            if isinstance(sent, Ping) and (sent.sequence, to) not in relayed
+        ]
+        requests = [(to, sent) for to, sent in step.sent if isinstance(sent, PingReq)]
         sent = [(*ping, "direct") for ping in pings] + [(r.target, r.sequence, "indirect") for _, r in requests]
         reported = [(e.target, e.sequence, e.probe_kind) for e in step.events if isinstance(e, ProbeSent)]
         if sorted(sent) != sorted(reported):

@@ -6,9 +6,9 @@ from typing import NamedTuple
 import msgspec
 
 from simharness.systems.swim.config import SwimConfig
-from simharness.systems.swim.diagnostics import DiagnosticEvent
+from simharness.systems.swim.diagnostics import DiagnosticEvent, ProbeSent
 from simharness.systems.swim.ids import Directory, NodeId
-from simharness.systems.swim.messages import Message, MetadataEntry, NameEntry
+from simharness.systems.swim.messages import Message, MetadataEntry, NameEntry, Ping, PingReq
 from simharness.systems.swim.operations import Leave, Operation
 from simharness.systems.swim.probe import DetectorState
 
@@ -78,3 +78,11 @@ def leaves(start: Start, step: Step) -> bool:
     if isinstance(step.input, Tick) and at_ns is not None:
         return 0 <= step.now_ns - at_ns < (1 if step.input.gap_ns is None else step.input.gap_ns)
     return isinstance(step.input, Leave)
+
+
+def relayed_pings(step: Step) -> list[tuple[int, NodeId]]:
+    """Return the sequence and the receiver of each Ping for another node. The node reports only its own as probes."""
+    if not isinstance(step.input, PingReq):
+        return []
+    own = [event.sequence for event in step.events if isinstance(event, ProbeSent)]
+    return [(ping.sequence, to) for to, ping in step.sent if isinstance(ping, Ping) and ping.sequence not in own]

@@ -12,7 +12,7 @@ from simharness.systems.swim.diagnostics import ProbeSent
 from simharness.systems.swim.ids import NodeId
 from simharness.systems.swim.messages import Ack
 from simharness.systems.swim.outbox import Outgoing
-from simharness.systems.swim.probe import ProbeCycle
+from simharness.systems.swim.probe import ProbeCycle, SendPing
 from simharness.systems.swim.strategies import short_fault, swim_cluster
 from tests.systems.swim.driver import events
 from tests.systems.swim.model.lockstep import broken_rule
@@ -135,7 +135,16 @@ def shuffled_target(_real: object, cycle: ProbeCycle) -> NodeId | None:
     return ROUNDS[cycle].pop() if members else None
 
 
+def pushed_refutation(real: Any, node: Any, *arguments: Any) -> None:
+    """Tell all members of a new incarnation at once."""
+    before = node.members.self_incarnation
+    real(node, *arguments)
+    for peer in node.members.alive_members() if node.members.self_incarnation > before else ():
+        node._perform([SendPing(peer, node._probe.next_sequence())], arguments[-1])
+
+
 HARMLESS_CHANGES: dict[str, Any] = {
+    "node.SwimNode._answer_claim": pushed_refutation,
     "probe.ProbeCycle._next_target": shuffled_target,
     "probe.ProbeCycle._relays_to": lambda real, cycle, target: [
         peer for peer in reversed(cycle._members.alive_members()) if peer != target
