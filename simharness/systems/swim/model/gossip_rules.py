@@ -186,7 +186,7 @@ class PendingGossip(Rules):
         must_refute = isinstance(message, Ack) and self._congestion.is_over and not refutes
         must_refute = must_refute and (is_told or any(update.node != to for update in seen))
         for update, news in self._news.items():
-            is_later = news.cause is self._step and isinstance(self._step.input, Tick)
+            is_later = news.cause is self._step and not isinstance(message, Ack)  # only an Ack must end its step
             if is_wasted or is_later or update in seen or update.node == to:
                 continue
             if not is_full:

@@ -331,7 +331,7 @@ class MembershipRules(Rules):
         known, opinion, seen = self._against(to), self._opinions.get(to), gossip_of(message).claims
         is_dead: bool | None = opinion is not None and opinion.state is DEAD
         told = None
-        if known != before and isinstance(self._step.input, Tick):  # the message may be from before the change
+        if known != before and not isinstance(message, Ack):  # the message may be from before the change
             known, is_dead = known + before, None
         elif isinstance(message, Ping) and known:
             told = known[-1]
