@@ -164,15 +164,15 @@ def _slowed(numbers: Numbers) -> sim.Scenario:
 
 
 class SlowHost(SwimProperty):
-    """Suspicions stay rare while names spread and one peer handles only five messages a second. Probes alone need two.
+    """No peer is suspected while names spread and one peer handles only four messages a second. Probes alone need two.
 
-    Five peers have a name each. The slow one stays slow for the whole 40 s. Unless the probe order spreads them evenly,
-    the Pings of all others may reach it at once. So a few suspicions are allowed, each with five to eight transitions.
+    Four peers have a name each. The slow one stays slow for the whole 40 s. In some probe orders three Pings and an Ack reach it
+    at once. They take 960 ms, which just fits into the two phases of a probe.
     Exists for NAMES_DELAY_PROBES, where probes wait behind messages with names.
     """
 
-    scenarios = sim.space(_slowed, peers=(5,), latency_ms=range(5, 41, 5), factor_x100=(2_000,))
-    assertions = (sim.EventCount(event_kind="SwimTransition", max=20), only_dead_peers_declared_dead)
+    scenarios = sim.space(_slowed, peers=(4,), latency_ms=range(5, 41, 5), factor_x100=(2_400,))
+    assertions = (sim.EventCount(event_kind="SwimTransition", max=0),)
     max_examples = 5
 
 
