@@ -229,12 +229,13 @@ class ClusterOperation(SwimProperty):
 class LargeClusterOperation(ClusterOperation):
     """Each node keeps the rules of the protocol in a cluster whose member list needs three messages or more.
 
-    The runs are short and have no quiet phase, because a large cluster takes long to settle.
+    The runs are short and have neither network faults nor a quiet phase, because a large cluster takes long to settle.
     """
 
     scenarios = sim.space(
         _cluster, **{**_SETTINGS, "peers": (16, 20), "message_bytes": (MIN_MESSAGE_BYTES,), "joining": (1, 0)}
     )
+    faults = sim.SimulationMachine.faults
     assertions = ()
     max_duration_ms = 2_000
     quiet_ms = 0
