@@ -62,7 +62,7 @@ class Congestion:
 
     def __init__(self, max_piggyback: int) -> None:
         self._max = max_piggyback
-        self.window = max_piggyback
+        self._next_window = self.window = max_piggyback
         """A message has room for at least this many updates."""
         self.stops_gossip = False
         self.has_resumed = True
@@ -74,13 +74,15 @@ class Congestion:
         return self.window == self._max
 
     def follow(self, step: Step) -> None:
-        """Follow the input of a step."""
+        """Follow the input of a step. An Ack counts from the next step on, because a message of this one may precede it."""
+        self.window = self._next_window
         if isinstance(step.input, FailedSend) and step.input.queue_full:
-            self.window, self.stops_gossip, self.has_resumed = 0, True, False
+            self._next_window = self.window = 0
+            self.stops_gossip, self.has_resumed = True, False
         elif isinstance(step.input, Ack | IndirectAck):
             self.stops_gossip = False
             if isinstance(step.input, Ack) and any(isinstance(event, ProbeAcked) for event in step.events):
-                self.window = min(self.window + 1, self._max)
+                self._next_window = min(self.window + 1, self._max)
 
 
 @dataclass(eq=False)
