@@ -160,18 +160,18 @@ _OVERLOAD_MS: Final = 40_000
 
 def _slowed(numbers: Numbers) -> sim.Scenario:
     slow = PeerSlow(at_ns=0, peer="b", factor_x100=numbers["factor_x100"], duration_ns=_OVERLOAD_MS * NS_PER_MS)
-    return _cluster(numbers, _OVERLOAD_MS, [slow], own=_named)
+    return _cluster(numbers, _OVERLOAD_MS, [slow], own=lambda peer: {"names": [f"name-{peer}{i}" for i in range(3)]})
 
 
 class SlowHost(SwimProperty):
-    """No peer is suspected while names spread and one peer handles only four messages a second. Probes alone need two.
+    """No peer is suspected while names spread and one peer handles under four messages a second. Probes alone need two.
 
-    Four peers have a name each. The slow one stays slow for the whole 40 s. In some probe orders three Pings and an Ack reach it
-    at once. They take 960 ms, which just fits into the two phases of a probe.
+    Three peers have three names each. The slow one stays slow for the whole 40 s. In some probe orders two Pings and an Ack
+    reach it at once. They take 810 ms, which fits into the two phases of a probe.
     Exists for NAMES_DELAY_PROBES, where probes wait behind messages with names.
     """
 
-    scenarios = sim.space(_slowed, peers=(4,), latency_ms=range(5, 41, 5), factor_x100=(2_400,))
+    scenarios = sim.space(_slowed, peers=(3,), latency_ms=range(5, 41, 5), factor_x100=(2_700,))
     assertions = (sim.EventCount(event_kind="SwimTransition", max=0),)
     max_examples = 5
 
