@@ -14,7 +14,7 @@ from simharness.systems.swim.members import MemberState
 from simharness.systems.swim.messages import Ack, IndirectAck, Ping, PingReq, Record
 from simharness.systems.swim.model.gossip import Claim, gossip_of
 from simharness.systems.swim.model.rules import Rule, Rules
-from simharness.systems.swim.model.steps import FailedSend, Start, Step, Tick
+from simharness.systems.swim.model.steps import FailedSend, Start, Step
 from simharness.systems.swim.outbox import _REMEMBERED
 from simharness.systems.swim.wire import encoded_size, nested_cost, update_json
 
