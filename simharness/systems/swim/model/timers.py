@@ -111,6 +111,9 @@ class TimerRules(DetectorRules):
         rule = TimerRule.LATE_ACK_RAISES_BACKOFF
         self._expect(rule, "a backoff", own, now.backoff, bounds[0])
         self._expect(rule, "a backoff for this peer", of_peer, now.backoff_of.get(peer, 1), bounds[1])
+        for other in self.members(ALIVE, SUSPECT, but=peer) if before.backoff_of != now.backoff_of else ():
+            old = before.backoff_of.get(other, 1)
+            self._expect(rule, f"a backoff for {self.show(other)}", old, now.backoff_of.get(other, 1), (old, old))
 
     def _check_accusers(self, step: Step, enough: int) -> None:
         for peer, state, incarnation, accuser in accusations_in(step):

@@ -78,6 +78,11 @@ CHANGED_FUNCTIONS: list[tuple[str, Callable[..., Any], str]] = [
     ),
     ("node.ProbeSent", lambda real, to, sequence, kind: real(to, sequence + 1, kind), "PROBES_ARE_REPORTED"),
     ("node.nack_after", lambda real, timeout: real(timeout) + 1, "RELAY_REPORTS_SILENCE"),
+    (
+        "probe.ProbeCycle._fail",
+        lambda real, cycle, *given: cycle._backoff_of.clear() or real(cycle, *given),
+        "LATE_ACK_RAISES_BACKOFF",
+    ),
     ("probe.ProbeCycle._matches", lambda *_: False, "ACK_ANSWERS_ITS_PROBE"),
     ("probe.ProbeCycle._budget", lambda real, cycle: real(cycle) - 1, "PROBE_TIMES_OUT_ON_TIME"),
     ("probe.ProbeCycle._relays_to", lambda real, *given: real(*given)[1:], "RELAYS_ARE_ASKED"),
