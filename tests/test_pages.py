@@ -7,7 +7,13 @@ import pytest
 
 from tests.documents import PAGES, ROOT, STEPS, WITH_SERVERS, apply_diff, blocks, follow, play
 
-NIGHTLY = ("docs/tutorials/django.md",)
+NIGHTLY = (
+    "docs/how-to/keep_a_regression.md",
+    "docs/how-to/measure_coverage.md",
+    "docs/how-to/plant_bugs.md",
+    "docs/tutorials/django.md",
+    "docs/tutorials/flaky.md",
+)
 
 
 @pytest.mark.slow
