@@ -241,8 +241,8 @@ def _follow(
     pending, changed_by = names[::-1], "__main__" if _ENVIRONMENT_CHANGE.search(main.decode("latin-1")) else None
     if _has_alias(main):
         return ProgramImports((), "__main__")
-    sources, changes = [main], _changing_calls([main])
-    while pending and (name := pending.pop()) not in changes:
+    unread, changes = list[bytes](), _ChangingCalls(main)
+    while pending and (name := pending.pop()) not in changes.found:
         if isinstance(name, _Call) or name in visited:
             continue
         visited[name] = None
@@ -260,8 +260,9 @@ def _follow(
                 changed_by = name
             if _has_alias(source):
                 return ProgramImports(tuple(packages), changed_by or name)
-            sources.append(source)
-            changes = _changing_calls(sources if changed_by else ())
+            unread.append(source)
+            while changed_by and unread:  # most projects never need this analysis
+                changes.add_file(unread.pop())
             named = _modules_in_texts(source, path) if follows_texts else ()
             pending += reversed([*_parents(name), *_imports(source, package), *named])
     return ProgramImports(tuple(packages), changed_by)
@@ -362,13 +363,24 @@ def _has_alias(source: bytes) -> bool:
     return any(name.asname for name in imported) or any(value and ast.unparse(value) in names for value in values)
 
 
-def _changing_calls(sources: Iterable[bytes]) -> set[str | _Call]:
-    """Return the functions and classes of these files that change the environment, also through each other."""
-    definitions = [definition for source in sources for definition in _definitions(source)]
-    found: set[str | _Call] = {_ENVIRONMENT_CHANGED}
-    while callers := [call for call, steps in definitions if call not in found and not found.isdisjoint(steps)]:
-        found.update(callers)
-    return found
+class _ChangingCalls:
+    """Finds the functions and classes that change the environment, also through each other."""
+
+    def __init__(self, main: bytes) -> None:
+        self.found: set[str | _Call] = {_ENVIRONMENT_CHANGED}
+        self._callers: dict[str | _Call, list[_Call]] = {}
+        self.add_file(main)
+
+    def add_file(self, source: bytes) -> None:
+        pending = []
+        for call, steps in _definitions(source):
+            for step in steps:
+                self._callers.setdefault(step, []).append(call)
+            if not self.found.isdisjoint(steps):
+                pending.append(call)
+        for call in pending:  # the list grows during the loop
+            self.found.add(call)
+            pending += self._callers.pop(call, ())
 
 
 @lru_cache(maxsize=4096)
