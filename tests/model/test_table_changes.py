@@ -11,3 +11,9 @@ def test_a_write_to_one_shard_differs_from_the_same_write_to_another():
     assert list(read_changes({"db.a": written, "db.b": idle})) == ["orders"]
     assert list(read_changes({"db.a": idle, "db.b": written})) == ["db.b.orders"]
     assert list(read_changes({"db.a": written, "db.b": written})) == ["orders", "db.b.orders"]
+
+
+def test_row_numbers_follow_the_label_of_their_table():
+    change = {"lines": TableChanges(added=[{"order": 1}], row_numbers={"order": "orders"})}
+    idle, written = (SimpleNamespace(tables=["orders"], changes=state.copy) for state in ({}, change))
+    assert read_changes({"a": idle, "b": written})["lines"].row_numbers == {"order": "b.orders"}

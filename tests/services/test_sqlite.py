@@ -91,6 +91,9 @@ def test_only_committed_changes_are_read(disk: PeerDisk, tmp_path: Path, journal
             CREATE TABLE log (line); INSERT INTO log VALUES ('same'), ('old');
         """)
         since = sqlite_files.read(disk, AskSqlite(0, None), tmp_path).copy
+        idle = sqlite_files.read(disk, AskSqlite(0, since), tmp_path)
+        assert not idle.changes
+        assert idle.tables, "they tell this peer's tables from those of another"
         db.executescript("""
             INSERT INTO users VALUES (NULL, x'ff00'); INSERT INTO "a b" VALUES (7, NULL);
             INSERT INTO search VALUES ('word'); UPDATE log SET line = 'same';
