@@ -34,7 +34,7 @@ _views: Final[dict[str, Any]] = {}
 
 def protect_modules() -> None:
     """Make our loaded modules ignore later mocks. Call this only in a peer, after the stand-ins and hooks are installed."""
-    if sys.version_info >= (3, 13) and _MARK not in vars(linecache):
+    if sys.version_info >= (3, 13) and _MARK not in vars(linecache):  # it imports `os` inside its functions
         _protect_late_imports(vars(linecache))
     for name, module in list(sys.modules.items()):
         if (name.startswith(_OUR_PACKAGES) or name in _SOURCE_READERS) and name != __name__:
