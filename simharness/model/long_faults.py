@@ -18,6 +18,8 @@ from simharness.model.scenario import Scenario
 from simharness.model.units import NS_PER_S
 
 MAX_SHORT_NS: Final = 10 * NS_PER_S
+MAX_SHUTDOWN_NS: Final = 60 * NS_PER_S
+"""A slow shutdown is a long fault too, since it may finish a job. It adds at most this time, so that one that hangs fails."""
 
 
 def long_faults(entries: Sequence[Triggered], scenario: Scenario) -> dict[Triggered, int]:

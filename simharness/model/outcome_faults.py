@@ -48,8 +48,6 @@ _BRIEF_NS: Final = 500 * NS_PER_MS
 _DOWN_NS: Final = 2 * NS_PER_S
 _LATE_NS: Final = 3 * NS_PER_S
 """The caller has time to reconnect and to check, and the usual keep-alive timeout of five seconds does not expire."""
-_GRACE_NS: Final = 10 * NS_PER_S
-"""That of `docker stop`."""
 _BEYOND_TIMEOUTS_NS: Final = MAX_SHORT_NS
 """TCP resends a lost message, so it is only lost if its sender gives up first. The usual timeout is five seconds."""
 
@@ -193,7 +191,8 @@ def faults_for(
     """
     fault, duration_ns = _first_allowed(outcome, visit, block, scenario), lasts_ns or _TABLE[outcome].duration_ns
     assert fault is not None
-    fault, duration_ns = with_grace(fault, block), block["outage_ns"] if duration_ns is None else duration_ns
+    fault = with_grace(fault, visit.peer, block, scenario)
+    duration_ns = block["outage_ns"] if duration_ns is None else duration_ns
     if isinstance(fault, Restart):
         fault = replace(fault, down_ns=duration_ns)
     elif isinstance(fault, PeerPause | ConnectionDrop | LatencySpike):
@@ -210,10 +209,15 @@ def faults_for(
     return (Triggered(after=after, mutation=fault), *ends)
 
 
-def with_grace(fault: Mutation, block: Mapping[str, Any]) -> Mutation:
-    """Let SIGKILL follow a SIGTERM, as in a deployment. A block that allows no crash waits for the shutdown instead."""
-    may_kill = isinstance(fault, ProcessSignal) and PROCESS_EXIT in block["faults"]
-    return replace(fault, grace_ns=_GRACE_NS) if may_kill else fault
+def with_grace(fault: Mutation, recorder: str, block: Mapping[str, Any], scenario: Scenario) -> Mutation:
+    """Let SIGKILL follow a SIGTERM if the service has a grace period and the block allows crashes.
+
+    There is no default period, because the kill would hide a deadlock in the shutdown. `recorder` is the peer for `RECORDER`.
+    """
+    if not (isinstance(fault, ProcessSignal) and PROCESS_EXIT in block["faults"] and scenario.test):
+        return fault
+    name = scenario.test.service_by_peer()[recorder if fault.peer == RECORDER else fault.peer]
+    return replace(fault, grace_ns=scenario.test.services[name].stop_grace_ns)
 
 
 def _may_lose_child(end: _End, visit: Interaction, scenario: Scenario) -> bool:

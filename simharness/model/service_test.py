@@ -110,6 +110,8 @@ class ServiceDecl(msgspec.Struct, frozen=True, kw_only=True):
 
     replicas: int = 1
     restart: RestartPolicy = "on-failure"
+    stop_grace_ns: int | None = None
+    """A search sends SIGKILL this long after the stop signal. If unset, the service must exit by itself."""
 
 
 class PytestDecl(msgspec.Struct, frozen=True, kw_only=True):

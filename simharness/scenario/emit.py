@@ -48,6 +48,8 @@ def _as_document(scenario: Scenario) -> dict[str, Any]:
         head["early_terminate_on_all_assertions_resolved"] = True
     if scenario.test is not None:
         head["test"] = {key: value for key, value in msgspec.to_builtins(scenario.test).items() if value}
+        for name, service in scenario.test.services.items():
+            head["test"]["services"][name] = {key: value for key, value in as_table(service).items() if value}
     if scenario.default_tick_period_ns:
         head["default_tick"] = {"period_ns": scenario.default_tick_period_ns}
     head["default_link"] = {

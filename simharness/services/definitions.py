@@ -63,6 +63,7 @@ class Service:
     ports: tuple[int, ...]
     replicas: int
     restart: RestartPolicy
+    stop_grace_seconds: int | None
     faults: bool
     file_faults: bool
     executable: bool
@@ -191,6 +192,7 @@ def service(
     env_file: str | PathLike[str] | None = None,
     setup: str | Sequence[CommandLine] = (),
     restart: Literal["on-failure", "always", "no"] = "on-failure",
+    stop_grace_seconds: int | None = None,
     faults: bool = True,
     file_faults: bool = True,
     ready_seconds: int = 30,
@@ -212,6 +214,8 @@ def service(
         env_file: A file of `NAME=value` lines, which `env` overrides. Saved files store its path but not its values.
         setup: Commands that prepare the disk before the first start. Their result is cached.
         restart: The restart policy. A restart follows the exit by one virtual second.
+        stop_grace_seconds: Send SIGKILL this many virtual seconds after SIGTERM, as `docker stop` does.
+            With None, a shutdown that hangs fails the test.
         faults: Whether `world.faults` may hit it. Pass False for a stub.
         file_faults: Whether the search tries a crash at each file change. Defaults to False for presets.
         ready_seconds: The test fails if the service is not ready within this many virtual seconds.
@@ -243,6 +247,8 @@ def service(
     _require(are_ports, "ports", "a list of port numbers, such as [5432]")
     _require(type(ready_seconds) is int and ready_seconds > 0, "ready_seconds", "an integer of at least 1")
     _require(restart in _RESTARTS, "restart", f"one of {', '.join(_RESTARTS)}")
+    is_grace = stop_grace_seconds is None or (type(stop_grace_seconds) is int and stop_grace_seconds > 0)
+    _require(is_grace, "stop_grace_seconds", "an integer of at least 1, or None")
     _require(isinstance(faults, bool), "faults", "True or False; `world.faults` chooses the kinds")
     _require(isinstance(file_faults, bool), "file_faults", "True or False")
     for name in settings:
@@ -262,6 +268,7 @@ def service(
         ports=tuple(ports),
         replicas=replicas,
         restart=restart,
+        stop_grace_seconds=stop_grace_seconds,
         faults=faults,
         file_faults=file_faults,
         executable=executable,

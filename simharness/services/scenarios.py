@@ -200,7 +200,11 @@ def _peers(system: ServiceSystem, configs: dict[str, dict[str, Any]], runtime: R
 def services_of(system: ServiceSystem) -> dict[str, ServiceDecl]:
     """Return the services of a system as the table `[test]` has them."""
     return {
-        name: ServiceDecl(replicas=service.replicas, restart=service.restart)
+        name: ServiceDecl(
+            replicas=service.replicas,
+            restart=service.restart,
+            stop_grace_ns=service.stop_grace_seconds and service.stop_grace_seconds * NS_PER_S,
+        )
         for name, service in system.services.items()
     }
 

@@ -87,6 +87,11 @@ def ignores_sigterm():
     finish()
 
 
+def stops_slowly():
+    signal.signal(signal.SIGTERM, lambda *_: (time.sleep(50), sys.exit()))
+    finish()
+
+
 def gives_up():
     for _ in range(100 if IS_FIXED else 4):
         with suppress(ConnectionError):

@@ -6,12 +6,12 @@ import simharness as sim
 from tests.services.apps.ledger import ask
 
 
-def case(role, *kinds, fixed="", outage_seconds=70, **options):
+def case(role, *kinds, fixed="", outage_seconds=70, timeout_seconds=40, **options):
     command = "python -m tests.services.apps.ledger"
     system = sim.system(
         store=sim.service(f"{command} store", ready=80),
         worker=sim.service(f"{command} {role}", after="store", env={"FIXED": fixed}, ready_seconds=1, **options),
-        timeout_seconds=40,
+        timeout_seconds=timeout_seconds,
     )
 
     @sim.test(system)
@@ -35,8 +35,10 @@ flush, flush_fixed = with_fix("flushes_twice")
 outage, outage_fixed = with_fix("gives_up", outage_seconds=120)
 child, child_fixed = with_fix("ignores_its_child", executable=True)
 own_kill = case("kills_its_child", executable=True)
-deaf = case("ignores_sigterm")
-deaf_without_crashes = case("ignores_sigterm", sim.PROCESS_SIGNAL)
+deaf = case("ignores_sigterm", stop_grace_seconds=10)
+deaf_without_crashes = case("ignores_sigterm", sim.PROCESS_SIGNAL, stop_grace_seconds=10, timeout_seconds=90)
+deaf_without_grace = case("ignores_sigterm", timeout_seconds=90)
+slow_shutdown = case("stops_slowly", timeout_seconds=90)
 cut_off = case("gives_up", sim.PARTITION)
 only_short = case("gives_up", outage_seconds=10)
 too_short = case("gives_up", outage_seconds=0)

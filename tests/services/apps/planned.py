@@ -108,7 +108,7 @@ def gets_both_datagrams(world):
         assert channel.recv(9) != channel.recv(9), "debited twice"
 
 
-@sim.test(sim.system(store=_careless("ignores_sigterm", ready=80, ready_seconds=3)))
+@sim.test(sim.system(store=_careless("ignores_sigterm", ready=80, ready_seconds=3, stop_grace_seconds=10)))
 def ends_its_block_at_once(world):
     with world.faults(linger_seconds=0):
         ask("store", "READ")
