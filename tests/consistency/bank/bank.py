@@ -84,11 +84,17 @@ def logs_refusals(db):
     return 200 if is_new else 409
 
 
-def stale_lock(db):
+def stale_lock(db, file=LOCK_FILE):
     outbox(db)
-    LOCK_FILE.touch()
+    file.touch()
     db.execute("DELETE FROM users")
-    LOCK_FILE.unlink(missing_ok=True)
+    file.unlink(missing_ok=True)
+
+
+def waits_for_stale_lock(db):
+    while (file := Path("request.lock")).exists():
+        time.sleep(10)
+    stale_lock(db, file)
 
 
 def small_pool(db):

@@ -35,6 +35,7 @@ def post(handler):
         "random_balance",
         "logs_refusals",
         "stale_lock",
+        "waits_for_stale_lock",
         "nothing",
         "process_lock",
         "row_lock",

@@ -62,6 +62,7 @@ def test_a_saved_file_fails_until_the_bug_is_fixed(bank: Path) -> None:
         at_night("test_sqlite[logs_refusals]", []),
         at_night("test_sqlite[random_balance]", []),
         at_night("test_sqlite[stale_lock]", ["ServiceNotReadyError"]),
+        at_night("test_sqlite[waits_for_stale_lock]", ["every retry fails"]),
         at_night("test_held_message", ["TimeoutError at bank.py"]),
         at_night("test_random_seed_data", [LOST_UPDATE]),
         at_night("test_background", ["twice: accounts.balance", "with POST /row_lock: accounts.balance"]),
