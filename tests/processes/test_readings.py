@@ -5,6 +5,7 @@ import json
 import pickle
 import struct
 import zlib
+from collections import deque
 from datetime import date
 from pathlib import Path
 
@@ -61,6 +62,15 @@ def read(messages: list[Message], **config: str) -> list[Reading | None]:
         ("é".encode()[:1] + b"x", "2 bytes"),
         ("né".encode()[:2], "'n'"),
         (json.dumps({"a": [1, "b"], "c": {"d": 1.5}}).encode(), "a=[1, b] c={d: 1.5}"),
+        (
+            json.dumps(dict.fromkeys("abcdefghijklmn", 1)).encode(),
+            "a=1 b=1 c=1 d=1 e=1 f=1 ... 2 more ... i=1 j=1 k=1 l=1 m=1 n=1",
+        ),
+        (
+            pickle.dumps([dict.fromkeys("abcdefghijklm", 1)]),
+            "[{a: 1, b: 1, c: 1, d: 1, e: 1, f: 1, ... 1 more ..., h: 1, i: 1, j: 1, k: 1, l: 1, m: 1}]",
+        ),
+        (pickle.dumps(deque([1, 2, 3])), "deque((), 1, 2, ...)"),
         (b"{not json", "'{not json'"),
         (msgspec.msgpack.encode({"find": [1, b"\0"]}), "find=[1, b'\\x00']"),
         (zlib.compress(b"hello"), "'hello'"),

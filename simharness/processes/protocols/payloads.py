@@ -7,6 +7,7 @@ import struct
 import zlib
 from codecs import getincrementaldecoder
 from collections.abc import Callable, Iterator, Sequence
+from itertools import starmap
 from typing import Any, Final, NamedTuple
 
 import msgspec
@@ -178,7 +179,7 @@ def _result(name: str, argument: Any, taken: list[Any]) -> Any:
     if name.endswith("GLOBAL"):
         return _Object(taken[1:] or [argument.rpartition(" ")[2]])
     if taken and isinstance(taken[0], _Object):
-        return _Object([*taken[0], *taken[1:]][: _MAX_ITEMS + 1])
+        return _Object([*taken[0], *taken[1:]][: _MAX_ITEMS + 2])  # one more than is shown, for the ellipsis
     return _Object(taken) if taken else argument
 
 
@@ -187,15 +188,25 @@ def _fields(value: Any) -> str:
     pairs = _pairs_of(value)
     if pairs is None:
         return _format_value(value, 0)
-    return " ".join(
-        f"{key if isinstance(key, str) else _format_value(key, 1)}={_format_value(item, 1)}" for key, item in pairs
-    )
+
+    def field(key: Any, item: Any) -> str:
+        return f"{key if isinstance(key, str) else _format_value(key, 1)}={_format_value(item, 1)}"
+
+    return " ".join(_format_pairs(pairs, field))
+
+
+def _format_pairs(pairs: Sequence[tuple[Any, Any]], format_pair: Callable[[Any, Any], str]) -> list[str]:
+    """Format the first and last fields of a dictionary, and count those between them."""
+    half, omitted = _MAX_FIELDS // 2, len(pairs) - _MAX_FIELDS
+    if omitted <= 0:
+        return list(starmap(format_pair, pairs))
+    return [*starmap(format_pair, pairs[:half]), f"... {omitted} more ...", *starmap(format_pair, pairs[-half:])]
 
 
 def _pairs_of(value: Any) -> Sequence[tuple[Any, Any]] | None:
     if isinstance(value, _Pairs):
-        return list(zip(value[::2], value[1::2], strict=True))[:_MAX_FIELDS]
-    return list(value.items())[:_MAX_FIELDS] if isinstance(value, dict) else None
+        return list(zip(value[::2], value[1::2], strict=True))
+    return list(value.items()) if isinstance(value, dict) else None
 
 
 def _format_value(value: Any, depth: int) -> str:
@@ -208,14 +219,11 @@ def _format_value(value: Any, depth: int) -> str:
     if depth > _MAX_DEPTH:
         return "..."
     if pairs is not None:
-        return (
-            "{"
-            + ", ".join(f"{_format_value(key, depth + 1)}: {_format_value(item, depth + 1)}" for key, item in pairs)
-            + "}"
-        )
+        fields = _format_pairs(pairs, lambda *pair: ": ".join(_format_value(part, depth + 1) for part in pair))
+        return "{" + ", ".join(fields) + "}"
     if isinstance(value, _Object):
         arguments = ", ".join(_format_value(item, depth + 1) for item in value[1 : _MAX_ITEMS + 1])
-        return f"{_format_value(value[0], depth + 1)}({arguments})"
+        return f"{_format_value(value[0], depth + 1)}({arguments}{', ...' * (len(value) > _MAX_ITEMS + 1)})"
     few = len(value) <= _MAX_LIST_ITEMS
     shortened = value if few else (value[0], value[-1])
     items = [_format_value(item, depth + 1) for item in shortened]
