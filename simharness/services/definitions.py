@@ -27,6 +27,16 @@ Env = Mapping[str, str | int]
 Ready = int | str | ReadyLine | Callable[[str], object] | None
 
 _SHELL_SYNTAX: Final = re.compile(r"[$&|;<>`\n]|^\s*\w+=")
+_IN_WORD: Final = r"""(?:\$\{[^{}]*\}|>&|'[^']*'|"[^"\\`]*"|[^\s'"\\;&|(){}`#])"""
+_LAST_COMMAND: Final = re.compile(
+    rf"(?:(?:{_IN_WORD}| )++(?:&&|;))*+ *+(?:\w+={_IN_WORD}*+ *+)*+(?P<last>(?=[\w./$])(?:{_IN_WORD}| )++)"
+)
+"""Matches simple commands that `&&` or `;` join. The group is the last one, without its variable assignments."""
+_NEEDS_SHELL: Final = re.compile(
+    r"(?:^|[;&]|=\S* ) *(?:trap|exec|eval|exit|wait|command|read|done|fi)(?!\S)"
+    r"|(?:^|[;&]|=\S* ) *(?:\.|cd|export|set|unset|umask|ulimit) [^;&]*$"
+)
+"""Matches shell control flow, or a builtin as the last command."""
 _PORTS: Final = range(1, 65_536)
 _RESTARTS: Final = get_args(RestartPolicy)
 
@@ -258,7 +268,7 @@ def service(
             rule = f"unknown option. Did you mean {near[0]}?" if near else "unknown option; see `help(sim.service)`"
             raise ArgumentError(f"sim.service({name})", rule)
     return Service(
-        command=command if callable(command) else words_of(command),
+        command=command if callable(command) else service_words(command),
         env=_variables(env),
         env_file=None if env_file is None else str(env_file),
         setup=tuple([words_of(line, "setup") for line in as_tuple(setup, "setup")]),
@@ -400,6 +410,22 @@ def words_of(command: CommandLine, field: str = "command") -> tuple[str, ...]:
         command = ["sh", "-c", command] if _SHELL_SYNTAX.search(command) else words
     _require(isinstance(command, list | tuple) and command, field, 'a command, such as "python -m shop.api"')
     return tuple(map(str, command))
+
+
+def service_words(command: CommandLine) -> tuple[str, ...]:
+    """Return the words of a service's command. If we add a shell, its last command replaces it where that is safe.
+
+    Otherwise the stop signal would end the shell, and the service's shutdown code would never run.
+    """
+    words = words_of(command)
+    script = words[-1].strip()
+    if (
+        words == ("sh", "-c", command)
+        and (match := _LAST_COMMAND.fullmatch(script))
+        and not _NEEDS_SHELL.search(script)
+    ):
+        return "sh", "-c", f"{script[: match.start('last')]}exec {match['last']}"
+    return words
 
 
 def as_tuple(value: Any, field: str) -> tuple[Any, ...]:

@@ -32,7 +32,7 @@ from simharness.processes.net.names import service_of
 from simharness.processes.traced.command import find_program, objection_to_directory
 from simharness.search.scenario_parts import declare_peers, links
 from simharness.services.arguments import argument_text, require_plain_arguments
-from simharness.services.definitions import Service, ServiceSystem, ServiceTest, as_tuple, words_of
+from simharness.services.definitions import Service, ServiceSystem, ServiceTest, as_tuple, service_words
 from simharness.services.runtime import Runtime, as_program, choose_runtime
 
 _RUNNER_IMPORTS: Final = ["_pytest.assertion.rewrite", "simharness.draws._hypothesis", "simharness.services.world"]
@@ -243,7 +243,7 @@ def _config(
     def located(words: Sequence[str]) -> list[str]:
         return list(words) if system.directory else _with_script_path(words, folder, root)
 
-    command = words_of(service.command(peer, replicas)) if callable(service.command) else service.command
+    command = service_words(service.command(peer, replicas)) if callable(service.command) else service.command
     config = {
         **service.settings,
         "command": located(command),

@@ -6,11 +6,13 @@ import simharness as sim
 from tests.services.apps.ledger import ask
 
 
-def case(role, *kinds, fixed="", outage_seconds=70, timeout_seconds=40, **options):
+def case(role, *kinds, fixed="", prefix="", outage_seconds=70, timeout_seconds=40, **options):
     command = "python -m tests.services.apps.ledger"
     system = sim.system(
         store=sim.service(f"{command} store", ready=80),
-        worker=sim.service(f"{command} {role}", after="store", env={"FIXED": fixed}, ready_seconds=1, **options),
+        worker=sim.service(
+            f"{prefix}{command} {role}", after="store", env={"FIXED": fixed}, ready_seconds=1, **options
+        ),
         timeout_seconds=timeout_seconds,
     )
 
@@ -38,6 +40,7 @@ own_kill = case("kills_its_child", executable=True)
 deaf = case("ignores_sigterm", stop_grace_seconds=10)
 deaf_without_crashes = case("ignores_sigterm", sim.PROCESS_SIGNAL, stop_grace_seconds=10, timeout_seconds=90)
 deaf_without_grace = case("ignores_sigterm", timeout_seconds=90)
+deaf_in_shell = case("ignores_sigterm", prefix="cd . && A=1 ")
 slow_shutdown = case("stops_slowly", timeout_seconds=90)
 cut_off = case("gives_up", sim.PARTITION)
 only_short = case("gives_up", outage_seconds=10)
