@@ -13,13 +13,13 @@ from msgspec.structs import replace
 
 from simharness.model.consistency import TIMEOUT_FACTOR
 from simharness.model.fault_ends import ends, over_ns
-from simharness.model.mutations import PeerPause, Restart, Triggered
+from simharness.model.mutations import PeerPause, ProcessSignal, Restart, Triggered
 from simharness.model.scenario import Scenario
 from simharness.model.units import NS_PER_S
 
 MAX_SHORT_NS: Final = 10 * NS_PER_S
 MAX_SHUTDOWN_NS: Final = 60 * NS_PER_S
-"""A slow shutdown is a long fault too, since it may finish a job. It adds at most this time, so that one that hangs fails."""
+"""A slow shutdown is a long fault too, since it may finish a job. Without a grace period it adds at most this time."""
 
 
 def long_faults(entries: Sequence[Triggered], scenario: Scenario) -> dict[Triggered, int]:
@@ -37,6 +37,11 @@ def long_faults(entries: Sequence[Triggered], scenario: Scenario) -> dict[Trigge
         return min([delay_ns for delay_ns in delays_ns if delay_ns > 0], default=0)
 
     return {entry: lasts_ns for entry in entries if (lasts_ns := length_ns(entry)) > MAX_SHORT_NS}
+
+
+def short_shutdown_end_ns(fault: ProcessSignal) -> int:
+    """Return until when a shutdown is a short fault. After that its actual length counts, since a grace period may be hours."""
+    return fault.at_ns + min(fault.grace_ns or MAX_SHORT_NS, MAX_SHORT_NS)
 
 
 def with_backoff_ns(length_ns: int) -> int:

@@ -26,6 +26,7 @@ CommandLine = str | Sequence[str]
 Env = Mapping[str, str | int]
 Ready = int | str | ReadyLine | Callable[[str], object] | None
 
+_MAX_GRACE_SECONDS: Final = 86_400
 _SHELL_SYNTAX: Final = re.compile(r"[$&|;<>`\n]|^\s*\w+=")
 _IN_WORD: Final = r"""(?:\$\{[^{}]*\}|>&|'[^']*'|"[^"\\`]*"|[^\s'"\\;&|(){}`#])"""
 _LAST_COMMAND: Final = re.compile(
@@ -257,8 +258,10 @@ def service(
     _require(are_ports, "ports", "a list of port numbers, such as [5432]")
     _require(type(ready_seconds) is int and ready_seconds > 0, "ready_seconds", "an integer of at least 1")
     _require(restart in _RESTARTS, "restart", f"one of {', '.join(_RESTARTS)}")
-    is_grace = stop_grace_seconds is None or (type(stop_grace_seconds) is int and stop_grace_seconds > 0)
-    _require(is_grace, "stop_grace_seconds", "an integer of at least 1, or None")
+    is_grace = stop_grace_seconds is None or (
+        type(stop_grace_seconds) is int and 0 < stop_grace_seconds <= _MAX_GRACE_SECONDS
+    )
+    _require(is_grace, "stop_grace_seconds", f"an integer from 1 to {_MAX_GRACE_SECONDS}, or None")
     _require(isinstance(faults, bool), "faults", "True or False; `world.faults` chooses the kinds")
     _require(isinstance(file_faults, bool), "file_faults", "True or False")
     for name in settings:

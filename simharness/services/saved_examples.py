@@ -6,7 +6,9 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 
 from simharness.model.long_faults import timeout_ns
+from simharness.model.mutations import RECORDER, ProcessSignal, Triggered
 from simharness.model.scenario import Scenario, faults_of
+from simharness.model.service_test import ServiceTestDecl
 from simharness.search.saved_examples import OutdatedError, choices_of, nearest, redrawn
 from simharness.shrink import passes
 from simharness.shrink.origin import Provenance
@@ -49,6 +51,21 @@ def update_for_test(
         saved, [fault for fault in faults_of(saved) if not passes.rename_peers([fault], ids)]
     )
     scenario = passes.with_mutations(scenario, passes.rename_peers(faults_of(scenario), ids))
+    scenario = replace(
+        scenario, triggered=tuple([_update_grace(entry, saved.test, test) for entry in scenario.triggered])
+    )
     return passes.cut_at(
         replace(scenario, peers=base.peers, test=test), timeout_ns(replace(base, test=test), scenario.triggered)
     )
+
+
+def _update_grace(entry: Triggered, saved: ServiceTestDecl, current: ServiceTestDecl) -> Triggered:
+    """Give a stop signal the grace period of its service, if that has changed."""
+    fault, site = entry.mutation, entry.after.site
+    if not isinstance(fault, ProcessSignal):
+        return entry
+    name = site.service if site and fault.peer == RECORDER else current.service_by_peer().get(fault.peer, "")
+    old, new = saved.services.get(name), current.services.get(name)
+    if old is None or new is None or old.stop_grace_ns == new.stop_grace_ns:
+        return entry
+    return replace(entry, mutation=replace(fault, grace_ns=new.stop_grace_ns))

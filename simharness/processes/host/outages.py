@@ -13,7 +13,7 @@ from typing import Any, Final, assert_never
 
 from simharness.model.fault_ends import ends, is_end, is_lasting, kills_child, over_ns
 from simharness.model.fault_targets import peers_hit
-from simharness.model.long_faults import MAX_SHORT_NS
+from simharness.model.long_faults import short_shutdown_end_ns
 from simharness.model.mutations import (
     BandwidthDrop,
     ClockDrift,
@@ -126,7 +126,7 @@ class Outages:
             later = [other for other in mutations if other is not fault and ends(other, fault, self._scenario)]
             end_ns = min([now_ns, *[other.at_ns for other in later]])
         if isinstance(fault, ProcessSignal):  # its restart waits for the shutdown
-            end_ns = max(end_ns, fault.at_ns + (fault.grace_ns or MAX_SHORT_NS))
+            end_ns = max(end_ns, short_shutdown_end_ns(fault))
         return now_ns <= self.backoff_ends_ns.get(fault, end_ns) + _RECOVERY_NS
 
 

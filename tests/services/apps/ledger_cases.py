@@ -42,6 +42,8 @@ deaf_without_crashes = case("ignores_sigterm", sim.PROCESS_SIGNAL, stop_grace_se
 deaf_without_grace = case("ignores_sigterm", timeout_seconds=90)
 deaf_in_shell = case("ignores_sigterm", prefix="cd . && A=1 ")
 slow_shutdown = case("stops_slowly", timeout_seconds=90)
+long_grace = case("stops_slowly", timeout_seconds=90, stop_grace_seconds=3_600)
+deaf_for_long = case("ignores_sigterm", timeout_seconds=90, stop_grace_seconds=80)
 cut_off = case("gives_up", sim.PARTITION)
 only_short = case("gives_up", outage_seconds=10)
 too_short = case("gives_up", outage_seconds=0)
