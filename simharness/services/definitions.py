@@ -29,8 +29,8 @@ Ready = int | str | ReadyLine | Callable[[str], object] | None
 _MAX_GRACE_SECONDS: Final = 86_400
 _SHELL_SYNTAX: Final = re.compile(r"[$&|;<>`\n]|^\s*\w+=")
 _IN_WORD: Final = r"""(?:\$\{[^{}]*\}|>&|'[^']*'|"[^"\\`]*"|[^\s'"\\;&|(){}`#])"""
-_LAST_COMMAND: Final = re.compile(
-    rf"(?:(?:{_IN_WORD}| )++(?:&&|;))*+ *+(?:\w+={_IN_WORD}*+ *+)*+(?P<last>(?=[\w./$])(?:{_IN_WORD}| )++)"
+_LAST_COMMAND: Final = re.compile(  # with atomic groups, since possessive ones are broken before Python 3.11.5
+    rf"(?:(?>(?:{_IN_WORD}| )+)(?:&&|;))* *(?>(?:\w+={_IN_WORD}* *)*)(?P<last>(?=[\w./$])(?>(?:{_IN_WORD}| )+))"
 )
 """Matches simple commands that `&&` or `;` join. The group is the last one, without its variable assignments."""
 _NEEDS_SHELL: Final = re.compile(
