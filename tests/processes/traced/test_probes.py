@@ -2,6 +2,7 @@
 
 import subprocess
 import tempfile
+from functools import partial
 
 import pytest
 
@@ -9,9 +10,11 @@ from simharness.processes.traced.abi.native import CALL_NUMBERS
 from tests.documents import ROOT
 from tests.processes.apps import kernel_probes
 from tests.processes.test_kernel_probes import has_ipv6_loopback
-from tests.processes.traced.support import python, run
+from tests.processes.traced import support
+from tests.processes.traced.support import run
 
 pytestmark = pytest.mark.slow
+python = partial(support.python, turn_seconds=600)  # under QEMU on a busy machine, a turn can take over a minute
 SCRIPT = str(ROOT / "tests/processes/apps/system_probes.py")
 LIMITS = {
     "linger_waits": "`close` does not wait for `SO_LINGER`",
