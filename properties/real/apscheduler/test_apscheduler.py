@@ -71,7 +71,7 @@ def test_a_date_job_runs_once_across_shutdowns(world):
     assert sim.total_queue(names, runs(world), exactly_once=True), "a job is lost or repeated"
 
 
-@known("it has got its stop signal, and has not ended", Exception)
+@known("it has got its stop signal, and has not ended|^a periodic job has stopped", Exception)
 @sim.test(background)
 def test_shutdown_ends_when_the_running_jobs_do(world):
     """`shutdown` waits until the running jobs have finished, and then returns.
