@@ -13,9 +13,12 @@ single = sim.system(db=sim.mongodb(power_loss=True), prepare=create_collection)
 
 
 @pytest.mark.xfail(
-    raises=pytest.RaisesExc(AssertionError, match="^an acknowledged write is lost"),
+    raises=pytest.RaisesExc(
+        (AssertionError, pymongo.errors.OperationFailure),
+        match="^(an acknowledged write is lost|This MongoDB deployment does not support retryable writes)",
+    ),
     strict=False,
-    reason="findings/majority_write_lost",
+    reason="findings/majority_write_lost, findings/retry_rejected_by_standalone",
 )
 @sim.test(single)
 def test_a_standalone_keeps_majority_writes(world):
