@@ -65,6 +65,12 @@ class Deployment(contextlib.ExitStack):
         """Return how often a job has printed this event."""
         return self.log.read_text().count(f'{{"kind": "{kind}", "job": "{job}"}}')
 
+    def deliver_lost_request(self):
+        """Send Redis the request that the proxy has dropped, and wait for the reply."""
+        with socket.create_connection(("127.0.0.1", self.port)) as connection:
+            connection.sendall(self.lost_request)
+            connection.recv(1 << 16)
+
     def proxy(self, pattern, fault=lambda: None, lose=None):
         """Start a TCP proxy to Redis, and return its port.
 
@@ -85,6 +91,7 @@ class Deployment(contextlib.ExitStack):
                             return  # the other direction ends the connection when the reply arrives
                         fault()
                         if lose == "request":
+                            self.lost_request = data
                             break
                     target.sendall(data)
             if muted.is_set():

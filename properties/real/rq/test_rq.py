@@ -25,9 +25,10 @@ def deployment(arguments, replicas=1):
     return sim.system(redis=sim.redis("hz 1"), worker=worker, timeout_seconds=600, prepare=lambda world: time.sleep(1))
 
 
-def known_bug(message, finding):
-    raises = pytest.RaisesExc(AssertionError, match=f"^{message}")
-    return pytest.mark.xfail(raises=raises, strict=False, reason=f"findings/{finding}")
+def known_bugs(**messages):
+    """Expect the assertion message of each named finding."""
+    raises = pytest.RaisesExc(AssertionError, match=f"^({'|'.join(messages.values())})")
+    return pytest.mark.xfail(raises=raises, strict=False, reason=", ".join(f"findings/{name}" for name in messages))
 
 
 def worker_faults(world):
@@ -44,14 +45,17 @@ def wait_for_end(world, *accepted):
         for lock in (queue.registry_cleaning_key, queue.started_job_registry.cleanup_lock_key):
             queue.connection.expire(lock, 30, lt=True)
         time.sleep(6)
-    return [job.get_status().value for job in accepted]
+    statuses = [job.get_status().value for job in accepted]
+    for job, status in zip(accepted, statuses, strict=True):
+        assert status != "started" or job not in queue.failed_job_registry, "a failed job stays started"
+    return statuses
 
 
 def starts(world, job):
     return sum(event["job"] == job.id for event in world.events("Started"))
 
 
-@known_bug("a job never ends", "retry_lost")
+@known_bugs(retry_lost="a job never ends")
 @sim.test(deployment("--with-scheduler default"))
 def test_a_job_with_retries_ends(world):
     """The job of a killed worker is retried or ends in the FailedJobRegistry.
@@ -65,7 +69,10 @@ def test_a_job_with_retries_ends(world):
     assert status in ("finished", "failed"), "a job never ends"
 
 
-@known_bug("a dependent job (runs twice|stays deferred)", "dependents_after_failure")
+@known_bugs(
+    dependents_after_failure="a dependent job (runs twice|stays deferred)",
+    failed_job_stays_started="a failed job stays started",
+)
 @sim.test(deployment("default", replicas=2))
 def test_a_dependent_job_runs_once(world):
     """With `allow_failure`, a job is enqueued when its dependencies have finished or failed.
@@ -81,7 +88,7 @@ def test_a_dependent_job_runs_once(world):
     assert starts(world, child) <= 1, "a dependent job runs twice"
 
 
-@known_bug("a job repeats too often", "repeat_doubled")
+@known_bugs(repeat_doubled="a job repeats too often", failed_job_stays_started="a failed job stays started")
 @sim.test(deployment("default"))
 def test_a_job_repeats_as_often_as_asked(world):
     """`Repeat(times=1)` runs a job once more after its first success.
@@ -95,7 +102,7 @@ def test_a_job_repeats_as_often_as_asked(world):
     assert starts(world, job) <= 2, "a job repeats too often"
 
 
-@known_bug("a dependent job stays deferred", "two_abandoned_parents")
+@known_bugs(two_abandoned_parents="a dependent job stays deferred")
 @sim.test(deployment("default", replicas=2))
 def test_abandoned_dependencies_count_as_failed(world):
     """An abandoned job fails, so a job with `allow_failure` runs after it.
@@ -109,7 +116,7 @@ def test_abandoned_dependencies_count_as_failed(world):
     assert wait_for_end(world, child) == ["finished"], "a dependent job stays deferred"
 
 
-@known_bug("a finished job fails afterwards", "finished_job_fails")
+@known_bugs(finished_job_fails="a finished job fails afterwards", failed_job_stays_started="a failed job stays started")
 @sim.test(deployment("default"))
 def test_a_finished_job_stays_finished(world):
     """The end of a job admits the next job with its key. Only a job that fails is marked as failed.
@@ -125,7 +132,7 @@ def test_a_finished_job_stays_finished(world):
         assert results != {"SUCCESSFUL", "FAILED"}, "a finished job fails afterwards"
 
 
-@known_bug("a worker takes long to stop", "slow_shutdown")
+@known_bugs(slow_shutdown="a worker takes long to stop")
 @sim.test(sim.system(redis=sim.redis("hz 1")))
 def test_a_worker_stops_promptly(world):
     """After SIGTERM, a worker waits only for its job. `unsubscribe` is its last step. The limit of 10 s is ours.
