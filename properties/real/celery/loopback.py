@@ -61,7 +61,12 @@ class Proxy:
     def cut(self, *words, reply=False, action=lambda: None):
         """Lose the next request that has all words, or only its reply. Call `action` before the connection closes."""
         self.struck.clear()
-        self.trap = words, reply, action
+        self.trap = words, "reply" if reply else "request", action
+
+    def hold(self, *words, action):
+        """Call `action` before forwarding the next request that has all words."""
+        self.struck.clear()
+        self.trap = words, None, action
 
     def accept(self):
         while True:
@@ -75,12 +80,14 @@ class Proxy:
         with contextlib.suppress(OSError):
             while data := source.recv(1 << 20):
                 if is_request and self.trap and all(word in data for word in self.trap[0]):
-                    (_, reply, action), self.trap = self.trap, None
-                    if not reply:
+                    (_, lose, action), self.trap = self.trap, None
+                    if lose == "reply":
+                        at_reply.append(action)
+                    else:
                         action()
                         self.struck.set()
+                    if lose == "request":
                         break
-                    at_reply.append(action)
                 elif not is_request and at_reply:
                     at_reply.pop()()
                     self.struck.set()
