@@ -78,6 +78,9 @@ def test_the_records_of_the_installer_decide_what_is_a_library(tmp_path, monkeyp
         ([f"{sys.prefix}/bin/forum", f"{SITE}/forum/cli.py", json.__file__], "forum/cli.py:1"),
         (["/project/views.py", f"{SITE}/forum/models.py", f"{SITE}/django/db/utils.py"], "views.py:1"),
         ([json.__file__, f"{SITE}/asyncpg/pool.py"], "asyncpg/pool.py:1"),
+        ([f"{SITE}/forum/models.py", "lib/sqlalchemy/engine/_result_cy.py"], "forum/models.py:1"),
+        (["/project/views.py", "asyncpg/protocol/protocol.pyx"], "views.py:1"),
+        (["/project/views.py", "/project/sqlalchemy/models.py"], "models.py:1"),
     ],
 )
 def test_a_signature_skips_lines_that_unrelated_errors_share(files: list[str], expected: str) -> None:

@@ -109,9 +109,16 @@ def failing_line(stack: Sequence[SourceLine]) -> SourceLine:
         for line in stack
         if line.origin < CodeOrigin.STANDARD_LIBRARY
         and not line.file.startswith(_SCRIPTS)
-        and (line.is_own or not is_in_packages(installed_module(line.file) or "", _SQL_LIBRARIES))
+        and not _is_in_sql_library(line)
     ]
     return nearest(specific or stack)
+
+
+def _is_in_sql_library(line: SourceLine) -> bool:
+    if (module := installed_module(line.file)) is not None:
+        return not line.is_own and is_in_packages(module, _SQL_LIBRARIES)
+    # Cython records paths relative to its build directory, such as `asyncpg/protocol/protocol.pyx`.
+    return not line.file.startswith("/") and any(part in _SQL_LIBRARIES for part in line.file.split("/"))
 
 
 def frames_of(innermost: FrameType) -> list[FrameType]:
