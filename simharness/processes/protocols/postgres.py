@@ -228,7 +228,7 @@ class _Session:
             self._skips |= bool(own) and own[-1].tag == "E"
             portal = self._apply(message, own) or portal
             answers += own
-        results = "; ".join(_results(answers, portal))
+        results = "; ".join(_results(answers, portal, is_simple=request[-1].tag == "Q"))
         is_answered = bool(answers) and bool(results or answers[-1].tag == "Z")
         reply = PayloadFrame(answers[0].start, answers[-1].end, results or no_result) if is_answered else None
         is_run, is_error = any(item.tag in "QE" for item in request), any(item.tag == "E" for item in answers)
@@ -308,12 +308,12 @@ def _with_parameters(statement: _Statement, bind: _Body) -> str:
     return _PARAMETER.sub(lambda match: literals.get(int(match[1] or 0), match[0]), statement.sql)
 
 
-def _results(answers: Sequence[_Message], portal: _Portal) -> Iterator[str]:
+def _results(answers: Sequence[_Message], portal: _Portal, *, is_simple: bool) -> Iterator[str]:
     """Yield the tag of each result with its first rows, and each error."""
     rows: list[_Message] = []
     for answer in answers:
         match answer.tag:
-            case "T":
+            case "T" if is_simple:  # otherwise it answers a Describe, which may name another statement
                 _learn(portal.statement, [answer])
             case "D":
                 rows.append(answer)

@@ -168,6 +168,22 @@ def test_a_transaction_keeps_its_locks_until_its_end():
     assert first[:3] == [(("t",), True), (("t",), True), ((), False)]
 
 
+def test_a_row_does_not_get_the_columns_of_another_statement():
+    """After describing a statement, asyncpg may run another one before the next Sync."""
+
+    def framed(*messages):
+        return b"".join(message[:1] + (len(message) + 3).to_bytes(4) + message[1:] for message in messages)
+
+    def column(oid):
+        return b"T\0\1c\0" + bytes(6) + oid.to_bytes(4) + bytes(8)
+
+    sent = framed(b"Pa\0SELECT name\0\0\0", b"DSa\0", b"S", b"Pb\0SELECT id\0\0\0", b"DSb\0", b"H")
+    sent += framed(b"B\0a\0\0\0\0\0\0\1\0\1", b"E" + bytes(5), b"S")
+    received = framed(b"ZI", b"1", column(25), b"ZI", b"1", column(23))
+    received += framed(b"2", b"D\0\1\0\0\0\2on", b"CSELECT 1\0", b"ZI")
+    assert described(packets(b"\0\0\0\x09\0\3\0\0\0" + sent, received))[-1] == "SELECT name -> SELECT 1 ('on')"
+
+
 def test_a_picture_has_one_arrow_for_a_message():
     """Parts of messages are minor, and so is what the driver sends by itself."""
     messages = packets(*STREAMS["pg8000"], size=5)
