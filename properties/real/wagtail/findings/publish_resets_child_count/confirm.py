@@ -1,4 +1,4 @@
-"""Publish a page while its first child is added. The child must be served, and a second one must be possible."""
+"""Publish a page while its first child is added, or while it is moved. The child must still be served."""
 
 import sys
 from pathlib import Path
@@ -20,9 +20,25 @@ def breaks_tree(site, run, name):
     return True
 
 
+def undoes_move(site, run, name):
+    page, target = site.add_section(name), site.add_section(f"{name}-target")
+    assert site.add_child(page, "story") == 302
+    statuses = run(
+        lambda: site.submit(f"pages/{page}/move/{target}/confirm/"), lambda: site.publish(f"pages/{page}/edit/", name)
+    )
+    visits = [site.client.get(f"{above}/{name}/story/").status_code for above in ("", f"/{name}-target")]
+    if statuses != [302, 302] or 200 in visits or site.read("depth", name) == 4:
+        return False
+    print(f"  both succeed, but the page is back at its old position. The child's old and new URLs answer {visits}")
+    return True
+
+
 with wagtail() as site:
     control = sum(breaks_tree(site, serially, f"control{n}") for n in range(3))
     assert site.client.get("/control0/story/").status_code == 200
     concurrent = sum(breaks_tree(site, concurrently, f"concurrent{n}") for n in range(ROUNDS))
+    move_control = sum(undoes_move(site, serially, f"move-control{n}") for n in range(3))
+    moves = sum(undoes_move(site, concurrently, f"move{n}") for n in range(ROUNDS))
 print(f"broken trees: {control} of 3 one after the other, {concurrent} of {ROUNDS} at the same time")
-sys.exit(0 if control == 0 and concurrent else 1)
+print(f"undone moves: {move_control} of 3 one after the other, {moves} of {ROUNDS} at the same time")
+sys.exit(0 if control == move_control == 0 and concurrent and moves else 1)
