@@ -7,6 +7,7 @@ from http.client import HTTPConnection
 import nats
 import pika
 import pymysql
+import pytest
 
 
 def test_mariadb():
@@ -24,6 +25,7 @@ def test_nats():
     assert asyncio.run(echo()) == b"tea"
 
 
+@pytest.mark.filterwarnings("ignore:BlockingConnection is deprecated")  # existing projects still use it
 def test_rabbitmq():
     with pika.BlockingConnection() as connection:
         assert connection.channel().queue_declare("orders").method.message_count == 0
