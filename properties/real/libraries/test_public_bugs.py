@@ -14,14 +14,15 @@ from properties.real.libraries.servers import REDIS, client, cluster
 from simharness.model.scenario import Scenario
 
 
-def with_redis(name: str, *peers: str) -> st.SearchStrategy[Scenario]:
+def with_redis(name: str, *peers: str, **settings: object) -> st.SearchStrategy[Scenario]:
     """A Redis server, and peers that run a program of `public/`."""
-    return cluster(redis=REDIS, **dict.fromkeys(peers, client(f"public.{name}")))
+    return cluster(redis=REDIS, **dict.fromkeys(peers, client(f"public.{name}") | settings))
 
 
-def program(name: str, peers: int = 1) -> st.SearchStrategy[Scenario]:
+def program(name: str, peers: int = 1, **settings: object) -> st.SearchStrategy[Scenario]:
     """Peers that run a program of `public/`. Of two peers, the first is the server."""
-    return sim.meshes("program", peers=peers, config={"entry": f"properties.real.libraries.public.{name}:main"})
+    config = {"entry": f"properties.real.libraries.public.{name}:main", **settings}
+    return sim.meshes("program", peers=peers, config=config)
 
 
 class _Finishes(sim.SimulationMachine):
@@ -44,7 +45,8 @@ class AiojobsLimit(_Finishes):
 class ApschedulerShutdown(_Finishes):
     """The scheduler shuts down while jobs add further jobs."""
 
-    scenarios = program("apscheduler_shutdown")
+    # Another bug can end the search first. It has its own test: `apscheduler/findings/date_job_runs_twice`.
+    scenarios = program("apscheduler_shutdown", tolerate=["JobLookupError at schedulers/base.py:722"])
 
 
 @public_bug("async_lru_twice")
@@ -214,7 +216,10 @@ class RqCommands(sim.SimulationMachine):
 class CeleryReconnect(sim.SimulationMachine):
     """A worker of Celery consumes tasks again after a restart of Redis."""
 
-    scenarios = with_redis("celery_reconnect", "worker", "client")
+    # With the fixed kombu, Celery can log this error while it closes its old channel. The worker must still consume tasks.
+    scenarios = with_redis(
+        "celery_reconnect", "worker", "client", tolerate=["AttributeError at transport/redis.py:1141"]
+    )
     faults = sim.faults(sim.PROCESS_EXIT, sim.PEER_RESURRECT, peers=["redis"])
     assertions = (work_goes_on,)
     max_duration_ms = 4_000
