@@ -129,6 +129,11 @@ def postgres() -> Iterator[int]:
                 run("pg_ctl", "stop", "--mode=immediate")
 
 
+def serially(*calls: Callable[[], _Result]) -> list[_Result]:
+    """Make the calls one after the other, as the control for `concurrently`."""
+    return [call() for call in calls]
+
+
 def concurrently(*calls: Callable[[], _Result]) -> list[_Result]:
     """Start all calls at once, each in its own thread. Return their results in order, or raise the first exception."""
     barrier = Barrier(len(calls))

@@ -43,10 +43,6 @@ class Site:
         return row and row[0]
 
 
-def serially(*calls):
-    return [call() for call in calls]
-
-
 @contextmanager
 def wagtail():
     """Create a project with `settings.py`, start both servers, and yield a `Site`."""

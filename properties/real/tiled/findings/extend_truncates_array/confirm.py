@@ -2,14 +2,10 @@
 
 import sys
 
-from properties.real.real_servers import concurrently
+from properties.real.real_servers import concurrently, serially
 from properties.real.tiled.real_catalog import ARRAY, catalog
 
 ROUNDS = 30
-
-
-def serially(*calls):
-    return [send() for send in calls]
 
 
 def in_reverse(*calls):

@@ -3,15 +3,11 @@
 import sys
 import time
 
-from properties.real.real_servers import concurrently
+from properties.real.real_servers import concurrently, serially
 from properties.real.tiled.real_catalog import ARRAY, catalog
 
 MERGE = {"content-type": "application/merge-patch+json", "specs": None}
 ROUNDS = 40
-
-
-def serially(*calls):
-    return [send() for send in calls]
 
 
 def outcome(run, key, delay_s=0):

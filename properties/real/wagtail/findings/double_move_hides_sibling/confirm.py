@@ -2,8 +2,8 @@
 
 import sys
 
-from properties.real.real_servers import concurrently
-from properties.real.wagtail.real_site import serially, wagtail
+from properties.real.real_servers import concurrently, serially
+from properties.real.wagtail.real_site import wagtail
 
 ROUNDS = 10
 

@@ -5,8 +5,8 @@ import time
 from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[5]))
-from properties.real.real_servers import concurrently
-from properties.real.wagtail.real_site import serially, wagtail
+from properties.real.real_servers import concurrently, serially
+from properties.real.wagtail.real_site import wagtail
 
 ROUNDS = 10
 
