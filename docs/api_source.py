@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 import simharness as sim
-from simharness.model.public_names import origins
+from simharness.support.public_names import origins
 
 ROOT = Path(__file__).parent.parent
 ITEM = re.compile(r"^- ([^:]+): (.*(?:\n  .*)*)", re.MULTILINE)

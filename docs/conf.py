@@ -6,7 +6,7 @@ from pathlib import Path
 
 from sphinx.application import Sphinx
 
-from simharness.model.version import VERSION
+from simharness.support.version import VERSION
 
 sys.path.insert(0, str(Path(__file__).parent))
 

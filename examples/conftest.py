@@ -6,7 +6,7 @@ import tomllib
 
 import pytest
 
-from simharness.scenario.requirements import unmet_requirements
+from simharness.simulator.scenario_files.requirements import unmet_requirements
 
 
 class Example(pytest.Directory):

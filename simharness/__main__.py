@@ -19,7 +19,7 @@ def main() -> int:
     handled = [number for number in ending if signal.getsignal(number) != signal.SIG_IGN]
     for number in handled:
         signal.signal(number, _leave)
-    from simharness.model.process import collect_no_more, collect_rarely  # noqa: PLC0415  # fails on Windows
+    from simharness.support.process_state import collect_no_more, collect_rarely  # noqa: PLC0415  # fails on Windows
 
     collect_rarely()
     from simharness.cli.main import main as run  # noqa: PLC0415  # slow to import

@@ -11,8 +11,8 @@ from typing import Any
 import pytest
 from hypothesis.internal.entropy import deterministic_PRNG
 
-from simharness.properties.machine import SimulationMachine
-from simharness.scenario.requirements import unmet_requirements
+from simharness.simulator.scenario_files.requirements import unmet_requirements
+from simharness.stateful.machine import SimulationMachine
 from tests.chromium import browser  # noqa: F401  # a fixture
 from tests.cli.support import Terminal
 from tests.documents import ROOT

@@ -14,10 +14,10 @@ from collections.abc import Iterable, Iterator
 from properties.real.entries import read_entries
 from properties.real.tables import table_of_blind_analyses, table_of_entries, table_of_findings
 from simharness.cli.main import COMMANDS, build_parser
-from simharness.processes.traced.abi.x86_64 import CALL_NUMBERS
-from simharness.processes.traced.calls.table import CALLS, Support
+from simharness.processes.tracer.abi.x86_64 import CALL_NUMBERS
+from simharness.processes.tracer.calls.table import CALLS, Support
 from simharness.pytest_plugin.session_state import OPTIONS
-from simharness.registry import names
+from simharness.simulator.plugins.registry import names
 from tests.documents import ROOT
 
 PAGES = (

@@ -14,10 +14,10 @@ import pytest
 
 import simharness as sim
 from docs.api_source import LISTED, find, top_level
-from simharness.model.assertions import worst_outcome
-from simharness.model.service_test import TEST_RETURNED
-from simharness.properties.seeded_examples import SeededExamples
-from simharness.registry import KINDS
+from simharness.simulator.plugins.registry import KINDS
+from simharness.simulator.process_formats.service_test import TEST_RETURNED
+from simharness.simulator.scenario.assertions import worst_outcome
+from simharness.stateful.seeded_examples import SeededExamples
 from simharness.sweep.run_seeds import Task
 from tests.documents import block
 from tests.processes.traced.support import what_is_missing

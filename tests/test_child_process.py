@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from simharness.child_process import ChildProcess, run_module
+from simharness.support.child_process import ChildProcess, run_module
 
 STUBBORN = "trap '' TERM HUP INT; sleep 600 & echo started; wait"
 PIPES = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE}
@@ -52,7 +52,7 @@ def test_stop_kills_after_the_grace_period() -> None:
 )
 def test_no_descendant_outlives_a_killed_parent(script: str, grace_s: int, last_output: bytes) -> None:
     """Also if the child is stopped. With a grace period, it can clean up first."""
-    code = f"""from simharness.child_process import *
+    code = f"""from simharness.support.child_process import *
 child = ChildProcess(["sh", "-c", {script!r}], grace_s={grace_s}, stdin=subprocess.PIPE)
 os.write(1, b"started\\n")
 child.wait()"""

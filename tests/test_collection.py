@@ -13,10 +13,10 @@ from properties.real import __main__ as command
 from properties.real import environments
 from properties.real.entries import COLLECTION, ROOT, Entry, count_lines, read_entries, read_folder
 from properties.real.tables import table_of_blind_analyses, table_of_entries, table_of_findings
-from simharness.model.errors import InputError
-from simharness.scenario.requirements import requirements_of
 from simharness.search.scenario_header import header_of
-from simharness.services.presets import PRESETS
+from simharness.services.system.presets import PRESETS
+from simharness.simulator.scenario_files.requirements import requirements_of
+from simharness.support.errors import InputError
 
 FOLDERS = sorted(file.parent.name for file in COLLECTION.glob("*/pyproject.toml"))
 EVIDENCE = {"new": ("scenario.toml", "confirm.py", "report.md"), "known": ("scenario.toml", "confirm.py")}

@@ -28,7 +28,7 @@ class Edge(NamedTuple):
     target: str
 
 
-TRACER = "simharness.processes.traced."
+TRACER = "simharness.processes.tracer."
 
 
 def edges(files: Mapping[str, str]) -> Iterator[Edge]:
@@ -101,14 +101,14 @@ def test_the_code_that_watches_python_knows_no_runtime() -> None:
     """Both runtimes use `processes/python`, so it may not depend on either."""
     shared = [edge for edge in edges(package_files()) if edge.file.startswith("simharness/processes/python/")]
     assert shared
-    assert [edge for edge in shared if edge.target.startswith((TRACER, "simharness.processes.patched."))] == []
+    assert [edge for edge in shared if edge.target.startswith((TRACER, "simharness.processes.program.guest."))] == []
 
 
 def test_the_tracer_needs_nothing_of_the_other_runtime() -> None:
     """What both runtimes share is in `processes/host`."""
     traced = [edge for edge in edges(package_files()) if edge.file.startswith("simharness/processes/traced/")]
     assert traced
-    assert [edge for edge in traced if edge.target.startswith("simharness.processes.patched.")] == []
+    assert [edge for edge in traced if edge.target.startswith("simharness.processes.program.guest.")] == []
 
 
 def test_the_table_has_no_cycle_and_closes_over_what_it_names() -> None:
@@ -131,40 +131,40 @@ def test_no_module_imports_itself_through_others() -> None:
 @pytest.mark.parametrize(
     ("file", "line", "good"),
     [
-        ("model/scenario.py", "from simharness.model.units import U64_MAX", True),
+        ("model/scenario.py", "from simharness.support.units import U64_MAX", True),
         ("model/scenario.py", "import orjson", True),
         ("model/scenario.py", "import hypothesis", False),
-        ("model/scenario.py", "from simharness.scenario import loader", False),
-        ("model/host.py", "from simharness.model.rng import HostRng", True),
-        ("model/host.py", "def f():\n    from simharness.engine import queue", False),
-        ("engine/queue.py", "from simharness.model.network import Drop", True),
-        ("engine/queue.py", "from simharness.network.link_network import LinkNetwork", False),
-        ("engine/queue.py", "from simharness import network", False),
+        ("model/scenario.py", "from simharness.simulator.scenario_files import loader", False),
+        ("model/host.py", "from simharness.simulator.rng.streams import HostRng", True),
+        ("model/host.py", "def f():\n    from simharness.simulator.engine import queue", False),
+        ("engine/queue.py", "from simharness.simulator.network.results import Drop", True),
+        ("engine/queue.py", "from simharness.simulator.network.link_network import LinkNetwork", False),
+        ("engine/queue.py", "from simharness.simulator import network", False),
         ("engine/queue.py", "from ..network import link", False),
         ("engine/queue.py", "from .peer_state import PeerState", True),
         ("engine/queue.py", "import simharness", False),
-        ("engine/queue.py", "from simharness import run", False),
+        ("engine/queue.py", "from simharness.simulator import run", False),
         ("engine/queue.py", "from simharness.systems.swim import node", False),
         ("engine/queue.py", "import hypothesis.strategies", False),
         ("systems/swim/node.py", "from simharness.systems.swim.wire import encode", True),
         ("systems/swim/node.py", "from simharness.systems.swim.host import SwimHost", False),
         ("systems/swim/node.py", "from simharness.systems.raft import raft", False),
-        ("systems/swim/node.py", "from simharness.model.units import PPM", False),
+        ("systems/swim/node.py", "from simharness.support.units import PPM", False),
         ("systems/swim/node.py", "import hypothesis", False),
         ("systems/swim/kind.py", "from simharness.systems.swim.config import Bug", True),
         ("systems/swim/kind.py", "from simharness.extension import Kind", True),
         ("systems/swim/kind.py", "import simharness as sim", True),
-        ("systems/swim/kind.py", "from simharness import engine", False),
-        ("systems/swim/kind.py", "from simharness.model.kind import Kind", False),
-        ("systems/swim/assertions/alive.py", "from simharness.checks.checker import Checker", False),
+        ("systems/swim/kind.py", "from simharness.simulator import engine", False),
+        ("systems/swim/kind.py", "from simharness.simulator.hosts.kind import Kind", False),
+        ("systems/swim/assertions/alive.py", "from simharness.simulator.checks.checker import Checker", False),
         ("systems/swim/node.py", "from simharness import Send", False),
-        ("systems/swim/commands/swim.py", "from simharness.engine.engine import Engine", True),
+        ("systems/swim/commands/swim.py", "from simharness.simulator.engine.engine import Engine", True),
         ("systems/swim/kind.py", "from simharness.systems.raft import raft", False),
-        ("scenario/loader.py", "from simharness.checks import checker", False),
-        ("run.py", "from simharness.engine.engine import Engine", True),
+        ("scenario/loader.py", "from simharness.simulator.checks import checker", False),
+        ("run.py", "from simharness.simulator.engine.engine import Engine", True),
         ("run.py", "from simharness.cli import main", False),
         ("__main__.py", "from simharness.cli import main", True),
-        ("novel/x.py", "from simharness.model.units import PPM", False),
+        ("novel/x.py", "from simharness.support.units import PPM", False),
     ],
 )
 def test_the_check_sees(file: str, line: str, *, good: bool) -> None:
@@ -175,10 +175,10 @@ def test_the_check_sees(file: str, line: str, *, good: bool) -> None:
 def test_a_cycle_is_seen() -> None:
     """Two modules that load each other are a cycle, also if one import is deferred."""
     one, two = "simharness/model/one.py", "simharness/model/two.py"
-    pair = {one: "from simharness.model import two", two: "from simharness.model.one import x"}
+    pair = {one: "from simharness.simulator import two", two: "from simharness.simulator.one import x"}
     with pytest.raises(CycleError):
         list(TopologicalSorter(module_graph(pair)).static_order())
-    deferred = {**pair, two: "def f():\n    from simharness.model.one import x"}
+    deferred = {**pair, two: "def f():\n    from simharness.simulator.one import x"}
     with pytest.raises(CycleError):
         list(TopologicalSorter(module_graph(deferred)).static_order())
 
@@ -187,15 +187,26 @@ def test_a_cycle_is_seen() -> None:
     ("module", "unwanted"),
     [
         (
-            "simharness.scenario.loader",
-            ["hypothesis", "pytest", "rich", "numpy", "tomli_w", "simharness.engine", "simharness.network"],
+            "simharness.simulator.scenario_files.loader",
+            [
+                "hypothesis",
+                "pytest",
+                "rich",
+                "numpy",
+                "tomli_w",
+                "simharness.simulator.engine",
+                "simharness.simulator.network",
+            ],
         ),
         (
             "simharness.systems.swim.node",
-            ["hypothesis", "simharness.model", "simharness.model", "simharness.engine"],
+            ["hypothesis", "simharness.simulator", "simharness.simulator", "simharness.simulator.engine"],
         ),
-        ("simharness.engine.engine", ["hypothesis", "simharness.systems", "simharness.network"]),
-        ("simharness.registry", ["simharness.systems", "simharness.systems.swim", "importlib.metadata"]),
+        ("simharness.simulator.engine.engine", ["hypothesis", "simharness.systems", "simharness.simulator.network"]),
+        (
+            "simharness.simulator.plugins.registry",
+            ["simharness.systems", "simharness.systems.swim", "importlib.metadata"],
+        ),
     ],
 )
 def test_a_module_loads_nothing_it_does_not_need(module: str, unwanted: list[str]) -> None:

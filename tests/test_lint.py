@@ -65,10 +65,10 @@ def test_the_table_says_where_a_rule_holds(rule: str, file: str, *, holds: bool)
 def test_a_finding_names_file_line_rule_and_symbol() -> None:
     """Imports go by module, everything else by the definition around it: what an exemption has to name."""
     text = "import time\n\nclass Queue:\n    def key(self, peer):\n        return id(peer)\n"
-    found = findings({"simharness/engine/queue.py": text}, TABLE)
+    found = findings({"simharness/simulator/engine/queue.py": text}, TABLE)
     assert [finding[:4] for finding in found] == [
-        ("simharness/engine/queue.py", 1, "banned-import", "time"),
-        ("simharness/engine/queue.py", 5, "identity", "Queue.key"),
+        ("simharness/simulator/engine/queue.py", 1, "banned-import", "time"),
+        ("simharness/simulator/engine/queue.py", 5, "identity", "Queue.key"),
     ]
 
 

@@ -9,9 +9,9 @@ from pathlib import Path
 import pytest
 
 import simharness as sim
-from simharness.fault_kinds.allowed import Faults
-from simharness.fault_kinds.kinds import _FaultOptions
-from simharness.properties.strategies import _MeshOptions
+from simharness.search.faults.allowed import Faults
+from simharness.search.faults.kinds import _FaultOptions
+from simharness.stateful.strategies import _MeshOptions
 
 ROOT = Path(__file__).parent.parent
 
@@ -74,7 +74,7 @@ def test_the_names_of_a_host_load_neither_hypothesis_nor_the_engine() -> None:
     names = "sim.Send, sim.extension.Kind, sim.JsonKind, sim.check, sim.is_linearizable"
     code = f"import sys, simharness as sim; {names}; print(*sys.modules)"
     loaded = subprocess.run([sys.executable, "-c", code], cwd=ROOT, capture_output=True, text=True, check=True).stdout
-    assert not {"hypothesis", "simharness.engine"} & set(loaded.split())
+    assert not {"hypothesis", "simharness.simulator.engine"} & set(loaded.split())
 
 
 def test_typed_options_name_the_arguments_that_they_pass_on() -> None:

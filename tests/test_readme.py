@@ -9,7 +9,7 @@ import pytest
 
 from properties.real.entries import read_entries
 from properties.real.environments import CommandFailedError, environment
-from simharness.processes.traced.installed import find_installed
+from simharness.processes.tracer.shared.installed import find_installed
 from tests.documents import ROOT, block
 
 README = "README.md"

@@ -12,7 +12,7 @@ import pytest
 
 from properties.real import real_servers
 from properties.real.real_servers import HOST, concurrently, free_port, serve
-from simharness.processes.traced.installed import find_installed
+from simharness.processes.tracer.shared.installed import find_installed
 
 
 @pytest.mark.parametrize("name", ["redis", pytest.param("postgres", marks=pytest.mark.slow)])

@@ -8,10 +8,10 @@ from typing import get_args
 
 import pytest
 
-from simharness import registry
-from simharness.model.code_reference import load_reference
-from simharness.model.records import CALL_INTERRUPTED, ENGINE_EVENTS
-from simharness.properties.machine import property_named
+from simharness.simulator.engine.records import CALL_INTERRUPTED, ENGINE_EVENTS
+from simharness.simulator.plugins import registry
+from simharness.stateful.machine import property_named
+from simharness.support.code_reference import load_reference
 from simharness.systems.echo.kind import KIND as ECHO
 from simharness.systems.parity_stub.kind import KIND as PARITY_STUB
 from simharness.systems.swim.kind import KIND as SWIM
@@ -43,7 +43,7 @@ def test_our_systems_share_no_name(table: registry.Table) -> None:
 def test_checking_a_swim_file_imports_no_other_system() -> None:
     """Architecture 1: a name is no import edge, so neither numpy nor another system's room is loaded."""
     code = (
-        "import sys; from simharness.registry import Kinds; from simharness.scenario.loader import load;"
+        "import sys; from simharness.simulator.plugins.registry import Kinds; from simharness.simulator.scenario_files.loader import load;"
         "load('scenarios/smoke/mesh3.toml', Kinds());"
         "print([name for name in sys.modules if name.startswith(('simharness.systems.', 'numpy'))])"
     )

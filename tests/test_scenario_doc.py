@@ -8,20 +8,20 @@ import orjson
 import pytest
 
 import simharness as sim
-from simharness.bundle.event_encoding import encode_line
-from simharness.bundle.manifest import Manifest
-from simharness.fault_kinds.kinds import FAULTS
-from simharness.model.execution import MAX_MESSAGES
-from simharness.model.links import LinkPolicy, RelayDecl
-from simharness.model.mutations import MUTATION_TYPES, kind_of
-from simharness.model.records import ENGINE_EVENTS
-from simharness.model.scenario import LinkDecl, MeshDecl, PeerDecl, SnapshotDecl
-from simharness.registry import Kinds
-from simharness.run import run_to_bundle, simulate
-from simharness.scenario.emit import emit
-from simharness.scenario.loader import load, loads
-from simharness.scenario.merged_tables import ARRAYS, SCALARS, TABLES
-from simharness.scenario.schema import spec_of
+from simharness.search.faults.kinds import FAULTS
+from simharness.simulator.bundle.event_encoding import encode_line
+from simharness.simulator.bundle.manifest import Manifest
+from simharness.simulator.engine.execution import MAX_MESSAGES
+from simharness.simulator.engine.records import ENGINE_EVENTS
+from simharness.simulator.plugins.registry import Kinds
+from simharness.simulator.run import run_to_bundle, simulate
+from simharness.simulator.scenario.links import LinkPolicy, RelayDecl
+from simharness.simulator.scenario.mutations import MUTATION_TYPES, kind_of
+from simharness.simulator.scenario.scenario import LinkDecl, MeshDecl, PeerDecl, SnapshotDecl
+from simharness.simulator.scenario_files.emit import emit
+from simharness.simulator.scenario_files.loader import load, loads
+from simharness.simulator.scenario_files.merged_tables import ARRAYS, SCALARS, TABLES
+from simharness.simulator.scenario_files.schema import spec_of
 from simharness.systems.raft.kind import RaftConfig
 from simharness.systems.swim.kind import SwimTable
 from simharness.systems.training.kind_config import TrainingTable

@@ -3,7 +3,7 @@
 from hypothesis import strategies as st
 
 import simharness as sim
-from simharness.model.units import PPM
+from simharness.support.units import PPM
 from simharness.systems.raft.checks import leader_stays, one_leader_per_term, same_commands_applied
 from simharness.systems.raft.strategies import LINK, clusters
 

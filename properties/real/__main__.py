@@ -13,7 +13,7 @@ from xml.etree import ElementTree as ET
 from properties.real.entries import Entry, read_entries
 from properties.real.environments import CommandFailedError, Environment, environment
 from properties.real.tables import table_of_entries
-from simharness.model.errors import InputError, UsageError
+from simharness.support.errors import InputError, UsageError
 
 
 def run_pytest(packages: Environment, what: str, entry: Entry, *arguments: str | Path, must_pass: bool = False) -> int:

@@ -7,7 +7,7 @@ from typing import Final, Literal
 
 import msgspec
 
-from simharness.model.errors import InputError
+from simharness.support.errors import InputError
 
 COLLECTION: Final = Path(__file__).resolve().parent
 ROOT: Final = COLLECTION.parents[1]

@@ -10,8 +10,8 @@ from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, precondition, rule, run_state_machine_as_test
 
-from simharness.model.units import NS_PER_S
 from simharness.search import session_options
+from simharness.support.units import NS_PER_S
 from simharness.systems.supervisor.config import NO_BUGS, Bugs
 from simharness.systems.supervisor.world import settling_phase
 from simharness.systems.supervisor.world.params import SHAPES, WorldProfile, draw, table

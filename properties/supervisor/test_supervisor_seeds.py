@@ -5,8 +5,8 @@ from pathlib import Path
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from simharness.bundle.files import write_file
 from simharness.search import session_options
+from simharness.simulator.bundle.files import write_file
 from simharness.systems.supervisor.world.minimise import minimise, regression
 from simharness.systems.supervisor.world.params import SHAPES, Shape
 from simharness.systems.supervisor.world.runner import run

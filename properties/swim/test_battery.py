@@ -8,16 +8,16 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 import simharness as sim
-from simharness.checks.templates import Facts, Template
-from simharness.draws.numbers import seeds
-from simharness.model.assertions import Assertion
-from simharness.model.links import LinkRef
-from simharness.model.mutations import Heal, LossBurst, Mutation, Partition, RelayPeerConnDown
-from simharness.model.units import NS_PER_MS, NS_PER_S
-from simharness.properties.strategies import Numbers
-from simharness.registry import KINDS
-from simharness.run import simulate
-from simharness.scenario.emit import emit
+from simharness.search.draws.numbers import seeds
+from simharness.simulator.checks.templates import Facts, Template
+from simharness.simulator.plugins.registry import KINDS
+from simharness.simulator.run import simulate
+from simharness.simulator.scenario.assertions import Assertion
+from simharness.simulator.scenario.links import LinkRef
+from simharness.simulator.scenario.mutations import Heal, LossBurst, Mutation, Partition, RelayPeerConnDown
+from simharness.simulator.scenario_files.emit import emit
+from simharness.stateful.strategies import Numbers
+from simharness.support.units import NS_PER_MS, NS_PER_S
 from simharness.systems.swim.assertions import (
     AllAliveAt,
     ConvergenceAfter,

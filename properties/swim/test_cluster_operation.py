@@ -8,12 +8,19 @@ from hypothesis import strategies as st
 from hypothesis.stateful import precondition, rule
 
 import simharness as sim
-from simharness.checks.templates import Facts, Template
-from simharness.draws.numbers import pick
-from simharness.model.assertions import Assertion
-from simharness.model.mutations import GiveCommand, LossBurst, Mutation, PeerKill, PeerResurrect, RelayCapacityChange
-from simharness.model.units import NS_PER_MS
-from simharness.properties.strategies import Numbers, peer_ids
+from simharness.search.draws.numbers import pick
+from simharness.simulator.checks.templates import Facts, Template
+from simharness.simulator.scenario.assertions import Assertion
+from simharness.simulator.scenario.mutations import (
+    GiveCommand,
+    LossBurst,
+    Mutation,
+    PeerKill,
+    PeerResurrect,
+    RelayCapacityChange,
+)
+from simharness.stateful.strategies import Numbers, peer_ids
+from simharness.support.units import NS_PER_MS
 from simharness.systems.swim.assertions import AllAliveAt, NoFlapWhileProbesOk
 from simharness.systems.swim.assertions.true_views import ViewsAreTrue
 from simharness.systems.swim.config import MIN_LIFEGUARD_BYTES, MIN_MESSAGE_BYTES

@@ -1,7 +1,7 @@
 """Whole clusters: message sizes, and a mesh under random faults."""
 
 import simharness as sim
-from simharness.properties.strategies import Numbers
+from simharness.stateful.strategies import Numbers
 from simharness.systems.swim.assertions import ConvergenceAfter, NoDeadWhenProbesOk, NoFlapWhileProbesOk
 from simharness.systems.swim.properties import SwimProperty
 from simharness.systems.swim.strategies import swim_cluster, swim_meshes

@@ -3,11 +3,11 @@
 from collections.abc import Iterator
 
 import simharness as sim
-from simharness.checks.templates import Facts, Template
-from simharness.model.assertions import Assertion
-from simharness.model.mutations import PeerKill
-from simharness.model.units import NS_PER_MS
-from simharness.properties.strategies import Numbers, peer_ids
+from simharness.simulator.checks.templates import Facts, Template
+from simharness.simulator.scenario.assertions import Assertion
+from simharness.simulator.scenario.mutations import PeerKill
+from simharness.stateful.strategies import Numbers, peer_ids
+from simharness.support.units import NS_PER_MS
 from simharness.systems.swim.assertions import PeerDetectedDeadWithin as Detected
 from simharness.systems.swim.properties import SwimProperty
 from simharness.systems.swim.strategies import dead_everywhere_ms, swim_cluster

@@ -4,8 +4,8 @@ from collections.abc import Iterator
 from functools import partial
 
 import simharness as sim
-from simharness.checks.templates import Facts, Template
-from simharness.model.assertions import Assertion
+from simharness.simulator.checks.templates import Facts, Template
+from simharness.simulator.scenario.assertions import Assertion
 from simharness.systems.swim.assertions import NoFlapWhileProbesOk, SelfIncarnationBounded
 from simharness.systems.swim.properties import SwimProperty
 from simharness.systems.swim.strategies import swim_cluster

@@ -4,11 +4,11 @@ from collections.abc import Iterator
 from typing import Any, Final
 
 import simharness as sim
-from simharness.checks.templates import Facts, Template
-from simharness.model.assertions import Assertion
-from simharness.model.mutations import Mutation, PeerKill
-from simharness.model.units import NS_PER_MS
-from simharness.properties.strategies import Numbers, peer_ids
+from simharness.simulator.checks.templates import Facts, Template
+from simharness.simulator.scenario.assertions import Assertion
+from simharness.simulator.scenario.mutations import Mutation, PeerKill
+from simharness.stateful.strategies import Numbers, peer_ids
+from simharness.support.units import NS_PER_MS
 from simharness.systems.swim.assertions.true_views import ViewsAreTrue
 from simharness.systems.swim.config import MIN_LIFEGUARD_BYTES, MIN_MESSAGE_BYTES
 from simharness.systems.swim.properties import SwimProperty

@@ -4,11 +4,11 @@ from collections.abc import Iterator
 from typing import Any, Final
 
 import simharness as sim
-from simharness.checks.templates import Facts, Template
-from simharness.model.assertions import Assertion
-from simharness.model.mutations import Heal, LatencySpike, Mutation, Partition, PeerKill, PeerSlow
-from simharness.model.units import NS_PER_MS
-from simharness.properties.strategies import Numbers, peer_ids
+from simharness.simulator.checks.templates import Facts, Template
+from simharness.simulator.scenario.assertions import Assertion
+from simharness.simulator.scenario.mutations import Heal, LatencySpike, Mutation, Partition, PeerKill, PeerSlow
+from simharness.stateful.strategies import Numbers, peer_ids
+from simharness.support.units import NS_PER_MS
 from simharness.systems.swim.assertions import AllAliveThroughout, PeerDetectedDeadWithin
 from simharness.systems.swim.assertions.shared_state import KnowEachOther
 from simharness.systems.swim.assertions.traffic import join_sends_no_names_again

@@ -4,11 +4,19 @@ from collections.abc import Iterator
 from typing import Final
 
 import simharness as sim
-from simharness.checks.templates import Facts, Template
-from simharness.model.assertions import Assertion
-from simharness.model.mutations import Heal, Mutation, Partition, PeerKill, PeerPause, PeerResurrect, Restart
-from simharness.model.units import NS_PER_MS
-from simharness.properties.strategies import Numbers, peer_ids
+from simharness.simulator.checks.templates import Facts, Template
+from simharness.simulator.scenario.assertions import Assertion
+from simharness.simulator.scenario.mutations import (
+    Heal,
+    Mutation,
+    Partition,
+    PeerKill,
+    PeerPause,
+    PeerResurrect,
+    Restart,
+)
+from simharness.stateful.strategies import Numbers, peer_ids
+from simharness.support.units import NS_PER_MS
 from simharness.systems.swim.assertions import (
     AllAliveAt,
     NameResolvesWithin,

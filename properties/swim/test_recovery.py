@@ -3,11 +3,11 @@
 from collections.abc import Iterator
 
 import simharness as sim
-from simharness.checks.templates import Facts, Template
-from simharness.model.assertions import Assertion
-from simharness.model.mutations import Heal, Partition, PeerKill, PeerResurrect
-from simharness.model.units import NS_PER_MS
-from simharness.properties.strategies import Numbers, peer_ids
+from simharness.simulator.checks.templates import Facts, Template
+from simharness.simulator.scenario.assertions import Assertion
+from simharness.simulator.scenario.mutations import Heal, Partition, PeerKill, PeerResurrect
+from simharness.stateful.strategies import Numbers, peer_ids
+from simharness.support.units import NS_PER_MS
 from simharness.systems.swim.assertions import ConvergenceAfter
 from simharness.systems.swim.assertions import DeadPeerResurrectsWithin as Resurrects
 from simharness.systems.swim.properties import SwimProperty

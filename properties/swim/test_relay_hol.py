@@ -4,9 +4,9 @@ from collections.abc import Mapping
 from typing import Any, Final
 
 import simharness as sim
-from simharness.checks.bounds import RelayQueueDepthBounded
-from simharness.model.links import RelayDecl
-from simharness.properties.strategies import Numbers
+from simharness.simulator.checks.bounds import RelayQueueDepthBounded
+from simharness.simulator.scenario.links import RelayDecl
+from simharness.stateful.strategies import Numbers
 from simharness.systems.swim.properties import SwimProperty
 from simharness.systems.swim.strategies import RELAY, behind, swim_cluster
 

@@ -4,13 +4,13 @@ from collections.abc import Iterator, Mapping
 from typing import Any, Final
 
 import simharness as sim
-from simharness.checks.templates import Facts, Template
-from simharness.model.assertions import Assertion
-from simharness.model.links import LinkPolicy
-from simharness.model.mutations import WorkerExit
-from simharness.model.scenario import MeshDecl, SnapshotDecl
-from simharness.model.units import NS_PER_MS
-from simharness.properties.strategies import Numbers
+from simharness.simulator.checks.templates import Facts, Template
+from simharness.simulator.scenario.assertions import Assertion
+from simharness.simulator.scenario.links import LinkPolicy
+from simharness.simulator.scenario.mutations import WorkerExit
+from simharness.simulator.scenario.scenario import MeshDecl, SnapshotDecl
+from simharness.stateful.strategies import Numbers
+from simharness.support.units import NS_PER_MS
 from simharness.systems.swim.assertions import (
     ConvergenceAfter,
     NameResolvesWithin,

@@ -6,10 +6,10 @@ from typing import Final
 from hypothesis import strategies as st
 
 import simharness as sim
-from simharness.checks.templates import Facts, Template
-from simharness.fault_kinds.allowed import Faults
-from simharness.model.assertions import Assertion
-from simharness.model.units import NS_PER_MS
+from simharness.search.faults.allowed import Faults
+from simharness.simulator.checks.templates import Facts, Template
+from simharness.simulator.scenario.assertions import Assertion
+from simharness.support.units import NS_PER_MS
 from simharness.systems.training.assertions import TrainProgress
 from simharness.systems.training.strategies import SIX_INVARIANTS, training_jobs
 

@@ -3,7 +3,7 @@
 from collections.abc import Iterator
 
 import simharness as sim
-from simharness.checks.templates import Facts, Template
+from simharness.simulator.checks.templates import Facts, Template
 from simharness.systems.training.assertions import TrainProgress
 from simharness.systems.training.strategies import (
     SIX_INVARIANTS,

@@ -6,8 +6,8 @@ from contextlib import suppress
 from functools import partial
 from typing import Any, Final, NoReturn
 
-from simharness.model.errors import UsageError
-from simharness.model.units import NS_PER_S
+from simharness.support.errors import UsageError
+from simharness.support.units import NS_PER_S
 
 
 class ArgumentParser(argparse.ArgumentParser):

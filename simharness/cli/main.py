@@ -10,65 +10,65 @@ from simharness.cli.arguments import ArgumentParser, add_json_option
 from simharness.cli.exit_codes import ABORTED, BAD_INPUT, INTERRUPTED, JUDGED, PASSED, WRITTEN
 from simharness.cli.pytest_config import pytest_pythonpath
 from simharness.cli.stdio import guarded_stdout, print_error
-from simharness.model.errors import EngineAbort, InputError, OperationalError, RefusedError
-from simharness.model.plugin import Subcommand
-from simharness.model.process import ended_by_signals
-from simharness.model.safe_repr import describe_exception, printable, responsible_frame
-from simharness.model.version import VERSION
-from simharness.registry import names, system_with
+from simharness.simulator.plugins.plugin import Subcommand
+from simharness.simulator.plugins.registry import names, system_with
+from simharness.support.errors import EngineAbort, InputError, OperationalError, RefusedError
+from simharness.support.process_state import ended_by_signals
+from simharness.support.safe_repr import describe_exception, printable, responsible_frame
+from simharness.support.version import VERSION
 
 COMMANDS: Final = {
-    "new": Subcommand("simharness.cli.new_command", "create an example project with a planted bug", WRITTEN),
+    "new": Subcommand("simharness.cli.commands.new_command", "create an example project with a planted bug", WRITTEN),
     "run": Subcommand(
-        "simharness.cli.run_command", "run scenarios and print their verdicts", f"{JUDGED}, 4 run aborted"
+        "simharness.cli.commands.run_command", "run scenarios and print their verdicts", f"{JUDGED}, 4 run aborted"
     ),
     "live": Subcommand(
-        "simharness.cli.live_command",
+        "simharness.cli.commands.live_command",
         "run a scenario in real time, with processes and UDP sockets",
         f"{JUDGED} or late ticks, 4 a process failed",
     ),
     "check": Subcommand(
-        "simharness.cli.check_command", "validate scenario files without running them", "0 valid, 2 bad input"
+        "simharness.cli.commands.check_command", "validate scenario files without running them", "0 valid, 2 bad input"
     ),
-    "eval": Subcommand("simharness.cli.eval_command", "re-evaluate a bundle's assertions", JUDGED),
+    "eval": Subcommand("simharness.cli.commands.eval_command", "re-evaluate a bundle's assertions", JUDGED),
     "replay": Subcommand(
-        "simharness.cli.replay_command",
+        "simharness.cli.commands.replay_command",
         "rerun a bundle's scenario and compare digests",
         "0 equal, 1 different, 2 bad input, 4 run aborted",
     ),
     "diff": Subcommand(
-        "simharness.cli.diff_command",
+        "simharness.cli.commands.diff_command",
         "show the first difference between two bundles",
         "0 equal, 1 different, 2 bad input",
     ),
     "shrink": Subcommand(
-        "simharness.cli.shrink_command",
+        "simharness.cli.commands.shrink_command",
         "minimise a failing scenario",
         "0 minimal, 2 bad input or no failure, 3 --max-runs reached",
     ),
     "explain": Subcommand(
-        "simharness.cli.explain_command",
+        "simharness.cli.commands.explain_command",
         "show which faults cause a failure",
         "0 explained, 2 bad input or no failure",
     ),
     "sweep": Subcommand(
-        "simharness.cli.sweep_command",
+        "simharness.cli.commands.sweep_command",
         "run a scenario or a property with many seeds",
         "0 Pass, 1 Fail or nondeterminism, 2 bad input, 3 Inconclusive or untested, 4 run aborted",
     ),
     "bugs": Subcommand(
-        "simharness.cli.bugs_command",
+        "simharness.cli.commands.bugs_command",
         "check that the tests find each planted bug",
         "0 all found, 1 a bug was missed or wrongly shrunk, 2 bad input",
     ),
-    "view": Subcommand("simharness.cli.view_command", "write an HTML page of a run", WRITTEN),
+    "view": Subcommand("simharness.cli.commands.view_command", "write an HTML page of a run", WRITTEN),
     "watch": Subcommand(
-        "simharness.cli.watch_command",
+        "simharness.cli.commands.watch_command",
         "rerun a scenario or a property after each edit",
         "2 bad input, 130 interrupted",
     ),
     "doctor": Subcommand(
-        "simharness.cli.doctor_command",
+        "simharness.cli.commands.doctor_command",
         "check that executables can run, and list installed servers",
         "0 executables can run, 2 bad input or they cannot",
     ),
@@ -168,7 +168,7 @@ def _run_command(argv: Sequence[str]) -> int:
 def _report(argv: Sequence[str], error: Exception, as_json: object) -> None:
     """Print an error to standard error, and with `--json` also to standard output."""
     if "--json" in argv:  # not `args.json`: parsing may have failed
-        from simharness.model import canonical_json  # noqa: PLC0415  # slow to import
+        from simharness.support import canonical_json  # noqa: PLC0415  # slow to import
 
         print(canonical_json.pretty(as_json).decode())
     print_error(error)

@@ -8,12 +8,12 @@ import tempfile
 from pathlib import Path
 from typing import Final
 
-from simharness.processes.host import confinement
+from simharness.processes.containment import confinement
 from simharness.processes.net.errors import failure
-from simharness.processes.traced.abi.x86_64 import ARCH_SET_CPUID
-from simharness.processes.traced.calls.shared_memory import new_segment
-from simharness.processes.traced.ptrace import system_call
-from simharness.processes.traced.requirements import Requirement, expect
+from simharness.processes.tracer.abi.x86_64 import ARCH_SET_CPUID
+from simharness.processes.tracer.calls.shared_memory import new_segment
+from simharness.processes.tracer.ptrace import system_call
+from simharness.processes.tracer.requirements import Requirement, expect
 
 
 def _be_denied_a_write() -> None:
@@ -27,7 +27,7 @@ def _be_denied_a_write() -> None:
 
 
 def _listen_to_calls() -> None:
-    from simharness.processes.patched import sandbox  # noqa: PLC0415  # the import installs signal handlers
+    from simharness.processes.program.guest import sandbox  # noqa: PLC0415  # the import installs signal handlers
 
     expect(sandbox.pass_calls_to_engine(sys.stdout.fileno()) is not None)
 

@@ -16,14 +16,14 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Final, NamedTuple
 
-from simharness.bundle.files import structured_io
-from simharness.child_process import run_module
 from simharness.cli import formatting, progress
 from simharness.cli.exit_codes import ABORTED, BAD_INPUT, FAILED, PASSED
-from simharness.model.errors import InputError, Problem, RefusedError, UsageError
-from simharness.model.units import NS_PER_S
-from simharness.pytest_plugin.artefacts import not_written, put_folder
+from simharness.report.artefacts import not_written, put_folder
 from simharness.search.failures import VIEW
+from simharness.simulator.bundle.files import structured_io
+from simharness.support.child_process import run_module
+from simharness.support.errors import InputError, Problem, RefusedError, UsageError
+from simharness.support.units import NS_PER_S
 
 _SUFFIXES: Final = (".patch", ".diff")
 _FAILED: Final = re.compile(r"^(?:FAILED|ERROR) (.+?)(?: - .*)?$", re.MULTILINE)

@@ -6,11 +6,11 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager, nullcontext, suppress
 from typing import Final
 
-from simharness.engine.engine import Engine
-from simharness.model.debugging import current_debugging
-from simharness.model.execution import Termination
-from simharness.model.safe_repr import without_controls
-from simharness.model.units import NS_PER_S
+from simharness.simulator.engine.engine import Engine
+from simharness.simulator.engine.execution import Termination
+from simharness.support.run_context.debugging import current_debugging
+from simharness.support.safe_repr import without_controls
+from simharness.support.units import NS_PER_S
 
 _STEPS: Final = 200
 _BAR_DELAY_NS: Final = NS_PER_S // 2

@@ -7,8 +7,8 @@ from contextlib import contextmanager, redirect_stdout, suppress
 from io import TextIOWrapper
 from typing import Any, TextIO, cast
 
-from simharness.model.errors import OperationalError
-from simharness.model.safe_repr import without_controls
+from simharness.support.errors import OperationalError
+from simharness.support.safe_repr import without_controls
 
 
 class Output:

@@ -4,13 +4,13 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Final
 
-from simharness.bundle.files import check_output_file, write_file
 from simharness.cli.default_paths import PICTURE_MARK, default_name
-from simharness.model.errors import EngineAbort, RefusedError, UsageError
-from simharness.model.safe_repr import printable, shown
-from simharness.registry import Kinds
-from simharness.view.run_page import draw_run
-from simharness.view.run_view import RunView
+from simharness.report.html.run_page import draw_run
+from simharness.report.story.run_view import RunView
+from simharness.simulator.bundle.files import check_output_file, write_file
+from simharness.simulator.plugins.registry import Kinds
+from simharness.support.errors import EngineAbort, RefusedError, UsageError
+from simharness.support.safe_repr import printable, shown
 
 _VIEWS: Final = Path(".simharness", "views")
 

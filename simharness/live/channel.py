@@ -10,8 +10,8 @@ from typing import Any, BinaryIO, TypeVar
 
 import msgspec
 
-from simharness.model.scenario import Scenario
-from simharness.scenario.resolved import read_resolved
+from simharness.simulator.scenario.scenario import Scenario
+from simharness.simulator.scenario_files.resolved import read_resolved
 
 _read_once = cache(read_resolved)
 

@@ -16,7 +16,6 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Any, Final, NamedTuple
 
-from simharness.child_process import ChildProcess
 from simharness.live.channel import (
     ActivityReport,
     EventReport,
@@ -33,17 +32,18 @@ from simharness.live.channel import (
     write_all,
 )
 from simharness.live.datagrams import KEY_BYTES, unframe
-from simharness.model.call_trace import Message
-from simharness.model.errors import EngineAbort
-from simharness.model.execution import MAX_MESSAGES, Termination
-from simharness.model.host import Wire
-from simharness.model.kind import Kind, KindRegistry
-from simharness.model.mutations import Mutation, PeerKill, PeerPause, PeerResurrect, RelayBoot, RelayKill
-from simharness.model.records import EventRecord, MutationRecord, Record, SnapshotRecord
-from simharness.model.scenario import Scenario
-from simharness.model.units import NS_PER_MS, NS_PER_S
-from simharness.run import kinds_of
-from simharness.scenario.emit import emit
+from simharness.simulator.engine.call_trace import Message
+from simharness.simulator.engine.execution import MAX_MESSAGES, Termination
+from simharness.simulator.engine.records import EventRecord, MutationRecord, Record, SnapshotRecord
+from simharness.simulator.hosts.host import Wire
+from simharness.simulator.hosts.kind import Kind, KindRegistry
+from simharness.simulator.run import kinds_of
+from simharness.simulator.scenario.mutations import Mutation, PeerKill, PeerPause, PeerResurrect, RelayBoot, RelayKill
+from simharness.simulator.scenario.scenario import Scenario
+from simharness.simulator.scenario_files.emit import emit
+from simharness.support.child_process import ChildProcess
+from simharness.support.errors import EngineAbort
+from simharness.support.units import NS_PER_MS, NS_PER_S
 
 _PACKAGE_ROOT: Final = str(Path(__file__).parents[2])
 _BOOT: Final = "import sys; sys.path[:0] = sys.argv[1:]; from simharness.live.process_entry import main; main()"

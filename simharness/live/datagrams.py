@@ -13,7 +13,7 @@ from hmac import compare_digest
 from socket import socket
 from typing import Final, NamedTuple
 
-from simharness.model.network import DropReason
+from simharness.simulator.network.results import DropReason
 
 Address = tuple[str, int]
 """IP address and port."""

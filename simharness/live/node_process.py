@@ -18,12 +18,12 @@ from simharness.live.channel import (
     write_all,
 )
 from simharness.live.datagrams import MAX_DATAGRAM, Envelope, UdpSocket, sign, unpack_envelope, verify
-from simharness.model.errors import EngineAbort
-from simharness.model.mutations import Mutation, Partition, PeerKill, PeerResurrect, RelayKill
-from simharness.model.network import Arrive, Drop, Notice, SendOutcome
-from simharness.model.units import NS_PER_S
-from simharness.network.in_flight import InFlight
-from simharness.network.link_network import LinkNetwork, Relayed
+from simharness.simulator.network.in_flight import InFlight
+from simharness.simulator.network.link_network import LinkNetwork, Relayed
+from simharness.simulator.network.results import Arrive, Drop, Notice, SendOutcome
+from simharness.simulator.scenario.mutations import Mutation, Partition, PeerKill, PeerResurrect, RelayKill
+from simharness.support.errors import EngineAbort
+from simharness.support.units import NS_PER_S
 
 _MAX_DETAIL_CHARS: Final = 500
 

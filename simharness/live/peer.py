@@ -4,12 +4,12 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Any, Final
 
-from simharness.disk.real import RealDisk
 from simharness.live.channel import ActivityReport, HaltReport, SetupCommand, SnapshotReport, StartCommand
 from simharness.live.datagrams import Envelope, frame, unframe
 from simharness.live.node_process import NodeProcess
-from simharness.model.errors import EngineAbort
-from simharness.model.host import (
+from simharness.simulator.disk.real import RealDisk
+from simharness.simulator.engine.records import delivered_event, records_sizes, sent_event
+from simharness.simulator.hosts.host import (
     Action,
     Clock,
     Halt,
@@ -24,12 +24,12 @@ from simharness.model.host import (
     TimerFired,
     Wire,
 )
-from simharness.model.kind import Kind, describe_invalid_host
-from simharness.model.mutations import Mutation, PeerPause, PeerSlow
-from simharness.model.network import Arrive, DropReason
-from simharness.model.records import delivered_event, records_sizes, sent_event
-from simharness.model.rng import Root
-from simharness.model.scenario import PeerDecl
+from simharness.simulator.hosts.kind import Kind, describe_invalid_host
+from simharness.simulator.network.results import Arrive, DropReason
+from simharness.simulator.rng.streams import Root
+from simharness.simulator.scenario.mutations import Mutation, PeerPause, PeerSlow
+from simharness.simulator.scenario.scenario import PeerDecl
+from simharness.support.errors import EngineAbort
 
 _NORMAL_SPEED_X100: Final = 100
 

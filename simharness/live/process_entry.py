@@ -13,8 +13,8 @@ from simharness.live.channel import ReadyReport, SetupCommand, StartCommand, enc
 from simharness.live.node_process import NodeProcess, failure_report
 from simharness.live.peer import PeerProcess, peer_declaration
 from simharness.live.relay import RelayProcess
-from simharness.model.code_reference import load_reference
-from simharness.registry import Kinds
+from simharness.simulator.plugins.registry import Kinds
+from simharness.support.code_reference import load_reference
 
 _IN_FD = 0
 

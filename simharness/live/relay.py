@@ -3,10 +3,10 @@
 from simharness.live.channel import SetupCommand, StartCommand
 from simharness.live.datagrams import Envelope
 from simharness.live.node_process import NodeProcess
-from simharness.model.mutations import Mutation, RelayBoot, RelayCapacityChange
-from simharness.model.network import DropReason
-from simharness.model.units import transmission_ns
-from simharness.network.network_events import relay_dequeue, relay_drop, relay_enqueue
+from simharness.simulator.network.network_events import relay_dequeue, relay_drop, relay_enqueue
+from simharness.simulator.network.results import DropReason
+from simharness.simulator.scenario.mutations import Mutation, RelayBoot, RelayCapacityChange
+from simharness.support.units import transmission_ns
 
 
 class RelayProcess(NodeProcess):

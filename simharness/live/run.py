@@ -8,22 +8,22 @@ from typing import Final
 
 import msgspec
 
-from simharness.bundle.digest import bundle_digest
-from simharness.bundle.manifest import RunFacts, check_bundle_output
-from simharness.bundle.writer import BundleWriter, message_lines
-from simharness.checks.post_run import write_verdicts
 from simharness.live.channel import ActivityReport
 from simharness.live.coordinator import Coordinator
-from simharness.model.assertions import ReplayingAssertion, Verdict
-from simharness.model.errors import EngineAbort, OperationalError, Problem, ScenarioError, UsageError
-from simharness.model.execution import Termination
-from simharness.model.kind import KindRegistry
-from simharness.model.mutations import Mutation, PeerResurrect, kind_of
-from simharness.model.scenario import Scenario
-from simharness.registry import Kinds
-from simharness.run import facts_of
-from simharness.scenario.emit import emit
-from simharness.scenario.loader import Loaded
+from simharness.simulator.bundle.digest import bundle_digest
+from simharness.simulator.bundle.manifest import RunFacts, check_bundle_output
+from simharness.simulator.bundle.writer import BundleWriter, message_lines
+from simharness.simulator.checks.post_run import write_verdicts
+from simharness.simulator.engine.execution import Termination
+from simharness.simulator.hosts.kind import KindRegistry
+from simharness.simulator.plugins.registry import Kinds
+from simharness.simulator.run import facts_of
+from simharness.simulator.scenario.assertions import ReplayingAssertion, Verdict
+from simharness.simulator.scenario.mutations import Mutation, PeerResurrect, kind_of
+from simharness.simulator.scenario.scenario import Scenario
+from simharness.simulator.scenario_files.emit import emit
+from simharness.simulator.scenario_files.loader import Loaded
+from simharness.support.errors import EngineAbort, OperationalError, Problem, ScenarioError, UsageError
 
 LOOPBACK: Final = "127.0.0.1"
 _LIVE_MUTATIONS: Final = (

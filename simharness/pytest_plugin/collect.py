@@ -6,22 +6,22 @@ from typing import Any
 
 import pytest
 
-from simharness.checks.claims import default_claim
-from simharness.model.errors import RefusedError, UnavailableError
-from simharness.model.safe_repr import printable
-from simharness.model.source_watch import watching_sources
-from simharness.overrides import option_warnings
-from simharness.processes.host.env_files import env_file_notes
-from simharness.properties.machine import SimulationMachine
 from simharness.pytest_plugin.reports import Reports
-from simharness.scenario.loader import load
-from simharness.scenario.requirements import unmet_requirements
 from simharness.search import session_options
-from simharness.search.coverage import check_counter
+from simharness.search.coverage.counters import check_counter
 from simharness.search.failures import Failure
 from simharness.search.judge_run import ExampleResult, judge_example, run_example
 from simharness.search.scenario_header import Header, header_of
 from simharness.search.session_options import with_session_options
+from simharness.simulator.checks.claims import default_claim
+from simharness.simulator.plugins.overrides import option_warnings
+from simharness.simulator.scenario_files.env_files import env_file_notes
+from simharness.simulator.scenario_files.loader import load
+from simharness.simulator.scenario_files.requirements import unmet_requirements
+from simharness.stateful.machine import SimulationMachine
+from simharness.support.errors import RefusedError, UnavailableError
+from simharness.support.run_context.source_watch import watching_sources
+from simharness.support.safe_repr import printable
 
 
 class ScenarioFailed(Exception):  # noqa: N818  # named like the outcome it reports

@@ -8,14 +8,14 @@ from typing import Any, Final
 
 import pytest
 
-from simharness.model.debugging import DebuggerQuit, Debugging, ErrorStop, NoTerminal, debugging
-from simharness.model.program_events import PROGRAM_ERROR_TOLERATED, PROGRAM_FAILED
-from simharness.model.records import EventRecord
-from simharness.properties.steps.rules_hold import RulesHold
 from simharness.pytest_plugin.collect import ScenarioFailed
-from simharness.run import Run, simulate
 from simharness.search import session_options
 from simharness.search.failures import Failure, PropertyFailedError
+from simharness.simulator.engine.records import EventRecord
+from simharness.simulator.process_formats.program_events import PROGRAM_ERROR_TOLERATED, PROGRAM_FAILED
+from simharness.simulator.run import Run, simulate
+from simharness.stateful.steps.rules_hold import RulesHold
+from simharness.support.run_context.debugging import DebuggerQuit, Debugging, ErrorStop, NoTerminal, debugging
 
 _POST_MORTEM: Final = "pdbinvoke"
 """The name of pytest's plugin for `--pdb`."""

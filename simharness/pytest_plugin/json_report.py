@@ -11,10 +11,10 @@ from typing import Final
 import msgspec
 import pytest
 
-from simharness.bundle.files import write_file
-from simharness.model.errors import RefusedError
 from simharness.pytest_plugin import session_state
 from simharness.search.result_record import ResultRecord
+from simharness.simulator.bundle.files import write_file
+from simharness.support.errors import RefusedError
 
 _FORMAT: Final = 1
 

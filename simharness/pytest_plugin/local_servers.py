@@ -7,11 +7,11 @@ from typing import Final
 
 import pytest
 
-from simharness.model.code_reference import load_reference
-from simharness.model.errors import InputError
 from simharness.pytest_plugin.session_state import SERVICES
-from simharness.services.definitions import Service, ServiceSystem, system
-from simharness.services.presets import PRESETS
+from simharness.services.system.definitions import Service, ServiceSystem, system
+from simharness.services.system.presets import PRESETS
+from simharness.support.code_reference import load_reference
+from simharness.support.errors import InputError
 
 _KEYWORDS: Final = getfullargspec(system).kwonlyargs
 

@@ -8,16 +8,16 @@ from typing import Final, NamedTuple
 
 from _pytest._code.code import ReprEntryNative, ReprExceptionInfo, ReprFileLocation, ReprTraceback
 
-from simharness.bundle.files import write_file
-from simharness.model.errors import OutsideError, RefusedError
-from simharness.model.safe_repr import without_controls
-from simharness.model.scenario import trial_of
-from simharness.pytest_plugin import artefacts
-from simharness.pytest_plugin.report_text import brief_report, full_history
+from simharness.report import artefacts
+from simharness.report.report_text import brief_report, full_history
+from simharness.report.story.failure_history import History
+from simharness.report.story.short_text import COLUMNS, cut
 from simharness.search.failures import VIEW, Failure, describe, folder, folder_name, replay_lines
 from simharness.search.session_options import Session
-from simharness.view.failure_history import History
-from simharness.view.short_text import COLUMNS, cut
+from simharness.simulator.bundle.files import write_file
+from simharness.simulator.scenario.scenario import trial_of
+from simharness.support.errors import OutsideError, RefusedError
+from simharness.support.safe_repr import without_controls
 
 SMALLER: Final = "smaller.toml"
 """The smallest scenario of a shrink that has not ended. It is in the folder of the failure that the shrink began with."""

@@ -9,16 +9,16 @@ from typing import Any, Final
 
 import pytest
 
-from simharness.model.errors import RefusedError, UnavailableError
-from simharness.model.safe_repr import without_controls
-from simharness.model.service_test import DEFAULT_STALL_MS, PytestDecl
-from simharness.model.units import NS_PER_MS
-from simharness.properties.machine import SimulationMachine
 from simharness.pytest_plugin.collect import ScenarioItem
 from simharness.pytest_plugin.inner_options import inner_arguments, run_once
 from simharness.pytest_plugin.local_servers import system_of_config
 from simharness.pytest_plugin.session_state import ENV, option, service_test_of
 from simharness.services.existing_tests import CannotSimulate, ExistingTest, search_existing
+from simharness.simulator.process_formats.service_test import DEFAULT_STALL_MS, PytestDecl
+from simharness.stateful.machine import SimulationMachine
+from simharness.support.errors import RefusedError, UnavailableError
+from simharness.support.safe_repr import without_controls
+from simharness.support.units import NS_PER_MS
 
 NOT_SIMULATED: Final = "not simulated"
 _IS_NOT_SIMULATED: Final = "_simharness_not_simulated"

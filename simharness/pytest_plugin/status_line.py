@@ -14,9 +14,9 @@ from typing import Any, Final, TextIO
 import pytest
 from rich.console import Console
 
-from simharness.child_process import real_seconds
-from simharness.model.safe_repr import without_controls
 from simharness.pytest_plugin.session_state import ERASE_BELOW
+from simharness.support.child_process import real_seconds
+from simharness.support.safe_repr import without_controls
 
 _SECONDS_PER_LINE: Final = 60
 _CLEAR: Final = "\r\x1b[K"

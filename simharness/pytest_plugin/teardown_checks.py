@@ -15,10 +15,10 @@ from typing import Any
 
 import pytest
 
-from simharness.model.project import project_packages
-from simharness.processes.python.frames import SourceLine, set_project
+from simharness.processes.shared.frames import SourceLine, set_project
 from simharness.pytest_plugin.session_state import REFUSED, REPORTED, service_test_of
 from simharness.services.soft_assertions import verdict_plugin_among
+from simharness.support.project import project_packages
 
 
 class TeardownChecks:

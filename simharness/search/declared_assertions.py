@@ -5,11 +5,11 @@ from types import FunctionType
 
 import msgspec
 
-from simharness.checks.named_check import with_parameters
-from simharness.checks.templates import Facts, Template
-from simharness.model.assertions import Assertion
-from simharness.model.checks import CheckResult
-from simharness.scenario.default_assertions import default_assertions
+from simharness.simulator.checks.named_check import with_parameters
+from simharness.simulator.checks.templates import Facts, Template
+from simharness.simulator.scenario.assertions import Assertion
+from simharness.simulator.scenario.checks import CheckResult
+from simharness.simulator.scenario_files.default_assertions import default_assertions
 
 Declared = Template | Assertion | Callable[..., CheckResult]
 """The items that a property may declare: templates, assertions as in a scenario, and checks."""

@@ -15,16 +15,22 @@ from typing import Any, Final
 from hypothesis import strategies as st
 from msgspec import structs
 
-from simharness.checks.templates import Facts
-from simharness.draws._hypothesis import Draws, draw_from, encode_choices, shrink_choices
-from simharness.draws.numbers import POOL
-from simharness.fault_kinds.allowed import Faults
-from simharness.fault_kinds.kinds import FAULTS
-from simharness.fault_kinds.state import FaultState
-from simharness.model.assertions import Assertion
-from simharness.model.fault_ends import is_end, over_ns
-from simharness.model.long_faults import timeout_ns
-from simharness.model.mutations import (
+from simharness.search.declared_assertions import Declared, bound, deadline_ns
+from simharness.search.draws._hypothesis import Draws, draw_from, encode_choices, shrink_choices
+from simharness.search.draws.numbers import POOL
+from simharness.search.example.step import Replayed
+from simharness.search.faults.allowed import Faults
+from simharness.search.faults.kinds import FAULTS
+from simharness.search.faults.state import FaultState
+from simharness.search.service_rules.long_faults import timeout_ns
+from simharness.search.shrink import passes
+from simharness.search.shrink.origin import Candidate, Choices, Origin, Provenance
+from simharness.simulator.checks.templates import Facts
+from simharness.simulator.plugins.registry import KINDS
+from simharness.simulator.run import kinds_of
+from simharness.simulator.scenario.assertions import Assertion
+from simharness.simulator.scenario.fault_ends import is_end, over_ns
+from simharness.simulator.scenario.mutations import (
     DuplicateBurst,
     Mutation,
     PeerKill,
@@ -35,14 +41,8 @@ from simharness.model.mutations import (
     kind_of,
     mutation_of,
 )
-from simharness.model.scenario import Scenario, ShrinkLimits, faults_of
-from simharness.model.units import NS_PER_MS
-from simharness.registry import KINDS
-from simharness.run import kinds_of
-from simharness.search.declared_assertions import Declared, bound, deadline_ns
-from simharness.search.step import Replayed
-from simharness.shrink import passes
-from simharness.shrink.origin import Candidate, Choices, Origin, Provenance
+from simharness.simulator.scenario.scenario import Scenario, ShrinkLimits, faults_of
+from simharness.support.units import NS_PER_MS
 
 _NUMBERS: Final = {
     "duration_ns": "duration_ms",

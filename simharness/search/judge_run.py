@@ -7,28 +7,28 @@ from typing import NamedTuple
 
 import msgspec
 
-from simharness.bundle.diff import first_divergence
-from simharness.bundle.digest import event_lines
-from simharness.fault_kinds.effects import Effects
-from simharness.model.assertions import Verdict, worst_outcome
-from simharness.model.canonical_json import compact
-from simharness.model.debugging import current_debugging, debugging
-from simharness.model.errors import EngineAbort
-from simharness.model.execution import BUDGET_RULES, DEFAULT_LIMITS, Limits
-from simharness.model.kind import KindRegistry
-from simharness.model.recording import Recording, using_recording
-from simharness.model.scenario import Scenario, faults_of
-from simharness.model.snapshots import HOW_TO_TURN_OFF, SnapshotUse, using_snapshots
-from simharness.model.source_watch import require_same_sources
-from simharness.run import Run, simulate
-from simharness.scenario.emit import emit
-from simharness.scenario.loader import loads
-from simharness.search.coverage import count
+from simharness.search.coverage.counters import count
+from simharness.search.coverage.goals import Goal, Goals
+from simharness.search.coverage.vacuity import add_goals, goals_of_run
 from simharness.search.failures import SNAPSHOT_DIFFERS, Failure, of_verdicts
-from simharness.search.goals import Goal, Goals
+from simharness.search.faults.effects import Effects
 from simharness.search.result import SearchResult
-from simharness.search.vacuity import add_goals, goals_of_run
-from simharness.shrink.signature import abort_label
+from simharness.search.shrink.signature import abort_label
+from simharness.simulator.bundle.diff import first_divergence
+from simharness.simulator.bundle.digest import event_lines
+from simharness.simulator.engine.execution import BUDGET_RULES, DEFAULT_LIMITS, Limits
+from simharness.simulator.hosts.kind import KindRegistry
+from simharness.simulator.run import Run, simulate
+from simharness.simulator.scenario.assertions import Verdict, worst_outcome
+from simharness.simulator.scenario.scenario import Scenario, faults_of
+from simharness.simulator.scenario_files.emit import emit
+from simharness.simulator.scenario_files.loader import loads
+from simharness.support.canonical_json import compact
+from simharness.support.errors import EngineAbort
+from simharness.support.run_context.debugging import current_debugging, debugging
+from simharness.support.run_context.recording import Recording, using_recording
+from simharness.support.run_context.snapshots import HOW_TO_TURN_OFF, SnapshotUse, using_snapshots
+from simharness.support.run_context.source_watch import require_same_sources
 
 
 class Example(NamedTuple):

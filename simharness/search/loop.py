@@ -10,21 +10,21 @@ from typing import Final
 from hypothesis import Verbosity
 from hypothesis import strategies as st
 
-from simharness.fault_kinds.allowed import ENDS, Faults
-from simharness.fault_kinds.kinds import FAULTS
-from simharness.model.execution import Limits
-from simharness.model.progress import at_checkpoints
-from simharness.model.scenario import Scenario
-from simharness.model.snapshots import drop_snapshots
-from simharness.model.source_watch import watching_sources
 from simharness.search import session_options
 from simharness.search.distinct_failures import goes_on_after
 from simharness.search.failures import Failure
+from simharness.search.faults.allowed import ENDS, Faults
+from simharness.search.faults.kinds import FAULTS
 from simharness.search.judge import Judge
 from simharness.search.result import SearchResult
 from simharness.search.session_options import DEFAULT_MAX_EXAMPLES, Session
 from simharness.search.settings import OwnSettings, SearchSettings, choose_settings
-from simharness.shrink.origin import Provenance
+from simharness.search.shrink.origin import Provenance
+from simharness.simulator.engine.execution import Limits
+from simharness.simulator.scenario.scenario import Scenario
+from simharness.support.run_context.progress import at_checkpoints
+from simharness.support.run_context.snapshots import drop_snapshots
+from simharness.support.run_context.source_watch import watching_sources
 
 EXAMPLE_DISPATCHES: Final = 500_000
 EXAMPLE_PENDING: Final = 10_000

@@ -9,22 +9,22 @@ from collections.abc import Collection, Iterable
 
 from msgspec.structs import replace
 
-from simharness.model.errors import UnavailableError
-from simharness.model.interrupts import handlers_interrupting, is_interrupt
-from simharness.model.scenario import Scenario
-from simharness.model.source_watch import require_same_sources, watching_sources
-from simharness.run import Run
 from simharness.search import session_options
+from simharness.search.coverage.vacuity import missed_counters, why_vacuous
+from simharness.search.determinism.process_comparison import Comparison, compare_processes, uses_own_hosts
 from simharness.search.distinct_failures import deciding_failure, goes_on_after, is_expected
+from simharness.search.example.step import is_skip
 from simharness.search.failures import SHARED_STATE, Failure, PropertyFailedError, failure_error
 from simharness.search.judge_run import check_cold, divergence_failure
 from simharness.search.known_failures import KnownFailures
 from simharness.search.loop import Searchable, run_examples
-from simharness.search.process_comparison import Comparison, compare_processes, uses_own_hosts
 from simharness.search.result import SearchResult, SearchVerdict
 from simharness.search.session_options import Caller, Session
-from simharness.search.step import is_skip
-from simharness.search.vacuity import missed_counters, why_vacuous
+from simharness.simulator.run import Run
+from simharness.simulator.scenario.scenario import Scenario
+from simharness.support.errors import UnavailableError
+from simharness.support.interrupts import handlers_interrupting, is_interrupt
+from simharness.support.run_context.source_watch import require_same_sources, watching_sources
 
 
 def search(test: Searchable) -> SearchResult:

@@ -14,12 +14,12 @@ from typing import Final, TypeVar
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
-from simharness.draws._hypothesis import decode_choices, draw_from, draw_seeded
-from simharness.model.errors import SimharnessError
-from simharness.model.program_events import PROGRAM_KIND
-from simharness.model.scenario import Scenario
-from simharness.scenario.resolved import read_resolved
-from simharness.shrink.origin import Choices, Provenance
+from simharness.search.draws._hypothesis import decode_choices, draw_from, draw_seeded
+from simharness.search.shrink.origin import Choices, Provenance
+from simharness.simulator.process_formats.program_events import PROGRAM_KIND
+from simharness.simulator.scenario.scenario import Scenario
+from simharness.simulator.scenario_files.resolved import read_resolved
+from simharness.support.errors import SimharnessError
 
 _T = TypeVar("_T")
 

@@ -4,9 +4,9 @@ from typing import Final, Literal, cast, get_args
 
 import msgspec
 
-from simharness.model.errors import InputError
-from simharness.scenario.requirements import requirements_of
-from simharness.search.coverage import check_counter
+from simharness.search.coverage.counters import check_counter
+from simharness.simulator.scenario_files.requirements import requirements_of
+from simharness.support.errors import InputError
 
 Expectation = Literal["pass-now", "fail-until-fix", "sensitivity-study"]
 EXPECTATIONS: Final[tuple[str, ...]] = get_args(Expectation)

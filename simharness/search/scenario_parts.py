@@ -5,16 +5,16 @@ from typing import Any, Final
 
 from hypothesis import strategies as st
 
-from simharness.draws.numbers import Number, ints, value_of
-from simharness.model.errors import ArgumentError, Problem, ScenarioError
-from simharness.model.kind import Kind, PeerFacts, describe_invalid_kind
-from simharness.model.links import LinkPolicy, Occupancy
-from simharness.model.safe_repr import shown
-from simharness.model.scenario import PeerDecl
-from simharness.model.units import NS_PER_MS
-from simharness.registry import KINDS
-from simharness.scenario.kind_config import resolve_config
+from simharness.search.draws.numbers import Number, ints, value_of
 from simharness.search.session_options import with_session_options
+from simharness.simulator.hosts.kind import Kind, PeerFacts, describe_invalid_kind
+from simharness.simulator.plugins.registry import KINDS
+from simharness.simulator.scenario.links import LinkPolicy, Occupancy
+from simharness.simulator.scenario.scenario import PeerDecl
+from simharness.simulator.scenario_files.kind_config import resolve_config
+from simharness.support.errors import ArgumentError, Problem, ScenarioError
+from simharness.support.safe_repr import shown
+from simharness.support.units import NS_PER_MS
 
 
 def use_kind(kind: Kind | str) -> Kind:

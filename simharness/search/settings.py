@@ -9,8 +9,8 @@ from typing import Any, Final
 from hypothesis import Phase, Verbosity, settings
 from hypothesis.errors import InvalidArgument
 
-from simharness.draws import _hypothesis
-from simharness.draws._hypothesis import ANY_SPEED
+from simharness.search.draws import _hypothesis
+from simharness.search.draws._hypothesis import ANY_SPEED
 from simharness.search.session_options import DEFAULT_MAX_EXAMPLES, PROFILE_PREFIX, Options
 
 DEFAULT_MAX_STEPS: Final = 40

@@ -6,22 +6,22 @@ from typing import Final
 
 from msgspec import structs
 
-from simharness.model.errors import InputError
-from simharness.model.execution import Limits
-from simharness.model.kind import KindRegistry
-from simharness.model.process import ended_by_signals
-from simharness.model.program_events import EXECUTABLE_KIND
-from simharness.model.recording import from_recording
-from simharness.model.scenario import Scenario
-from simharness.model.snapshots import using_snapshots
-from simharness.run import simulate
 from simharness.search.distinct_failures import is_expected
 from simharness.search.drawn_origin import DrawnOrigin
 from simharness.search.failures import Failure, of_verdicts
 from simharness.search.judge_run import abort_failure, rerun_and_diff
 from simharness.search.session_options import Session
-from simharness.shrink.origin import Origin
-from simharness.shrink.shrinker import NOT_CONFIRMED, Progress, Shrinker, Shrunk
+from simharness.search.shrink.origin import Origin
+from simharness.search.shrink.shrinker import NOT_CONFIRMED, Progress, Shrinker, Shrunk
+from simharness.simulator.engine.execution import Limits
+from simharness.simulator.hosts.kind import KindRegistry
+from simharness.simulator.process_formats.program_events import EXECUTABLE_KIND
+from simharness.simulator.run import simulate
+from simharness.simulator.scenario.scenario import Scenario
+from simharness.support.errors import InputError
+from simharness.support.process_state import ended_by_signals
+from simharness.support.run_context.recording import from_recording
+from simharness.support.run_context.snapshots import using_snapshots
 
 MAX_RUNS: Final = 1_000
 MAX_TOTAL_DISPATCHES: Final = 2_000_000

@@ -9,12 +9,12 @@ from hypothesis import Phase, Verbosity, find, settings
 from hypothesis import strategies as st
 from hypothesis.errors import NoSuchExample, Unsatisfiable
 
-from simharness.draws._hypothesis import current_draws
-from simharness.draws.numbers import seeds
-from simharness.model.errors import ArgumentError, InputError
-from simharness.model.plain_values import NotPlainError, encode
-from simharness.services.definitions import ServiceTest
+from simharness.search.draws._hypothesis import current_draws
+from simharness.search.draws.numbers import seeds
 from simharness.services.drawn_data import DrawnData
+from simharness.services.system.definitions import ServiceTest
+from simharness.support.errors import ArgumentError, InputError
+from simharness.support.plain_values import NotPlainError, encode
 
 _SAMPLE: Final = settings(max_examples=50, database=None, phases=[Phase.generate], verbosity=Verbosity.quiet)
 """A strategy does not tell what it can draw, so a sample stands for it. 50 values cost less than one run of a system."""

@@ -9,9 +9,9 @@ from typing import Any, NoReturn, overload
 
 from hypothesis.strategies import SearchStrategy
 
-from simharness.model.errors import ArgumentError
-from simharness.services.definitions import ServiceSystem, ServiceTest
-from simharness.services.definitions import system as system_of
+from simharness.services.system.definitions import ServiceSystem, ServiceTest
+from simharness.services.system.definitions import system as system_of
+from simharness.support.errors import ArgumentError
 
 
 @overload

@@ -8,7 +8,7 @@ from hypothesis import note, reject
 from hypothesis.errors import InvalidArgument
 from hypothesis.strategies import SearchStrategy
 
-from simharness.draws._hypothesis import sampler
+from simharness.search.draws._hypothesis import sampler
 
 _T = TypeVar("_T")
 

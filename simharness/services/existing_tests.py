@@ -10,13 +10,25 @@ import pytest
 from hypothesis import strategies as st
 from msgspec import structs
 
-from simharness.draws.numbers import seeds
-from simharness.model.errors import UnavailableError
-from simharness.model.links import LinkPolicy
-from simharness.model.program_events import EXECUTABLE_KIND, PROGRAM_FAILED, PROGRAM_KIND, is_verdict, program_output
-from simharness.model.records import EventRecord
-from simharness.model.scenario import MeshDecl, Scenario, faults_of
-from simharness.model.service_test import (
+from simharness.processes.executable.tracer_process import tracer
+from simharness.search.draws.numbers import seeds
+from simharness.search.loop import Searchable
+from simharness.search.runner import search
+from simharness.search.settings import OwnSettings
+from simharness.services.runtime import Runtime
+from simharness.services.saved_examples import update_for_test
+from simharness.services.scenarios import peers_of_pytest, services_of
+from simharness.services.search import Events, SearchableService
+from simharness.services.system.definitions import ServiceSystem
+from simharness.simulator.engine.records import EventRecord
+from simharness.simulator.process_formats.program_events import (
+    EXECUTABLE_KIND,
+    PROGRAM_FAILED,
+    PROGRAM_KIND,
+    is_verdict,
+    program_output,
+)
+from simharness.simulator.process_formats.service_test import (
     INNER_SESSION,
     TEST_ARGUMENT,
     TEST_REJECTED,
@@ -25,17 +37,11 @@ from simharness.model.service_test import (
     Rejection,
     ServiceTestDecl,
 )
-from simharness.model.units import NS_PER_S
-from simharness.processes.traced.tracer_process import tracer
-from simharness.run import Run
-from simharness.search.loop import Searchable
-from simharness.search.runner import search
-from simharness.search.settings import OwnSettings
-from simharness.services.definitions import ServiceSystem
-from simharness.services.runtime import Runtime
-from simharness.services.saved_examples import update_for_test
-from simharness.services.scenarios import peers_of_pytest, services_of
-from simharness.services.search import Events, SearchableService
+from simharness.simulator.run import Run
+from simharness.simulator.scenario.links import LinkPolicy
+from simharness.simulator.scenario.scenario import MeshDecl, Scenario, faults_of
+from simharness.support.errors import UnavailableError
+from simharness.support.units import NS_PER_S
 
 DEFAULT_EXAMPLES: Final = 30
 """A suite has hundreds of tests, and each has far fewer sites than a system of services."""

@@ -8,8 +8,8 @@ from importlib.metadata import entry_points
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
-from simharness.model.program_events import EXECUTABLE_KIND, PROGRAM_KIND
-from simharness.processes.host import module_search
+from simharness.processes.shared import module_search
+from simharness.simulator.process_formats.program_events import EXECUTABLE_KIND, PROGRAM_KIND
 
 _NEED_A_KERNEL: Final = {
     **dict.fromkeys(("aiodns", "confluent_kafka", "gevent", "grpc", "psycopg", "psycopg2"), "has sockets in C"),

@@ -5,13 +5,13 @@ from collections.abc import Mapping
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
-from simharness.model.long_faults import timeout_ns
-from simharness.model.mutations import RECORDER, ProcessSignal, Triggered
-from simharness.model.scenario import Scenario, faults_of
-from simharness.model.service_test import ServiceTestDecl
 from simharness.search.saved_examples import OutdatedError, choices_of, nearest, redrawn
-from simharness.shrink import passes
-from simharness.shrink.origin import Provenance
+from simharness.search.service_rules.long_faults import timeout_ns
+from simharness.search.shrink import passes
+from simharness.search.shrink.origin import Provenance
+from simharness.simulator.process_formats.service_test import ServiceTestDecl
+from simharness.simulator.scenario.mutations import RECORDER, ProcessSignal, Triggered
+from simharness.simulator.scenario.scenario import Scenario, faults_of
 
 
 def update_for_test(

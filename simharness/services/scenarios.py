@@ -11,12 +11,16 @@ from typing import Any, Final, NamedTuple
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
-from simharness.draws.numbers import ints, seeds
-from simharness.model.errors import ArgumentError, Problem, ScenarioError, UnavailableError
-from simharness.model.links import LinkPolicy
-from simharness.model.program_events import DIRECTORY_ADVICE, EXECUTABLE_KIND, PROGRAM_KIND
-from simharness.model.scenario import MeshDecl, PeerDecl, Scenario
-from simharness.model.service_test import (
+from simharness.processes.executable.command import find_program, objection_to_directory
+from simharness.processes.net.names import service_of
+from simharness.processes.shared import module_search
+from simharness.search.draws.numbers import ints, seeds
+from simharness.search.scenario_parts import declare_peers, links
+from simharness.services.arguments import argument_text, require_plain_arguments
+from simharness.services.runtime import Runtime, as_program, choose_runtime
+from simharness.services.system.definitions import Service, ServiceSystem, ServiceTest, as_tuple, service_words
+from simharness.simulator.process_formats.program_events import DIRECTORY_ADVICE, EXECUTABLE_KIND, PROGRAM_KIND
+from simharness.simulator.process_formats.service_test import (
     DJANGO_SETTINGS,
     INNER_SESSION,
     PROJECT_FILES,
@@ -25,17 +29,17 @@ from simharness.model.service_test import (
     ServiceDecl,
     ServiceTestDecl,
 )
-from simharness.model.units import NS_PER_MS, NS_PER_S
-from simharness.processes.host import module_search
-from simharness.processes.host.env_files import fingerprint, read_variables
-from simharness.processes.net.names import service_of
-from simharness.processes.traced.command import find_program, objection_to_directory
-from simharness.search.scenario_parts import declare_peers, links
-from simharness.services.arguments import argument_text, require_plain_arguments
-from simharness.services.definitions import Service, ServiceSystem, ServiceTest, as_tuple, service_words
-from simharness.services.runtime import Runtime, as_program, choose_runtime
+from simharness.simulator.scenario.links import LinkPolicy
+from simharness.simulator.scenario.scenario import MeshDecl, PeerDecl, Scenario
+from simharness.simulator.scenario_files.env_files import fingerprint, read_variables
+from simharness.support.errors import ArgumentError, Problem, ScenarioError, UnavailableError
+from simharness.support.units import NS_PER_MS, NS_PER_S
 
-_RUNNER_IMPORTS: Final = ["_pytest.assertion.rewrite", "simharness.draws._hypothesis", "simharness.services.world"]
+_RUNNER_IMPORTS: Final = [
+    "_pytest.assertion.rewrite",
+    "simharness.search.draws._hypothesis",
+    "simharness.services.guest.world",
+]
 """A template does not look into the imports of an installed program."""
 _SCRIPT_IN_SHELL: Final = re.compile(r"\A#.*|(\bpython3? +)([\w.][\w./-]*\.py)\b")
 """A comment in the first line is the title of the command, and is not rewritten."""
@@ -157,7 +161,7 @@ def _resolve(test: ServiceTest) -> _Resolved:
     forced = [name for name, service in {**system.services, TEST_PEER: system.test}.items() if service.executable]
     # Only a run shows for certain. If the block is in another module, that run asks for `executable=True`.
     if "check_consistency" in file.read_text("utf-8", "replace") and system.services:
-        configs[TEST_PEER]["preload"].append("simharness.services.consistency_block")
+        configs[TEST_PEER]["preload"].append("simharness.services.guest.consistency.block")
         return _Resolved(module, configs, Runtime(EXECUTABLE_KIND, "its module uses `check_consistency`"))
     return _Resolved(module, configs, choose_runtime(configs, forced, root))
 

@@ -15,9 +15,9 @@ from importlib.metadata import entry_points
 from types import CodeType, FunctionType, MethodType, ModuleType
 from typing import Any, Final
 
-from simharness.model.errors import ArgumentError
-from simharness.model.project import project_packages
-from simharness.processes.python.frames import SourceLine, set_project
+from simharness.processes.shared.frames import SourceLine, set_project
+from simharness.support.errors import ArgumentError
+from simharness.support.project import project_packages
 
 _VERDICT_HOOKS: Final = (
     "pytest_runtest_call",

@@ -16,10 +16,10 @@ from functools import partial
 from itertools import islice
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
-from simharness.model.errors import OperationalError, UsageError
-from simharness.model.process import signals_blocked
-from simharness.model.safe_repr import text_of
-from simharness.worker_process import WorkerEndedError, WorkerProcess, WorkerSetup, lost_worker_error, result_of
+from simharness.support.errors import OperationalError, UsageError
+from simharness.support.process_state import signals_blocked
+from simharness.support.safe_repr import text_of
+from simharness.support.worker_process import WorkerEndedError, WorkerProcess, WorkerSetup, lost_worker_error, result_of
 
 if TYPE_CHECKING:
     from distributed import Client

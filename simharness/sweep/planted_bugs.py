@@ -8,17 +8,17 @@ from typing import Annotated, Final
 
 import msgspec
 
-from simharness import registry
-from simharness.checks.applies import Applies
-from simharness.model.code_reference import load_reference
-from simharness.model.scenario import Scenario
-from simharness.model.units import U63_MAX
-from simharness.overrides import without_bugs
-from simharness.registry import KINDS
-from simharness.run import simulate
-from simharness.scenario.loader import loads
 from simharness.search.judge_run import judge_example, run_example
 from simharness.search.shrinking import MAX_RUNS, MAX_TOTAL_DISPATCHES
+from simharness.simulator.checks.applies import Applies
+from simharness.simulator.plugins import registry
+from simharness.simulator.plugins.overrides import without_bugs
+from simharness.simulator.plugins.registry import KINDS
+from simharness.simulator.run import simulate
+from simharness.simulator.scenario.scenario import Scenario
+from simharness.simulator.scenario_files.loader import loads
+from simharness.support.code_reference import load_reference
+from simharness.support.units import U63_MAX
 from simharness.sweep.run_seeds import Task
 from simharness.sweep.scenario_targets import SearchableTarget
 from simharness.sweep.target import FAILING, Row, SweepTarget

@@ -5,8 +5,8 @@ from collections.abc import Callable, Iterator
 from multiprocessing.connection import Connection, wait
 from typing import Final, TypeVar, cast
 
-from simharness.model.process import signals_blocked
-from simharness.worker_process import (
+from simharness.support.process_state import signals_blocked
+from simharness.support.worker_process import (
     ENDS_A_WORKER,
     WorkerEndedError,
     WorkerProcess,

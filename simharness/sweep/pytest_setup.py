@@ -5,7 +5,7 @@ from inspect import getattr_static, getmembers_static
 from typing import Any, Final
 from unittest import TestCase
 
-from simharness.model.code_reference import load_reference
+from simharness.support.code_reference import load_reference
 
 _SETUP_FUNCTIONS: Final = (
     *(f"{step}_{scope}" for step in ("setup", "teardown") for scope in ("module", "function", "class", "method")),

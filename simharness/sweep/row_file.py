@@ -13,11 +13,11 @@ from typing import Annotated, Final, Self
 import msgspec
 from msgspec.structs import replace
 
-from simharness.bundle.files import check_writable, read_named, structured_io
-from simharness.model import canonical_json
-from simharness.model.errors import InputError
-from simharness.model.output_directory import ignore_in_git
-from simharness.model.safe_repr import printable, text_of
+from simharness.simulator.bundle.files import check_writable, read_named, structured_io
+from simharness.support import canonical_json
+from simharness.support.errors import InputError
+from simharness.support.output_directory import ignore_in_git
+from simharness.support.safe_repr import printable, text_of
 from simharness.sweep.target import Row, RowForm
 
 _PACKAGE: Final = Path(__file__).resolve().parents[1]

@@ -6,17 +6,17 @@ from functools import lru_cache
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from simharness import registry
-from simharness.model.code_reference import load_reference
-from simharness.model.errors import InputError, UsageError, choose
-from simharness.model.plugin import Plugin
-from simharness.model.safe_repr import printable
-from simharness.model.source_watch import SourceWatch, watching_sources
-from simharness.overrides import Overrides
-from simharness.properties.seeded_examples import SEPARATOR
-from simharness.scenario.loader import load
-from simharness.services.planner import Planner
-from simharness.services.trials import Trial
+from simharness.services.faults.planner import Planner
+from simharness.services.faults.trials import Trial
+from simharness.simulator.plugins import registry
+from simharness.simulator.plugins.overrides import Overrides
+from simharness.simulator.plugins.plugin import Plugin
+from simharness.simulator.scenario_files.loader import load
+from simharness.stateful.seeded_examples import SEPARATOR
+from simharness.support.code_reference import load_reference
+from simharness.support.errors import InputError, UsageError, choose
+from simharness.support.run_context.source_watch import SourceWatch, watching_sources
+from simharness.support.safe_repr import printable
 from simharness.sweep import dask_cluster
 from simharness.sweep.process_pool import parallel_map
 from simharness.sweep.row_file import Header, RowFile, read_rows

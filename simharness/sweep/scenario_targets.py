@@ -10,30 +10,30 @@ from typing import Any, Final, NamedTuple
 
 from msgspec.structs import replace
 
-from simharness.bundle.digest import event_lines
-from simharness.checks.claims import explanation_of
-from simharness.model.assertions import Verdict
-from simharness.model.code_reference import load_reference
-from simharness.model.execution import BUDGET_RULES, DEFAULT_LIMITS
-from simharness.model.mutations import kind_of
-from simharness.model.recording import Recording, from_recording, using_recording
-from simharness.model.scenario import Scenario, may_have_secrets, mutation_counts
-from simharness.model.snapshots import using_snapshots
-from simharness.overrides import Overrides, option_warnings
-from simharness.properties.machine import property_named
-from simharness.properties.seeded_examples import SEPARATOR, DrawnExample, examples_of
-from simharness.registry import KINDS
-from simharness.run import Run, simulate
-from simharness.scenario.emit import emit
 from simharness.search import session_options
-from simharness.search.coverage import injected_kinds
+from simharness.search.coverage.counters import injected_kinds
+from simharness.search.coverage.goals import Goal, GoalKind, Goals
+from simharness.search.determinism.process_comparison import Comparison, compare_processes
 from simharness.search.failures import run_command
-from simharness.search.goals import Goal, GoalKind, Goals
 from simharness.search.judge_run import ExampleResult, judge_example, label_of_run, run_example
 from simharness.search.loop import Searchable
-from simharness.search.process_comparison import Comparison, compare_processes
+from simharness.search.shrink.shrinker import Shrinker
 from simharness.search.shrinking import runs_differ
-from simharness.shrink.shrinker import Shrinker
+from simharness.simulator.bundle.digest import event_lines
+from simharness.simulator.checks.claims import explanation_of
+from simharness.simulator.engine.execution import BUDGET_RULES, DEFAULT_LIMITS
+from simharness.simulator.plugins.overrides import Overrides, option_warnings
+from simharness.simulator.plugins.registry import KINDS
+from simharness.simulator.run import Run, simulate
+from simharness.simulator.scenario.assertions import Verdict
+from simharness.simulator.scenario.mutations import kind_of
+from simharness.simulator.scenario.scenario import Scenario, may_have_secrets, mutation_counts
+from simharness.simulator.scenario_files.emit import emit
+from simharness.stateful.machine import property_named
+from simharness.stateful.seeded_examples import SEPARATOR, DrawnExample, examples_of
+from simharness.support.code_reference import load_reference
+from simharness.support.run_context.recording import Recording, from_recording, using_recording
+from simharness.support.run_context.snapshots import using_snapshots
 from simharness.sweep.pytest_setup import has_setup
 from simharness.sweep.target import Case, Row, RunFile, ShrinkInterrupted, SweepTarget, Totals
 

@@ -10,19 +10,19 @@ from typing import TYPE_CHECKING, Final
 import msgspec
 from hypothesis.errors import InvalidArgument
 
-from simharness.model.errors import ArgumentError, InputError
-from simharness.overrides import Overrides
-from simharness.properties.seeded_examples import DrawnExample, code_of_user
-from simharness.registry import KINDS
-from simharness.search.fault_coverage import FaultCoverage, fault_coverage
+from simharness.search.coverage.fault_coverage import FaultCoverage, fault_coverage
 from simharness.search.settings import seed_number
-from simharness.services.planner import Planner
-from simharness.services.trials import Findings, Trial
+from simharness.services.faults.planner import Planner
+from simharness.services.faults.trials import Findings, Trial
+from simharness.simulator.plugins.overrides import Overrides
+from simharness.simulator.plugins.registry import KINDS
+from simharness.stateful.seeded_examples import DrawnExample, code_of_user
+from simharness.support.errors import ArgumentError, InputError
 from simharness.sweep.scenario_targets import LoadedTest, SearchableTarget
 from simharness.sweep.target import REJECTED, Case, Row
 
 if TYPE_CHECKING:
-    from simharness.search.fault_list import FaultList
+    from simharness.search.coverage.fault_list import FaultList
     from simharness.services.search import SearchableService
 
 _MAX_LAG: Final = 1_024

@@ -10,14 +10,14 @@ from typing import Annotated, Any, ClassVar, Final, Literal, NamedTuple
 
 import msgspec
 
-from simharness.model.safe_repr import printable
-from simharness.model.scenario import Scenario
-from simharness.model.units import U63_MAX
-from simharness.overrides import BUG, Overrides
-from simharness.search.goals import KEY_PATTERN, Goal, Goals
-from simharness.search.process_comparison import Comparison
-from simharness.search.vacuity import add_goals, missed_goals
-from simharness.services.trials import Findings, Trial
+from simharness.search.coverage.goals import KEY_PATTERN, Goal, Goals
+from simharness.search.coverage.vacuity import add_goals, missed_goals
+from simharness.search.determinism.process_comparison import Comparison
+from simharness.services.faults.trials import Findings, Trial
+from simharness.simulator.plugins.overrides import BUG, Overrides
+from simharness.simulator.scenario.scenario import Scenario
+from simharness.support.safe_repr import printable
+from simharness.support.units import U63_MAX
 
 Row = dict[str, Any]
 """The result of one run, as a JSON object without floats. `RowForm` has its common fields."""

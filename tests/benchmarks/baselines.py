@@ -5,9 +5,9 @@ from heapq import heappop, heappush
 from itertools import count, permutations
 from typing import Any
 
-from simharness.model.rng import Root, Stream
-from simharness.model.units import U64_MAX
-from simharness.network.jitter import TABLE
+from simharness.simulator.network.jitter import TABLE
+from simharness.simulator.rng.streams import Root, Stream
+from simharness.support.units import U64_MAX
 
 LATENCY_NS, STDDEV_NS, LOSS_PPM, BANDWIDTH = 5_000_000, 500_000, 100, 100_000_000
 PERIOD_NS, PAYLOAD = 10_000_000, 64

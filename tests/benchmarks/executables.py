@@ -14,7 +14,7 @@ from typing import Any, Final, NamedTuple
 from properties.real.libraries.etcd import MEMBERS, member
 from properties.real.libraries.postgresql import postgres
 from properties.real.libraries.servers import REDIS, SENTINEL_GROUP
-from simharness.model.mutations import Heal, Mutation, Partition, PeerResurrect, ProcessExit
+from simharness.simulator.scenario.mutations import Heal, Mutation, Partition, PeerResurrect, ProcessExit
 from tests.benchmarks.searches import processor_seconds
 from tests.processes.running import S
 from tests.processes.traced.support import python, run

@@ -13,14 +13,14 @@ from typing import Final, NamedTuple
 
 import msgspec
 
-from simharness.model.mutations import Mutation, PeerKill, PeerResurrect
-from simharness.model.records import EventRecord, MutationRecord, Record
-from simharness.model.scenario import Scenario
-from simharness.model.units import NS_PER_MS
-from simharness.properties.strategies import peer_ids
-from simharness.registry import KINDS
-from simharness.run import engine_for
-from simharness.scenario.emit import emit
+from simharness.simulator.engine.records import EventRecord, MutationRecord, Record
+from simharness.simulator.plugins.registry import KINDS
+from simharness.simulator.run import engine_for
+from simharness.simulator.scenario.mutations import Mutation, PeerKill, PeerResurrect
+from simharness.simulator.scenario.scenario import Scenario
+from simharness.simulator.scenario_files.emit import emit
+from simharness.stateful.strategies import peer_ids
+from simharness.support.units import NS_PER_MS
 from simharness.systems.swim.config import Bug
 from simharness.systems.swim.strategies import FAULT_KINDS, short_fault, swim_cluster
 

@@ -4,7 +4,7 @@ from statistics import median
 from time import process_time
 
 from simharness import Model, Operation, is_linearizable
-from simharness.checks.histories.models import STRING
+from simharness.simulator.checks.histories.models import STRING
 from tests.benchmarks.measuring import Row, Scale
 from tests.checks.histories.generated import appended, played, with_stale_read, with_stale_reads
 

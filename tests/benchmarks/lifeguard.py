@@ -9,9 +9,9 @@ from typing import Any, Final, NamedTuple
 
 import tomli_w
 
-from simharness.model.records import Record
-from simharness.model.scenario import Scenario
-from simharness.run import engine_for
+from simharness.simulator.engine.records import Record
+from simharness.simulator.run import engine_for
+from simharness.simulator.scenario.scenario import Scenario
 from tests.benchmarks.measuring import Row, Scale
 from tests.benchmarks.meshes import KINDS, loaded
 

@@ -6,16 +6,16 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
-from simharness.bundle.manifest import RunFacts
-from simharness.bundle.writer import BundleWriter
-from simharness.model.execution import UNLIMITED
-from simharness.model.process import rare_collections
-from simharness.model.records import Record
-from simharness.model.scenario import Scenario
-from simharness.registry import Kinds
-from simharness.run import engine_for
-from simharness.scenario.emit import emit
-from simharness.scenario.loader import loads
+from simharness.simulator.bundle.manifest import RunFacts
+from simharness.simulator.bundle.writer import BundleWriter
+from simharness.simulator.engine.execution import UNLIMITED
+from simharness.simulator.engine.records import Record
+from simharness.simulator.plugins.registry import Kinds
+from simharness.simulator.run import engine_for
+from simharness.simulator.scenario.scenario import Scenario
+from simharness.simulator.scenario_files.emit import emit
+from simharness.simulator.scenario_files.loader import loads
+from simharness.support.process_state import rare_collections
 from tests.benchmarks.baselines import BANDWIDTH, LATENCY_NS, LOSS_PPM, PAYLOAD, PERIOD_NS, STDDEV_NS
 
 KINDS = Kinds()

@@ -2,7 +2,7 @@
 
 import hashlib
 
-from simharness.network.link_network import LinkNetwork
+from simharness.simulator.network.link_network import LinkNetwork
 from tests.benchmarks.measuring import Row, Scale, Spread, rounds
 from tests.benchmarks.meshes import echo_text, loaded
 

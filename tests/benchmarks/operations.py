@@ -6,13 +6,13 @@ from typing import Any, Final
 
 import msgspec
 
-from simharness.model.links import LinkRef
-from simharness.model.mutations import LossBurst, Mutation, PeerKill, PeerPause, PeerResurrect
-from simharness.model.records import EventRecord
-from simharness.model.units import NS_PER_S
-from simharness.properties.strategies import peer_ids
-from simharness.registry import KINDS
-from simharness.run import simulate
+from simharness.simulator.engine.records import EventRecord
+from simharness.simulator.plugins.registry import KINDS
+from simharness.simulator.run import simulate
+from simharness.simulator.scenario.links import LinkRef
+from simharness.simulator.scenario.mutations import LossBurst, Mutation, PeerKill, PeerPause, PeerResurrect
+from simharness.stateful.strategies import peer_ids
+from simharness.support.units import NS_PER_S
 from simharness.systems.swim.strategies import swim_cluster
 
 DURATION_S: Final = 60

@@ -22,10 +22,10 @@ from typing import Any, Final, NamedTuple
 
 import tomli_w
 
-from simharness.bundle.reader import Bundle
 from simharness.live.run import run_live
-from simharness.run import run_to_bundle
-from simharness.scenario.loader import load
+from simharness.simulator.bundle.reader import Bundle
+from simharness.simulator.run import run_to_bundle
+from simharness.simulator.scenario_files.loader import load
 from tests.benchmarks.measuring import Row, Scale, Spread
 from tests.benchmarks.meshes import KINDS
 

@@ -15,8 +15,8 @@ from typing import Any, Final
 
 from msgspec.structs import replace
 
-from simharness.model.mutations import Heal, Partition, Restart
-from simharness.run import engine_for
+from simharness.simulator.run import engine_for
+from simharness.simulator.scenario.mutations import Heal, Partition, Restart
 from tests.benchmarks.meshes import KINDS, Dropped
 from tests.benchmarks.searches import process_family, processor_seconds
 from tests.processes.running import LINK, S, run, scenario_of

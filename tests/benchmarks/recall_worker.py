@@ -13,10 +13,10 @@ from unittest.mock import patch
 
 from hypothesis import strategies as st
 
-from simharness.overrides import Overrides
-from simharness.registry import KINDS
-from simharness.scenario.loader import load
 from simharness.search.judge_run import ExampleResult, judge_first_run, run_example
+from simharness.simulator.plugins.overrides import Overrides
+from simharness.simulator.plugins.registry import KINDS
+from simharness.simulator.scenario_files.loader import load
 from simharness.sweep import scenario_targets
 from simharness.sweep.run_seeds import Task, rows
 from simharness.sweep.target import REJECTED

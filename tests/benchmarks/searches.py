@@ -21,17 +21,17 @@ from typing import Final, NamedTuple
 
 import pytest
 
-from simharness.registry import Kinds
-from simharness.scenario.loader import load
 from simharness.search import session_options
 from simharness.search.failures import Failure
-from simharness.shrink.passes import faults_with_ends
+from simharness.search.shrink.passes import faults_with_ends
+from simharness.simulator.plugins.registry import Kinds
+from simharness.simulator.scenario_files.loader import load
 from simharness.systems.raft.planted_bugs import BUGS
 from tests.properties.running import ANY_SHRINK_TIME
 
 ROOT: Final = str(Path(__file__).parents[2])
 WITH_BUG: Final = '''
-from simharness.properties.machine import property_named
+from simharness.stateful.machine import property_named
 from simharness.systems.raft.strategies import LINK, clusters
 
 

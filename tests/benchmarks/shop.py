@@ -28,12 +28,12 @@ from typing import Final
 
 import pytest
 
-from simharness.model.mutations import kind_of, mutation_of
-from simharness.model.scenario import faults_of
-from simharness.registry import KINDS
-from simharness.scenario.loader import load
 from simharness.search import session_options
-from simharness.shrink.passes import faults_with_ends
+from simharness.search.shrink.passes import faults_with_ends
+from simharness.simulator.plugins.registry import KINDS
+from simharness.simulator.scenario.mutations import kind_of, mutation_of
+from simharness.simulator.scenario.scenario import faults_of
+from simharness.simulator.scenario_files.loader import load
 from tests.benchmarks.searches import processor_seconds
 
 SHOP: Final = Path(__file__).parents[2] / "examples" / "shop"

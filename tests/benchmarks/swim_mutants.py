@@ -32,16 +32,16 @@ import coverage
 import libcst
 from mutmut.mutation.file_mutation import create_mutations
 
-from simharness import registry
-from simharness.model.errors import SimharnessError
-from simharness.model.execution import Limits
-from simharness.model.records import SnapshotRecord
-from simharness.model.scenario import Scenario
-from simharness.properties.machine import property_named
-from simharness.properties.seeded_examples import SeededExamples
-from simharness.run import Run, simulate
-from simharness.scenario.emit import emit
-from simharness.scenario.loader import loads
+from simharness.simulator.engine.execution import Limits
+from simharness.simulator.engine.records import SnapshotRecord
+from simharness.simulator.plugins import registry
+from simharness.simulator.run import Run, simulate
+from simharness.simulator.scenario.scenario import Scenario
+from simharness.simulator.scenario_files.emit import emit
+from simharness.simulator.scenario_files.loader import loads
+from simharness.stateful.machine import property_named
+from simharness.stateful.seeded_examples import SeededExamples
+from simharness.support.errors import SimharnessError
 from simharness.systems.swim.system import SYSTEM
 
 PACKAGE = "simharness.systems.swim"

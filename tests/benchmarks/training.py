@@ -6,10 +6,10 @@ from statistics import median
 
 import msgspec
 
-from simharness.checks.evaluation import StreamingEvaluator
-from simharness.model.records import EventRecord
-from simharness.model.units import NS_PER_S
-from simharness.run import Run, simulate
+from simharness.simulator.checks.evaluation import StreamingEvaluator
+from simharness.simulator.engine.records import EventRecord
+from simharness.simulator.run import Run, simulate
+from simharness.support.units import NS_PER_S
 from simharness.systems.training.checkers import hub_connectivity
 from simharness.systems.training.config import POLICIES, STRATEGIES
 from simharness.systems.training.planted_bugs import SWEPT_BUGS

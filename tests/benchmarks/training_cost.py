@@ -4,14 +4,14 @@ import time
 from collections.abc import Callable, Sequence
 from typing import Final, NamedTuple
 
-from simharness.model.execution import LiveEvaluator
-from simharness.model.kind import KindRegistry
-from simharness.model.records import EventRecord, Record
-from simharness.model.rng import Root
-from simharness.model.scenario import Scenario
-from simharness.model.units import NS_PER_S
-from simharness.run import engine_for
-from simharness.scenario.loader import loads
+from simharness.simulator.engine.execution import LiveEvaluator
+from simharness.simulator.engine.records import EventRecord, Record
+from simharness.simulator.hosts.kind import KindRegistry
+from simharness.simulator.rng.streams import Root
+from simharness.simulator.run import engine_for
+from simharness.simulator.scenario.scenario import Scenario
+from simharness.simulator.scenario_files.loader import loads
+from simharness.support.units import NS_PER_S
 from simharness.systems.training.assertions import TRAINING_INVARIANTS
 from simharness.systems.training.config import config_from
 from simharness.systems.training.job import Job

@@ -17,12 +17,12 @@ from pathlib import Path
 from typing import Any, Final
 from unittest.mock import patch
 
-from simharness.processes.traced import command
+from simharness.processes.executable import command
 from simharness.services import scenarios
-from simharness.services.attempts import growing_pauses
-from simharness.services.definitions import ServiceSystem
-from simharness.services.ready_line import ReadyLine
-from simharness.services.world import World
+from simharness.services.guest.attempts import growing_pauses
+from simharness.services.guest.world import World
+from simharness.services.system.definitions import ServiceSystem
+from simharness.services.system.ready_line import ReadyLine
 from tests.benchmarks.timed_search import family_clock
 
 _UNSHARE: Final = ("unshare", "--map-root-user", "--net", "--pid", "--fork", "--kill-child", "--mount-proc")
@@ -116,7 +116,7 @@ def measure(arguments: dict[str, Any]) -> dict[str, float]:
         before = clock()
         time.sleep(2)
     world = WorldWithoutFaults(system)
-    patch("simharness.services.world._record_retry").start()  # there is no engine to tell
+    patch("simharness.services.guest.world._record_retry").start()  # there is no engine to tell
     if system.prepare is not None:
         world.prepared = system.prepare(world)
     start_s = clock()

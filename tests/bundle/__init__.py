@@ -1,1 +1,1 @@
-"""Tests of `simharness.bundle`."""
+"""Tests of `simharness.simulator.bundle`."""

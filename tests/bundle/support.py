@@ -6,12 +6,12 @@ from typing import Any, Final
 
 from hypothesis import strategies as st
 
-from simharness.bundle.manifest import RunFacts
-from simharness.bundle.writer import BundleWriter
-from simharness.model.canonical_json import compact
-from simharness.model.execution import Termination
-from simharness.model.mutations import PeerKill
-from simharness.model.records import EventRecord, MutationRecord, Record, SnapshotRecord
+from simharness.simulator.bundle.manifest import RunFacts
+from simharness.simulator.bundle.writer import BundleWriter
+from simharness.simulator.engine.execution import Termination
+from simharness.simulator.engine.records import EventRecord, MutationRecord, Record, SnapshotRecord
+from simharness.simulator.scenario.mutations import PeerKill
+from simharness.support.canonical_json import compact
 
 SCENARIO: Final = 'name = "hand-made"\n'
 FACTS: Final = RunFacts(

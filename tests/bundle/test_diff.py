@@ -2,8 +2,8 @@
 
 from pathlib import Path
 
-from simharness.bundle.diff import Divergence, bundle_divergence
-from simharness.bundle.reader import Bundle
+from simharness.simulator.bundle.diff import Divergence, bundle_divergence
+from simharness.simulator.bundle.reader import Bundle
 from tests.bundle.support import event, snapshot, write
 
 

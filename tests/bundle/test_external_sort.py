@@ -7,7 +7,7 @@ from tempfile import TemporaryDirectory
 from hypothesis import example, given
 from hypothesis import strategies as st
 
-from simharness.bundle.external_sort import LineFile
+from simharness.simulator.bundle.external_sort import LineFile
 
 KEYS = st.lists(st.tuples(st.integers(0, 6), st.integers(0, 2**40)), unique=True, max_size=60)
 

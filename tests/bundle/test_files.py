@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from simharness.bundle.files import (
+from simharness.simulator.bundle.files import (
     check_output_file,
     check_writable,
     temporary_directory,
@@ -15,11 +15,11 @@ from simharness.bundle.files import (
     write_file,
     write_files,
 )
-from simharness.bundle.manifest import check_bundle_output
-from simharness.bundle.reader import Bundle
-from simharness.bundle.writer import BundleWriter
-from simharness.model.errors import InputError
-from simharness.model.execution import Termination
+from simharness.simulator.bundle.manifest import check_bundle_output
+from simharness.simulator.bundle.reader import Bundle
+from simharness.simulator.bundle.writer import BundleWriter
+from simharness.simulator.engine.execution import Termination
+from simharness.support.errors import InputError
 from tests.bundle.support import FACTS, event
 
 LONG = "a" * 250

@@ -7,10 +7,10 @@ from tempfile import TemporaryDirectory
 import pytest
 from hypothesis import given, settings
 
-from simharness.bundle.reader import Bundle
-from simharness.model.canonical_json import parse
-from simharness.model.errors import InputError
-from simharness.model.records import Record, SnapshotRecord
+from simharness.simulator.bundle.reader import Bundle
+from simharness.simulator.engine.records import Record, SnapshotRecord
+from simharness.support.canonical_json import parse
+from simharness.support.errors import InputError
 from tests.bundle.support import SCENARIO, event, kill, record_lists, snapshot, write
 
 RECORDS = [event(1, 1, text="a\u2028b\x85c\rd"), kill(2, 2), snapshot(3, 3), snapshot(3, 4, "b"), snapshot(2, 5, "b")]

@@ -12,13 +12,13 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from simharness.bundle.digest import bundle_digest, events_digest
-from simharness.bundle.reader import Bundle
-from simharness.bundle.writer import BundleWriter
-from simharness.model.errors import EngineAbort, InputError
-from simharness.model.execution import Termination
-from simharness.model.records import Record, SnapshotRecord
-from simharness.run import MemorySink
+from simharness.simulator.bundle.digest import bundle_digest, events_digest
+from simharness.simulator.bundle.reader import Bundle
+from simharness.simulator.bundle.writer import BundleWriter
+from simharness.simulator.engine.execution import Termination
+from simharness.simulator.engine.records import Record, SnapshotRecord
+from simharness.simulator.run import MemorySink
+from simharness.support.errors import EngineAbort, InputError
 from tests.bundle.support import END, FACTS, SCENARIO, event, kill, record_lists, snapshot, tree, write
 
 
@@ -156,7 +156,7 @@ def test_idempotency(records: Sequence[Record]) -> None:
 KILLED = """
 import os, signal, sys
 from pathlib import Path
-from simharness.bundle.writer import BundleWriter
+from simharness.simulator.bundle.writer import BundleWriter
 from tests.bundle.support import FACTS, event, snapshot
 
 writer = BundleWriter(Path(sys.argv[1]), scenario_toml="", facts=FACTS, memory_limit=2)

@@ -1,1 +1,1 @@
-"""Tests of `simharness.checks`."""
+"""Tests of `simharness.simulator.checks`."""

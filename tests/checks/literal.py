@@ -8,12 +8,12 @@ from collections.abc import Sequence
 from itertools import combinations, pairwise, permutations
 from typing import Any, NamedTuple
 
-from simharness.checks.bounds import MessageSizeBounded, RelayQueueDepthBounded
-from simharness.checks.counts import EventCount, EventRate
-from simharness.model.assertions import Assertion
-from simharness.model.canonical_json import parse
-from simharness.model.records import EventRecord, MutationRecord, Record, SnapshotRecord
-from simharness.model.scenario import PeerDecl, Scenario
+from simharness.simulator.checks.bounds import MessageSizeBounded, RelayQueueDepthBounded
+from simharness.simulator.checks.counts import EventCount, EventRate
+from simharness.simulator.engine.records import EventRecord, MutationRecord, Record, SnapshotRecord
+from simharness.simulator.scenario.assertions import Assertion
+from simharness.simulator.scenario.scenario import PeerDecl, Scenario
+from simharness.support.canonical_json import parse
 from simharness.systems.swim.assertions import (
     AllAliveAt,
     AllAliveThroughout,

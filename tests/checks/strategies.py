@@ -5,11 +5,11 @@ from typing import Final
 
 from hypothesis import strategies as st
 
-from simharness.checks.bounds import MessageSizeBounded, RelayQueueDepthBounded
-from simharness.checks.counts import EventCount, EventRate
-from simharness.model.assertions import Assertion
-from simharness.model.mutations import Heal, Partition
-from simharness.model.scenario import PeerDecl
+from simharness.simulator.checks.bounds import MessageSizeBounded, RelayQueueDepthBounded
+from simharness.simulator.checks.counts import EventCount, EventRate
+from simharness.simulator.scenario.assertions import Assertion
+from simharness.simulator.scenario.mutations import Heal, Partition
+from simharness.simulator.scenario.scenario import PeerDecl
 from simharness.systems.swim.assertions import (
     AllAliveAt,
     AllAliveThroughout,

@@ -5,19 +5,19 @@ from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path
 from typing import Any, Final
 
-from simharness.bundle.manifest import RunFacts
-from simharness.bundle.reader import Bundle, EventLine, SnapshotFile
-from simharness.bundle.writer import BundleWriter
-from simharness.checks import post_run
-from simharness.checks.evaluation import StreamingEvaluator
-from simharness.model.assertions import Assertion, Outcome, Verdict
-from simharness.model.canonical_json import compact, parse
-from simharness.model.execution import Termination
-from simharness.model.links import LinkPolicy
-from simharness.model.mutations import Mutation, PeerKill, PeerResurrect, RelayKill
-from simharness.model.records import EventRecord, MutationRecord, Record, SnapshotRecord
-from simharness.model.scenario import PeerDecl, Scenario
-from simharness.scenario.emit import emit
+from simharness.simulator.bundle.manifest import RunFacts
+from simharness.simulator.bundle.reader import Bundle, EventLine, SnapshotFile
+from simharness.simulator.bundle.writer import BundleWriter
+from simharness.simulator.checks import post_run
+from simharness.simulator.checks.evaluation import StreamingEvaluator
+from simharness.simulator.engine.execution import Termination
+from simharness.simulator.engine.records import EventRecord, MutationRecord, Record, SnapshotRecord
+from simharness.simulator.scenario.assertions import Assertion, Outcome, Verdict
+from simharness.simulator.scenario.links import LinkPolicy
+from simharness.simulator.scenario.mutations import Mutation, PeerKill, PeerResurrect, RelayKill
+from simharness.simulator.scenario.scenario import PeerDecl, Scenario
+from simharness.simulator.scenario_files.emit import emit
+from simharness.support.canonical_json import compact, parse
 
 TICK: Final = 1
 TIMEOUT: Final = 6

@@ -5,8 +5,8 @@ import re
 import msgspec
 import pytest
 
-from simharness.checks.claims import claim_of
-from simharness.model.assertions import Verdict
+from simharness.simulator.checks.claims import claim_of
+from simharness.simulator.scenario.assertions import Verdict
 from tests.checks.registered import ASSERTION_TYPES
 
 

@@ -5,11 +5,11 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from simharness.model.assertions import Assertion
-from simharness.model.links import LinkOverrides, RelayDecl
-from simharness.model.scenario import LinkDecl, MeshDecl
-from simharness.scenario.emit import emit
-from simharness.scenario.resolved import read_assertion, read_resolved
+from simharness.simulator.scenario.assertions import Assertion
+from simharness.simulator.scenario.links import LinkOverrides, RelayDecl
+from simharness.simulator.scenario.scenario import LinkDecl, MeshDecl
+from simharness.simulator.scenario_files.emit import emit
+from simharness.simulator.scenario_files.resolved import read_assertion, read_resolved
 from simharness.systems.swim.assertions.cluster import Cluster
 from simharness.systems.training.checkers.job_facts import job_of
 from tests.checks.strategies import ASSERTIONS, CAST

@@ -8,14 +8,14 @@ from pathlib import Path
 import pytest
 
 import simharness as sim
-from simharness.bundle.reader import Bundle
-from simharness.checks.claims import claim_of
-from simharness.checks.evaluation import StreamingEvaluator
-from simharness.checks.post_run import evaluate
-from simharness.model.errors import InputError, ScenarioError
-from simharness.registry import Kinds, assertion_class, assertion_table
-from simharness.run import run_to_bundle
-from simharness.scenario.loader import load
+from simharness.simulator.bundle.reader import Bundle
+from simharness.simulator.checks.claims import claim_of
+from simharness.simulator.checks.evaluation import StreamingEvaluator
+from simharness.simulator.checks.post_run import evaluate
+from simharness.simulator.plugins.registry import Kinds, assertion_class, assertion_table
+from simharness.simulator.run import run_to_bundle
+from simharness.simulator.scenario_files.loader import load
+from simharness.support.errors import InputError, ScenarioError
 from tests.documents import ROOT, block
 from tests.properties.running import project, run_pytest
 

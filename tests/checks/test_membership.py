@@ -2,8 +2,8 @@
 
 import pytest
 
-from simharness.model.assertions import Assertion
-from simharness.model.mutations import Heal, Partition
+from simharness.simulator.scenario.assertions import Assertion
+from simharness.simulator.scenario.mutations import Heal, Partition
 from simharness.systems.swim.assertions import (
     AllAliveAt,
     AllAliveThroughout,

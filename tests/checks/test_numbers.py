@@ -4,8 +4,8 @@ from typing import Any
 
 import pytest
 
-from simharness.checks.bounds import MessageSizeBounded, RelayQueueDepthBounded
-from simharness.checks.counts import EventCount, EventRate
+from simharness.simulator.checks.bounds import MessageSizeBounded, RelayQueueDepthBounded
+from simharness.simulator.checks.counts import EventCount, EventRate
 from simharness.systems.swim.assertions import SelfIncarnationBounded
 from tests.checks.support import Run, failed_at, judge, outcome, swim
 

@@ -8,16 +8,16 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from simharness.bundle.digest import bundle_digest
-from simharness.bundle.reader import Bundle
-from simharness.checks.bounds import MessageSizeBounded, RelayQueueDepthBounded
-from simharness.checks.counts import EventCount
-from simharness.checks.post_run import evaluate, write_verdicts
-from simharness.model.assertions import Assertion
-from simharness.model.errors import InputError
-from simharness.model.execution import Termination
-from simharness.model.mutations import kind_of
-from simharness.model.scenario import PeerDecl
+from simharness.simulator.bundle.digest import bundle_digest
+from simharness.simulator.bundle.reader import Bundle
+from simharness.simulator.checks.bounds import MessageSizeBounded, RelayQueueDepthBounded
+from simharness.simulator.checks.counts import EventCount
+from simharness.simulator.checks.post_run import evaluate, write_verdicts
+from simharness.simulator.engine.execution import Termination
+from simharness.simulator.scenario.assertions import Assertion
+from simharness.simulator.scenario.mutations import kind_of
+from simharness.simulator.scenario.scenario import PeerDecl
+from simharness.support.errors import InputError
 from simharness.systems.swim.assertions import (
     AllAliveAt,
     AllAliveThroughout,

@@ -4,12 +4,12 @@ import pytest
 from hypothesis import event, given
 from hypothesis import strategies as st
 
-from simharness.checks.applies import Applies
-from simharness.checks.stalls_occur import StallsOccur
-from simharness.model.assertions import Assertion
-from simharness.model.execution import Termination
-from simharness.model.scenario import PeerDecl
-from simharness.properties.steps.rules_hold import RulesHold
+from simharness.simulator.checks.applies import Applies
+from simharness.simulator.checks.stalls_occur import StallsOccur
+from simharness.simulator.engine.execution import Termination
+from simharness.simulator.scenario.assertions import Assertion
+from simharness.simulator.scenario.scenario import PeerDecl
+from simharness.stateful.steps.rules_hold import RulesHold
 from simharness.systems.supervisor.assertions import SupervisorInvariantsHold, SupervisorSettlesWithin
 from simharness.systems.swim.assertions import SwimRulesHold
 from simharness.systems.training.assertions import TRAINING_INVARIANTS

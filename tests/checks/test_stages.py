@@ -2,7 +2,7 @@
 
 import pytest
 
-from simharness.model.records import SnapshotRecord
+from simharness.simulator.engine.records import SnapshotRecord
 from simharness.systems.swim.assertions import NameResolvesWithin, WorkerAliveThroughout
 from tests.checks.support import Run, failed_at, outcome
 

@@ -8,15 +8,15 @@ import pytest
 from hypothesis import assume, given, settings
 from hypothesis import strategies as st
 
-from simharness.checks.bounds import MessageSizeBounded, RelayQueueDepthBounded
-from simharness.checks.counts import EventCount, EventRate
-from simharness.checks.evaluation import StreamingEvaluator
-from simharness.model.assertions import Assertion
-from simharness.model.errors import EngineAbort
-from simharness.model.execution import Termination
-from simharness.model.mutations import Heal
-from simharness.model.records import Record, SnapshotRecord
-from simharness.model.scenario import PeerDecl
+from simharness.simulator.checks.bounds import MessageSizeBounded, RelayQueueDepthBounded
+from simharness.simulator.checks.counts import EventCount, EventRate
+from simharness.simulator.checks.evaluation import StreamingEvaluator
+from simharness.simulator.engine.execution import Termination
+from simharness.simulator.engine.records import Record, SnapshotRecord
+from simharness.simulator.scenario.assertions import Assertion
+from simharness.simulator.scenario.mutations import Heal
+from simharness.simulator.scenario.scenario import PeerDecl
+from simharness.support.errors import EngineAbort
 from simharness.systems.swim.assertions import (
     AllAliveAt,
     AllAliveThroughout,

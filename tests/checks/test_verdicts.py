@@ -5,11 +5,11 @@ from typing import TYPE_CHECKING
 import msgspec
 import pytest
 
-from simharness.bundle.reader import Bundle
-from simharness.model import canonical_json
-from simharness.registry import Kinds
-from simharness.run import run_to_bundle
-from simharness.scenario.loader import load
+from simharness.simulator.bundle.reader import Bundle
+from simharness.simulator.plugins.registry import Kinds
+from simharness.simulator.run import run_to_bundle
+from simharness.simulator.scenario_files.loader import load
+from simharness.support import canonical_json
 
 if TYPE_CHECKING:
     from pathlib import Path

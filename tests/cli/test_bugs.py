@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from simharness.cli import bugs_command
+from simharness.cli.commands import bugs_command
 from simharness.cli.main import main
 from simharness.sweep.planted_bugs import Detection, PlantedBug
 from simharness.sweep.target import SweepTarget

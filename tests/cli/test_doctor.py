@@ -10,8 +10,8 @@ import orjson
 import pytest
 
 import simharness as sim
-from simharness.cli import doctor_command
-from simharness.services.presets import PRESETS
+from simharness.cli.commands import doctor_command
+from simharness.services.system.presets import PRESETS
 from tests.cli.support import Terminal, environment
 from tests.documents import ROOT, block
 
@@ -27,8 +27,8 @@ def test_macos_has_protocols_and_programs(tmp_path: Path) -> None:
 import sys, sysconfig, urllib.request
 sysconfig.get_config_vars()  # these two would load modules of macOS
 sys.platform = "darwin"
-sys.modules["simharness.processes.traced.ptrace"] = None  # it binds functions of Linux
-from simharness.services.presets import PRESETS
+sys.modules["simharness.processes.tracer.ptrace"] = None  # it binds functions of Linux
+from simharness.services.system.presets import PRESETS
 PRESETS.clear()
 """
     done = doctor_after(code, tmp_path)

@@ -4,7 +4,7 @@ import re
 
 import pytest
 
-from simharness.model.version import VERSION
+from simharness.support.version import VERSION
 from simharness.systems.swim.config import PROFILES
 from tests.cli.support import BREAKS, EARLY, HOLDS, IDLE, SWIM, Terminal
 
@@ -89,7 +89,7 @@ def test_without_out_a_bundle_goes_below_the_runs_directory(simharness: Terminal
 
 def test_a_run_replaces_its_own_earlier_bundle(simharness: Terminal) -> None:
     """Running twice to one place leaves one whole bundle, the later one, and nothing beside it."""
-    simharness.bundle("x", HOLDS)
+    simharness.simulator.bundle("x", HOLDS)
     first = simharness.tree()
     assert simharness("run", "x.toml", "--out", "x").code == 0
     assert simharness.tree() == first

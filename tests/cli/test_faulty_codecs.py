@@ -6,8 +6,8 @@ from typing import Any
 import orjson
 import pytest
 
-from simharness.model.call_trace import Message, decoded_content
-from simharness.model.host import Wire
+from simharness.simulator.engine.call_trace import Message, decoded_content
+from simharness.simulator.hosts.host import Wire
 from simharness.systems.echo.kind import KIND, EchoCodec
 from tests.benchmarks.meshes import echo_text
 from tests.cli.support import Terminal

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from simharness.registry import KINDS
+from simharness.simulator.plugins.registry import KINDS
 from simharness.sweep import run_seeds
 from tests.cli.support import HOLDS, Terminal
 from tests.installed import install

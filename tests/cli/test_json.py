@@ -4,7 +4,7 @@ from typing import Any
 
 import orjson
 
-from simharness.cli.watch_command import WatchReport
+from simharness.cli.commands.watch_command import WatchReport
 from simharness.sweep.planted_bugs import BugRow
 from tests.cli.support import BREAKS, HOLDS, SWIM, Terminal
 from tests.documents import block, blocks
@@ -89,7 +89,7 @@ def test_a_refusal(simharness: Terminal) -> None:
 
 def test_diff_and_replay_of_a_difference(simharness: Terminal) -> None:
     """A divergence has a place, what both share before it, and what each side has."""
-    one, two = simharness.bundle("one", HOLDS), simharness.bundle("two", BREAKS)
+    one, two = simharness.simulator.bundle("one", HOLDS), simharness.simulator.bundle("two", BREAKS)
     said = simharness("diff", one, two, "--json")
     assert said.code == 1
     assert shape(said.json) == documented("diff")

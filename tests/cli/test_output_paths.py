@@ -5,9 +5,9 @@ from pathlib import Path
 
 import pytest
 
-from simharness.bundle.reader import Bundle
 from simharness.cli.default_paths import default_name
-from simharness.model.errors import InputError
+from simharness.simulator.bundle.reader import Bundle
+from simharness.support.errors import InputError
 from simharness.sweep.row_file import Header, RowFile
 from tests.cli.support import BREAKS, HOLDS, Terminal, command, environment
 from tests.documents import ROOT
@@ -99,7 +99,7 @@ def test_a_sweep_that_is_interrupted_leaves_no_empty_file(
         raise KeyboardInterrupt
 
     file = simharness.write("x.toml", HOLDS)
-    monkeypatch.setattr("simharness.cli.sweep_command.rows", interrupted)
+    monkeypatch.setattr("simharness.cli.commands.sweep_command.rows", interrupted)
     argv = ("sweep", file, "--seeds", "0..2", "--out", "rows.ndjson")
     assert simharness(*argv).code == 130
     assert not Path("rows.ndjson").exists()

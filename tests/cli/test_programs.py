@@ -7,12 +7,12 @@ import pytest
 
 import simharness as sim
 from simharness.cli.formatting import print_verdicts
-from simharness.model.assertions import Verdict
-from simharness.processes.host.new_scenario import scenario_text
-from simharness.registry import Kinds
-from simharness.scenario.default_assertions import with_default_assertions
-from simharness.scenario.emit import emit
-from simharness.scenario.loader import loads
+from simharness.cli.new_scenario import scenario_text
+from simharness.simulator.plugins.registry import Kinds
+from simharness.simulator.scenario.assertions import Verdict
+from simharness.simulator.scenario_files.default_assertions import with_default_assertions
+from simharness.simulator.scenario_files.emit import emit
+from simharness.simulator.scenario_files.loader import loads
 from tests.cli.support import HOLDS, Terminal, run_process
 from tests.processes.running import scenario_of
 

@@ -6,8 +6,8 @@ from typing import Any
 
 import pytest
 
-from simharness.shrink import shrinker
-from simharness.shrink.signature import first_failure
+from simharness.search.shrink import shrinker
+from simharness.search.shrink.signature import first_failure
 from tests.cli.support import BREAKS, Terminal
 
 

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from simharness.bundle.reader import Bundle
+from simharness.simulator.bundle.reader import Bundle
 from tests.cli.support import BREAKS, HOLDS, Terminal, command, environment
 
 

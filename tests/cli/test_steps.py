@@ -10,7 +10,7 @@ import pytest
 from hypothesis.stateful import rule
 
 import simharness as sim
-from simharness.model.mutations import kind_of
+from simharness.simulator.scenario.mutations import kind_of
 from tests.cli.support import Terminal, environment
 from tests.properties.replicated_store import REPLICA
 from tests.properties.running import project, run_pytest

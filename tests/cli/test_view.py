@@ -8,21 +8,21 @@ from xml.etree import ElementTree as ET
 import pytest
 
 import simharness as sim
-from simharness.cli import run_command
-from simharness.model.call_trace import Call, Message
-from simharness.model.checks import Event, Trace
-from simharness.model.host import Wire
-from simharness.model.units import NS_PER_MS as MS
-from simharness.registry import Kinds
-from simharness.scenario.loader import loads
+from simharness.cli.commands import run_command
+from simharness.report.html.charts import Palette
+from simharness.report.html.lanes import window_picture
+from simharness.report.html.run_page import render_page
+from simharness.report.html.templating import render
+from simharness.report.story.run_view import FailedCheck, FaultSpan, RunView, faults_of, record_run, seconds
+from simharness.report.story.states import SampledStates
+from simharness.report.story.timeline import Timeline
+from simharness.simulator.engine.call_trace import Call, Message
+from simharness.simulator.hosts.host import Wire
+from simharness.simulator.plugins.registry import Kinds
+from simharness.simulator.scenario.checks import Event, Trace
+from simharness.simulator.scenario_files.loader import loads
+from simharness.support.units import NS_PER_MS as MS
 from simharness.systems.echo.kind import KIND
-from simharness.view.charts import Palette
-from simharness.view.lanes import window_picture
-from simharness.view.run_page import render_page
-from simharness.view.run_view import FailedCheck, FaultSpan, RunView, faults_of, record_run, seconds
-from simharness.view.states import SampledStates
-from simharness.view.templating import render
-from simharness.view.timeline import Timeline
 from tests.cli.support import BREAKS, HOLDS, Terminal
 from tests.documents import ROOT
 from tests.shrink.test_causes import TWO_CUTS
@@ -64,7 +64,7 @@ def test_the_scenario_passes_without_its_bug(tmp_path: Path) -> None:
 
 def test_a_bundle_has_the_page_of_its_scenario(simharness: Terminal) -> None:
     """The same bytes each time; only the command that runs it again differs."""
-    simharness.bundle("x", BREAKS)
+    simharness.simulator.bundle("x", BREAKS)
     assert simharness("view", "x", "--json", "--out", "bundle.html").json == {"view": "bundle.html", "failures": 1}
     assert simharness("view", "x.toml", "--out", "file.html").code == 0
     first, second = Path("bundle.html").read_text("utf-8"), Path("file.html").read_text("utf-8")
@@ -76,12 +76,12 @@ def test_a_bundle_has_the_page_of_its_scenario(simharness: Terminal) -> None:
 
 def test_a_run_leaves_no_page_of_an_earlier_one(simharness: Terminal) -> None:
     """A failure writes the page beside its bundle; a pass removes it, but no other file of that name."""
-    simharness.bundle("x", BREAKS)
+    simharness.simulator.bundle("x", BREAKS)
     assert "What broke" in Path("x.html").read_text("utf-8")
-    simharness.bundle("x", HOLDS)
+    simharness.simulator.bundle("x", HOLDS)
     assert not Path("x.html").exists()
     Path("x.html").write_text("mine", "utf-8")
-    simharness.bundle("x", HOLDS)
+    simharness.simulator.bundle("x", HOLDS)
     said = simharness("run", simharness.write("x.toml", BREAKS), "--out", "x")
     assert "view         not written: x.html: exists and was not written by simharness view" in said.out
     assert Path("x.html").read_text("utf-8") == "mine"
@@ -101,7 +101,7 @@ def test_a_long_run_names_the_command_that_writes_its_page(
 
 def test_a_live_run_is_shown_from_its_bundle(simharness: Terminal) -> None:
     """It cannot run again, so the page shows the messages, events, snapshots and verdicts of the bundle."""
-    simharness.bundle("x", BREAKS)
+    simharness.simulator.bundle("x", BREAKS)
     manifest = Path("x/manifest.json")
     manifest.write_text(
         manifest.read_text("utf-8").replace('"reason": "duration"', '"source": "live", "reason": "duration"'), "utf-8"

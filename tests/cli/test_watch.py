@@ -12,8 +12,14 @@ from types import SimpleNamespace
 import orjson
 import pytest
 
+from simharness.cli.commands.watch_command import (
+    _run_scenario,
+    changes,
+    count_outcomes,
+    verdicts_of_property,
+    verdicts_of_run,
+)
 from simharness.cli.main import main
-from simharness.cli.watch_command import _run_scenario, changes, count_outcomes, verdicts_of_property, verdicts_of_run
 from tests.documents import ROOT
 
 RULE = "if state is MemberState.ALIVE:"

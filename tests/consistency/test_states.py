@@ -6,11 +6,18 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from simharness.consistency.conductor import Allowed, Oracle
-from simharness.consistency.states import adds_up, differences, learn_masks, mask_name, unstable_tables, without_ignored
-from simharness.model.consistency import Inconsistency
-from simharness.model.table_changes import State, TableChanges
-from simharness.services.observed_state import ObservedState
+from simharness.processes.shared.table_changes import State, TableChanges
+from simharness.services.consistency.conductor import Allowed, Oracle
+from simharness.services.consistency.states import (
+    adds_up,
+    differences,
+    learn_masks,
+    mask_name,
+    unstable_tables,
+    without_ignored,
+)
+from simharness.services.guest.consistency.observed_state import ObservedState
+from simharness.simulator.process_formats.consistency import Inconsistency
 
 _VALUES = st.sampled_from([None, 0, 1, "1"])
 _TABLES = st.dictionaries(st.integers(1, 4), st.tuples(_VALUES, _VALUES)).map(

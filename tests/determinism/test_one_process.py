@@ -4,12 +4,12 @@ from typing import Final
 
 import pytest
 
-from simharness.engine.engine import Engine
-from simharness.model.records import SnapshotRecord
-from simharness.model.scenario import Scenario
-from simharness.registry import Kinds
-from simharness.run import MemorySink, engine_for
-from simharness.scenario.loader import load
+from simharness.simulator.engine.engine import Engine
+from simharness.simulator.engine.records import SnapshotRecord
+from simharness.simulator.plugins.registry import Kinds
+from simharness.simulator.run import MemorySink, engine_for
+from simharness.simulator.scenario.scenario import Scenario
+from simharness.simulator.scenario_files.loader import load
 from tests.lint.check import ROOT
 from tests.systems.swim.cases.base import MS, SECOND, at, base, parsed
 

@@ -2,7 +2,7 @@
 
 from typing import Final, NamedTuple
 
-from simharness.model.disk import Disk
+from simharness.simulator.disk.interface import Disk
 
 NAMES: Final = ("a", "b", "c", "d")
 

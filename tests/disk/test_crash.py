@@ -4,9 +4,9 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, rule
 
-from simharness.disk.crash import CrashDisk
-from simharness.model.disk import Disk, append, write_atomically
-from simharness.model.units import PPM
+from simharness.simulator.disk.crash import CrashDisk
+from simharness.simulator.disk.interface import Disk, append, write_atomically
+from simharness.support.units import PPM
 from tests.disk.oracle import NAMES, Call, Oracle, files_of
 from tests.disk.test_port import calls
 

@@ -8,9 +8,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from simharness.disk.crash import CrashDisk
-from simharness.disk.real import RealDisk
-from simharness.model.disk import Disk, NameTakenError, NoSuchNameError, append, write_atomically
+from simharness.simulator.disk.crash import CrashDisk
+from simharness.simulator.disk.interface import Disk, NameTakenError, NoSuchNameError, append, write_atomically
+from simharness.simulator.disk.real import RealDisk
 from tests.disk.oracle import BAD_NAMES, NAMES, Call, Oracle, files_of
 
 BACKENDS: dict[str, Callable[[Path], Disk]] = {

@@ -5,14 +5,23 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 
-from simharness.disk.crash import CrashDisk
-from simharness.model.host import Action, HostContext, Received, RecordEvent, SendFailed, SlowedDown, TimerFired, Wire
-from simharness.model.kind import Kind
-from simharness.model.links import LinkPolicy
-from simharness.model.mutations import Mutation, Partition, PeerKill
-from simharness.model.network import Arrive, Drop, InvalidatedDelivery, MutationEffect, Notice
-from simharness.model.records import EventRecord, MutationRecord, Record
-from simharness.model.scenario import PeerDecl, Scenario
+from simharness.simulator.disk.crash import CrashDisk
+from simharness.simulator.engine.records import EventRecord, MutationRecord, Record
+from simharness.simulator.hosts.host import (
+    Action,
+    HostContext,
+    Received,
+    RecordEvent,
+    SendFailed,
+    SlowedDown,
+    TimerFired,
+    Wire,
+)
+from simharness.simulator.hosts.kind import Kind
+from simharness.simulator.network.results import Arrive, Drop, InvalidatedDelivery, MutationEffect, Notice
+from simharness.simulator.scenario.links import LinkPolicy
+from simharness.simulator.scenario.mutations import Mutation, Partition, PeerKill
+from simharness.simulator.scenario.scenario import PeerDecl, Scenario
 
 MS = 1_000_000
 POLICY = LinkPolicy(

@@ -3,9 +3,9 @@
 import gc
 import weakref
 
-from simharness.registry import Kinds
-from simharness.run import MemorySink, engine_for
-from simharness.scenario.loader import load
+from simharness.simulator.plugins.registry import Kinds
+from simharness.simulator.run import MemorySink, engine_for
+from simharness.simulator.scenario_files.loader import load
 from tests.documents import ROOT
 
 

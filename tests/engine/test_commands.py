@@ -3,11 +3,11 @@
 import pytest
 
 import simharness as sim
-from simharness.model.errors import EngineAbort, ScenarioError
-from simharness.model.mutations import GiveCommand
-from simharness.registry import KINDS
-from simharness.scenario.emit import emit
-from simharness.scenario.loader import loads
+from simharness.simulator.plugins.registry import KINDS
+from simharness.simulator.scenario.mutations import GiveCommand
+from simharness.simulator.scenario_files.emit import emit
+from simharness.simulator.scenario_files.loader import loads
+from simharness.support.errors import EngineAbort, ScenarioError
 
 MS = sim.NS_PER_MS
 WRONG = {

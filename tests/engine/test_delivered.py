@@ -3,9 +3,9 @@
 from collections.abc import Sequence
 from typing import Any
 
-from simharness.engine.engine import Engine
-from simharness.model.host import Action, RecordEvent, Send, Wire
-from simharness.model.mutations import Mutation, Partition, PeerKill, PeerPause
+from simharness.simulator.engine.engine import Engine
+from simharness.simulator.hosts.host import Action, RecordEvent, Send, Wire
+from simharness.simulator.scenario.mutations import Mutation, Partition, PeerKill, PeerPause
 from tests.engine.scripted import MS, ConstantNetwork, Log, ScriptedKind, disks_of, heard, scenario
 
 LONG = bytes(range(40))

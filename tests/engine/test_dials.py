@@ -3,13 +3,13 @@
 from collections.abc import Sequence
 from typing import Any
 
-from simharness.engine.engine import Engine
-from simharness.model.host import Action, Halt, RecordEvent, ScheduleTimer, Send
-from simharness.model.links import LinkOverrides
-from simharness.model.mutations import Mutation, PeerKill, PeerPause, PeerResurrect
-from simharness.model.rng import Root
-from simharness.model.scenario import MeshDecl
-from simharness.network.link_network import LinkNetwork
+from simharness.simulator.engine.engine import Engine
+from simharness.simulator.hosts.host import Action, Halt, RecordEvent, ScheduleTimer, Send
+from simharness.simulator.network.link_network import LinkNetwork
+from simharness.simulator.rng.streams import Root
+from simharness.simulator.scenario.links import LinkOverrides
+from simharness.simulator.scenario.mutations import Mutation, PeerKill, PeerPause, PeerResurrect
+from simharness.simulator.scenario.scenario import MeshDecl
 from tests.engine.scripted import MS, Log, ScriptedKind, disks_of, heard, scenario
 
 PERIOD = 10 * MS

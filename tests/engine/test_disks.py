@@ -5,12 +5,19 @@ from typing import Any
 
 import pytest
 
-from simharness.disk.crash import CrashDisk
-from simharness.engine.engine import Engine
-from simharness.model.disk import PAGE_BYTES, DiskFullError, SyncFailedError, append, write_atomically
-from simharness.model.errors import EngineAbort
-from simharness.model.host import Action, RecordEvent
-from simharness.model.mutations import DiskCrash, DiskFull, DiskSyncFailure, Mutation, PeerKill, PeerResurrect
+from simharness.simulator.disk.crash import CrashDisk
+from simharness.simulator.disk.interface import PAGE_BYTES, DiskFullError, SyncFailedError, append, write_atomically
+from simharness.simulator.engine.engine import Engine
+from simharness.simulator.hosts.host import Action, RecordEvent
+from simharness.simulator.scenario.mutations import (
+    DiskCrash,
+    DiskFull,
+    DiskSyncFailure,
+    Mutation,
+    PeerKill,
+    PeerResurrect,
+)
+from simharness.support.errors import EngineAbort
 from tests.engine.scripted import MS, ConstantNetwork, Log, ScriptedKind, scenario
 
 

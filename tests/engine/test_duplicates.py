@@ -3,10 +3,10 @@
 from collections.abc import Sequence
 from typing import Any
 
-from simharness.engine.engine import Engine
-from simharness.model.host import Action, Send
-from simharness.model.mutations import Mutation, PeerKill
-from simharness.model.network import Arrive, Drop, InvalidatedDelivery, MutationEffect, Notice
+from simharness.simulator.engine.engine import Engine
+from simharness.simulator.hosts.host import Action, Send
+from simharness.simulator.network.results import Arrive, Drop, InvalidatedDelivery, MutationEffect, Notice
+from simharness.simulator.scenario.mutations import Mutation, PeerKill
 from tests.engine.scripted import MS, ConstantNetwork, Log, ScriptedKind, disks_of, heard, scenario
 
 

@@ -9,14 +9,23 @@ from hypothesis import given
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
-from simharness.engine.engine import Engine
-from simharness.model.errors import EngineAbort
-from simharness.model.host import Action, Halt, Received, RecordEvent, ScheduleTimer, Send, SendFailed, TimerFired
-from simharness.model.mutations import Heal, Partition, PeerKill, PeerResurrect, ProcessSignal, WorkerExit
-from simharness.model.network import Notice
-from simharness.model.records import Record, SnapshotRecord
-from simharness.model.rng import Root
-from simharness.model.scenario import Scenario, SnapshotDecl
+from simharness.simulator.engine.engine import Engine
+from simharness.simulator.engine.records import Record, SnapshotRecord
+from simharness.simulator.hosts.host import (
+    Action,
+    Halt,
+    Received,
+    RecordEvent,
+    ScheduleTimer,
+    Send,
+    SendFailed,
+    TimerFired,
+)
+from simharness.simulator.network.results import Notice
+from simharness.simulator.rng.streams import Root
+from simharness.simulator.scenario.mutations import Heal, Partition, PeerKill, PeerResurrect, ProcessSignal, WorkerExit
+from simharness.simulator.scenario.scenario import Scenario, SnapshotDecl
+from simharness.support.errors import EngineAbort
 from tests.engine.scripted import MS, ConstantNetwork, Log, ScriptedKind, disks_of, heard, scenario
 
 

@@ -5,9 +5,8 @@ from typing import Any
 
 import pytest
 
-from simharness.engine.engine import Engine
-from simharness.model.errors import EngineAbort
-from simharness.model.host import (
+from simharness.simulator.engine.engine import Engine
+from simharness.simulator.hosts.host import (
     Action,
     Halt,
     HostContext,
@@ -19,7 +18,7 @@ from simharness.model.host import (
     TerminationRequested,
     TimerFired,
 )
-from simharness.model.mutations import (
+from simharness.simulator.scenario.mutations import (
     ClockDrift,
     ClockOffset,
     Mutation,
@@ -29,6 +28,7 @@ from simharness.model.mutations import (
     ProcessExit,
     ProcessSignal,
 )
+from simharness.support.errors import EngineAbort
 from tests.engine.scripted import MS, ConstantNetwork, Log, ScriptedKind, disks_of, scenario
 
 

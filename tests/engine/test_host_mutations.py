@@ -7,11 +7,12 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from simharness.engine.clocks import WallClock
-from simharness.engine.engine import Engine
-from simharness.model.errors import EngineAbort
-from simharness.model.host import Action, Halt, RecordEvent, ScheduleTimer, Send
-from simharness.model.mutations import (
+from simharness.simulator.engine.clocks import WallClock
+from simharness.simulator.engine.engine import Engine
+from simharness.simulator.engine.records import MutationRecord, SnapshotRecord
+from simharness.simulator.hosts.host import Action, Halt, RecordEvent, ScheduleTimer, Send
+from simharness.simulator.rng.streams import Root
+from simharness.simulator.scenario.mutations import (
     ClockDrift,
     ClockOffset,
     Mutation,
@@ -22,9 +23,8 @@ from simharness.model.mutations import (
     PeerSlow,
     WorkerExit,
 )
-from simharness.model.records import MutationRecord, SnapshotRecord
-from simharness.model.rng import Root
-from simharness.model.scenario import Scenario, SnapshotDecl
+from simharness.simulator.scenario.scenario import Scenario, SnapshotDecl
+from simharness.support.errors import EngineAbort
 from tests.engine.scripted import MS, ConstantNetwork, Log, ScriptedKind, disks_of, heard, scenario
 
 PERIOD = 10 * MS

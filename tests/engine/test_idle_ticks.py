@@ -2,12 +2,12 @@
 
 import pytest
 
-from simharness.engine.engine import Engine
-from simharness.model.host import ScheduleTimer, Send
-from simharness.model.idle_ticks import IdleTicks
-from simharness.model.mutations import ClockOffset, PeerKill, PeerPause, PeerResurrect
-from simharness.model.scenario import MeshDecl
-from simharness.network.link_network import LinkNetwork
+from simharness.simulator.engine.engine import Engine
+from simharness.simulator.hosts.host import ScheduleTimer, Send
+from simharness.simulator.hosts.idle_ticks import IdleTicks
+from simharness.simulator.network.link_network import LinkNetwork
+from simharness.simulator.scenario.mutations import ClockOffset, PeerKill, PeerPause, PeerResurrect
+from simharness.simulator.scenario.scenario import MeshDecl
 from tests.engine.scripted import MS, Log, ScriptedKind, disks_of, scenario
 
 

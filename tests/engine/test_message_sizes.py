@@ -2,9 +2,9 @@
 
 import pytest
 
-from simharness.registry import Kinds
-from simharness.run import simulate
-from simharness.scenario.loader import loads
+from simharness.simulator.plugins.registry import Kinds
+from simharness.simulator.run import simulate
+from simharness.simulator.scenario_files.loader import loads
 
 TEXT = """
 name = "sizes"

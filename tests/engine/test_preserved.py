@@ -5,9 +5,9 @@ from typing import Any
 
 import pytest
 
-from simharness.model.host import Action, HostMessage, Received, RecordEvent, ScheduleTimer, Send, TimerFired
-from simharness.model.mutations import PeerKill, PeerResurrect
-from simharness.model.rng import Root
+from simharness.simulator.hosts.host import Action, HostMessage, Received, RecordEvent, ScheduleTimer, Send, TimerFired
+from simharness.simulator.rng.streams import Root
+from simharness.simulator.scenario.mutations import PeerKill, PeerResurrect
 from tests.engine.scripted import MS, ConstantNetwork, Log, ScriptedKind, scenario
 from tests.engine.test_engine import run
 

@@ -3,11 +3,11 @@
 import msgspec
 import pytest
 
-from simharness.model.mutations import MessageDelay, MessageLoss, Mutation, OneWayCut, Restart
-from simharness.model.records import EventRecord, MutationRecord
-from simharness.registry import Kinds
-from simharness.run import MemorySink, engine_for
-from simharness.scenario.loader import loads
+from simharness.simulator.engine.records import EventRecord, MutationRecord
+from simharness.simulator.plugins.registry import Kinds
+from simharness.simulator.run import MemorySink, engine_for
+from simharness.simulator.scenario.mutations import MessageDelay, MessageLoss, Mutation, OneWayCut, Restart
+from simharness.simulator.scenario_files.loader import loads
 
 MS = 1_000_000
 _THREE_PEERS = """

@@ -3,9 +3,9 @@
 import pytest
 
 import simharness as sim
-from simharness.model.call_trace import CallTrace
-from simharness.registry import Kinds
-from simharness.run import simulate
+from simharness.simulator.engine.call_trace import CallTrace
+from simharness.simulator.plugins.registry import Kinds
+from simharness.simulator.run import simulate
 from tests.documents import ROOT
 
 

@@ -5,11 +5,11 @@ from typing import Any
 
 import pytest
 
-from simharness.engine.engine import Engine
-from simharness.model.errors import ScenarioError
-from simharness.model.host import Action, RecordEvent
-from simharness.model.links import LinkRef
-from simharness.model.mutations import (
+from simharness.simulator.engine.engine import Engine
+from simharness.simulator.hosts.host import Action, RecordEvent
+from simharness.simulator.plugins.registry import Kinds
+from simharness.simulator.scenario.links import LinkRef
+from simharness.simulator.scenario.mutations import (
     OTHERS,
     RECORDER,
     SAME_KIND,
@@ -22,9 +22,9 @@ from simharness.model.mutations import (
     Triggered,
     resolve_targets,
 )
-from simharness.registry import Kinds
-from simharness.scenario.emit import emit
-from simharness.scenario.loader import loads
+from simharness.simulator.scenario_files.emit import emit
+from simharness.simulator.scenario_files.loader import loads
+from simharness.support.errors import ScenarioError
 from tests.engine.scripted import MS, ConstantNetwork, Log, ScriptedKind, disks_of, scenario
 
 

@@ -12,9 +12,9 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 
 from simharness.cli.main import main
-from simharness.registry import Kinds
-from simharness.run import run_to_bundle
-from simharness.scenario.loader import load
+from simharness.simulator.plugins.registry import Kinds
+from simharness.simulator.run import run_to_bundle
+from simharness.simulator.scenario_files.loader import load
 from simharness.systems.swim.production_format.export import export
 from simharness.systems.swim.production_format.open_run import open_bundle
 from tests.documents import ROOT

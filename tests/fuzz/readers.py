@@ -24,10 +24,10 @@ from tempfile import TemporaryDirectory
 from typing import Any, NamedTuple, NoReturn
 
 from simharness.cli.main import main as simharness
-from simharness.model.errors import SimharnessError
-from simharness.registry import Kinds
-from simharness.scenario.emit import emit
-from simharness.scenario.loader import loads
+from simharness.simulator.plugins.registry import Kinds
+from simharness.simulator.scenario_files.emit import emit
+from simharness.simulator.scenario_files.loader import loads
+from simharness.support.errors import SimharnessError
 from simharness.sweep.row_file import read_rows
 from simharness.sweep.target import Totals
 from simharness.systems.swim.calibration.compare import against_figures

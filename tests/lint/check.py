@@ -34,7 +34,7 @@ class Table(NamedTuple):
     only_in: Mapping[str, list[str]]
 
     def holds(self, rule: str, file: str) -> bool:
-        """Tell whether a rule holds in a module such as `simharness/model/scenario.py`."""
+        """Tell whether a rule holds in a module such as `simharness/simulator/scenario/scenario.py`."""
         if rule in self.only_in:
             return _among(file, self.only_in[rule])
         return not _among(file, self.everywhere_but[rule])

@@ -13,7 +13,7 @@ _CATCHES_CLOSING: Final = ("BaseException", "GeneratorExit")
 _CLOCKS: Final = ("now", "start")
 """`now`, `w.now`; `start`, `f.start`: the instant at which a Find began."""
 
-_STREAMS: Final = ("simharness.model.rng.", "simharness.model.xoshiro.")
+_STREAMS: Final = ("simharness.simulator.rng.streams.", "simharness.simulator.rng.xoshiro.")
 _DRAWS: Final = ("u64", "u32", "triple", "halves", "substream", "shared", "host_rng")
 _HOME_OF_DRAWS: Final = "simharness/systems/supervisor/world/schedule_source.py"
 _BUG_CLASS: Final = re.compile(r"(?!Planted)(?:[A-Z]\w*)?Bug")

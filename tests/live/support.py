@@ -3,14 +3,14 @@
 from pathlib import Path
 from typing import Any
 
-from simharness.bundle.reader import Bundle
 from simharness.live.channel import ActivityReport
 from simharness.live.run import LiveResult, run_live
-from simharness.model.execution import MAX_MESSAGES
-from simharness.model.scenario import Scenario
-from simharness.registry import Kinds
-from simharness.run import run_to_bundle
-from simharness.scenario.loader import Loaded, load
+from simharness.simulator.bundle.reader import Bundle
+from simharness.simulator.engine.execution import MAX_MESSAGES
+from simharness.simulator.plugins.registry import Kinds
+from simharness.simulator.run import run_to_bundle
+from simharness.simulator.scenario.scenario import Scenario
+from simharness.simulator.scenario_files.loader import Loaded, load
 
 MS = 1_000_000
 _ATTEMPTS = 5

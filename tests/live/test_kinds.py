@@ -4,10 +4,10 @@ from pathlib import Path
 
 import pytest
 
-from simharness.bundle.reader import Bundle
 from simharness.live.run import run_live
-from simharness.registry import Kinds
-from simharness.scenario.loader import load
+from simharness.simulator.bundle.reader import Bundle
+from simharness.simulator.plugins.registry import Kinds
+from simharness.simulator.scenario_files.loader import load
 from tests.live.support import MESH, MS, head, mutation
 
 pytestmark = pytest.mark.slow  # real time

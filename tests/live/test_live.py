@@ -4,8 +4,8 @@ from pathlib import Path
 
 import pytest
 
-from simharness.checks.post_run import evaluate
 from simharness.cli.main import main
+from simharness.simulator.checks.post_run import evaluate
 from tests.live.support import MESH, MS, Run, head, mutation, snapshot, swim
 
 pytestmark = pytest.mark.slow  # real time

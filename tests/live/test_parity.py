@@ -2,11 +2,20 @@
 
 import pytest
 
-from simharness.disk.crash import CrashDisk
 from simharness.live.channel import ActivityReport
 from simharness.live.datagrams import frame, unframe
-from simharness.model.host import HostContext, HostMessage, Received, Send, SendFailed, SlowedDown, TimerFired, Wire
-from simharness.model.rng import Root
+from simharness.simulator.disk.crash import CrashDisk
+from simharness.simulator.hosts.host import (
+    HostContext,
+    HostMessage,
+    Received,
+    Send,
+    SendFailed,
+    SlowedDown,
+    TimerFired,
+    Wire,
+)
+from simharness.simulator.rng.streams import Root
 from simharness.systems.swim.kind import KIND
 from simharness.systems.swim.wire import TAGS, frame_overhead
 from tests.live.support import MESH, MS, Run, head, mutation, swim

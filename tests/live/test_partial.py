@@ -4,8 +4,8 @@ from pathlib import Path
 
 import pytest
 
-from simharness.bundle.reader import Bundle
 from simharness.live.run import run_live
+from simharness.simulator.bundle.reader import Bundle
 from tests.live.support import MESH, MS, head, loaded, mutation, swim
 
 pytestmark = pytest.mark.slow  # real time

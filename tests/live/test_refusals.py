@@ -8,8 +8,8 @@ from simharness.live.channel import SetupCommand, StartCommand
 from simharness.live.datagrams import HEADER_BYTES, MAX_DATAGRAM, Envelope
 from simharness.live.peer import PeerProcess
 from simharness.live.run import run_live
-from simharness.model.errors import EngineAbort, RefusedError
-from simharness.scenario.emit import emit
+from simharness.simulator.scenario_files.emit import emit
+from simharness.support.errors import EngineAbort, RefusedError
 from simharness.systems.swim.kind import KIND
 from tests.live.support import MESH, head, loaded, mutation, swim
 

@@ -23,7 +23,7 @@ from simharness.live.channel import (
     read_command,
 )
 from simharness.live.datagrams import REFUSALS, Envelope, frame, unframe, unpack_envelope
-from simharness.scenario.emit import emit
+from simharness.simulator.scenario_files.emit import emit
 from tests.live.support import MESH, head, loaded, mutation, swim
 
 U64 = st.integers(0, 2**64 - 1)

@@ -1,1 +1,1 @@
-"""Tests of `simharness.model`."""
+"""Tests of `simharness.simulator`."""

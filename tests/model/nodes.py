@@ -3,10 +3,10 @@
 from msgspec.structs import replace
 
 import simharness as sim
-from simharness.disk.crash import CrashDisk
-from simharness.model.rng import Root
-from simharness.registry import Kinds
-from simharness.scenario.loader import loads
+from simharness.simulator.disk.crash import CrashDisk
+from simharness.simulator.plugins.registry import Kinds
+from simharness.simulator.rng.streams import Root
+from simharness.simulator.scenario_files.loader import loads
 
 MS = sim.NS_PER_MS
 _BASE = """

@@ -3,8 +3,8 @@
 import pytest
 
 import simharness as sim
-from simharness.cli.new_command import project_files
-from simharness.model.mutations import GiveCommand, MessageLoss, PeerKill, PeerResurrect
+from simharness.cli.commands.new_command import project_files
+from simharness.simulator.scenario.mutations import GiveCommand, MessageLoss, PeerKill, PeerResurrect
 from tests.documents import block
 from tests.model.nodes import MS, context_of, run_of
 

@@ -4,7 +4,7 @@ import pickle
 
 import pytest
 
-from simharness.model.errors import ArgumentError, EngineAbort, InputError, Problem, ScenarioError, SimharnessError
+from simharness.support.errors import ArgumentError, EngineAbort, InputError, Problem, ScenarioError, SimharnessError
 
 ONE = Problem("a.toml", "links[2].latency_ms", "unknown field; write latency_ns")
 TWO = Problem("a.toml", "peers", "at least one peer")

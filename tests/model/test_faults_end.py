@@ -2,9 +2,9 @@
 
 import pytest
 
-from simharness.model.checks import Event, Trace
-from simharness.model.links import LinkPolicy
-from simharness.model.mutations import (
+from simharness.simulator.scenario.checks import Event, Trace
+from simharness.simulator.scenario.links import LinkPolicy
+from simharness.simulator.scenario.mutations import (
     Heal,
     LossBurst,
     MessageDelay,
@@ -15,7 +15,7 @@ from simharness.model.mutations import (
     Restart,
     as_table,
 )
-from simharness.model.scenario import Scenario
+from simharness.simulator.scenario.scenario import Scenario
 
 S = 1_000_000_000
 CUT = Partition(at_ns=1 * S, peers_a=("a",), peers_b=("b",))

@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from simharness.model.scenario import is_valid_id
+from simharness.simulator.scenario.scenario import is_valid_id
 
 
 @pytest.mark.parametrize("text", ["a", "R", "peer_0", "relay-1", "a.b", "0", "-", "_", "a.", "x" * 64])

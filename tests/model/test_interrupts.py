@@ -6,7 +6,7 @@ import threading
 
 import pytest
 
-from simharness.model.process import ended_by_signals
+from simharness.support.process_state import ended_by_signals
 
 
 class Interrupted:

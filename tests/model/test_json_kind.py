@@ -9,9 +9,9 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 
 import simharness as sim
-from simharness.model.kind import JsonKind
-from simharness.run import simulate
 from simharness.search.session_options import KINDS
+from simharness.simulator.hosts.kind import JsonKind
+from simharness.simulator.run import simulate
 
 JSON = st.recursive(
     st.none() | st.booleans() | st.integers(-(2**53), 2**53) | st.text(max_size=9),

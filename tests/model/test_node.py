@@ -5,9 +5,9 @@ import json
 import pytest
 
 import simharness as sim
-from simharness.model.errors import InputError
-from simharness.model.mutations import DiskCrash, GiveCommand, MessageLoss, PeerKill, PeerResurrect
-from simharness.properties.read_only import read_only
+from simharness.simulator.scenario.mutations import DiskCrash, GiveCommand, MessageLoss, PeerKill, PeerResurrect
+from simharness.stateful.read_only import read_only
+from simharness.support.errors import InputError
 from tests.documents import block
 from tests.model.nodes import MS, context_of, run_of
 

@@ -18,7 +18,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from simharness.model.plain_values import NotPlainError, decode, encode
+from simharness.support.plain_values import NotPlainError, decode, encode
 
 
 class State(enum.StrEnum):

@@ -7,7 +7,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from simharness.model.rng import HostRng, Root, Stream, siphash
+from simharness.simulator.rng.streams import HostRng, Root, Stream, siphash
 
 MASK: Final = 2**64 - 1
 PARITY_SEED: Final = 0xDEADBEEFCAFEB0
@@ -199,7 +199,7 @@ def test_halves_are_draws(counts: list[int]) -> None:
 
 def test_an_all_zero_state_is_replaced(monkeypatch: pytest.MonkeyPatch) -> None:
     """The generator never leaves the state 0, 0, 0, 0, so that state starts at 1, 0, 0, 0."""
-    monkeypatch.setattr("simharness.model.xoshiro.siphash", lambda _message: 0)
+    monkeypatch.setattr("simharness.simulator.rng.xoshiro.siphash", lambda _message: 0)
     stream = Stream(b"any")
     assert stream.state == (1, 0, 0, 0)
     assert any(stream.u64() for _ in range(8))

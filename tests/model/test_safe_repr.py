@@ -11,10 +11,10 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from simharness.model.code_reference import load_reference
-from simharness.model.disk import write_atomically
-from simharness.model.errors import InputError
-from simharness.model.safe_repr import describe_exception, shown, text_of
+from simharness.simulator.disk.interface import write_atomically
+from simharness.support.code_reference import load_reference
+from simharness.support.errors import InputError
+from simharness.support.safe_repr import describe_exception, shown, text_of
 from tests.documents import ROOT
 
 _PLAIN = st.recursive(
@@ -25,7 +25,7 @@ _PLAIN = st.recursive(
     max_leaves=4,
 )
 _HASHED = """
-from simharness.model.safe_repr import shown, describe_exception
+from simharness.support.safe_repr import shown, describe_exception
 print(shown({"a", "b", "c", ("d", frozenset({"e", "f", "g"}))}), shown([object(), lambda: 0, {1: object}]))
 try:
     raise ValueError(f"this {object()} is odd")

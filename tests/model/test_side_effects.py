@@ -6,12 +6,12 @@ import sys
 
 import pytest
 
-from simharness.model.process import side_effects_limited
+from simharness.support.process_state import side_effects_limited
 from tests.cli.support import environment
 
 _SCRIPT = """
 import os, sys, threading
-from simharness.model.process import side_effects_limited
+from simharness.support.process_state import side_effects_limited
 with side_effects_limited():
     {code}
 """

@@ -2,7 +2,7 @@
 
 from types import SimpleNamespace
 
-from simharness.model.table_changes import TableChanges, read_changes
+from simharness.processes.shared.table_changes import TableChanges, read_changes
 
 
 def test_a_write_to_one_shard_differs_from_the_same_write_to_another():

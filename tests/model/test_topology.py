@@ -5,9 +5,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from simharness.model.links import LinkOverrides, LinkRef
-from simharness.model.scenario import LinkDecl, MeshDecl, MeshShape, Scenario
-from simharness.model.topology import DirectRoute, RelayedRoute, Topology
+from simharness.simulator.scenario.links import LinkOverrides, LinkRef
+from simharness.simulator.scenario.scenario import LinkDecl, MeshDecl, MeshShape, Scenario
+from simharness.simulator.scenario.topology import DirectRoute, RelayedRoute, Topology
 from tests.network.build import link, relay, scenario
 
 SHAPES: list[MeshShape] = ["full", "ring", "star", "chain"]

@@ -7,7 +7,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from simharness.model.units import transmission_ns
+from simharness.support.units import transmission_ns
 
 
 @pytest.mark.parametrize(

@@ -3,9 +3,9 @@
 from collections.abc import Sequence
 from typing import Any
 
-from simharness.model.links import LinkOverrides, LinkPolicy, LinkRef, RelayDecl
-from simharness.model.network import Arrive, Drop, Notice, SendOutcome
-from simharness.model.scenario import LinkDecl, MeshDecl, PeerDecl, Scenario
+from simharness.simulator.network.results import Arrive, Drop, Notice, SendOutcome
+from simharness.simulator.scenario.links import LinkOverrides, LinkPolicy, LinkRef, RelayDecl
+from simharness.simulator.scenario.scenario import LinkDecl, MeshDecl, PeerDecl, Scenario
 
 MS = 1_000_000
 S = 1_000_000_000

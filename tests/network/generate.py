@@ -7,8 +7,8 @@ from collections.abc import Sequence
 from random import Random
 from typing import Any, TypeVar
 
-from simharness.model.links import LinkOverrides, LinkPolicy, LinkRef, RelayDecl
-from simharness.model.mutations import (
+from simharness.simulator.scenario.links import LinkOverrides, LinkPolicy, LinkRef, RelayDecl
+from simharness.simulator.scenario.mutations import (
     DuplicateBurst,
     Heal,
     LatencySpike,
@@ -23,7 +23,7 @@ from simharness.model.mutations import (
     RelayKill,
     RelayPeerConnDown,
 )
-from simharness.model.scenario import LinkDecl, PeerDecl, Scenario
+from simharness.simulator.scenario.scenario import LinkDecl, PeerDecl, Scenario
 
 PEERS = "abcd"
 DIRECT = ["b>c", "c>b", "a>c"]

@@ -10,11 +10,11 @@ from typing import Any
 
 from msgspec.structs import astuple, replace
 
-from simharness.model.links import Delay, LinkPolicy, LinkRef, RelayDecl
-from simharness.model.mutations import Mutation, kind_of
-from simharness.model.network import Arrive, Drop, InvalidatedDelivery, MutationEffect, Notice, SendOutcome
-from simharness.model.rng import Root, Stream
-from simharness.model.scenario import Scenario
+from simharness.simulator.network.results import Arrive, Drop, InvalidatedDelivery, MutationEffect, Notice, SendOutcome
+from simharness.simulator.rng.streams import Root, Stream
+from simharness.simulator.scenario.links import Delay, LinkPolicy, LinkRef, RelayDecl
+from simharness.simulator.scenario.mutations import Mutation, kind_of
+from simharness.simulator.scenario.scenario import Scenario
 
 GAUSS = [round(1024 * NormalDist().inv_cdf((place + 0.5) / 256)) for place in range(256)]
 

@@ -7,8 +7,8 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from msgspec.structs import astuple, replace
 
-from simharness.model.network import Arrive, Drop, Notice
-from simharness.network.link_network import LinkNetwork
+from simharness.simulator.network.link_network import LinkNetwork
+from simharness.simulator.network.results import Arrive, Drop, Notice
 from tests.network.generate import play, scenario, script, seeded
 from tests.network.oracle import SlowNetwork
 

@@ -2,9 +2,9 @@
 
 import pytest
 
-from simharness.model.mutations import Heal, OneWayCut, Partition, RelayBoot, RelayKill
-from simharness.model.network import Dial, Drop
-from simharness.network.link_network import LinkNetwork
+from simharness.simulator.network.link_network import LinkNetwork
+from simharness.simulator.network.results import Dial, Drop
+from simharness.simulator.scenario.mutations import Heal, OneWayCut, Partition, RelayBoot, RelayKill
 from tests.network.build import MS, S, arrive, link, relay, scenario
 
 DIALS = {"cold_dial_penalty_ns": 50 * MS, "dial_timeout_ns": 10 * S, "cache_invalidate_after_idle_ns": 30 * S}

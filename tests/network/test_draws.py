@@ -9,11 +9,11 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
-from simharness.model.mutations import LossBurst, RelayBoot, RelayKill, RelayPeerConnDown
-from simharness.model.network import Arrive, Drop, SendOutcome
-from simharness.model.rng import Root
-from simharness.model.scenario import LinkDecl, PeerDecl, Scenario
-from simharness.network.link_network import LinkNetwork
+from simharness.simulator.network.link_network import LinkNetwork
+from simharness.simulator.network.results import Arrive, Drop, SendOutcome
+from simharness.simulator.rng.streams import Root
+from simharness.simulator.scenario.mutations import LossBurst, RelayBoot, RelayKill, RelayPeerConnDown
+from simharness.simulator.scenario.scenario import LinkDecl, PeerDecl, Scenario
 from tests.network.build import arrive, link, refs, relay, scenario
 from tests.network.generate import DIRECT, RELAYED, play, policy, script
 from tests.network.generate import scenario as random_scenario

@@ -9,7 +9,10 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from msgspec.structs import astuple, replace
 
-from simharness.model.mutations import (
+from simharness.simulator.network.link_network import LinkNetwork
+from simharness.simulator.network.results import Arrive, Drop
+from simharness.simulator.rng.streams import Root, Stream
+from simharness.simulator.scenario.mutations import (
     DuplicateBurst,
     LatencySpike,
     LossBurst,
@@ -17,9 +20,6 @@ from simharness.model.mutations import (
     PeerKill,
     RelayKill,
 )
-from simharness.model.network import Arrive, Drop
-from simharness.model.rng import Root, Stream
-from simharness.network.link_network import LinkNetwork
 from tests.network.build import arrive, brief, link, refs, relay, scenario
 from tests.network.generate import play, script, seeded
 from tests.network.generate import scenario as random_scenario

@@ -7,7 +7,10 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from simharness.model.mutations import (
+from simharness.simulator.network.in_flight import Cuts, Inbox, InFlight
+from simharness.simulator.network.link_network import LinkNetwork
+from simharness.simulator.network.results import Drop, InvalidatedDelivery, MutationEffect
+from simharness.simulator.scenario.mutations import (
     Heal,
     LatencySpike,
     Partition,
@@ -19,9 +22,6 @@ from simharness.model.mutations import (
     RelayPeerConnDown,
     WorkerExit,
 )
-from simharness.model.network import Drop, InvalidatedDelivery, MutationEffect
-from simharness.network.in_flight import Cuts, Inbox, InFlight
-from simharness.network.link_network import LinkNetwork
 from tests.network.build import arrive, brief, drop, link, refs, relay, scenario
 
 A_FROM_B = Partition(at_ns=0, peers_a=("a",), peers_b=("b",))

@@ -7,8 +7,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from simharness.network.jitter import TABLE, sample_ns
-from simharness.network.link_network import LinkNetwork
+from simharness.simulator.network.jitter import TABLE, sample_ns
+from simharness.simulator.network.link_network import LinkNetwork
 from tests.network.build import MS, S, arrive, scenario
 
 

@@ -7,11 +7,11 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from msgspec.structs import astuple
 
-from simharness.model.links import Delay, Occupancy
-from simharness.model.mutations import Heal, LossBurst, Partition
-from simharness.model.network import Arrive, Drop
-from simharness.network.link import Link
-from simharness.network.link_network import LinkNetwork
+from simharness.simulator.network.link import Link
+from simharness.simulator.network.link_network import LinkNetwork
+from simharness.simulator.network.results import Arrive, Drop
+from simharness.simulator.scenario.links import Delay, Occupancy
+from simharness.simulator.scenario.mutations import Heal, LossBurst, Partition
 from tests.network.build import MS, S, arrive, brief, drop, link, refs, scenario
 from tests.network.generate import DIRECT, play, script
 from tests.network.generate import scenario as random_scenario

@@ -4,7 +4,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from simharness.network.queues import Occupancy, Tail
+from simharness.simulator.network.queues import Occupancy, Tail
 
 STEPS = st.lists(st.tuples(st.integers(0, 3), st.integers(0, 20), st.integers(0, 9), st.integers(1, 9)), max_size=25)
 

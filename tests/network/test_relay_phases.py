@@ -8,16 +8,16 @@ import msgspec
 import pytest
 import tomli_w
 
-from simharness.bundle.reader import Bundle
-from simharness.checks.bounds import RelayQueueDepthBounded
-from simharness.model.canonical_json import compact
-from simharness.model.records import EventRecord
-from simharness.model.units import transmission_ns
-from simharness.network.link_network import LinkNetwork
-from simharness.registry import Kinds
-from simharness.run import run_to_bundle, simulate
-from simharness.scenario.emit import emit
-from simharness.scenario.loader import load, loads
+from simharness.simulator.bundle.reader import Bundle
+from simharness.simulator.checks.bounds import RelayQueueDepthBounded
+from simharness.simulator.engine.records import EventRecord
+from simharness.simulator.network.link_network import LinkNetwork
+from simharness.simulator.plugins.registry import Kinds
+from simharness.simulator.run import run_to_bundle, simulate
+from simharness.simulator.scenario_files.emit import emit
+from simharness.simulator.scenario_files.loader import load, loads
+from simharness.support.canonical_json import compact
+from simharness.support.units import transmission_ns
 from tests.lint.check import ROOT
 from tests.network.build import MS, S, arrive, link, relay, scenario
 

@@ -12,21 +12,21 @@ from typing import Any, Final
 import msgspec
 import pytest
 
-from simharness.engine.engine import Engine
-from simharness.model.kind import PeerFacts
-from simharness.model.mutations import (
+from simharness.simulator.engine.engine import Engine
+from simharness.simulator.engine.records import EventRecord, MutationRecord
+from simharness.simulator.hosts.kind import PeerFacts
+from simharness.simulator.network.link_network import LinkNetwork
+from simharness.simulator.network.results import Arrive, MutationEffect, SendOutcome
+from simharness.simulator.run import MemorySink
+from simharness.simulator.scenario.mutations import (
     Mutation,
     RelayBoot,
     RelayCapacityChange,
     RelayKill,
     RelayPeerConnDown,
 )
-from simharness.model.network import Arrive, MutationEffect, SendOutcome
-from simharness.model.records import EventRecord, MutationRecord
-from simharness.model.scenario import PeerDecl, Scenario
-from simharness.network.link_network import LinkNetwork
-from simharness.run import MemorySink
-from simharness.scenario.kind_config import resolve_config
+from simharness.simulator.scenario.scenario import PeerDecl, Scenario
+from simharness.simulator.scenario_files.kind_config import resolve_config
 from simharness.systems.echo.kind import EchoKind
 from tests.engine.scripted import disks_of
 from tests.network import generate

@@ -6,16 +6,16 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from simharness.model.links import Delay
-from simharness.model.mutations import (
+from simharness.simulator.network.link_network import LinkNetwork
+from simharness.simulator.network.results import Arrive, Drop, Notice
+from simharness.simulator.scenario.links import Delay
+from simharness.simulator.scenario.mutations import (
     RelayBoot,
     RelayCapacityChange,
     RelayKill,
     RelayPeerConnDown,
 )
-from simharness.model.network import Arrive, Drop, Notice
-from simharness.model.scenario import Scenario
-from simharness.network.link_network import LinkNetwork
+from simharness.simulator.scenario.scenario import Scenario
 from tests.network.build import MS, S, arrive, brief, drop, link, relay, scenario
 
 KILL, BOOT = RelayKill(at_ns=0, relay="R"), RelayBoot(at_ns=0, relay="R")

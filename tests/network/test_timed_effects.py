@@ -7,12 +7,12 @@ from hypothesis import given
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
-from simharness.model.links import LinkPolicy
-from simharness.model.mutations import BandwidthDrop, Heal, LatencySpike, LossBurst, Partition, RelayBuffer
-from simharness.model.network import Arrive, Drop, SendOutcome
-from simharness.model.rng import Root
-from simharness.network.link import Link
-from simharness.network.link_network import LinkNetwork
+from simharness.simulator.network.link import Link
+from simharness.simulator.network.link_network import LinkNetwork
+from simharness.simulator.network.results import Arrive, Drop, SendOutcome
+from simharness.simulator.rng.streams import Root
+from simharness.simulator.scenario.links import LinkPolicy
+from simharness.simulator.scenario.mutations import BandwidthDrop, Heal, LatencySpike, LossBurst, Partition, RelayBuffer
 from tests.network.build import MS, S, arrive, link, refs, relay, scenario
 
 WINDOWS = st.lists(st.tuples(st.integers(0, 8), st.integers(0, 12), st.integers(0, 4)), max_size=8)

@@ -16,7 +16,7 @@ from concurrent.futures import Future, ThreadPoolExecutor
 from functools import partial
 from importlib import import_module
 
-from simharness.processes.python.outage_errors import is_outage_error
+from simharness.processes.guest.outage_errors import is_outage_error
 from tests.outages.servers import start_server
 
 HOST = "127.0.0.1"

@@ -12,7 +12,7 @@ from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 
-from simharness.processes.traced.installed import find_installed
+from simharness.processes.tracer.shared.installed import find_installed
 
 _REDIS = 'exec "$0" --bind 127.0.0.1 --port $PORT'
 SERVERS = {

@@ -9,10 +9,10 @@ from pathlib import Path
 import pytest
 
 from simharness.extension import UnavailableError
-from simharness.processes.python.outage_errors import is_outage_error, qualified_names
-from simharness.processes.python.outage_table import OUTAGE_TABLE, SOURCE_ATTRIBUTES
-from simharness.processes.traced.installed import find_installed
-from simharness.services.presets import PRESETS
+from simharness.processes.guest.outage_errors import is_outage_error, qualified_names
+from simharness.processes.guest.outage_table import OUTAGE_TABLE, SOURCE_ATTRIBUTES
+from simharness.processes.tracer.shared.installed import find_installed
+from simharness.services.system.presets import PRESETS
 from tests.documents import ROOT
 from tests.outages.servers import SERVERS
 

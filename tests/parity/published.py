@@ -9,7 +9,7 @@ import re
 from collections.abc import Iterable
 from typing import Any, Final
 
-from simharness.model.records import EventRecord, Record
+from simharness.simulator.engine.records import EventRecord, Record
 
 EXTRA: Final = ("enqueued_bytes",)
 """Fields of ours that the published form does not have."""

@@ -10,11 +10,11 @@ import orjson
 import pytest
 from msgspec.structs import asdict
 
-from simharness.bundle.reader import Bundle
-from simharness.model.links import Delay
-from simharness.registry import Kinds
-from simharness.run import MemorySink, engine_for, run_to_bundle
-from simharness.scenario.loader import load
+from simharness.simulator.bundle.reader import Bundle
+from simharness.simulator.plugins.registry import Kinds
+from simharness.simulator.run import MemorySink, engine_for, run_to_bundle
+from simharness.simulator.scenario.links import Delay
+from simharness.simulator.scenario_files.loader import load
 from tests.lint.check import ROOT
 from tests.parity.published import published_lines
 from tests.systems.swim.cases.base import Run, run_scenario

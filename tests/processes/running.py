@@ -4,15 +4,15 @@ import hashlib
 from contextlib import closing
 from typing import Any, NamedTuple
 
-from simharness.model.kind import PeerFacts
-from simharness.model.links import LinkPolicy
-from simharness.model.mutations import Mutation
-from simharness.model.records import EventRecord
-from simharness.model.scenario import MeshDecl, PeerDecl, Scenario
-from simharness.processes.patched.kind import KIND
-from simharness.registry import Kinds
-from simharness.run import MemorySink, engine_for
-from simharness.scenario.kind_config import resolve_config
+from simharness.processes.program.kind import KIND
+from simharness.simulator.engine.records import EventRecord
+from simharness.simulator.hosts.kind import PeerFacts
+from simharness.simulator.plugins.registry import Kinds
+from simharness.simulator.run import MemorySink, engine_for
+from simharness.simulator.scenario.links import LinkPolicy
+from simharness.simulator.scenario.mutations import Mutation
+from simharness.simulator.scenario.scenario import MeshDecl, PeerDecl, Scenario
+from simharness.simulator.scenario_files.kind_config import resolve_config
 
 MS = 1_000_000
 S = 1_000_000_000

@@ -2,10 +2,10 @@
 
 import pytest
 
-from simharness.model.errors import EngineAbort
-from simharness.model.progress import listening
 from simharness.processes.host import workload
 from simharness.processes.host.workload import Workload
+from simharness.support.errors import EngineAbort
+from simharness.support.run_context.progress import listening
 from tests.processes.runtimes import Run
 
 

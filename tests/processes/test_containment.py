@@ -13,9 +13,9 @@ from pathlib import Path
 
 import pytest
 
-from simharness.model.errors import EngineAbort
-from simharness.processes.host import confinement
-from simharness.processes.patched.template_process import TemplateKey, warm_template
+from simharness.processes.containment import confinement
+from simharness.processes.program.template_process import TemplateKey, warm_template
+from simharness.support.errors import EngineAbort
 from tests.documents import ROOT
 from tests.processes.apps.escaping import IN_C, IN_PYTHON
 from tests.processes.running import run
@@ -122,7 +122,7 @@ def test_an_opened_file_opens_nothing_beside_it(tmp_path: Path) -> None:
 
 ON_AN_OLD_KERNEL = """
 import errno, json, sys
-from simharness.processes.host import confinement as s
+from simharness.processes.containment import confinement as s
 from tests.processes.test_containment import attempt
 missing = [(s.JUMP_IF_EQUAL, 0, 1, int(sys.argv[1])), (s.RETURN, 0, 0, s.FAIL | errno.ENOSYS)]
 missing += [(s.JUMP_IF_EQUAL, 0, 3, s.NUMBERS["seccomp"]), (s.LOAD, 0, 0, s.ARGUMENTS_AT + 8),

@@ -12,8 +12,8 @@ from typing import Final
 
 import pytest
 
-from simharness.model.errors import UnavailableError
-from simharness.processes.host.new_scenario import scenario_text
+from simharness.cli.new_scenario import scenario_text
+from simharness.support.errors import UnavailableError
 from tests.documents import ROOT
 from tests.processes.traced.support import what_is_missing
 

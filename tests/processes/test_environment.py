@@ -9,10 +9,10 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from simharness.model.errors import EngineAbort
-from simharness.model.mutations import PeerKill, PeerResurrect
-from simharness.processes.host.module_search import imports_of
-from simharness.processes.patched.template_process import TemplateKey, warm_template
+from simharness.processes.program.template_process import TemplateKey, warm_template
+from simharness.processes.shared.module_search import imports_of
+from simharness.simulator.scenario.mutations import PeerKill, PeerResurrect
+from simharness.support.errors import EngineAbort
 from tests.documents import ROOT
 from tests.processes.running import S, run, run_scenario, scenario_of
 

@@ -24,7 +24,7 @@ from simharness import (
     links,
     meshes,
 )
-from simharness.model.mutations import Heal, Partition, PeerKill, PeerResurrect
+from simharness.simulator.scenario.mutations import Heal, Partition, PeerKill, PeerResurrect
 from tests.processes.running import S, run
 
 

@@ -3,8 +3,8 @@
 import pytest
 
 import simharness as sim
-from simharness.model.mutations import DiskCrash, DiskFull, DiskSyncFailure, DnsFailure, Restart
 from simharness.search.session_options import Profile
+from simharness.simulator.scenario.mutations import DiskCrash, DiskFull, DiskSyncFailure, DnsFailure, Restart
 from tests.processes.running import MS, S, run
 from tests.properties.running import explore
 

@@ -4,7 +4,7 @@ import sys
 
 import pytest
 
-from simharness.model.errors import EngineAbort
+from simharness.support.errors import EngineAbort
 from tests.processes.running import run
 
 OPEN_FILE = pytest.param("open file", marks=pytest.mark.skipif(sys.platform != "linux", reason="only Linux has it"))

@@ -2,7 +2,7 @@
 
 import pytest
 
-from simharness.model.errors import UnavailableError
+from simharness.support.errors import UnavailableError
 from tests.processes.apps import forwarding
 from tests.processes.traced.support import python, run, scenario_of, what_is_missing
 

@@ -2,7 +2,7 @@
 
 import pytest
 
-from simharness.processes.patched import template_process
+from simharness.processes.program import template_process
 from tests.processes.running import Ran, run
 
 

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from simharness.model.mutations import Mutation, PeerKill, PeerResurrect
+from simharness.simulator.scenario.mutations import Mutation, PeerKill, PeerResurrect
 from tests.documents import ROOT
 from tests.processes.running import MS, run
 

@@ -6,8 +6,8 @@ from types import SimpleNamespace
 
 import pytest
 
-from simharness.model.mutations import PeerPause, Stall
-from simharness.processes.patched.sqlite import _first_vfs
+from simharness.processes.program.guest.sqlite import _first_vfs
+from simharness.simulator.scenario.mutations import PeerPause, Stall
 from tests.processes.running import MS, S
 from tests.processes.runtimes import Run
 

@@ -5,8 +5,8 @@ from pathlib import Path
 
 import pytest
 
-from simharness.processes.host import module_search
-from simharness.processes.host.module_search import imports_of
+from simharness.processes.shared import module_search
+from simharness.processes.shared.module_search import imports_of
 
 
 def test_used_attributes_of_installed_modules_are_found(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -13,16 +13,16 @@ from urllib.error import HTTPError, URLError
 
 import pytest
 
-from simharness.model.mutations import ClockOffset, DiskFull, GiveCommand, PeerPause
-from simharness.model.program_events import Symptom
-from simharness.processes.host.outages import Outages
-from simharness.processes.python.outage_errors import (
+from simharness.processes.guest.outage_errors import (
     declare_outage_errors,
     is_exit_after_bug,
     is_outage_error,
     symptom_of,
     unknown_class,
 )
+from simharness.services.orchestrator.outages import Outages
+from simharness.simulator.process_formats.program_events import Symptom
+from simharness.simulator.scenario.mutations import ClockOffset, DiskFull, GiveCommand, PeerPause
 from tests.services.apps import cases
 from tests.services.test_runs import scenario_of
 

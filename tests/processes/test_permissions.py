@@ -4,8 +4,8 @@ import os
 
 import pytest
 
-from simharness.model.errors import UnavailableError
-from simharness.processes.host.permissions import Need, project_directories, refusal_of
+from simharness.processes.containment.permissions import Need, project_directories, refusal_of
+from simharness.support.errors import UnavailableError
 from tests.processes.apps import unprivileged
 from tests.processes.running import Ran
 from tests.processes.traced.support import python, run, what_is_missing

@@ -12,12 +12,12 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from simharness.model.call_trace import Message, Reading
-from simharness.model.host import Wire
-from simharness.processes.net.packets import PacketCodec
+from simharness.processes.host.packets import PacketCodec
 from simharness.processes.net.segments import ACK, FIN, PSH, RST, SYN, Datagram, Segment, encode
-from simharness.processes.patched.kind import KIND
+from simharness.processes.program.kind import KIND
 from simharness.processes.protocols.payloads import DECODERS, describe_payload
+from simharness.simulator.engine.call_trace import Message, Reading
+from simharness.simulator.hosts.host import Wire
 
 VOTE = {"type": "vote", "term": 3, "log": [(b"x" * 99, number) for number in range(9)], "last": None}
 VOTE_TEXT = "type=vote term=3 log=[(<99 bytes>, 0), ... 7 more ..., (<99 bytes>, 8)] last=None"

@@ -2,10 +2,10 @@
 
 import pytest
 
-from simharness.model.errors import EngineAbort, InputError
-from simharness.model.kind import PeerFacts
-from simharness.processes.patched.kind import KIND
-from simharness.scenario.kind_config import resolve_config
+from simharness.processes.program.kind import KIND
+from simharness.simulator.hosts.kind import PeerFacts
+from simharness.simulator.scenario_files.kind_config import resolve_config
+from simharness.support.errors import EngineAbort, InputError
 from tests.processes.running import run
 
 

@@ -2,8 +2,8 @@
 
 import pytest
 
-from simharness.model.errors import UnavailableError
-from simharness.model.mutations import PeerKill
+from simharness.simulator.scenario.mutations import PeerKill
+from simharness.support.errors import UnavailableError
 from tests.processes.apps import connecting
 from tests.processes.running import S
 from tests.processes.traced.support import python, run, what_is_missing

@@ -2,7 +2,7 @@
 
 import pytest
 
-from simharness.model.errors import EngineAbort
+from simharness.support.errors import EngineAbort
 from tests.processes import running
 from tests.processes.runtimes import Run
 

@@ -6,14 +6,14 @@ import pytest
 from msgspec.structs import replace
 
 import simharness as sim
-from simharness.model.mutations import Restart, Stall
-from simharness.processes.python.frames import SourceLine
-from simharness.processes.python.stall_points import label_of
-from simharness.properties.fault_plans.policy import Policy
-from simharness.properties.seeded_examples import SeededExamples
-from simharness.registry import Kinds
-from simharness.scenario.emit import emit
-from simharness.scenario.loader import loads
+from simharness.processes.guest.stall_points import label_of
+from simharness.processes.shared.frames import SourceLine
+from simharness.simulator.plugins.registry import Kinds
+from simharness.simulator.scenario.mutations import Restart, Stall
+from simharness.simulator.scenario_files.emit import emit
+from simharness.simulator.scenario_files.loader import loads
+from simharness.stateful.fault_plans.policy import Policy
+from simharness.stateful.seeded_examples import SeededExamples
 from tests.processes.running import MS, S, run, run_scenario, scenario_of
 from tests.properties.running import explore
 

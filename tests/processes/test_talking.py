@@ -1,6 +1,6 @@
 """Programs talk over the simulated network, with the standard library as it is."""
 
-from simharness.model.mutations import Heal, Partition, PeerKill, PeerResurrect, ProcessExit
+from simharness.simulator.scenario.mutations import Heal, Partition, PeerKill, PeerResurrect, ProcessExit
 from tests.processes.running import S, run
 
 

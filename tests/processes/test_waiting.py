@@ -2,7 +2,7 @@
 
 import pytest
 
-from simharness.model.mutations import (
+from simharness.simulator.scenario.mutations import (
     ClockOffset,
     PeerKill,
     PeerPause,

@@ -3,9 +3,11 @@
 import pytest
 from msgspec.structs import replace
 
-from simharness.fault_kinds.effects import Effects
-from simharness.fault_kinds.kinds import FAULTS
-from simharness.model.mutations import (
+from simharness.search.faults.effects import Effects
+from simharness.search.faults.kinds import FAULTS
+from simharness.simulator.engine.records import EventRecord
+from simharness.simulator.run import simulate
+from simharness.simulator.scenario.mutations import (
     ConnectionDrop,
     ConnectionReset,
     DnsDelay,
@@ -15,8 +17,6 @@ from simharness.model.mutations import (
     SocketFault,
     kind_of,
 )
-from simharness.model.records import EventRecord
-from simharness.run import simulate
 from tests.processes.running import LINK, MS, S, run, scenario_of
 
 KILL = PeerKill(at_ns=S, peer="a")

@@ -7,13 +7,13 @@ from importlib.metadata import entry_points
 from pathlib import Path
 
 import simharness as sim
-from simharness.properties.machine_search import searchable_machine
 from simharness.search import session_options
 from simharness.search.failures import PropertyFailedError
 from simharness.search.result import SearchResult
 from simharness.search.result_record import ResultRecord, record_of
 from simharness.search.session_options import DEV, Options
 from simharness.search.settings import SearchSettings, choose_settings
+from simharness.stateful.machine_search import searchable_machine
 
 REPO = Path(__file__).parents[2]
 ANY_SHRINK_TIME = "--sim-shrink-seconds=86400"
@@ -71,7 +71,7 @@ def project(path: Path, **files: str) -> Path:
 
 
 STREAM_PROPERTY = """
-from simharness.checks.counts import EventCount
+from simharness.simulator.checks.counts import EventCount
 from simharness import LOSS_BURST, SimulationMachine, ints, meshes, faults
 from tests.properties.toy import StreamKind
 

@@ -2,12 +2,12 @@
 
 from collections.abc import Iterable, Sequence
 
-from simharness.checks.evaluation import StreamingEvaluator
-from simharness.model.assertions import Verdict
-from simharness.model.execution import Termination
-from simharness.model.records import Record
-from simharness.model.scenario import Scenario
-from simharness.run import Ordered
+from simharness.simulator.checks.evaluation import StreamingEvaluator
+from simharness.simulator.engine.execution import Termination
+from simharness.simulator.engine.records import Record
+from simharness.simulator.run import Ordered
+from simharness.simulator.scenario.assertions import Verdict
+from simharness.simulator.scenario.scenario import Scenario
 
 
 def stream(scenario: Scenario, records: Iterable[Record], termination: Termination) -> tuple[Verdict, ...]:

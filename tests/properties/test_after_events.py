@@ -4,12 +4,12 @@ import pytest
 
 import simharness as sim
 from simharness import LOSS_BURST, MESSAGE_DELAY, SimulationMachine, after_events, faults, ints, meshes
-from simharness.checks.counts import EventCount
-from simharness.properties.seeded_examples import SeededExamples
-from simharness.registry import KINDS
-from simharness.run import simulate
-from simharness.scenario.loader import loads
 from simharness.search.session_options import FIX
+from simharness.simulator.checks.counts import EventCount
+from simharness.simulator.plugins.registry import KINDS
+from simharness.simulator.run import simulate
+from simharness.simulator.scenario_files.loader import loads
+from simharness.stateful.seeded_examples import SeededExamples
 from tests.properties.running import explore
 from tests.properties.toy import StreamKind
 

@@ -5,13 +5,21 @@ import pytest
 from hypothesis import find
 
 from simharness import SimulationMachine, faults, ints, links, meshes, relays
-from simharness.checks.bounds import MessageSizeBounded
-from simharness.fault_kinds.effects import Effects
-from simharness.fault_kinds.kinds import FAULTS
-from simharness.fault_kinds.state import FaultState
-from simharness.model.errors import InputError
-from simharness.model.links import LinkRef
-from simharness.model.mutations import (
+from simharness.pytest_plugin.summary import (
+    table,
+)
+from simharness.search.coverage.counters import check_counter, count, fixed_counters, needs_observer
+from simharness.search.coverage.vacuity import missed_counters, missed_goals
+from simharness.search.example.simulation import Simulation
+from simharness.search.faults.effects import Effects
+from simharness.search.faults.kinds import FAULTS
+from simharness.search.faults.state import FaultState
+from simharness.search.result import SearchResult
+from simharness.simulator.checks.bounds import MessageSizeBounded
+from simharness.simulator.plugins.registry import KINDS
+from simharness.simulator.run import kinds_of
+from simharness.simulator.scenario.links import LinkRef
+from simharness.simulator.scenario.mutations import (
     ClockDrift,
     ClockOffset,
     DiskCrash,
@@ -40,16 +48,8 @@ from simharness.model.mutations import (
     WorkerExit,
     kind_of,
 )
-from simharness.model.units import NS_PER_MS, NS_PER_S
-from simharness.pytest_plugin.summary import (
-    table,
-)
-from simharness.registry import KINDS
-from simharness.run import kinds_of
-from simharness.search.coverage import check_counter, count, fixed_counters, needs_observer
-from simharness.search.result import SearchResult
-from simharness.search.simulation import Simulation
-from simharness.search.vacuity import missed_counters, missed_goals
+from simharness.support.errors import InputError
+from simharness.support.units import NS_PER_MS, NS_PER_S
 from tests.properties.running import explore
 from tests.properties.running import record as result_record
 from tests.properties.toy import QuietKind, StoringKind, StreamKind

@@ -6,7 +6,7 @@ import pytest
 from hypothesis import find
 
 import simharness as sim
-from simharness.registry import KINDS
+from simharness.simulator.plugins.registry import KINDS
 from tests.documents import ROOT
 
 FIRST, SECOND = (sim.JsonKind("twin", sim.Node) for _ in range(2))

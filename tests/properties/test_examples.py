@@ -6,13 +6,13 @@ import pytest
 from hypothesis import find
 
 from simharness import HEAL, PARTITION, PEER_KILL, PEER_RESURRECT, SimulationMachine, faults, meshes
-from simharness.checks.counts import EventCount
-from simharness.model.mutations import Heal, Partition, PeerKill, PeerResurrect
-from simharness.model.units import NS_PER_MS
-from simharness.scenario.emit import emit
 from simharness.search import session_options
 from simharness.search.judge import Judge
 from simharness.search.session_options import Options
+from simharness.simulator.checks.counts import EventCount
+from simharness.simulator.scenario.mutations import Heal, Partition, PeerKill, PeerResurrect
+from simharness.simulator.scenario_files.emit import emit
+from simharness.support.units import NS_PER_MS
 from tests.properties.running import explore
 from tests.properties.toy import StreamKind
 

@@ -5,13 +5,13 @@ from hypothesis import find
 from hypothesis import strategies as st
 
 import simharness as sim
-from simharness.fault_kinds.effects import Effects
-from simharness.model.mutations import Heal, Partition, Restart
-from simharness.properties.fault_plans.rounds import Round, RoundsPlan, Schedule, has_rounds
-from simharness.properties.seeded_examples import SeededExamples
-from simharness.registry import KINDS
-from simharness.search.fault_plan import ScriptedPlan
-from simharness.search.simulation import Simulation
+from simharness.search.example.fault_plan import ScriptedPlan
+from simharness.search.example.simulation import Simulation
+from simharness.search.faults.effects import Effects
+from simharness.simulator.plugins.registry import KINDS
+from simharness.simulator.scenario.mutations import Heal, Partition, Restart
+from simharness.stateful.fault_plans.rounds import Round, RoundsPlan, Schedule, has_rounds
+from simharness.stateful.seeded_examples import SeededExamples
 from tests.properties.test_few_peers import Sender
 
 MS = sim.NS_PER_MS

@@ -10,11 +10,13 @@ from hypothesis import strategies as st
 from hypothesis.stateful import RULE_MARKER
 
 from simharness import SimulationMachine, faults, meshes, relayed
-from simharness.fault_kinds.allowed import ENDS, Faults
-from simharness.fault_kinds.kinds import FAULTS
-from simharness.fault_kinds.state import FaultState
-from simharness.model.errors import InputError
-from simharness.model.mutations import (
+from simharness.search.faults.allowed import ENDS, Faults
+from simharness.search.faults.kinds import FAULTS
+from simharness.search.faults.state import FaultState
+from simharness.simulator.engine.records import MutationRecord
+from simharness.simulator.plugins.registry import KINDS
+from simharness.simulator.run import kinds_of, simulate
+from simharness.simulator.scenario.mutations import (
     MUTATION_TYPES,
     ClockDrift,
     Heal,
@@ -29,12 +31,10 @@ from simharness.model.mutations import (
     Restart,
     kind_of,
 )
-from simharness.model.records import MutationRecord
-from simharness.properties.seeded_examples import SeededExamples
-from simharness.registry import KINDS
-from simharness.run import kinds_of, simulate
-from simharness.scenario.emit import emit
-from simharness.scenario.loader import loads
+from simharness.simulator.scenario_files.emit import emit
+from simharness.simulator.scenario_files.loader import loads
+from simharness.stateful.seeded_examples import SeededExamples
+from simharness.support.errors import InputError
 from tests.documents import ROOT
 from tests.properties.running import whole_scenarios
 from tests.properties.toy import StoringKind, StreamKind

@@ -3,8 +3,8 @@
 import pytest
 
 import simharness as sim
-from simharness.search.goals import GoalKind
-from simharness.search.vacuity import missed_goals
+from simharness.search.coverage.goals import GoalKind
+from simharness.search.coverage.vacuity import missed_goals
 from tests.properties.running import explore
 
 

@@ -13,13 +13,13 @@ from hypothesis.reporting import with_reporter
 from hypothesis.stateful import RuleBasedStateMachine, invariant, rule, run_state_machine_as_test
 
 import simharness as sim
-from simharness.draws._hypothesis import loaded_profile
-from simharness.model.errors import InputError
 from simharness.search import loop as search
 from simharness.search import session_options
+from simharness.search.draws._hypothesis import loaded_profile
 from simharness.search.failures import PropertyFailedError
 from simharness.search.session_options import CI, Options, Profile
 from simharness.search.settings import OwnSettings, choose_settings
+from simharness.support.errors import InputError
 from tests.properties.running import explore, settings_of
 from tests.properties.test_rules import COUNTER, commands
 

@@ -5,11 +5,11 @@ from itertools import pairwise
 import pytest
 
 import simharness as sim
-from simharness.registry import Kinds
-from simharness.scenario.loader import loads
+from simharness.report.html.run_page import history_of
+from simharness.report.story.run_view import record_run
 from simharness.search.judge_run import judge_example, run_example
-from simharness.view.run_page import history_of
-from simharness.view.run_view import record_run
+from simharness.simulator.plugins.registry import Kinds
+from simharness.simulator.scenario_files.loader import loads
 from tests.documents import block
 from tests.properties.running import explore
 

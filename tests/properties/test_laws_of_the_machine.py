@@ -14,10 +14,10 @@ import pytest
 from hypothesis import strategies as st
 
 from simharness import LOSS_BURST, SimulationMachine, chains, faults, ints, links, meshes, relayed, rings, stars
-from simharness.checks.counts import EventCount
-from simharness.fault_kinds.kinds import FAULTS
-from simharness.properties.strategies import relays
+from simharness.search.faults.kinds import FAULTS
 from simharness.search.session_options import FIX
+from simharness.simulator.checks.counts import EventCount
+from simharness.stateful.strategies import relays
 from tests.properties.running import REPO, STREAM_PROPERTY, explore, project, run_pytest
 from tests.properties.toy import StoringKind, StreamHost, StreamKind
 

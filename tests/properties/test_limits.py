@@ -5,11 +5,11 @@ from pathlib import Path
 
 import pytest
 
-from simharness.model.errors import EngineAbort
-from simharness.model.execution import DEFAULT_LIMITS, UNLIMITED, Limits
-from simharness.registry import Kinds
-from simharness.run import MemorySink, engine_for, run_to_bundle
-from simharness.scenario.loader import load
+from simharness.simulator.engine.execution import DEFAULT_LIMITS, UNLIMITED, Limits
+from simharness.simulator.plugins.registry import Kinds
+from simharness.simulator.run import MemorySink, engine_for, run_to_bundle
+from simharness.simulator.scenario_files.loader import load
+from simharness.support.errors import EngineAbort
 from tests.documents import ROOT
 
 SCENARIO = ROOT / "scenarios" / "reproduction" / "gossip_flap_fixed.toml"

@@ -17,17 +17,17 @@ from simharness import (
     links,
     meshes,
 )
-from simharness.checks.counts import EventCount
-from simharness.model.host import Halt, RecordEvent, ScheduleTimer, Send
-from simharness.model.mutations import LossBurst, Triggered
-from simharness.model.scenario import faults_of
-from simharness.model.units import NS_PER_MS
-from simharness.overrides import Overrides
-from simharness.registry import KINDS
-from simharness.run import simulate
-from simharness.scenario.loader import loads
 from simharness.search.failures import describe, folder_name, replay_lines
 from simharness.search.session_options import CI, FIX, NIGHTLY, Options, Session
+from simharness.simulator.checks.counts import EventCount
+from simharness.simulator.hosts.host import Halt, RecordEvent, ScheduleTimer, Send
+from simharness.simulator.plugins.overrides import Overrides
+from simharness.simulator.plugins.registry import KINDS
+from simharness.simulator.run import simulate
+from simharness.simulator.scenario.mutations import LossBurst, Triggered
+from simharness.simulator.scenario.scenario import faults_of
+from simharness.simulator.scenario_files.loader import loads
+from simharness.support.units import NS_PER_MS
 from simharness.systems.swim.assertions import ConvergenceAfter, NoFlapWhileProbesOk, SelfIncarnationBounded
 from simharness.systems.swim.strategies import swim_meshes
 from tests.properties.running import explore, settings_of
@@ -224,7 +224,7 @@ class Aborts(SimulationMachine):
 
 def test_an_abort_is_a_failure_with_a_file():
     """A host that raises ends the run with a structured error; the emitted scenario reaches it again."""
-    from simharness.model.errors import EngineAbort
+    from simharness.support.errors import EngineAbort
 
     _, error = explore(Aborts)
     assert error.failure.kind == "engine_abort"
@@ -316,8 +316,8 @@ def test_two_machines_at_once_do_not_meet():
 
     from hypothesis import find
 
-    from simharness.model.mutations import PeerKill
     from simharness.search import session_options
+    from simharness.simulator.scenario.mutations import PeerKill
 
     bases = [find(meshes(kind=QuitsKind(), peers=count), lambda _: True) for count in (3, 4)]
 

@@ -9,8 +9,8 @@ from hypothesis import find, given, settings
 from hypothesis import seed as with_seed
 from hypothesis import strategies as st
 
-from simharness.draws.numbers import POOL, ints, logarithmic, pick, pool, seeds
-from simharness.fault_kinds.allowed import Faults
+from simharness.search.draws.numbers import POOL, ints, logarithmic, pick, pool, seeds
+from simharness.search.faults.allowed import Faults
 from simharness.systems.swim.strategies import swim_meshes
 
 _RANGES = st.tuples(st.integers(0, 10**12), st.integers(0, 10**12), st.integers(1, 1_000)).map(

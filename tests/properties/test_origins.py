@@ -9,19 +9,19 @@ from hypothesis.stateful import initialize
 from msgspec.structs import replace
 
 import simharness as sim
-from simharness.checks.templates import Facts, Template
 from simharness.cli.main import main
-from simharness.model.assertions import Assertion
-from simharness.model.links import LinkRef
-from simharness.model.mutations import LossBurst, PeerPause, mutation_of
-from simharness.model.scenario import Scenario, ShrinkLimits, faults_of
-from simharness.model.units import NS_PER_MS, NS_PER_S
-from simharness.properties.machine import property_named
-from simharness.registry import KINDS
-from simharness.scenario.loader import loads
 from simharness.search.session_options import FIX
-from simharness.shrink.shrinker import Shrinker
-from simharness.shrink.signature import first_failure
+from simharness.search.shrink.shrinker import Shrinker
+from simharness.search.shrink.signature import first_failure
+from simharness.simulator.checks.templates import Facts, Template
+from simharness.simulator.plugins.registry import KINDS
+from simharness.simulator.scenario.assertions import Assertion
+from simharness.simulator.scenario.links import LinkRef
+from simharness.simulator.scenario.mutations import LossBurst, PeerPause, mutation_of
+from simharness.simulator.scenario.scenario import Scenario, ShrinkLimits, faults_of
+from simharness.simulator.scenario_files.loader import loads
+from simharness.stateful.machine import property_named
+from simharness.support.units import NS_PER_MS, NS_PER_S
 from simharness.systems.swim.outbox import Outbox
 from tests.properties.running import explore
 from tests.properties.toy import StreamKind

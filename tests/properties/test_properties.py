@@ -7,15 +7,16 @@ import pytest
 from hypothesis import find
 from msgspec.structs import replace
 
-from simharness import SimulationMachine, chains, meshes, registry, relayed, rings, stars
-from simharness.model.checks import MARK, Event, Trace
-from simharness.model.errors import InputError
-from simharness.model.records import ENGINE_EVENTS, EventRecord
-from simharness.properties.machine import property_named
-from simharness.properties.seeded_examples import SeededExamples
-from simharness.registry import KINDS
-from simharness.run import in_bundle_order, simulate
-from simharness.scenario.loader import load
+from simharness import SimulationMachine, chains, meshes, relayed, rings, stars
+from simharness.simulator.engine.records import ENGINE_EVENTS, EventRecord
+from simharness.simulator.plugins import registry
+from simharness.simulator.plugins.registry import KINDS
+from simharness.simulator.run import in_bundle_order, simulate
+from simharness.simulator.scenario.checks import MARK, Event, Trace
+from simharness.simulator.scenario_files.loader import load
+from simharness.stateful.machine import property_named
+from simharness.stateful.seeded_examples import SeededExamples
+from simharness.support.errors import InputError
 from simharness.systems.swim import checks
 from simharness.systems.swim.strategies import swim_cluster
 from tests.properties.running import REPO, explore, run_pytest

@@ -19,9 +19,9 @@ import pytest
 from hypothesis.stateful import invariant
 
 import simharness as sim
-from simharness.model.errors import InputError
-from simharness.processes.patched.host import ProgramHost
-from simharness.properties.read_only import Hosts, read_only
+from simharness.processes.program.host import ProgramHost
+from simharness.stateful.read_only import Hosts, read_only
+from simharness.support.errors import InputError
 from tests.properties.running import explore
 
 

@@ -9,12 +9,12 @@ from hypothesis import strategies as st
 from hypothesis.stateful import Bundle, consumes, initialize, invariant, precondition, rule
 
 import simharness as sim
-from simharness.model.errors import InputError
-from simharness.model.mutations import GiveCommand, PeerKill, kind_of
-from simharness.registry import KINDS
-from simharness.scenario.loader import loads
+from simharness.search.coverage.vacuity import can_fail, missed_goals
 from simharness.search.session_options import FIX
-from simharness.search.vacuity import can_fail, missed_goals
+from simharness.simulator.plugins.registry import KINDS
+from simharness.simulator.scenario.mutations import GiveCommand, PeerKill, kind_of
+from simharness.simulator.scenario_files.loader import loads
+from simharness.support.errors import InputError
 from tests.properties.replicated_store import REPLICA
 from tests.properties.running import explore, record
 

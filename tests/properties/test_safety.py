@@ -6,16 +6,16 @@ from hypothesis.stateful import rule
 from msgspec.structs import replace
 
 import simharness as sim
-from simharness.checks.named_check import NamedCheck, with_parameters
-from simharness.model.errors import InputError
-from simharness.model.execution import Termination
-from simharness.model.mutations import PeerKill, PeerResurrect, kind_of
-from simharness.properties.steps.rules_hold import RulesHold
-from simharness.registry import KINDS
-from simharness.run import Run
+from simharness.search.example.simulation import Simulation
 from simharness.search.session_options import DEV, FIX
-from simharness.search.simulation import Simulation
-from simharness.shrink.shrinker import Shrinker
+from simharness.search.shrink.shrinker import Shrinker
+from simharness.simulator.checks.named_check import NamedCheck, with_parameters
+from simharness.simulator.engine.execution import Termination
+from simharness.simulator.plugins.registry import KINDS
+from simharness.simulator.run import Run
+from simharness.simulator.scenario.mutations import PeerKill, PeerResurrect, kind_of
+from simharness.stateful.steps.rules_hold import RulesHold
+from simharness.support.errors import InputError
 from simharness.systems.swim.assertions import ConvergenceAfter, PeerDetectedDeadWithin
 from simharness.systems.swim.strategies import swim_meshes
 from tests.checks.registered import ASSERTION_TYPES

@@ -9,10 +9,10 @@ from hypothesis import strategies as st
 from hypothesis.stateful import Bundle, consumes, initialize, multiple, rule
 
 import simharness as sim
-from simharness.registry import KINDS
-from simharness.scenario.loader import loads
-from simharness.search.saved_step import parse_step
+from simharness.search.example.saved_step import parse_step
 from simharness.search.session_options import DEV, FIX
+from simharness.simulator.plugins.registry import KINDS
+from simharness.simulator.scenario_files.loader import loads
 from tests.properties.running import explore
 
 

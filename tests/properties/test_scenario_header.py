@@ -2,9 +2,9 @@
 
 import pytest
 
-from simharness.model.errors import InputError
-from simharness.scenario.requirements import unmet_requirements
 from simharness.search.scenario_header import Header, header_of
+from simharness.simulator.scenario_files.requirements import unmet_requirements
+from simharness.support.errors import InputError
 
 GOOD = "# A file.\n#\n# reproduces: nothing\n# expected: pass-now\n# extends: none\n\nname = 'x'\n"
 STUDY = GOOD.replace("pass-now", "sensitivity-study").replace("# extends", "# counter: drop:lossy\n# extends")

@@ -7,10 +7,10 @@ from hypothesis import seed as with_seed
 from hypothesis import strategies as st
 
 from simharness import LOSS_BURST, SimulationMachine, faults, meshes
-from simharness.checks.counts import EventCount
 from simharness.search import judge, judge_run, session_options, shrinking
 from simharness.search.failures import Failure, PropertyFailedError, folder_name
 from simharness.search.session_options import Observer, Options
+from simharness.simulator.checks.counts import EventCount
 from tests.properties.running import explore
 from tests.properties.toy import StreamKind
 

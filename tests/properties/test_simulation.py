@@ -5,21 +5,22 @@ from hypothesis import find, given, settings
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
-from simharness import faults, meshes, registry
-from simharness.bundle.diff import first_divergence
-from simharness.bundle.digest import event_lines
-from simharness.checks.counts import EventCount
-from simharness.checks.named_check import NamedCheck
-from simharness.fault_kinds.kinds import FAULTS
-from simharness.model.mutations import Partition, PeerKill, PeerResurrect, kind_of
-from simharness.model.units import NS_PER_MS, NS_PER_S
-from simharness.properties.machine import property_named
-from simharness.properties.seeded_examples import SeededExamples
-from simharness.registry import KINDS
-from simharness.run import simulate
-from simharness.scenario.emit import emit
-from simharness.scenario.loader import loads
-from simharness.search.simulation import Simulation
+from simharness import faults, meshes
+from simharness.search.example.simulation import Simulation
+from simharness.search.faults.kinds import FAULTS
+from simharness.simulator.bundle.diff import first_divergence
+from simharness.simulator.bundle.digest import event_lines
+from simharness.simulator.checks.counts import EventCount
+from simharness.simulator.checks.named_check import NamedCheck
+from simharness.simulator.plugins import registry
+from simharness.simulator.plugins.registry import KINDS
+from simharness.simulator.run import simulate
+from simharness.simulator.scenario.mutations import Partition, PeerKill, PeerResurrect, kind_of
+from simharness.simulator.scenario_files.emit import emit
+from simharness.simulator.scenario_files.loader import loads
+from simharness.stateful.machine import property_named
+from simharness.stateful.seeded_examples import SeededExamples
+from simharness.support.units import NS_PER_MS, NS_PER_S
 from simharness.systems.swim.assertions import AllAliveAt, ConvergenceAfter, NoFlapWhileProbesOk, PeerDetectedDeadWithin
 from simharness.systems.swim.strategies import swim_meshes
 from tests.properties.running import whole_scenarios

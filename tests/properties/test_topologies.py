@@ -18,18 +18,18 @@ from simharness import (
     rings,
     stars,
 )
-from simharness.fault_kinds.kinds import FAULTS
-from simharness.model.errors import InputError, ScenarioError
-from simharness.model.mutations import PeerKill
-from simharness.model.topology import Topology
-from simharness.model.units import NS_PER_MS
-from simharness.overrides import Overrides
-from simharness.properties.strategies import peer_ids
-from simharness.registry import KINDS
-from simharness.scenario.emit import emit
-from simharness.scenario.loader import loads
 from simharness.search import session_options
+from simharness.search.faults.kinds import FAULTS
 from simharness.search.session_options import Options
+from simharness.simulator.plugins.overrides import Overrides
+from simharness.simulator.plugins.registry import KINDS
+from simharness.simulator.scenario.mutations import PeerKill
+from simharness.simulator.scenario.topology import Topology
+from simharness.simulator.scenario_files.emit import emit
+from simharness.simulator.scenario_files.loader import loads
+from simharness.stateful.strategies import peer_ids
+from simharness.support.errors import InputError, ScenarioError
+from simharness.support.units import NS_PER_MS
 from simharness.systems.swim.assertions import NoFlapWhileProbesOk
 from simharness.systems.swim.strategies import swim_meshes
 from tests.properties.running import whole_scenarios

@@ -5,7 +5,7 @@ from itertools import pairwise
 import pytest
 
 import simharness as sim
-from simharness.properties.seeded_examples import SeededExamples
+from simharness.stateful.seeded_examples import SeededExamples
 
 LEASE_NS = 1_000_000_000
 

@@ -1,7 +1,15 @@
 """Somebody else's host kind: a numbered stream from each peer to the next. Its planted bug: what is lost is never sent again."""
 
-from simharness.model.host import ProcessExited, Received, RecordEvent, Send, SlowedDown, TerminationRequested, Wire
-from simharness.model.kind import Kind
+from simharness.simulator.hosts.host import (
+    ProcessExited,
+    Received,
+    RecordEvent,
+    Send,
+    SlowedDown,
+    TerminationRequested,
+    Wire,
+)
+from simharness.simulator.hosts.kind import Kind
 
 
 class StreamCodec:

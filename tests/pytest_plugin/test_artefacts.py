@@ -3,17 +3,17 @@
 import pytest
 
 from simharness import SimulationMachine, ints, meshes
-from simharness.bundle.files import write_file
-from simharness.bundle.reader import Bundle
-from simharness.checks.counts import EventCount
-from simharness.model.canonical_json import parse
-from simharness.model.errors import InputError
-from simharness.pytest_plugin.artefacts import put_folder, write_failure, write_rows
-from simharness.registry import KINDS
-from simharness.scenario.loader import load
+from simharness.report.artefacts import put_folder, write_failure, write_rows
 from simharness.search.failures import folder_name
 from simharness.search.scenario_header import header_of
 from simharness.search.session_options import Options, Session
+from simharness.simulator.bundle.files import write_file
+from simharness.simulator.bundle.reader import Bundle
+from simharness.simulator.checks.counts import EventCount
+from simharness.simulator.plugins.registry import KINDS
+from simharness.simulator.scenario_files.loader import load
+from simharness.support.canonical_json import parse
+from simharness.support.errors import InputError
 from tests.properties.running import explore
 
 

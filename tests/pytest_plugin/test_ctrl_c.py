@@ -11,7 +11,7 @@ from typing import NamedTuple
 
 import pytest
 
-from simharness.model.errors import UnavailableError
+from simharness.support.errors import UnavailableError
 from tests.processes.traced.support import what_is_missing
 from tests.properties.running import ANY_SHRINK_TIME, REPO, STREAM_PROPERTY, project, pytest_command, run_pytest
 
@@ -32,9 +32,9 @@ _HOLD = """
 import time
 from pathlib import Path
 from simharness.search import judge_run
-from simharness.pytest_plugin import artefacts
+from simharness.report import artefacts
 from simharness.pytest_plugin.progress import TerminalObserver as Observer
-from simharness.worker_process import WorkerProcess
+from simharness.support.worker_process import WorkerProcess
 
 calls = []
 

@@ -8,13 +8,13 @@ from pathlib import Path
 import pytest
 
 import simharness as sim
-from simharness.model.interactions import Site
-from simharness.model.outcome import Outcome
+from simharness.report.html.search_page import cell_of
+from simharness.search.coverage.fault_coverage import fault_coverage, not_tried
+from simharness.search.coverage.fault_list import Entry, FaultList, Status
+from simharness.search.coverage.outcome import Outcome
 from simharness.search.failures import Failure
-from simharness.search.fault_coverage import fault_coverage, not_tried
-from simharness.search.fault_list import Entry, FaultList, Status
 from simharness.search.result import SearchResult
-from simharness.view.search_page import cell_of
+from simharness.simulator.process_formats.interactions import Site
 from tests.properties.running import explore, project, run_pytest
 from tests.properties.toy import StreamKind
 

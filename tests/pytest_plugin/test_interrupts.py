@@ -11,10 +11,10 @@ from hypothesis import settings
 from hypothesis.stateful import rule, run_state_machine_as_test
 
 import simharness as sim
-from simharness.model.errors import InputError
 from simharness.search import session_options
 from simharness.search.failures import PropertyFailedError
 from simharness.search.result import SearchResult
+from simharness.support.errors import InputError
 from tests.properties.running import project, run_pytest
 
 STRIKES: dict[str, Callable[[], object]] = {}
@@ -115,7 +115,7 @@ def test_code_that_fails_or_exits_by_itself_still_fails(place: str, function: An
 _SERVICE_TEST = """
 import os, signal, pytest
 import simharness as sim
-from simharness.processes.host.process_protocol import Channel
+from simharness.processes.shared.process_protocol import Channel
 
 system = sim.system(api=sim.service("python api.py", ready="up", executable={executable}))
 

@@ -8,11 +8,11 @@ import pytest
 from msgspec.structs import replace
 
 import simharness as sim
-from simharness.model.interactions import INTERACTION, Site
-from simharness.model.mutations import After, Triggered
 from simharness.search.distinct_failures import DistinctFailures
 from simharness.search.failures import Failure
 from simharness.search.session_options import Options, Session
+from simharness.simulator.process_formats.interactions import INTERACTION, Site
+from simharness.simulator.scenario.mutations import After, Triggered
 from tests.properties.running import project, run_pytest
 
 _TWO_BUGS = """

@@ -6,11 +6,11 @@ from pathlib import Path
 import pytest
 
 import simharness as sim
-from simharness.model.errors import UnavailableError
-from simharness.model.program_events import PROGRAM_KIND
 from simharness.pytest_plugin.local_servers import system_of_config
 from simharness.services.runtime import Runtime
 from simharness.services.scenarios import peers_of_pytest
+from simharness.simulator.process_formats.program_events import PROGRAM_KIND
+from simharness.support.errors import UnavailableError
 from tests.documents import block
 from tests.properties.running import project, run_pytest
 

@@ -18,10 +18,10 @@ from hypothesis import find
 
 import simharness
 from simharness import meshes
-from simharness.model.process import ended_by_signals
 from simharness.pytest_plugin import session_hooks
 from simharness.search.failures import Failure, folder, look_lines, replay_lines
 from simharness.search.session_options import Options, Session
+from simharness.support.process_state import ended_by_signals
 from tests.properties.running import REPO, STREAM_PROPERTY, project, pytest_command, run_pytest
 
 HEADER = "# x\n#\n# reproduces: nothing\n# expected: {}\n# extends: none\n\n"
@@ -161,7 +161,7 @@ def test_the_file_is_a_test_of_its_own(failing):
     place, session = failing
     folder = re.search(r"scenario: (\S+)/scenario\.toml", session.stdout).group(1)
     place.joinpath("conftest.py").write_text(
-        "from simharness.properties.strategies import use_kind\n"
+        "from simharness.stateful.strategies import use_kind\n"
         "from tests.properties.toy import StreamKind\nuse_kind(StreamKind())\n"
     )
     done = run_pytest(place, "-q", f"{folder}/scenario.toml")
@@ -272,8 +272,8 @@ def test_a_machine_that_cannot_be_run_is_refused_where_it_stands(tmp_path, worke
 
 
 VACUOUS = """
-from simharness.checks.counts import EventCount
-from simharness.checks.bounds import MessageSizeBounded
+from simharness.simulator.checks.counts import EventCount
+from simharness.simulator.checks.bounds import MessageSizeBounded
 from simharness import LOSS_BURST, SimulationMachine, after_events, meshes, faults
 
 class Silent(SimulationMachine):
@@ -345,7 +345,7 @@ def test_everything_can_be_imported():
 
 SLOW = """
 import time
-from simharness.pytest_plugin import artefacts
+from simharness.report import artefacts
 {property}
 
 class Slow(NoGap):

@@ -7,16 +7,16 @@ from pathlib import Path
 import pytest
 
 import simharness as sim
-from simharness.cli.sweep_command import _print_coverage, _Summary
-from simharness.model.program_events import PROGRAM_FILES_UNSEEN
+from simharness.cli.commands.sweep_command import _print_coverage, _Summary
 from simharness.pytest_plugin.summary import details, totals, warnings
-from simharness.search.coverage import IGNORED
-from simharness.search.process_comparison import Comparison
+from simharness.report.html.search_page import draw_search
+from simharness.search.coverage.counters import IGNORED
+from simharness.search.determinism.process_comparison import Comparison
 from simharness.search.result import SearchResult
 from simharness.search.result_record import FailureRecord, ResultRecord
 from simharness.search.session_options import Options
+from simharness.simulator.process_formats.program_events import PROGRAM_FILES_UNSEEN
 from simharness.sweep.target import SweepTarget, Totals
-from simharness.view.search_page import draw_search
 from tests.properties.running import REPO, explore, project, record, run_pytest
 from tests.properties.toy import StreamKind
 

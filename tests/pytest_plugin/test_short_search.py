@@ -4,8 +4,8 @@ from pathlib import Path
 
 import pytest
 
-from simharness.search.goals import EFFECT, INJECTED, Goals
-from simharness.search.vacuity import missed_goals
+from simharness.search.coverage.goals import EFFECT, INJECTED, Goals
+from simharness.search.coverage.vacuity import missed_goals
 from tests.properties.running import project, run_pytest
 
 _ENDLESS = """

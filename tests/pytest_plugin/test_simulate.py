@@ -129,7 +129,7 @@ WITHOUT_TRACING = """
 import os
 
 if "PEER" not in os.environ:
-    from simharness.model.errors import UnavailableError
+    from simharness.support.errors import UnavailableError
     from simharness.services import existing_tests
 
     def refuse():

@@ -5,10 +5,17 @@ from typing import Any, get_args
 import msgspec
 from hypothesis import strategies as st
 
-from simharness.model.links import LinkOverrides, LinkPolicy, LinkRef, RelayDecl
-from simharness.model.mutations import MUTATION_TYPES, ClockOffset, RelayCapacityChange, SocketFault, Stall, in_file
-from simharness.model.scenario import LinkDecl, MeshDecl, PeerDecl, Scenario, SnapshotDecl
-from simharness.model.units import PPM, U64_MAX
+from simharness.simulator.scenario.links import LinkOverrides, LinkPolicy, LinkRef, RelayDecl
+from simharness.simulator.scenario.mutations import (
+    MUTATION_TYPES,
+    ClockOffset,
+    RelayCapacityChange,
+    SocketFault,
+    Stall,
+    in_file,
+)
+from simharness.simulator.scenario.scenario import LinkDecl, MeshDecl, PeerDecl, Scenario, SnapshotDecl
+from simharness.support.units import PPM, U64_MAX
 from tests.checks.registered import ASSERTION_TYPES
 from tests.scenario.oracle import mesh_pairs, one_route_each
 

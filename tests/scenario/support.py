@@ -3,11 +3,11 @@
 from collections.abc import Mapping
 from typing import Any
 
-from simharness.model.errors import Problem, ScenarioError
-from simharness.model.host import Codec, Host, HostContext
-from simharness.model.kind import ConfigError, Kind, PeerFacts, Validated
-from simharness.model.mutations import AIMED_KINDS
-from simharness.scenario.loader import loads
+from simharness.simulator.hosts.host import Codec, Host, HostContext
+from simharness.simulator.hosts.kind import ConfigError, Kind, PeerFacts, Validated
+from simharness.simulator.scenario.mutations import AIMED_KINDS
+from simharness.simulator.scenario_files.loader import loads
+from simharness.support.errors import Problem, ScenarioError
 
 SOCKET_KINDS = ("connection_reset", "connection_drop", "dns_failure", "dns_delay")
 

@@ -5,13 +5,13 @@ from pathlib import Path
 
 import pytest
 
-from simharness.model.errors import ScenarioError
-from simharness.model.links import LinkPolicy
-from simharness.registry import Kinds
-from simharness.run import run_to_bundle
-from simharness.scenario.emit import emit
-from simharness.scenario.loader import load, loads
-from simharness.scenario.resolved import read_resolved
+from simharness.simulator.plugins.registry import Kinds
+from simharness.simulator.run import run_to_bundle
+from simharness.simulator.scenario.links import LinkPolicy
+from simharness.simulator.scenario_files.emit import emit
+from simharness.simulator.scenario_files.loader import load, loads
+from simharness.simulator.scenario_files.resolved import read_resolved
+from simharness.support.errors import ScenarioError
 
 HEAD = 'name = "short"\nseed = 1\nduration_ns = 5_000_000_000\n'
 SHORT = (

@@ -7,15 +7,15 @@ import pytest
 from hypothesis import event, example, given
 from hypothesis import strategies as st
 
-from simharness.model.mutations import kind_of
-from simharness.model.scenario import Scenario
-from simharness.model.topology import Topology
-from simharness.scenario.build import build
-from simharness.scenario.emit import emit
-from simharness.scenario.loader import loads
-from simharness.scenario.merged_tables import ARRAYS, merge
-from simharness.scenario.resolved import read_resolved
-from simharness.scenario.source_files import SourceFile
+from simharness.simulator.scenario.mutations import kind_of
+from simharness.simulator.scenario.scenario import Scenario
+from simharness.simulator.scenario.topology import Topology
+from simharness.simulator.scenario_files.build import build
+from simharness.simulator.scenario_files.emit import emit
+from simharness.simulator.scenario_files.loader import loads
+from simharness.simulator.scenario_files.merged_tables import ARRAYS, merge
+from simharness.simulator.scenario_files.resolved import read_resolved
+from simharness.simulator.scenario_files.source_files import SourceFile
 from tests.scenario.strategies import PEERS, RELAYS, scenarios
 from tests.scenario.support import BASE, KINDS, LINK, TOP, assertion, link, mutation, peer, relay, via
 

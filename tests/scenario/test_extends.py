@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from simharness.model.errors import Problem, ScenarioError
-from simharness.scenario.loader import Loaded, load, loads
+from simharness.simulator.scenario_files.loader import Loaded, load, loads
+from simharness.support.errors import Problem, ScenarioError
 from tests.scenario.support import BASE, HEAD, KINDS, LINK, TICK, TOP, broken, link, mutation, peer
 
 

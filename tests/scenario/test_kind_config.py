@@ -6,7 +6,7 @@ import msgspec
 import pytest
 
 import simharness as sim
-from simharness.scenario.kind_config import resolve_config
+from simharness.simulator.scenario_files.kind_config import resolve_config
 
 FACTS = sim.extension.PeerFacts(id="a", initial_state="ready", tick_period_ns=1, peer_ids=("a",))
 

@@ -5,10 +5,10 @@ from collections.abc import Callable
 
 import pytest
 
-from simharness.model.errors import ScenarioError
-from simharness.registry import Kinds
-from simharness.scenario.emit import emit
-from simharness.scenario.loader import loads
+from simharness.simulator.plugins.registry import Kinds
+from simharness.simulator.scenario_files.emit import emit
+from simharness.simulator.scenario_files.loader import loads
+from simharness.support.errors import ScenarioError
 from tests.fuzz.originals import SMALL
 
 HEAD = SMALL.partition("[[relays]]")[0].replace("snapshots", "# snapshots")

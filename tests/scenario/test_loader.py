@@ -9,10 +9,17 @@ from typing import Any
 
 import pytest
 
-from simharness.model.errors import Problem, ScenarioError
-from simharness.scenario.emit import emit
-from simharness.scenario.error_text import first_line, key_shown, quote_text, suggestion, type_word, unknown
-from simharness.scenario.loader import Source, load, loads
+from simharness.simulator.scenario_files.emit import emit
+from simharness.simulator.scenario_files.error_text import (
+    first_line,
+    key_shown,
+    quote_text,
+    suggestion,
+    type_word,
+    unknown,
+)
+from simharness.simulator.scenario_files.loader import Source, load, loads
+from simharness.support.errors import Problem, ScenarioError
 from tests.scenario.support import ABC, BASE, HEAD, KINDS, LINK, TICK, broken, link, mutation, peer, relay
 
 
@@ -110,7 +117,7 @@ def test_light_imports() -> None:
     """Checking a file imports nothing that is slow to start or belongs to a run."""
     heavy = ["hypothesis", "rich", "numpy", "tomli_w", "difflib", "asyncio"]
     rooms = [f"simharness.{room}" for room in ("engine", "network", "bundle", "assertions", "stateful", "run")]
-    code = f"import sys, simharness.scenario.loader; print([name for name in {heavy + rooms} if name in sys.modules])"
+    code = f"import sys, simharness.simulator.scenario_files.loader; print([name for name in {heavy + rooms} if name in sys.modules])"
     done = subprocess.run([sys.executable, "-c", code], capture_output=True, check=True, text=True)
     assert done.stdout == "[]\n"
 

@@ -9,11 +9,11 @@ import tomli_w
 from hypothesis import given
 from hypothesis import strategies as st
 
-from simharness.model.errors import ScenarioError
-from simharness.model.kind import ConfigError, Kind, PeerFacts, Validated
-from simharness.model.scenario import PeerDecl, Scenario
-from simharness.scenario.emit import emit
-from simharness.scenario.loader import load, loads
+from simharness.simulator.hosts.kind import ConfigError, Kind, PeerFacts, Validated
+from simharness.simulator.scenario.scenario import PeerDecl, Scenario
+from simharness.simulator.scenario_files.emit import emit
+from simharness.simulator.scenario_files.loader import load, loads
+from simharness.support.errors import ScenarioError
 from tests.scenario.support import TOP, FakeKind, link, peer
 
 

@@ -6,8 +6,8 @@ import pytest
 from hypothesis import event, given
 from hypothesis import strategies as st
 
-from simharness.scenario.loader import loads
-from simharness.scenario.routes import mesh_size
+from simharness.simulator.scenario_files.loader import loads
+from simharness.simulator.scenario_files.routes import mesh_size
 from tests.scenario.oracle import mesh_pairs, one_route_each
 from tests.scenario.support import BASE, KINDS, broken, link, mutation, relay, via
 

@@ -2,10 +2,10 @@
 
 import pytest
 
-from simharness.model.errors import ScenarioError
-from simharness.model.mutations import MUTATION_TYPES
-from simharness.registry import Kinds
-from simharness.scenario.loader import loads
+from simharness.simulator.plugins.registry import Kinds
+from simharness.simulator.scenario.mutations import MUTATION_TYPES
+from simharness.simulator.scenario_files.loader import loads
+from simharness.support.errors import ScenarioError
 from tests.scenario.support import (
     ABC,
     BASE,

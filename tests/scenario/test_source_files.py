@@ -5,11 +5,11 @@ from pathlib import Path
 
 import pytest
 
-from simharness.model.errors import Problem, ScenarioError
-from simharness.model.units import U64_MAX
-from simharness.scenario import build, source_files
-from simharness.scenario.emit import emit
-from simharness.scenario.loader import load, loads
+from simharness.simulator.scenario_files import build, source_files
+from simharness.simulator.scenario_files.emit import emit
+from simharness.simulator.scenario_files.loader import load, loads
+from simharness.support.errors import Problem, ScenarioError
+from simharness.support.units import U64_MAX
 from tests.scenario.support import BASE, KINDS, TOP, broken, link, mutation, peer
 
 U64 = "must be an integer from 0 to 18446744073709551615"

@@ -4,14 +4,14 @@ from functools import cache
 from pathlib import Path
 from typing import Any, Final
 
-from simharness.model import canonical_json
-from simharness.model.assertions import Verdict
-from simharness.model.records import EventRecord, SnapshotRecord
-from simharness.model.scenario import Scenario
-from simharness.registry import Kinds
-from simharness.run import Run, simulate
-from simharness.scenario.loader import load
 from simharness.search.scenario_header import Header, header_of
+from simharness.simulator.engine.records import EventRecord, SnapshotRecord
+from simharness.simulator.plugins.registry import Kinds
+from simharness.simulator.run import Run, simulate
+from simharness.simulator.scenario.assertions import Verdict
+from simharness.simulator.scenario.scenario import Scenario
+from simharness.simulator.scenario_files.loader import load
+from simharness.support import canonical_json
 from tests.lint.check import ROOT
 
 LIBRARY: Final = ROOT / "scenarios"

@@ -7,12 +7,12 @@ from typing import Any, Final
 import msgspec
 import pytest
 
-from simharness.bundle.digest import event_lines
-from simharness.bundle.reader import Bundle
-from simharness.model.mutations import LossBurst, Mutation, PeerKill, RelayPeerConnDown
-from simharness.registry import Kinds
-from simharness.run import Run, run_to_bundle, simulate
-from simharness.scenario.loader import load
+from simharness.simulator.bundle.digest import event_lines
+from simharness.simulator.bundle.reader import Bundle
+from simharness.simulator.plugins.registry import Kinds
+from simharness.simulator.run import Run, run_to_bundle, simulate
+from simharness.simulator.scenario.mutations import LossBurst, Mutation, PeerKill, RelayPeerConnDown
+from simharness.simulator.scenario_files.loader import load
 from tests.scenario_files.library import (
     FILES,
     KINDS,

@@ -8,14 +8,14 @@ from typing import Any, Final
 import msgspec
 import pytest
 
-from simharness.fault_kinds.effects import Effects
-from simharness.model.mutations import kind_of
-from simharness.model.scenario import Scenario
-from simharness.registry import Kinds
-from simharness.run import run_to_bundle, simulate
-from simharness.scenario.emit import emit
-from simharness.scenario.loader import load, loads
-from simharness.search.coverage import count
+from simharness.search.coverage.counters import count
+from simharness.search.faults.effects import Effects
+from simharness.simulator.plugins.registry import Kinds
+from simharness.simulator.run import run_to_bundle, simulate
+from simharness.simulator.scenario.mutations import kind_of
+from simharness.simulator.scenario.scenario import Scenario
+from simharness.simulator.scenario_files.emit import emit
+from simharness.simulator.scenario_files.loader import load, loads
 from tests.scenario_files.library import FILES, KINDS, declared, finished, header, path_of, records
 
 every_file = pytest.mark.parametrize("name", FILES)

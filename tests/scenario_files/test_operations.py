@@ -5,7 +5,7 @@ from typing import Final
 import msgspec
 import pytest
 
-from simharness.run import simulate
+from simharness.simulator.run import simulate
 from tests.scenario_files.library import KINDS, declared, failed
 
 OLD_RULES: Final = {

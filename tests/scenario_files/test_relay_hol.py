@@ -5,9 +5,9 @@ from typing import Final, NamedTuple
 import msgspec
 import pytest
 
-from simharness.model.scenario import Scenario
-from simharness.model.units import transmission_ns
-from simharness.run import Run, simulate
+from simharness.simulator.run import Run, simulate
+from simharness.simulator.scenario.scenario import Scenario
+from simharness.support.units import transmission_ns
 from tests.scenario_files.library import KINDS, count, declared, finished, records, verdicts
 
 HOL: Final = "reproduction/relay_hol.toml"

@@ -9,19 +9,19 @@ from typing import NamedTuple
 import pytest
 
 from simharness.cli.main import main
-from simharness.registry import KINDS
-from simharness.run import simulate
-from simharness.scenario.emit import emit
 from simharness.search import session_options
+from simharness.search.coverage.fault_coverage import fault_coverage
+from simharness.search.coverage.fault_list import FaultList
+from simharness.search.determinism.process_comparison import Comparison
 from simharness.search.failures import PropertyFailedError
-from simharness.search.fault_coverage import fault_coverage
-from simharness.search.fault_list import FaultList
-from simharness.search.process_comparison import Comparison
-from simharness.services.planner import BaselinePlanner
+from simharness.search.workers import Workers, available_cores
+from simharness.services.faults.planner import BaselinePlanner
+from simharness.simulator.plugins.registry import KINDS
+from simharness.simulator.run import simulate
+from simharness.simulator.scenario_files.emit import emit
 from simharness.sweep.row_file import RowFile
 from simharness.sweep.run_seeds import Task, rows
 from simharness.sweep.target import Totals
-from simharness.workers import Workers, available_cores
 from tests.services.apps import planned, prepared
 from tests.services.test_planner import findings_of, request
 
@@ -80,8 +80,8 @@ def test_a_seed_has_one_result_in_pytest_on_one_core_on_two_on_dask_and_when_res
 def test_a_sweep_names_the_failed_assertion_and_the_fault_coverage(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("simharness.cli.sweep_command.SWEEPS", tmp_path)
-    monkeypatch.setattr("simharness.cli.sweep_command._compare_processes", lambda *_: Comparison())
+    monkeypatch.setattr("simharness.cli.commands.sweep_command.SWEEPS", tmp_path)
+    monkeypatch.setattr("simharness.cli.commands.sweep_command._compare_processes", lambda *_: Comparison())
     words, file = ["sweep", "tests.services.apps.planned::sells_two_seats", "--seeds=0..5"], str(tmp_path / "rows")
     for more in (["--jobs=1", "--out", file], ["--merge", file]):
         assert main([*words, *more]) == 1
@@ -167,8 +167,8 @@ def test_a_job_that_fails_in_a_worker_runs_here_and_no_worker_stays() -> None:
 
 
 def test_cheap_jobs_start_no_worker(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("simharness.workers.real_seconds", iter(range(0, 10**6, 5)).__next__)
-    monkeypatch.setattr("simharness.workers._WORK_PER_WORKER_S", 4_000)  # so that a job takes 5 ms
+    monkeypatch.setattr("simharness.search.workers.real_seconds", iter(range(0, 10**6, 5)).__next__)
+    monkeypatch.setattr("simharness.search.workers._WORK_PER_WORKER_S", 4_000)  # so that a job takes 5 ms
     workers, jobs = Workers(16), [Where(number, os.getpid()) for number in range(100)]
     workers.begin(KINDS, [])
     for number, job in enumerate(jobs):

@@ -9,10 +9,10 @@ from pathlib import Path
 import pytest
 
 import simharness as sim
-from simharness.model.errors import InputError, UnavailableError
-from simharness.processes.traced.command import objection_to_directory
-from simharness.processes.traced.installed import find_installed
-from simharness.processes.traced.tracer_process import tracer
+from simharness.processes.executable.command import objection_to_directory
+from simharness.processes.executable.tracer_process import tracer
+from simharness.processes.tracer.shared.installed import find_installed
+from simharness.support.errors import InputError, UnavailableError
 
 CHANGES = """
 cd tree

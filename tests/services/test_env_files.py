@@ -7,9 +7,9 @@ from pathlib import Path
 import pytest
 
 import simharness as sim
-from simharness.model.errors import InputError
-from simharness.processes.host.env_files import read_variables, variables_of
 from simharness.services.scenarios import _environment
+from simharness.simulator.scenario_files.env_files import read_variables, variables_of
+from simharness.support.errors import InputError
 
 TEST = """
 import os
@@ -22,7 +22,7 @@ def test_fails(world):
 """
 EDITOR = """
 import pathlib
-from simharness.processes.patched import host
+from simharness.processes.program import host
 
 def read_and_edit(config, read=host.variables_of):
     variables = read(config)

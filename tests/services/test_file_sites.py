@@ -4,24 +4,24 @@ import pytest
 from msgspec.structs import replace
 
 import simharness as sim
-from simharness.fault_kinds.effects import Effects
-from simharness.model.errors import UnavailableError
-from simharness.model.interactions import INTERACTION, Site, interaction_of
-from simharness.model.mutations import RECORDER, After, ProcessExit, Restart, Triggered
-from simharness.processes.host.disk_calls import FileChange
+from simharness.processes.disk.disk_calls import FileChange
 from simharness.processes.host.file_names import without_values
 from simharness.processes.host.file_sites import FileSites
-from simharness.processes.patched.host import ProgramHost
-from simharness.processes.patched.template_process import TemplateKey, warm_template
-from simharness.registry import KINDS
-from simharness.scenario.emit import emit
-from simharness.scenario.resolved import read_resolved
-from simharness.search.coverage import count
+from simharness.processes.program.host import ProgramHost
+from simharness.processes.program.template_process import TemplateKey, warm_template
+from simharness.report.html.run_page import history_of
+from simharness.report.story.failure_history import fault_lines
+from simharness.report.story.run_view import record_run
+from simharness.search.coverage.counters import count
+from simharness.search.faults.effects import Effects
 from simharness.search.result import SearchResult
-from simharness.services.trials import Trial
-from simharness.view.failure_history import fault_lines
-from simharness.view.run_page import history_of
-from simharness.view.run_view import record_run
+from simharness.services.faults.trials import Trial
+from simharness.simulator.plugins.registry import KINDS
+from simharness.simulator.process_formats.interactions import INTERACTION, Site, interaction_of
+from simharness.simulator.scenario.mutations import RECORDER, After, ProcessExit, Restart, Triggered
+from simharness.simulator.scenario_files.emit import emit
+from simharness.simulator.scenario_files.resolved import read_resolved
+from simharness.support.errors import UnavailableError
 from tests.processes.traced.support import what_is_missing
 from tests.properties.running import record
 from tests.services.apps import file_store

@@ -8,20 +8,20 @@ import pytest
 from msgspec.structs import replace
 
 import simharness as sim
-from simharness.draws._hypothesis import draw_from
-from simharness.model.interactions import INTERACTION, Effect, Interaction, Site, interaction_of
-from simharness.model.mutations import After, PeerResurrect, ProcessExit, Stall, Triggered
-from simharness.model.outcome import Outcome
-from simharness.model.outcome_faults import outcomes_at
-from simharness.model.scenario import Scenario
 from simharness.search import session_options
+from simharness.search.coverage.fault_coverage import not_tried
+from simharness.search.coverage.fault_list import FaultList, Status
+from simharness.search.coverage.outcome import Outcome
+from simharness.search.draws._hypothesis import draw_from
 from simharness.search.failures import Failure, PropertyFailedError
-from simharness.search.fault_coverage import not_tried
-from simharness.search.fault_list import FaultList, Status
-from simharness.services.planner import BaselinePlanner
+from simharness.search.shrink.passes import at_first_visits
+from simharness.services.faults.outcome_faults import outcomes_at
+from simharness.services.faults.planner import BaselinePlanner
+from simharness.services.faults.trials import FaultPoint, Findings, Trial
 from simharness.services.scenarios import scenarios_of
-from simharness.services.trials import FaultPoint, Findings, Trial
-from simharness.shrink.passes import at_first_visits
+from simharness.simulator.process_formats.interactions import INTERACTION, Effect, Interaction, Site, interaction_of
+from simharness.simulator.scenario.mutations import After, PeerResurrect, ProcessExit, Stall, Triggered
+from simharness.simulator.scenario.scenario import Scenario
 from tests.services.apps import planned
 
 

@@ -5,11 +5,12 @@ from pathlib import Path
 import pytest
 
 import simharness as sim
-from simharness.processes.traced import command, installed
-from simharness.services.definitions import words_of
-from simharness.services.presets import PRESETS
+from simharness.processes.executable import command
+from simharness.processes.tracer.shared import installed
 from simharness.services.runtime import Runtime
 from simharness.services.scenarios import peers_of_pytest
+from simharness.services.system.definitions import words_of
+from simharness.services.system.presets import PRESETS
 
 
 def install(*programs: Path) -> None:

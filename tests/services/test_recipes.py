@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 import simharness as sim
-from simharness.model.errors import UnavailableError
+from simharness.support.errors import UnavailableError
 from tests.documents import block, play
 from tests.processes.traced.support import what_is_missing
 

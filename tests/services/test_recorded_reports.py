@@ -5,19 +5,19 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from simharness.model.recording import Recording, from_recording
-from simharness.processes.traced.cold_run import ColdRun
-from simharness.processes.traced.protocol import Boot
-from simharness.pytest_plugin.artefacts import path_of, write_failure
-from simharness.registry import KINDS
-from simharness.run import simulate
+from simharness.processes.executable.cold_run import ColdRun
+from simharness.processes.tracer.shared.protocol import Boot
+from simharness.report.artefacts import path_of, write_failure
 from simharness.search import session_options
+from simharness.search.determinism.process_comparison import _in_new_processes
 from simharness.search.failures import Failure, PropertyFailedError
 from simharness.search.judge_run import judge_example, run_example
-from simharness.search.process_comparison import _in_new_processes
 from simharness.search.session_options import Options, Session
+from simharness.search.workers import _Early
 from simharness.services.example_job import ExampleJob
-from simharness.workers import _Early
+from simharness.simulator.plugins.registry import KINDS
+from simharness.simulator.run import simulate
+from simharness.support.run_context.recording import Recording, from_recording
 from tests.processes.traced.support import scenario_of, shell, what_is_missing
 from tests.services.apps import copied
 
@@ -84,5 +84,5 @@ def test_a_run_is_real_if_its_recording_does_not_fit(starts, monkeypatch: pytest
     for length in range(len(recording.steps)):
         del recording.steps[length:]
         assert is_real("echo b")
-    monkeypatch.setattr("simharness.processes.traced.recorded_run._MAX_BYTES", 0)
+    monkeypatch.setattr("simharness.processes.executable.recorded_run._MAX_BYTES", 0)
     assert [is_real("echo c"), is_real("echo c")] == [True, True]

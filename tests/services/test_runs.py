@@ -4,16 +4,23 @@ import pytest
 from msgspec.structs import replace
 
 import simharness as sim
-from simharness.draws._hypothesis import draw_from
-from simharness.model.interactions import INTERACTION, Site
-from simharness.model.mutations import After, PeerPause, PeerResurrect, ProcessExit, ProcessSignal, Triggered
-from simharness.registry import KINDS
-from simharness.scenario.emit import emit
-from simharness.scenario.resolved import read_resolved
-from simharness.search.goals import EFFECT
-from simharness.search.vacuity import goals_of_run
+from simharness.search.coverage.goals import EFFECT
+from simharness.search.coverage.vacuity import goals_of_run
+from simharness.search.draws._hypothesis import draw_from
+from simharness.search.shrink.passes import after_requests
 from simharness.services.scenarios import scenarios_of
-from simharness.shrink.passes import after_requests
+from simharness.simulator.plugins.registry import KINDS
+from simharness.simulator.process_formats.interactions import INTERACTION, Site
+from simharness.simulator.scenario.mutations import (
+    After,
+    PeerPause,
+    PeerResurrect,
+    ProcessExit,
+    ProcessSignal,
+    Triggered,
+)
+from simharness.simulator.scenario_files.emit import emit
+from simharness.simulator.scenario_files.resolved import read_resolved
 from tests.services.apps import cases
 
 

@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from simharness.model.errors import UnavailableError
 from simharness.services.runtime import Runtime, choose_runtime
+from simharness.support.errors import UnavailableError
 from tests.processes.traced.support import what_is_missing
 
 

@@ -8,18 +8,18 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 
 import simharness as sim
-from simharness.draws._hypothesis import draw_from
-from simharness.model.errors import ScenarioError
-from simharness.model.fault_blocks import forbidden_faults
-from simharness.model.interactions import INTERACTION, Site
-from simharness.model.mutations import RECORDER, After, ConnectionReset, PeerPause, ProcessExit, Triggered
-from simharness.registry import KINDS
-from simharness.scenario.emit import emit
-from simharness.scenario.loader import loads
+from simharness.search.draws._hypothesis import draw_from
 from simharness.search.saved_examples import read_saved, redrawn
-from simharness.shrink import passes
-from simharness.shrink.origin import Origin
-from simharness.shrink.shrinker import Shrinker
+from simharness.search.service_rules.fault_blocks import forbidden_faults
+from simharness.search.shrink import passes
+from simharness.search.shrink.origin import Origin
+from simharness.search.shrink.shrinker import Shrinker
+from simharness.simulator.plugins.registry import KINDS
+from simharness.simulator.process_formats.interactions import INTERACTION, Site
+from simharness.simulator.scenario.mutations import RECORDER, After, ConnectionReset, PeerPause, ProcessExit, Triggered
+from simharness.simulator.scenario_files.emit import emit
+from simharness.simulator.scenario_files.loader import loads
+from simharness.support.errors import ScenarioError
 from tests.properties.running import project, run_pytest
 from tests.services.test_runs import scenario_of
 

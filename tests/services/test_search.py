@@ -11,15 +11,15 @@ from hypothesis import reproduce_failure
 from hypothesis import strategies as st
 
 import simharness as sim
-from simharness.model.errors import RefusedError
-from simharness.model.execution import Limits
-from simharness.model.fault_ends import over_ns
 from simharness.search import session_options
+from simharness.search.coverage.goals import EFFECT, Goal, GoalKind
+from simharness.search.coverage.vacuity import missed_goals
 from simharness.search.failures import PropertyFailedError
-from simharness.search.goals import EFFECT, Goal, GoalKind
 from simharness.search.settings import SettingError
-from simharness.search.vacuity import missed_goals
-from simharness.services.trials import Trial
+from simharness.services.faults.trials import Trial
+from simharness.simulator.engine.execution import Limits
+from simharness.simulator.scenario.fault_ends import over_ns
+from simharness.support.errors import RefusedError
 from simharness.sweep.run_seeds import Task
 from tests.documents import ROOT, block, play
 from tests.services.apps import cases
@@ -99,9 +99,10 @@ def search_of(test, **options):
 def test_a_search_needs_no_state_machine() -> None:
     code = "from tests.services.apps import cases; cases.takes_a_fixture(value={'size': [1.5]}); import sys; print(*sys.modules)"
     done = subprocess.run([sys.executable, "-c", code], cwd=ROOT, capture_output=True, text=True, check=True)
-    assert [
-        name in done.stdout.split() for name in ("simharness.services.search", "simharness.properties.machine")
-    ] == [True, False]
+    assert [name in done.stdout.split() for name in ("simharness.services.search", "simharness.stateful.machine")] == [
+        True,
+        False,
+    ]
 
 
 @pytest.mark.slow

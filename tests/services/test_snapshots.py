@@ -3,20 +3,21 @@
 import pytest
 from msgspec.structs import replace
 
-from simharness.bundle.digest import event_lines
-from simharness.model.errors import EngineAbort
-from simharness.model.execution import DEFAULT_LIMITS
-from simharness.model.snapshots import NO_SNAPSHOTS, SnapshotUse, drop_snapshots, using_snapshots
-from simharness.processes.traced.protocol import Boot
-from simharness.processes.traced.tracer_process import TracerProcess
-from simharness.registry import KINDS
-from simharness.run import Run, simulate
-from simharness.search import judge_run, process_comparison
-from simharness.search.fault_coverage import fault_coverage
+from simharness.processes.executable.tracer_process import TracerProcess
+from simharness.processes.tracer.shared.protocol import Boot
+from simharness.search import judge_run
+from simharness.search.coverage.fault_coverage import fault_coverage
+from simharness.search.determinism import process_comparison
+from simharness.search.determinism.process_comparison import Comparison
 from simharness.search.judge_run import judge_example, run_example
-from simharness.search.process_comparison import Comparison
 from simharness.search.result import SearchResult
 from simharness.search.session_options import CI
+from simharness.simulator.bundle.digest import event_lines
+from simharness.simulator.engine.execution import DEFAULT_LIMITS
+from simharness.simulator.plugins.registry import KINDS
+from simharness.simulator.run import Run, simulate
+from simharness.support.errors import EngineAbort
+from simharness.support.run_context.snapshots import NO_SNAPSHOTS, SnapshotUse, drop_snapshots, using_snapshots
 from tests.processes.traced.support import scenario_of as executables
 from tests.processes.traced.support import shell, what_is_missing
 from tests.services.apps import copied, prepared

@@ -10,18 +10,18 @@ import pytest
 from msgspec.structs import replace
 
 import simharness as sim
-from simharness.model.errors import UnavailableError
-from simharness.model.interactions import INTERACTION, Interaction, interaction_of
-from simharness.model.outcome import Outcome
-from simharness.model.outcome_faults import faults_for, outcomes_at
-from simharness.model.snapshots import drop_snapshots, using_snapshots
-from simharness.model.table_changes import TableChanges
-from simharness.processes.host.disk_calls import PROJECT_CHANGES
-from simharness.processes.traced import sqlite_files
-from simharness.processes.traced.peer_disk import PeerDisk
-from simharness.processes.traced.protocol import HOME, AskSqlite, Image
-from simharness.scenario.emit import emit
-from simharness.scenario.resolved import read_resolved
+from simharness.processes.disk.disk_calls import PROJECT_CHANGES
+from simharness.processes.shared.table_changes import TableChanges
+from simharness.processes.tracer import sqlite_files
+from simharness.processes.tracer.shared.peer_disk import PeerDisk
+from simharness.processes.tracer.shared.protocol import HOME, AskSqlite, Image
+from simharness.search.coverage.outcome import Outcome
+from simharness.services.faults.outcome_faults import faults_for, outcomes_at
+from simharness.simulator.process_formats.interactions import INTERACTION, Interaction, interaction_of
+from simharness.simulator.scenario_files.emit import emit
+from simharness.simulator.scenario_files.resolved import read_resolved
+from simharness.support.errors import UnavailableError
+from simharness.support.run_context.snapshots import drop_snapshots, using_snapshots
 from tests.processes.traced.support import what_is_missing
 from tests.services.apps import sqlite_store
 from tests.services.test_runs import scenario_of

@@ -5,13 +5,13 @@ from functools import partial
 import pytest
 
 import simharness as sim
-from simharness.model.interactions import Site
-from simharness.model.mutations import Stall
-from simharness.model.service_test import ServiceTestDecl
-from simharness.model.units import NS_PER_MS
-from simharness.scenario.emit import emit
-from simharness.search.fault_coverage import fault_coverage
+from simharness.search.coverage.fault_coverage import fault_coverage
 from simharness.services.example_job import ExampleJob
+from simharness.simulator.process_formats.interactions import Site
+from simharness.simulator.process_formats.service_test import ServiceTestDecl
+from simharness.simulator.scenario.mutations import Stall
+from simharness.simulator.scenario_files.emit import emit
+from simharness.support.units import NS_PER_MS
 from tests.services.apps import stalled_lines
 from tests.services.test_false_alarms import require_tracer
 from tests.services.test_planner import search_of

@@ -7,10 +7,10 @@ import tomli_w
 from msgspec.structs import replace
 
 import simharness as sim
-from simharness.model.errors import ScenarioError
-from simharness.model.service_test import ServiceDecl
-from simharness.scenario.emit import emit
-from simharness.scenario.resolved import read_resolved
+from simharness.simulator.process_formats.service_test import ServiceDecl
+from simharness.simulator.scenario_files.emit import emit
+from simharness.simulator.scenario_files.resolved import read_resolved
+from simharness.support.errors import ScenarioError
 from tests.services.apps import cases
 from tests.services.test_runs import scenario_of
 

@@ -4,18 +4,27 @@ import pytest
 from msgspec.structs import replace
 
 import simharness as sim
-from simharness.checks.named_check import NamedCheck
-from simharness.model.errors import InputError
-from simharness.model.links import LinkRef
-from simharness.model.mutations import OTHERS, RECORDER, SAME_KIND, After, LossBurst, PeerPause, Restart, Triggered
-from simharness.model.rng import RedrawnRoot, Root
-from simharness.model.scenario import Scenario
-from simharness.model.units import NS_PER_MS, NS_PER_S
-from simharness.overrides import Overrides
-from simharness.registry import Kinds
-from simharness.scenario.loader import load, loads
-from simharness.shrink.causes import Explanation, explain
-from simharness.view.causes import certainty_of, name_faults, needed_faults, seeds_of, unneeded_faults
+from simharness.report.story.causes import certainty_of, name_faults, needed_faults, seeds_of, unneeded_faults
+from simharness.search.shrink.causes import Explanation, explain
+from simharness.simulator.checks.named_check import NamedCheck
+from simharness.simulator.plugins.overrides import Overrides
+from simharness.simulator.plugins.registry import Kinds
+from simharness.simulator.rng.streams import RedrawnRoot, Root
+from simharness.simulator.scenario.links import LinkRef
+from simharness.simulator.scenario.mutations import (
+    OTHERS,
+    RECORDER,
+    SAME_KIND,
+    After,
+    LossBurst,
+    PeerPause,
+    Restart,
+    Triggered,
+)
+from simharness.simulator.scenario.scenario import Scenario
+from simharness.simulator.scenario_files.loader import load, loads
+from simharness.support.errors import InputError
+from simharness.support.units import NS_PER_MS, NS_PER_S
 from tests.documents import ROOT
 
 TWO_CUTS = """

@@ -3,9 +3,10 @@
 import pytest
 from msgspec.structs import replace
 
-from simharness.model.fault_ends import LASTING
-from simharness.model.links import RelayDecl
-from simharness.model.mutations import (
+from simharness.search.shrink.passes import faults_with_ends, with_mutations, without
+from simharness.simulator.scenario.fault_ends import LASTING
+from simharness.simulator.scenario.links import RelayDecl
+from simharness.simulator.scenario.mutations import (
     RECORDER,
     After,
     ClockDrift,
@@ -22,8 +23,7 @@ from simharness.model.mutations import (
     RelayKill,
     Triggered,
 )
-from simharness.model.scenario import faults_of
-from simharness.shrink.passes import faults_with_ends, with_mutations, without
+from simharness.simulator.scenario.scenario import faults_of
 from tests.benchmarks.meshes import echo_text, loaded
 
 RELAY = RelayDecl(id="R", ingress_capacity_bps=1_000, egress_capacity_bps_per_link=1_000, queue_depth_bytes=500)

@@ -3,11 +3,11 @@
 import pytest
 from msgspec.structs import replace
 
-from simharness.model.mutations import RECORDER, After, Restart, Triggered
-from simharness.registry import Kinds
-from simharness.scenario.emit import emit
-from simharness.scenario.loader import loads
-from simharness.shrink.shrinker import Shrinker
+from simharness.search.shrink.shrinker import Shrinker
+from simharness.simulator.plugins.registry import Kinds
+from simharness.simulator.scenario.mutations import RECORDER, After, Restart, Triggered
+from simharness.simulator.scenario_files.emit import emit
+from simharness.simulator.scenario_files.loader import loads
 from tests.processes.running import MS, scenario_of
 
 

@@ -3,13 +3,13 @@
 from msgspec.structs import replace
 
 import simharness as sim
-from simharness.checks.checker import Checker
-from simharness.checks.counts import EventCount
-from simharness.model.scenario import Scenario
-from simharness.registry import KINDS
-from simharness.scenario.loader import loads
-from simharness.search.vacuity import goals_of_run, missed_goals
-from simharness.shrink.signature import identity_of, signature_of
+from simharness.search.coverage.vacuity import goals_of_run, missed_goals
+from simharness.search.shrink.signature import identity_of, signature_of
+from simharness.simulator.checks.checker import Checker
+from simharness.simulator.checks.counts import EventCount
+from simharness.simulator.plugins.registry import KINDS
+from simharness.simulator.scenario.scenario import Scenario
+from simharness.simulator.scenario_files.loader import loads
 
 SCENARIO = loads(
     """

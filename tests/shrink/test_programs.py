@@ -2,11 +2,11 @@
 
 import pytest
 
-from simharness.registry import Kinds
-from simharness.scenario.emit import emit
-from simharness.scenario.loader import loads
-from simharness.shrink.shrinker import Shrinker
-from simharness.shrink.signature import first_failure
+from simharness.search.shrink.shrinker import Shrinker
+from simharness.search.shrink.signature import first_failure
+from simharness.simulator.plugins.registry import Kinds
+from simharness.simulator.scenario_files.emit import emit
+from simharness.simulator.scenario_files.loader import loads
 
 pytestmark = pytest.mark.slow
 

@@ -2,9 +2,9 @@
 
 from msgspec.structs import replace
 
-from simharness.model.mutations import OTHERS, RECORDER, After, Heal, Partition, PeerPause, Triggered
-from simharness.run import engine_for
-from simharness.shrink.passes import without_series, without_spare_ends, without_unused
+from simharness.search.shrink.passes import without_series, without_spare_ends, without_unused
+from simharness.simulator.run import engine_for
+from simharness.simulator.scenario.mutations import OTHERS, RECORDER, After, Heal, Partition, PeerPause, Triggered
 from tests.benchmarks.meshes import KINDS, Dropped, echo_text, loaded
 
 SECOND = 10**9

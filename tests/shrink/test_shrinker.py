@@ -10,13 +10,18 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 
 import simharness as sim
-from simharness.checks.counts import EventCount
-from simharness.checks.named_check import with_parameters
-from simharness.model.checks import CheckResult, Trace, check
-from simharness.model.errors import EngineAbort, InputError, ScenarioError
-from simharness.model.kind import Kind
-from simharness.model.links import LinkRef
-from simharness.model.mutations import (
+from simharness.search.shrink import passes as smaller
+from simharness.search.shrink.origin import Candidate, Origin
+from simharness.search.shrink.shrinker import Shrinker, Shrunk, measure
+from simharness.search.shrink.signature import FailureSignature, first_failure
+from simharness.simulator.checks.counts import EventCount
+from simharness.simulator.checks.named_check import with_parameters
+from simharness.simulator.hosts.kind import Kind
+from simharness.simulator.plugins.registry import Kinds
+from simharness.simulator.run import simulate
+from simharness.simulator.scenario.checks import CheckResult, Trace, check
+from simharness.simulator.scenario.links import LinkRef
+from simharness.simulator.scenario.mutations import (
     After,
     ClockDrift,
     ClockOffset,
@@ -27,16 +32,11 @@ from simharness.model.mutations import (
     PeerPause,
     Triggered,
 )
-from simharness.model.scenario import LinkDecl, MeshDecl, PeerDecl, Scenario, ShrinkLimits, SnapshotDecl
-from simharness.registry import Kinds
-from simharness.run import simulate
-from simharness.scenario.emit import emit
-from simharness.scenario.kind_config import resolve_config
-from simharness.scenario.loader import load, loads
-from simharness.shrink import passes as smaller
-from simharness.shrink.origin import Candidate, Origin
-from simharness.shrink.shrinker import Shrinker, Shrunk, measure
-from simharness.shrink.signature import FailureSignature, first_failure
+from simharness.simulator.scenario.scenario import LinkDecl, MeshDecl, PeerDecl, Scenario, ShrinkLimits, SnapshotDecl
+from simharness.simulator.scenario_files.emit import emit
+from simharness.simulator.scenario_files.kind_config import resolve_config
+from simharness.simulator.scenario_files.loader import load, loads
+from simharness.support.errors import EngineAbort, InputError, ScenarioError
 from simharness.systems.swim.assertions import PeerDetectedDeadWithin
 from tests.engine.scripted import MS, POLICY
 from tests.properties.running import whole_scenarios

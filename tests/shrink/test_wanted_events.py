@@ -3,10 +3,10 @@
 import pytest
 from msgspec.structs import replace
 
-from simharness.checks.counts import EventCount
-from simharness.checks.evaluation import StreamingEvaluator
-from simharness.model.records import EventRecord
-from simharness.run import MemorySink, engine_for
+from simharness.simulator.checks.counts import EventCount
+from simharness.simulator.checks.evaluation import StreamingEvaluator
+from simharness.simulator.engine.records import EventRecord
+from simharness.simulator.run import MemorySink, engine_for
 from tests.scenario_files.library import FILES, KINDS, declared
 
 FLAP = "reproduction/gossip_flap.toml"

@@ -13,7 +13,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from simharness.model.errors import OperationalError
+from simharness.support.errors import OperationalError
 from simharness.sweep import dask_cluster
 from simharness.sweep.run_seeds import RunId
 from tests.cli.support import HOLDS, Terminal, command, environment, run_process

@@ -3,8 +3,8 @@
 import pytest
 from msgspec.structs import replace
 
-from simharness.registry import systems
 from simharness.search import session_options
+from simharness.simulator.plugins.registry import systems
 from simharness.sweep.planted_bugs import bugs_of, with_file
 from simharness.systems.supervisor.config import SupervisorBug
 from simharness.systems.swim.config import Bug

@@ -8,11 +8,11 @@ from pathlib import Path
 import orjson
 import pytest
 
-from simharness.model.execution import DEFAULT_LIMITS
-from simharness.registry import Kinds
-from simharness.scenario.loader import loads
-from simharness.search import process_comparison
-from simharness.search.process_comparison import Comparison, compare_processes
+from simharness.search.determinism import process_comparison
+from simharness.search.determinism.process_comparison import Comparison, compare_processes
+from simharness.simulator.engine.execution import DEFAULT_LIMITS
+from simharness.simulator.plugins.registry import Kinds
+from simharness.simulator.scenario_files.loader import loads
 from tests.cli.support import command, environment
 from tests.properties.running import project, pytest_command
 

@@ -13,7 +13,7 @@ from uuid import uuid4
 
 import pytest
 
-from simharness.model.errors import InputError, OperationalError, RefusedError
+from simharness.support.errors import InputError, OperationalError, RefusedError
 from simharness.sweep.process_pool import parallel_map
 from simharness.sweep.run_seeds import RunId
 from tests.cli.support import HOLDS, Terminal, command, environment

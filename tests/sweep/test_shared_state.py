@@ -4,9 +4,9 @@ import sys
 
 import pytest
 
-from simharness.model.execution import DEFAULT_LIMITS
-from simharness.registry import Kinds
-from simharness.search.shared_state import shared_state
+from simharness.search.determinism.shared_state import shared_state
+from simharness.simulator.engine.execution import DEFAULT_LIMITS
+from simharness.simulator.plugins.registry import Kinds
 from tests.cli.support import command
 from tests.properties.running import project, pytest_command
 from tests.sweep.test_process_comparison import _PROPERTY, SWEEP, run

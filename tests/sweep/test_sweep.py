@@ -12,15 +12,15 @@ import orjson
 import pytest
 from msgspec.structs import replace
 
-from simharness import registry
 from simharness.cli.main import main
-from simharness.model.errors import InputError
-from simharness.overrides import Overrides
-from simharness.properties.machine import property_named
-from simharness.properties.seeded_examples import SeededExamples
-from simharness.registry import KINDS
-from simharness.scenario.emit import emit
-from simharness.scenario.loader import loads
+from simharness.simulator.plugins import registry
+from simharness.simulator.plugins.overrides import Overrides
+from simharness.simulator.plugins.registry import KINDS
+from simharness.simulator.scenario_files.emit import emit
+from simharness.simulator.scenario_files.loader import loads
+from simharness.stateful.machine import property_named
+from simharness.stateful.seeded_examples import SeededExamples
+from simharness.support.errors import InputError
 from simharness.sweep.run_seeds import TWICE_EVERY
 from simharness.sweep.scenario_targets import FileTarget
 from simharness.sweep.target import Totals
@@ -250,7 +250,7 @@ def test_a_failure_of_a_check_is_written_and_shrunk(
     Path("calm.py").write_text(
         "from functools import partial\n"
         "import simharness as sim\n"
-        "from simharness.systems.swim import checks, strategies\n"
+        "from simharness.systems.swim import checks; from simharness.systems.swim import strategies\n"
         "class Calm(sim.SimulationMachine):\n"
         "    scenarios = sim.space(partial(strategies.swim_cluster, duration_ms=3_000), peers=[3], latency_ms=[20])\n"
         "    assertions = (checks.healthy_cluster,)\n"

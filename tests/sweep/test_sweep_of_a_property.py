@@ -10,10 +10,10 @@ import pytest
 from hypothesis import strategies as st
 
 from simharness import PEER_KILL, EventCount, SimulationMachine, faults, meshes
-from simharness.model.checks import CheckResult, Trace, check, unique_per_key
-from simharness.model.errors import InputError
-from simharness.properties.seeded_examples import SeededExamples
-from simharness.scenario.emit import emit
+from simharness.simulator.scenario.checks import CheckResult, Trace, check, unique_per_key
+from simharness.simulator.scenario_files.emit import emit
+from simharness.stateful.seeded_examples import SeededExamples
+from simharness.support.errors import InputError
 from simharness.sweep.row_file import Header, RowFile
 from simharness.sweep.run_seeds import RunId, resumed_rows
 from simharness.sweep.scenario_targets import ExampleTarget
@@ -36,7 +36,7 @@ TestBusy = Busy.TestCase
 _PLANNED = """
 from msgspec.structs import replace
 from simharness import EventCount, SimulationMachine, meshes
-from simharness.model.mutations import DiskFull, PeerKill
+from simharness.simulator.scenario.mutations import DiskFull, PeerKill
 
 def with_faults(mesh):
     peer = mesh.peers[0].id
@@ -52,8 +52,8 @@ import os
 import pytest
 from hypothesis.stateful import invariant
 from simharness import CheckResult, MessageSizeBounded, check, space
-from simharness.registry import Kinds
-from simharness.scenario.loader import load
+from simharness.simulator.plugins.registry import Kinds
+from simharness.simulator.scenario_files.loader import load
 from tests.documents import ROOT
 
 MESH = load(ROOT / "scenarios/smoke/mesh3.toml", Kinds()).scenario
@@ -314,7 +314,7 @@ def test_an_interrupted_shrink_keeps_its_result(simharness: Terminal, monkeypatc
     def interrupt(_: object) -> None:
         raise KeyboardInterrupt
 
-    monkeypatch.setattr("simharness.shrink.shrinker.Shrinker.run", interrupt)
+    monkeypatch.setattr("simharness.search.shrink.shrinker.Shrinker.run", interrupt)
     said = simharness("sweep", write(simharness, "test_stopped", most=3), "--seeds", "0..3", "--shrink")
     assert said.out.startswith("violation")
     assert said.err.splitlines()[0].endswith("is Fail; the sweep continues")

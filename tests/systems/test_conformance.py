@@ -6,8 +6,8 @@ import pytest
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
-from simharness.properties.conformance import HostKindConformance
-from simharness.registry import Kinds
+from simharness.simulator.plugins.registry import Kinds
+from simharness.stateful.conformance import HostKindConformance
 from simharness.systems.echo.kind import KIND as ECHO
 from simharness.systems.echo.kind import Echo
 from simharness.systems.parity_stub.kind import KIND as PARITY_STUB

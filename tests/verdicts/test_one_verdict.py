@@ -9,8 +9,8 @@ from hypothesis import find
 from msgspec.structs import replace
 
 import simharness as sim
-from simharness.cli import watch_command
-from simharness.model.errors import EngineAbort
+from simharness.cli.commands import watch_command
+from simharness.support.errors import EngineAbort
 from tests.cli.support import Terminal
 from tests.documents import ROOT
 from tests.properties.running import project, run_pytest

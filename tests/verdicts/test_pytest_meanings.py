@@ -7,7 +7,7 @@ from xml.etree import ElementTree as ET
 import msgspec
 import pytest
 
-from simharness.model.raised import Raised
+from simharness.support.raised import Raised
 from tests.properties.running import project, run_pytest
 
 _TESTS = """

@@ -3,7 +3,7 @@
 import pytest
 
 import simharness as sim
-from simharness.search.vacuity import missed_goals
+from simharness.search.coverage.vacuity import missed_goals
 from simharness.systems.swim.assertions import ConvergenceAfter
 from tests.properties.running import explore, project, run_pytest
 

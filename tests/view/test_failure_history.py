@@ -3,12 +3,12 @@
 from msgspec.structs import replace
 
 import simharness as sim
-from simharness.model.call_trace import Call
-from simharness.model.checks import Event, Trace
-from simharness.view.failure_history import failure_history, peer_names
-from simharness.view.run_view import FailedCheck, RunView
-from simharness.view.states import SampledStates
-from simharness.view.timeline import Timeline
+from simharness.report.story.failure_history import failure_history, peer_names
+from simharness.report.story.run_view import FailedCheck, RunView
+from simharness.report.story.states import SampledStates
+from simharness.report.story.timeline import Timeline
+from simharness.simulator.engine.call_trace import Call
+from simharness.simulator.scenario.checks import Event, Trace
 from tests.documents import ROOT
 
 

@@ -2,12 +2,12 @@
 
 import pytest
 
-from simharness.model.checks import Event, Trace
 from simharness.processes.net.segments import ACK, FIN, RST, SYN, Segment
 from simharness.processes.protocols.connections import read_packets
-from simharness.registry import KINDS
-from simharness.view.run_page import history_of
-from simharness.view.run_view import FailedCheck, RunView
+from simharness.report.html.run_page import history_of
+from simharness.report.story.run_view import FailedCheck, RunView
+from simharness.simulator.plugins.registry import KINDS
+from simharness.simulator.scenario.checks import Event, Trace
 from tests.processes.protocols.support import packet, packets
 from tests.processes.protocols.test_amqp_and_mysql import TURNS, packets_of
 from tests.processes.protocols.test_protocols import STREAMS

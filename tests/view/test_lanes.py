@@ -8,12 +8,12 @@ from base64 import b64decode
 
 import pytest
 
-from simharness.registry import Kinds
-from simharness.scenario.loader import loads
-from simharness.view import lanes
-from simharness.view.lanes import LaneLayout
-from simharness.view.run_page import draw_run
-from simharness.view.run_view import FaultSpan, record_run, seconds
+from simharness.report.html import lanes
+from simharness.report.html.lanes import LaneLayout
+from simharness.report.html.run_page import draw_run
+from simharness.report.story.run_view import FaultSpan, record_run, seconds
+from simharness.simulator.plugins.registry import Kinds
+from simharness.simulator.scenario_files.loader import loads
 from tests.shrink.test_causes import TWO_CUTS
 
 

@@ -1,15 +1,15 @@
 """Which requests the list of what led to a failure shows."""
 
-from simharness.model.call_trace import Message, Reading, Request
-from simharness.model.checks import Event, Trace
-from simharness.model.host import Wire
-from simharness.model.interactions import Effect
-from simharness.processes.patched.kind import KIND
-from simharness.registry import KINDS
-from simharness.view.failure_history import history_lines
-from simharness.view.run_page import draw_run, history_of
-from simharness.view.run_view import FailedCheck, RunView
-from simharness.view.timeline import Timeline
+from simharness.processes.program.kind import KIND
+from simharness.report.html.run_page import draw_run, history_of
+from simharness.report.story.failure_history import history_lines
+from simharness.report.story.run_view import FailedCheck, RunView
+from simharness.report.story.timeline import Timeline
+from simharness.simulator.engine.call_trace import Message, Reading, Request
+from simharness.simulator.hosts.host import Wire
+from simharness.simulator.plugins.registry import KINDS
+from simharness.simulator.process_formats.interactions import Effect
+from simharness.simulator.scenario.checks import Event, Trace
 from tests.processes.traced.support import scenario_of
 
 MS = 1_000_000

@@ -8,10 +8,10 @@ import pytest
 from msgspec.structs import replace
 
 import simharness as sim
-from simharness.model.units import NS_PER_S
-from simharness.registry import Kinds
-from simharness.view.run_page import draw_run
-from simharness.view.run_view import FailedCheck, record_run
+from simharness.report.html.run_page import draw_run
+from simharness.report.story.run_view import FailedCheck, record_run
+from simharness.simulator.plugins.registry import Kinds
+from simharness.support.units import NS_PER_S
 from tests.chromium import Visit
 from tests.cli.support import BREAKS, Terminal
 from tests.documents import ROOT

@@ -5,15 +5,15 @@ from pathlib import Path
 import pytest
 
 import simharness as sim
-from simharness.bundle.manifest import MESSAGES
-from simharness.bundle.reader import Bundle
-from simharness.model.call_trace import Call
-from simharness.model.checks import Event, Trace
-from simharness.model.errors import InputError
-from simharness.registry import Kinds
-from simharness.run import run_to_bundle
-from simharness.scenario.loader import load
-from simharness.view.run_view import FailedCheck, RunView, calls_before, read_live_run, record_run
+from simharness.report.story.run_view import FailedCheck, RunView, calls_before, read_live_run, record_run
+from simharness.simulator.bundle.manifest import MESSAGES
+from simharness.simulator.bundle.reader import Bundle
+from simharness.simulator.engine.call_trace import Call
+from simharness.simulator.plugins.registry import Kinds
+from simharness.simulator.run import run_to_bundle
+from simharness.simulator.scenario.checks import Event, Trace
+from simharness.simulator.scenario_files.loader import load
+from simharness.support.errors import InputError
 from tests.documents import ROOT
 
 FILE = "scenarios/raft/forgotten_vote.toml"

@@ -3,11 +3,11 @@
 import re
 
 import simharness as sim
-from simharness.model.checks import Event, Trace
-from simharness.view.run_page import render_page
-from simharness.view.run_view import FailedCheck, RunView
-from simharness.view.states import SampledStates
-from simharness.view.timeline import Timeline
+from simharness.report.html.run_page import render_page
+from simharness.report.story.run_view import FailedCheck, RunView
+from simharness.report.story.states import SampledStates
+from simharness.report.story.timeline import Timeline
+from simharness.simulator.scenario.checks import Event, Trace
 from tests.documents import ROOT
 
 ALL = ("orchestrator", "stage-0", "stage-1", "stage-2")

@@ -3,10 +3,10 @@
 from typing import Any
 
 import simharness as sim
-from simharness.model.checks import Event, Trace
-from simharness.registry import Kinds
-from simharness.view.run_view import RunView
-from simharness.view.states import SampledStates, states_of
+from simharness.report.story.run_view import RunView
+from simharness.report.story.states import SampledStates, states_of
+from simharness.simulator.plugins.registry import Kinds
+from simharness.simulator.scenario.checks import Event, Trace
 from tests.documents import ROOT
 
 

@@ -1,10 +1,10 @@
 """The ranking of what can have influenced a failure."""
 
 import simharness as sim
-from simharness.model.call_trace import Call
-from simharness.model.checks import Event, Trace
-from simharness.view.run_view import FailedCheck, RunView
-from simharness.view.timeline import rank_influences
+from simharness.report.story.run_view import FailedCheck, RunView
+from simharness.report.story.timeline import rank_influences
+from simharness.simulator.engine.call_trace import Call
+from simharness.simulator.scenario.checks import Event, Trace
 from tests.documents import ROOT
 
 

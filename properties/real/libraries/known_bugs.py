@@ -9,7 +9,7 @@ import pytest
 
 from properties.real.entries import read_folder
 from simharness.search.failures import PropertyFailedError
-from simharness.scenario.requirements import unmet_requirements
+from simharness.simulator.scenario_files.requirements import unmet_requirements
 
 
 ENTRIES: Final = read_folder(Path(__file__).resolve().parent)

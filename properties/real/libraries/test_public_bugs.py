@@ -11,7 +11,7 @@ from properties.real.libraries.checks import retries_wait, work_goes_on
 from properties.real.libraries.known_bugs import public_bug
 from properties.real.libraries.postgresql import postgres
 from properties.real.libraries.servers import REDIS, client, cluster
-from simharness.model.scenario import Scenario
+from simharness.simulator.scenario.scenario import Scenario
 
 
 def with_redis(name: str, *peers: str, **settings: object) -> st.SearchStrategy[Scenario]:

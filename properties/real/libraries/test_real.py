@@ -24,7 +24,7 @@ from simharness import (
     links,
     meshes,
 )
-from simharness.model.scenario import Scenario
+from simharness.simulator.scenario.scenario import Scenario
 
 
 def programs(module: str, *args: str, peers: int = 3, **options: Any) -> st.SearchStrategy[Scenario]:

@@ -4,9 +4,9 @@ from collections import Counter
 from collections.abc import Callable
 from typing import Final, Literal
 
-from simharness.model.interactions import Effect, Interaction, Site
-from simharness.processes.host.disk_calls import FileChange, ProcessStoppedError
+from simharness.processes.disk.disk_calls import FileChange, ProcessStoppedError
 from simharness.processes.host.file_names import without_values
+from simharness.simulator.process_formats.interactions import Effect, Interaction, Site
 
 _MAX_NAMES: Final = 64
 """A store may name its files after its keys. So many names of one service get their own sites, and the others share one."""

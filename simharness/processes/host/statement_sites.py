@@ -3,9 +3,9 @@
 import re
 from typing import Final
 
-from simharness.model.interactions import Effect, Interaction, Site
-from simharness.processes.host.process_protocol import Statement
 from simharness.processes.protocols.sql import Transaction
+from simharness.processes.shared.process_protocol import Statement
+from simharness.simulator.process_formats.interactions import Effect, Interaction, Site
 
 _TAKES_LOCK: Final = re.compile(r"BEGIN (IMMEDIATE|EXCLUSIVE)\b", re.IGNORECASE)
 

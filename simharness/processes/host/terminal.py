@@ -8,11 +8,11 @@ from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager, redirect_stdout, suppress
 from typing import NoReturn
 
-from simharness.child_process import real_seconds
-from simharness.model.debugging import DebuggerQuit, Debugging, NoTerminal, current_debugging
-from simharness.model.safe_repr import without_controls
-from simharness.model.units import NS_PER_MS
-from simharness.processes.python.debugger_protocol import DebuggerAnswer, DebuggerRequest
+from simharness.processes.shared.debugger_protocol import DebuggerAnswer, DebuggerRequest
+from simharness.support.child_process import real_seconds
+from simharness.support.run_context.debugging import DebuggerQuit, Debugging, NoTerminal, current_debugging
+from simharness.support.safe_repr import without_controls
+from simharness.support.units import NS_PER_MS
 
 
 def answer_debugger(request: DebuggerRequest, peer: str, now_ns: int) -> DebuggerAnswer:

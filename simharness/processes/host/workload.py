@@ -2,7 +2,7 @@
 
 from typing import Final
 
-from simharness.model.units import NS_PER_S
+from simharness.support.units import NS_PER_S
 
 _CALLS_PER_TURN: Final = 10
 """A turn costs about as much real time as so many calls."""

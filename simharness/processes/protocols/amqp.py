@@ -11,10 +11,10 @@ from dataclasses import dataclass, field
 from itertools import takewhile
 from typing import Final
 
-from simharness.model.interactions import Effect
 from simharness.processes.protocols.amqp_frames import HEADER, Channel, Method, MethodReader
 from simharness.processes.protocols.exchange import Describe, Exchange, Intent, ServerMessage, WireProtocol
 from simharness.processes.protocols.payloads import PayloadFrame
+from simharness.simulator.process_formats.interactions import Effect
 
 _START: Final = re.compile(re.escape(HEADER))
 _ACKS: Final = ("basic.ack", "basic.nack", "basic.reject")

@@ -7,8 +7,6 @@ from contextlib import suppress
 from operator import itemgetter
 from typing import Final
 
-from simharness.model.call_trace import Message, Reading, Request
-from simharness.model.interactions import Effect
 from simharness.processes.net.names import ADDRESS_LENGTH
 from simharness.processes.net.segments import ACK, FIN, PSH, RST, SYN, Segment, unwrap
 from simharness.processes.net.segments import decode as decode_packet
@@ -23,6 +21,8 @@ from simharness.processes.protocols.payloads import (
     describe_payload,
 )
 from simharness.processes.protocols.registry import PROTOCOLS, protocol_of
+from simharness.simulator.engine.call_trace import Message, Reading, Request
+from simharness.simulator.process_formats.interactions import Effect
 
 _FLAGS: Final = {RST: "resets the connection", SYN: "opens the connection", FIN: "closes the connection"}
 

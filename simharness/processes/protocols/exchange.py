@@ -9,8 +9,8 @@ import re
 from collections.abc import Callable, Iterable, Sequence
 from typing import Final, Literal, NamedTuple, Protocol, runtime_checkable
 
-from simharness.model.interactions import Effect
 from simharness.processes.protocols.payloads import PayloadFrame
+from simharness.simulator.process_formats.interactions import Effect
 
 HIDDEN: Final = "***"
 """Is shown in place of a credential."""

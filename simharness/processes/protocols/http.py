@@ -4,9 +4,9 @@ import re
 from collections.abc import Iterator
 from typing import Final, NamedTuple
 
-from simharness.model.interactions import Effect
 from simharness.processes.protocols.exchange import HIDDEN, Describe, Exchange, Intent, WireProtocol
 from simharness.processes.protocols.payloads import PayloadFrame
+from simharness.simulator.process_formats.interactions import Effect
 
 _START: Final = re.compile(rb"([A-Z]+) (\S+) HTTP/1\.[01]\r\n")
 _STATUS: Final = re.compile(rb"HTTP/1\.[01] (\d{3}) ?([^\r\n]*)\r\n")

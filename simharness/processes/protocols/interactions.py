@@ -4,8 +4,6 @@ import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Final, Literal
 
-from simharness.model.host import Send
-from simharness.model.interactions import Effect, Interaction, Site
 from simharness.processes.net import segments
 from simharness.processes.net.names import ADDRESS_LENGTH
 from simharness.processes.net.segments import ACK, SYN, Datagram, Segment
@@ -18,6 +16,8 @@ from simharness.processes.protocols.exchange import (
     combined,
 )
 from simharness.processes.protocols.registry import protocol_of
+from simharness.simulator.hosts.host import Send
+from simharness.simulator.process_formats.interactions import Effect, Interaction, Site
 
 _HEAD_BYTES, _HEAD_WORDS = 64, 3
 _TEXT: Final = re.compile(rb"[ -~\s]*")

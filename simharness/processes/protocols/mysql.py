@@ -4,7 +4,6 @@ import re
 from collections.abc import Iterator
 from typing import Final
 
-from simharness.model.interactions import Effect
 from simharness.processes.protocols.exchange import Describe, Exchange, Intent, ServerMessage, WireProtocol
 from simharness.processes.protocols.mysql_session import LOGIN, Command, Result, Session, Status, packet_at
 from simharness.processes.protocols.mysql_values import row_values
@@ -17,6 +16,7 @@ from simharness.processes.protocols.sql import (
     touched_by,
     without_passwords,
 )
+from simharness.simulator.process_formats.interactions import Effect
 
 _START: Final = re.compile(rb"..\0\0\x0a\d+\.\d+\.\d", re.DOTALL)
 """The first bytes of a server, which sends first: version 10 of the protocol, and its own version."""

@@ -12,7 +12,7 @@ from typing import Any, Final, NamedTuple
 
 import msgspec
 
-from simharness.model.safe_repr import shown
+from simharness.support.safe_repr import shown
 
 Decoder = Callable[[bytes], str | None]
 """Returns the text of a payload, or None if it has another format."""

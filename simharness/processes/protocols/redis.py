@@ -5,9 +5,9 @@ from collections.abc import Iterator
 from contextlib import suppress
 from typing import Any, Final, NamedTuple
 
-from simharness.model.interactions import Effect
 from simharness.processes.protocols.exchange import HIDDEN, Describe, Exchange, Intent, WireProtocol
 from simharness.processes.protocols.payloads import PayloadFrame
+from simharness.simulator.process_formats.interactions import Effect
 
 _START: Final = re.compile(rb"\*\d+\r\n\$\d+\r\n")
 _WORD: Final = re.compile(rb"[!#-&(-~]{1,80}")

@@ -5,7 +5,7 @@ from typing import Any, Final
 
 import msgspec
 
-from simharness.overrides import Overrides
+from simharness.simulator.plugins.overrides import Overrides
 from simharness.sweep.planted_bugs import PlantedBug
 from simharness.systems.supervisor.sweep import Worlds
 from simharness.systems.supervisor.world.params import SHAPES, Shape

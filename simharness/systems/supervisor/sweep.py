@@ -7,8 +7,8 @@ from typing import cast
 
 import tomli_w
 
-from simharness.model.process import rare_collections
-from simharness.model.units import NS_PER_S
+from simharness.support.process_state import rare_collections
+from simharness.support.units import NS_PER_S
 from simharness.sweep.target import Case, Row, RunFile, SweepTarget, Totals
 from simharness.systems.supervisor.config import SupervisorBug
 from simharness.systems.supervisor.world import runner

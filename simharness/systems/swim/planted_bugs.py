@@ -3,7 +3,7 @@
 from collections.abc import Mapping
 from typing import Final
 
-from simharness.properties.machine import property_named
+from simharness.stateful.machine import property_named
 from simharness.sweep.planted_bugs import PlantedBug
 from simharness.systems.swim.bugs import description
 from simharness.systems.swim.config import Bug

@@ -9,8 +9,8 @@ from collections import Counter
 from collections.abc import Mapping, Sequence
 from typing import Final, NamedTuple
 
-from simharness.checks.checker import recorded_mutation
-from simharness.model.records import EventRecord, MutationRecord, Record, SnapshotRecord
+from simharness.simulator.checks.checker import recorded_mutation
+from simharness.simulator.engine.records import EventRecord, MutationRecord, Record, SnapshotRecord
 from simharness.systems.training.checkers.common import JobRecord, handlers_of
 from simharness.systems.training.checkers.job_facts import TrainingFacts
 from simharness.systems.training.checkers.record_fields import consumed, mask

@@ -9,11 +9,11 @@ from typing import Any, Final
 
 import msgspec
 
-from simharness.model.links import LinkRef
-from simharness.model.mutations import Mutation, PeerKill, PeerResurrect, PeerSlow, RelayBuffer
-from simharness.model.scenario import Scenario
-from simharness.model.units import NS_PER_MS
-from simharness.properties.seeded_examples import DrawnExample
+from simharness.simulator.scenario.links import LinkRef
+from simharness.simulator.scenario.mutations import Mutation, PeerKill, PeerResurrect, PeerSlow, RelayBuffer
+from simharness.simulator.scenario.scenario import Scenario
+from simharness.stateful.seeded_examples import DrawnExample
+from simharness.support.units import NS_PER_MS
 from simharness.sweep.planted_bugs import ABORT, PlantedBug
 from simharness.sweep.scenario_targets import ExampleTarget
 from simharness.sweep.target import Case, SweepTarget

@@ -11,8 +11,9 @@ from typing import Any, Final, NamedTuple, TypeVar
 
 import msgspec
 
-from simharness.model.links import LinkPolicy, LinkRef
-from simharness.model.mutations import (
+from simharness.simulator.rng.streams import Root
+from simharness.simulator.scenario.links import LinkPolicy, LinkRef
+from simharness.simulator.scenario.mutations import (
     ClockDrift,
     ClockOffset,
     DuplicateBurst,
@@ -27,9 +28,8 @@ from simharness.model.mutations import (
     PeerSlow,
     ProcessSignal,
 )
-from simharness.model.rng import Root
-from simharness.model.scenario import Scenario
-from simharness.model.units import NS_PER_MS
+from simharness.simulator.scenario.scenario import Scenario
+from simharness.support.units import NS_PER_MS
 from simharness.systems.training.assertions import TrainProgress
 from simharness.systems.training.config import Policy, Strategy
 from simharness.systems.training.data import Draws

@@ -7,14 +7,14 @@ from typing import Any, Final, cast
 
 import msgspec
 
-from simharness.model.mutations import kind_of
-from simharness.model.process import rare_collections
-from simharness.model.records import MutationRecord
-from simharness.model.units import NS_PER_S
-from simharness.properties.seeded_examples import DrawnExample
-from simharness.registry import KINDS
-from simharness.run import Run, simulate
 from simharness.search.judge_run import ExampleResult
+from simharness.simulator.engine.records import MutationRecord
+from simharness.simulator.plugins.registry import KINDS
+from simharness.simulator.run import Run, simulate
+from simharness.simulator.scenario.mutations import kind_of
+from simharness.stateful.seeded_examples import DrawnExample
+from simharness.support.process_state import rare_collections
+from simharness.support.units import NS_PER_S
 from simharness.sweep.scenario_targets import ExampleTarget
 from simharness.sweep.target import Case, Row, Totals
 from simharness.systems.training.assertions import TrainUpdateMatchesReference

@@ -3,7 +3,7 @@
 from typing import Final
 
 from simharness.extension import Option, Plugin, Subcommand
-from simharness.registry import LIBRARY
+from simharness.simulator.plugins.registry import LIBRARY
 
 SYSTEM: Final = Plugin(
     kinds={

@@ -3,8 +3,8 @@
 from hypothesis import strategies as st
 
 import simharness as sim
-from simharness.services.server_state import server_readers
-from simharness.services.sql_clients import MariadbClient, PostgresClient
+from simharness.services.guest.consistency.server_state import server_readers
+from simharness.services.guest.consistency.sql_clients import MariadbClient, PostgresClient
 
 
 def seeded(preset, sizes):

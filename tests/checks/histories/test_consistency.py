@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 import simharness as sim
 from simharness import Model, Operation, is_linearizable, is_sequentially_consistent
-from simharness.checks.histories.models import LIST, LOCK, QUEUE, REGISTER, STRING
+from simharness.simulator.checks.histories.models import LIST, LOCK, QUEUE, REGISTER, STRING
 from tests.checks.histories.generated import append, appended, get, played, put, with_stale_read, with_stale_reads
 
 CALLS = {

@@ -38,7 +38,7 @@ def shared_memory(_):
 
 
 def real_socket(real):
-    from simharness.processes.python.real import socket
+    from simharness.processes.guest.real import socket
 
     socket().connect(("127.0.0.1", port(real)))
 

@@ -7,7 +7,7 @@ from pathlib import Path
 import _pytest
 import pytest
 
-from simharness.processes.python import stall_points
+from simharness.processes.guest import stall_points
 from tests.processes.apps import excluded_runner
 
 

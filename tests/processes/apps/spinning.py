@@ -4,7 +4,7 @@ import sys
 import threading
 import time
 
-from simharness.processes.python import stall_points
+from simharness.processes.guest import stall_points
 
 
 def beside(first, second):

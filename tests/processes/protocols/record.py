@@ -8,8 +8,8 @@ from pathlib import Path
 
 from properties.real.libraries.postgresql import postgres
 from simharness.processes.protocols.connections import _connections
-from simharness.registry import KINDS
-from simharness.view.run_view import record_run
+from simharness.report.story.run_view import record_run
+from simharness.simulator.plugins.registry import KINDS
 from tests.processes.traced.support import python, scenario_of
 
 RECORDED = Path(__file__).with_name("recorded.json")

@@ -1,11 +1,11 @@
 """Turns the bytes of a connection into packets."""
 
-from simharness.model.call_trace import Message
-from simharness.model.host import Wire
 from simharness.processes.net.segments import ACK, SYN, Segment, encode
-from simharness.processes.patched.kind import KIND
+from simharness.processes.program.kind import KIND
 from simharness.processes.protocols.connections import read_packets
-from simharness.view.requests import describe_request, requests_of
+from simharness.report.story.requests import describe_request, requests_of
+from simharness.simulator.engine.call_trace import Message
+from simharness.simulator.hosts.host import Wire
 
 
 def packet(segment: Segment, at_ns: int = 0) -> Message:

@@ -11,10 +11,10 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from simharness.model.call_trace import Message
-from simharness.model.interactions import Effect, Interaction
 from simharness.processes.protocols.connections import read_packets
-from simharness.view.requests import describe_request, requests_of
+from simharness.report.story.requests import describe_request, requests_of
+from simharness.simulator.engine.call_trace import Message
+from simharness.simulator.process_formats.interactions import Effect, Interaction
 from tests.processes.protocols.support import described, packets
 from tests.processes.protocols.test_interactions import Conversation
 

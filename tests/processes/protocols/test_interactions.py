@@ -6,15 +6,15 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from simharness.model.host import Send, Wire
-from simharness.model.interactions import Effect, Interaction, interaction_of
 from simharness.processes.net import segments
 from simharness.processes.net.names import ADDRESS_LENGTH
 from simharness.processes.net.segments import ACK, SYN, Datagram, Segment
 from simharness.processes.protocols.connections import read_packets
 from simharness.processes.protocols.interactions import InteractionReader
 from simharness.processes.protocols.sql import Transaction, effect_of
-from simharness.view.requests import requests_of
+from simharness.report.story.requests import requests_of
+from simharness.simulator.hosts.host import Send, Wire
+from simharness.simulator.process_formats.interactions import Effect, Interaction, interaction_of
 from tests.processes.protocols.support import packets
 from tests.processes.protocols.test_protocols import STREAMS as RECORDED
 

@@ -7,13 +7,13 @@ from pathlib import Path
 
 import pytest
 
-from simharness.model.call_trace import read_messages
-from simharness.model.interactions import Effect
+from simharness.processes.executable.kind import KIND as EXECUTABLE
 from simharness.processes.net.segments import ACK, FIN, RST, SYN, Segment
 from simharness.processes.protocols.connections import read_packets
 from simharness.processes.protocols.sql import touched_by
-from simharness.processes.traced.kind import KIND as EXECUTABLE
-from simharness.view.requests import requests_of
+from simharness.report.story.requests import requests_of
+from simharness.simulator.engine.call_trace import read_messages
+from simharness.simulator.process_formats.interactions import Effect
 from tests.processes.protocols.support import described, packet, packets
 from tests.processes.traced.support import scenario_of
 

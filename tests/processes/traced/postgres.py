@@ -10,8 +10,8 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from properties.real.libraries.postgresql import postgres
-from simharness.model.mutations import DiskCrash, Mutation, PeerKill, PeerResurrect
-from simharness.processes.traced.command import find_program
+from simharness.processes.executable.command import find_program
+from simharness.simulator.scenario.mutations import DiskCrash, Mutation, PeerKill, PeerResurrect
 from tests.processes.running import Ran, S
 from tests.processes.traced.support import run
 

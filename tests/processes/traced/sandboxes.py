@@ -6,7 +6,7 @@ import sys
 from collections.abc import Sequence
 from typing import NamedTuple
 
-from simharness.processes.host.confinement import (
+from simharness.processes.containment.confinement import (
     FAIL,
     JUMP_IF_EQUAL,
     LOAD,
@@ -37,7 +37,7 @@ def run_command(*argv: str, denials: Sequence[Denial] = (), before: str = "") ->
     """Run `simharness` in a new process, after the Python code `before`."""
     code = f"""
 import os, sys
-from simharness.processes.host.confinement import install_filter
+from simharness.processes.containment.confinement import install_filter
 assert install_filter({[step for denial in denials for step in denial.rules()]}, 0) == 0
 {before}
 from simharness.__main__ import main

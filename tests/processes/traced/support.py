@@ -7,14 +7,14 @@ from typing import Any
 
 import pytest
 
-from simharness.model.errors import UnavailableError
-from simharness.model.kind import PeerFacts
-from simharness.model.mutations import Mutation
-from simharness.model.scenario import MeshDecl, PeerDecl, Scenario
-from simharness.processes.traced.command import find_program
-from simharness.processes.traced.tracer_process import tracer
-from simharness.registry import KINDS
-from simharness.scenario.kind_config import resolve_config
+from simharness.processes.executable.command import find_program
+from simharness.processes.executable.tracer_process import tracer
+from simharness.simulator.hosts.kind import PeerFacts
+from simharness.simulator.plugins.registry import KINDS
+from simharness.simulator.scenario.mutations import Mutation
+from simharness.simulator.scenario.scenario import MeshDecl, PeerDecl, Scenario
+from simharness.simulator.scenario_files.kind_config import resolve_config
+from simharness.support.errors import UnavailableError
 from tests.processes.running import LINK, Ran, S, run_scenario
 
 

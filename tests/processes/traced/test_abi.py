@@ -10,13 +10,16 @@ from types import ModuleType, SimpleNamespace
 
 import pytest
 
-from simharness.processes.host.call_numbers import numbers_on
-from simharness.processes.traced import abi, machine  # noqa: F401  # `machine` registers the handlers
-from simharness.processes.traced.abi import aarch64, c_types, native, x86_64
-from simharness.processes.traced.abi.c_types import INT, Struct
-from simharness.processes.traced.abi.socket import IoVec
-from simharness.processes.traced.calls.handler import HANDLERS
-from simharness.processes.traced.calls.table import CALLS, Runner
+from simharness.processes.containment.call_numbers import numbers_on
+from simharness.processes.tracer import (
+    abi,
+    machine,  # noqa: F401  # `machine` registers the handlers
+)
+from simharness.processes.tracer.abi import aarch64, c_types, native, x86_64
+from simharness.processes.tracer.abi.c_types import INT, Struct
+from simharness.processes.tracer.abi.socket import IoVec
+from simharness.processes.tracer.calls.handler import HANDLERS
+from simharness.processes.tracer.calls.table import CALLS, Runner
 from tests.processes.traced.support import needs
 
 OTHER = "x86_64" if native.IS_ARM else "aarch64"

@@ -11,15 +11,15 @@ from typing import Any
 
 import pytest
 
-from simharness.model.errors import EngineAbort, OutsideError
-from simharness.model.mutations import PeerKill, PeerResurrect
-from simharness.processes.host.process_protocol import DisconnectedError
-from simharness.processes.traced import kind
-from simharness.processes.traced.abi.native import CALL_NUMBERS
-from simharness.processes.traced.client import Message
-from simharness.processes.traced.cold_run import ColdRun
-from simharness.processes.traced.protocol import Reply, Turn
-from simharness.processes.traced.tracer_process import NotCopied, Snapshot, TracerProcess, tracer
+from simharness.processes.executable import kind
+from simharness.processes.executable.cold_run import ColdRun
+from simharness.processes.executable.tracer_process import NotCopied, Snapshot, TracerProcess, tracer
+from simharness.processes.shared.process_protocol import DisconnectedError
+from simharness.processes.tracer.abi.native import CALL_NUMBERS
+from simharness.processes.tracer.shared.client import Message
+from simharness.processes.tracer.shared.protocol import Reply, Turn
+from simharness.simulator.scenario.mutations import PeerKill, PeerResurrect
+from simharness.support.errors import EngineAbort, OutsideError
 from tests.documents import ROOT
 from tests.processes.running import MS, Ran, S
 from tests.processes.traced.support import python, run, shell

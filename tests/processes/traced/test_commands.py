@@ -10,13 +10,13 @@ from typing import Any
 import pytest
 
 from simharness.cli.main import main
-from simharness.model.errors import OutsideError, UnavailableError
-from simharness.processes.traced.abi.prctl import PR_SET_TSC
-from simharness.processes.traced.abi.ptrace import PTRACE_GETREGSET
-from simharness.processes.traced.abi.x86_64 import PTRACE_GETREGS
-from simharness.processes.traced.installed import find_installed
-from simharness.processes.traced.kind import KIND
-from simharness.processes.traced.tracer_process import TracerProcess
+from simharness.processes.executable.kind import KIND
+from simharness.processes.executable.tracer_process import TracerProcess
+from simharness.processes.tracer.abi.prctl import PR_SET_TSC
+from simharness.processes.tracer.abi.ptrace import PTRACE_GETREGSET
+from simharness.processes.tracer.abi.x86_64 import PTRACE_GETREGS
+from simharness.processes.tracer.shared.installed import find_installed
+from simharness.support.errors import OutsideError, UnavailableError
 from tests.documents import block
 from tests.processes.traced.sandboxes import Denial, run_command
 from tests.processes.traced.support import needs, python, run, shell

@@ -134,12 +134,12 @@ def test_a_lock_in_one_process_does_not_protect_two_replicas(bank: Path) -> None
 _COMPARES_REPORTS = """
 from unittest.mock import patch
 from msgspec.structs import replace
-from simharness.pytest_plugin import artefacts
+from simharness.report import artefacts
 
 def write_twice(failure, session, *, with_bundle, write=artefacts.write_failure):
     folder = artefacts.path_of(failure, session)
     read = lambda: {path: path.read_bytes() for path in folder.rglob("*") if path.is_file()}
-    with patch("simharness.processes.traced.kind.begin_run", None):
+    with patch("simharness.processes.executable.kind.begin_run", None):
         history, files = write(failure, session, with_bundle=with_bundle), read()
     if with_bundle:
         write(replace(failure, recording=None), session)

@@ -14,9 +14,9 @@ from pathlib import Path
 
 import pytest
 
-from simharness.model.errors import EngineAbort
-from simharness.model.mutations import PeerKill, PeerResurrect
-from simharness.processes.traced.tracer_process import tracer
+from simharness.processes.executable.tracer_process import tracer
+from simharness.simulator.scenario.mutations import PeerKill, PeerResurrect
+from simharness.support.errors import EngineAbort
 from tests.documents import ROOT
 from tests.processes.running import MS
 from tests.processes.traced.support import python, run, shell

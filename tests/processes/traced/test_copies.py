@@ -8,10 +8,10 @@ from unittest.mock import patch
 import pytest
 from msgspec.structs import replace
 
-from simharness.model import mutations as fault
-from simharness.processes.traced.client import Message
-from simharness.processes.traced.protocol import Boot, Reply, Stop, Turn
-from simharness.processes.traced.tracer_process import NotCopied, TracerConnection, tracer
+from simharness.processes.executable.tracer_process import NotCopied, TracerConnection, tracer
+from simharness.processes.tracer.shared.client import Message
+from simharness.processes.tracer.shared.protocol import Boot, Reply, Stop, Turn
+from simharness.simulator.scenario import mutations as fault
 from tests.documents import ROOT
 from tests.processes.running import MS, Ran, S
 from tests.processes.traced.support import python, run

@@ -4,7 +4,7 @@ from textwrap import dedent
 
 import pytest
 
-from simharness.model.mutations import ProcessSignal
+from simharness.simulator.scenario.mutations import ProcessSignal
 from tests.processes.running import S
 from tests.processes.traced.support import needs, python, run
 

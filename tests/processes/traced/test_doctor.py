@@ -12,14 +12,14 @@ import orjson
 import pytest
 
 from simharness.cli.optional_features import OPTIONAL
-from simharness.processes.traced.abi.personality import ADDR_NO_RANDOMIZE
+from simharness.processes.tracer.abi.personality import ADDR_NO_RANDOMIZE
 from tests.cli.test_json import documented, shape
 from tests.documents import block, pattern, typed
 from tests.processes.traced.sandboxes import Denial, run_command
 from tests.processes.traced.support import needs
 
 pytestmark = pytest.mark.slow
-_NO_SERVERS = "from simharness.services.presets import PRESETS; PRESETS.clear()"
+_NO_SERVERS = "from simharness.services.system.presets import PRESETS; PRESETS.clear()"
 
 
 @pytest.fixture(autouse=True)

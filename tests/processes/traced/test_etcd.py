@@ -5,7 +5,7 @@ import pytest
 import simharness as sim
 from properties.real.libraries.etcd import MEMBERS, member
 from properties.real.libraries.servers import client
-from simharness.model.mutations import Heal, Mutation, Partition, PeerKill, PeerResurrect
+from simharness.simulator.scenario.mutations import Heal, Mutation, Partition, PeerKill, PeerResurrect
 from tests.processes.running import S
 from tests.processes.traced.support import needs, scenario_of
 

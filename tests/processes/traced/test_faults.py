@@ -5,7 +5,7 @@ from typing import Any
 import pytest
 
 import simharness as sim
-from simharness.model import mutations as fault
+from simharness.simulator.scenario import mutations as fault
 from tests.processes.apps import either_kind
 from tests.processes.running import MS, S
 from tests.processes.traced.support import python, run, shell

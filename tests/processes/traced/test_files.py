@@ -5,9 +5,9 @@ from pathlib import Path
 
 import pytest
 
-from simharness.model.mutations import DiskCrash
-from simharness.processes.traced.command import image_of, objection_to_copy
-from simharness.processes.traced.peer_disk import PeerDisk
+from simharness.processes.executable.command import image_of, objection_to_copy
+from simharness.processes.tracer.shared.peer_disk import PeerDisk
+from simharness.simulator.scenario.mutations import DiskCrash
 from tests.processes.running import S
 from tests.processes.traced.support import python, run, shell
 

@@ -12,9 +12,9 @@ from types import SimpleNamespace
 
 import pytest
 
-from simharness.processes.traced.input_recorder import InputRecorder, has_own_code_changed
-from simharness.processes.traced.kept_tracer import KeptTracer
-from simharness.scenario.emit import emit
+from simharness.processes.executable.kept_tracer import KeptTracer
+from simharness.processes.tracer.shared.input_recorder import InputRecorder, has_own_code_changed
+from simharness.simulator.scenario_files.emit import emit
 from tests.cli.support import command, environment
 from tests.documents import ROOT
 from tests.processes.traced.support import needs, python, scenario_of, shell
@@ -63,7 +63,7 @@ def test_a_tracer_notices_a_change_of_its_code(tmp_path: Path, monkeypatch: pyte
     """An upgrade of the simulator needs a new tracer."""
     (file := tmp_path / "module.py").touch()
     own = SimpleNamespace(executable=sys.executable, modules={"module": SimpleNamespace(__file__=file)})
-    monkeypatch.setattr("simharness.processes.traced.input_recorder.sys", own)
+    monkeypatch.setattr("simharness.processes.tracer.shared.input_recorder.sys", own)
     assert has_own_code_changed(file.stat().st_ctime_ns - 1)
     assert not has_own_code_changed(file.stat().st_ctime_ns + 1)
 

@@ -10,10 +10,10 @@ from typing import Any
 
 import pytest
 
-from simharness.model.errors import EngineAbort, OutsideError
-from simharness.model.progress import at_checkpoints
-from simharness.model.source_watch import watching_sources
-from simharness.scenario.emit import emit
+from simharness.simulator.scenario_files.emit import emit
+from simharness.support.errors import EngineAbort, OutsideError
+from simharness.support.run_context.progress import at_checkpoints
+from simharness.support.run_context.source_watch import watching_sources
 from tests.processes.traced.support import python, run, scenario_of
 from tests.processes.traced.test_branches import descendants
 

@@ -5,9 +5,9 @@ from pathlib import Path
 
 import pytest
 
-from simharness.processes.traced.command import image_of
-from simharness.processes.traced.peer_disk import PeerDisk, walk
-from simharness.processes.traced.tracer_process import tracer
+from simharness.processes.executable.command import image_of
+from simharness.processes.executable.tracer_process import tracer
+from simharness.processes.tracer.shared.peer_disk import PeerDisk, walk
 from tests.processes.traced.support import run, shell
 
 

@@ -6,7 +6,7 @@ from functools import cache
 import pytest
 
 from properties.real.libraries.postgresql import postgres
-from simharness.model.mutations import DiskFull, PeerResurrect
+from simharness.simulator.scenario.mutations import DiskFull, PeerResurrect
 from tests.processes.running import S
 from tests.processes.traced.postgres import installed, real_directory, run_real, run_with_power_cuts
 from tests.processes.traced.support import needs, run, shell

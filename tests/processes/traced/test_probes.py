@@ -6,7 +6,7 @@ from functools import partial
 
 import pytest
 
-from simharness.processes.traced.abi.native import CALL_NUMBERS
+from simharness.processes.tracer.abi.native import CALL_NUMBERS
 from tests.documents import ROOT
 from tests.processes.apps import kernel_probes
 from tests.processes.test_kernel_probes import has_ipv6_loopback

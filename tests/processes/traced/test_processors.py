@@ -6,9 +6,9 @@ from pathlib import Path
 import pytest
 
 import simharness as sim
-from simharness.processes.traced.abi import aarch64
-from simharness.processes.traced.abi.auxvec import AT_HWCAP, AT_HWCAP2
-from simharness.processes.traced.abi.native import CALL_NUMBERS, IS_ARM
+from simharness.processes.tracer.abi import aarch64
+from simharness.processes.tracer.abi.auxvec import AT_HWCAP, AT_HWCAP2
+from simharness.processes.tracer.abi.native import CALL_NUMBERS, IS_ARM
 from simharness.search import session_options
 from simharness.search.failures import PropertyFailedError
 from tests.documents import ROOT

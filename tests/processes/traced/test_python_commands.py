@@ -8,13 +8,13 @@ from textwrap import dedent
 
 import pytest
 
-from simharness.model.mutations import PeerKill, Stall
-from simharness.model.snapshots import drop_snapshots, using_snapshots
-from simharness.processes.traced import python_command
-from simharness.processes.traced.command import find_program
-from simharness.processes.traced.protocol import PythonStart
-from simharness.processes.traced.python_command import SharedImports
-from simharness.processes.traced.unshared_imports import MANY_MODULES
+from simharness.processes.executable import python_command
+from simharness.processes.executable.command import find_program
+from simharness.processes.executable.python_command import SharedImports
+from simharness.processes.tracer.shared.protocol import PythonStart
+from simharness.processes.tracer.shared.unshared_imports import MANY_MODULES
+from simharness.simulator.scenario.mutations import PeerKill, Stall
+from simharness.support.run_context.snapshots import drop_snapshots, using_snapshots
 from tests.processes.running import MS, S
 from tests.processes.traced.support import needs, python, run, shell
 
@@ -40,7 +40,7 @@ def test_a_warm_command_sees_what_a_cold_one_sees(project: Path) -> None:
         import os, sys
         print(sys.argv, sys.path, sorted(set(globals()) - {"__annotations__"}), __name__, sys.flags, os.getcwd())
         print(sorted((name, value) for name, value in os.environ.items() if name not in "PEER HOSTNAME GLIBC_TUNABLES"))
-        print("simharness.processes.traced.warm.template" in sys.modules)
+        print("simharness.processes.tracer.guest.template" in sys.modules)
         sys.exit(3)
     """
     write(project / "tool.py", code)
@@ -415,8 +415,8 @@ def test_running_threads_stall_at_lines(project: Path) -> None:
 
 VISITS = """\
     import os, sys, time
-    from simharness.processes.python.stall_points import visited_lines
-    from simharness.processes.traced.visit_batch import VisitBatch
+    from simharness.processes.guest.stall_points import visited_lines
+    from simharness.processes.tracer.shared.visit_batch import VisitBatch
     add, is_batched, listed = VisitBatch.add, sys.argv[1] == "1", []
     VisitBatch.add = lambda *arguments: is_batched and add(*arguments) and not listed.append(1)
     def step(): pass

@@ -12,14 +12,14 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from simharness.model.disk import DiskFullError
-from simharness.model.snapshots import SnapshotUse, drop_snapshots, end_start, using_snapshots
-from simharness.processes.host.disk_calls import FileChange
-from simharness.processes.host.process_protocol import DisconnectedError, TurnEnd, TurnStart
-from simharness.processes.traced.client import Message, TracerClient
-from simharness.processes.traced.protocol import AskPaths, Boot, DiskAnswer, Image, Reply, Stop, Template, Turn
-from simharness.processes.traced.run_cache import MAX_SNAPSHOTS, MAX_STARTS, MIN_CALLS, ReplyDiffersError, begin_run
-from simharness.processes.traced.tracer_process import NotCopied
+from simharness.processes.disk.disk_calls import FileChange
+from simharness.processes.executable.run_cache import MAX_SNAPSHOTS, MAX_STARTS, MIN_CALLS, ReplyDiffersError, begin_run
+from simharness.processes.executable.tracer_process import NotCopied
+from simharness.processes.shared.process_protocol import DisconnectedError, TurnEnd, TurnStart
+from simharness.processes.tracer.shared.client import Message, TracerClient
+from simharness.processes.tracer.shared.protocol import AskPaths, Boot, DiskAnswer, Image, Reply, Stop, Template, Turn
+from simharness.simulator.disk.interface import DiskFullError
+from simharness.support.run_context.snapshots import SnapshotUse, drop_snapshots, end_start, using_snapshots
 
 END_START: Final = "end of the start"
 Step = tuple[int, int] | str

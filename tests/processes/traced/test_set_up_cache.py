@@ -10,11 +10,11 @@ from typing import Any
 import pytest
 
 import simharness as sim
-from simharness.model.progress import listening
-from simharness.processes.traced import set_up, set_up_cache
-from simharness.processes.traced.input_recorder import InputRecorder
-from simharness.processes.traced.protocol import Inputs
-from simharness.processes.traced.set_up_cache import Make, cached_step
+from simharness.processes.executable import set_up, set_up_cache
+from simharness.processes.executable.set_up_cache import Make, cached_step
+from simharness.processes.tracer.shared.input_recorder import InputRecorder
+from simharness.processes.tracer.shared.protocol import Inputs
+from simharness.support.run_context.progress import listening
 from tests.processes.traced.support import needs, run, shell
 
 

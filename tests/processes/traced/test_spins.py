@@ -7,8 +7,8 @@ from typing import Any
 
 import pytest
 
-from simharness.model.errors import EngineAbort
-from simharness.processes.traced.abi.native import IS_ARM
+from simharness.processes.tracer.abi.native import IS_ARM
+from simharness.support.errors import EngineAbort
 from tests.documents import ROOT
 from tests.processes.running import Ran, S
 from tests.processes.traced.support import needs, python, run

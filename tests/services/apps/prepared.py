@@ -13,7 +13,7 @@ import pytest
 from hypothesis import strategies as st
 
 import simharness as sim
-from simharness.services.peer_channel import record
+from simharness.services.guest.peer_channel import record
 
 DICE = sim.service("python -m tests.services.apps.dice", ready=80)
 

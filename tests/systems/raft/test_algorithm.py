@@ -5,7 +5,7 @@ from typing import Final
 
 import pytest
 
-from simharness.disk.crash import CrashDisk
+from simharness.simulator.disk.crash import CrashDisk
 from simharness.systems.raft.bugs import BUG_CLASSES
 from simharness.systems.raft.log import Log
 from simharness.systems.raft.messages import Appended, AppendEntries, Entry, RequestVote, ServerMessage, Vote

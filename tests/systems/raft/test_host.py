@@ -7,17 +7,17 @@ import pytest
 from hypothesis import strategies as st
 
 from simharness import NS_PER_S, load, simulate
-from simharness.disk.crash import CrashDisk
-from simharness.model.errors import ScenarioError
-from simharness.model.host import HostContext, Wire
-from simharness.model.kind import PeerFacts
-from simharness.model.mutations import GiveCommand
-from simharness.model.rng import Root
-from simharness.model.scenario import PeerDecl
-from simharness.properties.conformance import HostKindConformance
-from simharness.registry import Kinds
-from simharness.scenario.kind_config import resolve_config
-from simharness.scenario.loader import loads
+from simharness.simulator.disk.crash import CrashDisk
+from simharness.simulator.hosts.host import HostContext, Wire
+from simharness.simulator.hosts.kind import PeerFacts
+from simharness.simulator.plugins.registry import Kinds
+from simharness.simulator.rng.streams import Root
+from simharness.simulator.scenario.mutations import GiveCommand
+from simharness.simulator.scenario.scenario import PeerDecl
+from simharness.simulator.scenario_files.kind_config import resolve_config
+from simharness.simulator.scenario_files.loader import loads
+from simharness.stateful.conformance import HostKindConformance
+from simharness.support.errors import ScenarioError
 from simharness.systems.raft.kind import KIND_CLIENT, KIND_SERVER
 from simharness.systems.raft.messages import (
     Appended,

@@ -6,7 +6,7 @@ Run as `python -m tests.systems.supervisor.committer DIRECTORY NAME COUNT`; it i
 import sys
 from pathlib import Path
 
-from simharness.disk.real import RealDisk
+from simharness.simulator.disk.real import RealDisk
 from simharness.systems.supervisor import effects
 from simharness.systems.supervisor import events as ev
 from simharness.systems.supervisor.config import JobSpec

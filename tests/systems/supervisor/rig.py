@@ -7,7 +7,7 @@ import random
 from collections.abc import Callable
 from typing import TypeVar
 
-from simharness.disk.crash import CrashDisk
+from simharness.simulator.disk.crash import CrashDisk
 from simharness.systems.supervisor import effects, operator_commands
 from simharness.systems.supervisor.backend import Adapter, BackendObject, Env, MemoryBackend
 from simharness.systems.supervisor.config import NO_BUGS, SECOND, Bugs, JobSpec

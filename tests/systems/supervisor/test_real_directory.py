@@ -13,7 +13,7 @@ from pathlib import Path
 
 import pytest
 
-from simharness.disk.real import RealDisk
+from simharness.simulator.disk.real import RealDisk
 from simharness.systems.supervisor import effects
 from simharness.systems.supervisor.store import codec
 from simharness.systems.supervisor.store.files import FileStore, prune

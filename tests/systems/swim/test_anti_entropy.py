@@ -6,7 +6,7 @@ import msgspec
 import pytest
 
 import simharness as sim
-from simharness.model.units import NS_PER_S
+from simharness.support.units import NS_PER_S
 from simharness.systems.swim.checks import only_dead_peers_declared_dead
 from simharness.systems.swim.diagnostics import ProbeTimedOut
 from simharness.systems.swim.ids import node_id

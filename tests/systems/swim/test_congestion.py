@@ -2,9 +2,9 @@
 
 from pathlib import Path
 
-from simharness.registry import Kinds
-from simharness.run import simulate
-from simharness.scenario.loader import load
+from simharness.simulator.plugins.registry import Kinds
+from simharness.simulator.run import simulate
+from simharness.simulator.scenario_files.loader import load
 
 
 def test_a_congested_cluster_converges() -> None:

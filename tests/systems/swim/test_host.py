@@ -10,9 +10,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from simharness.disk.crash import CrashDisk
-from simharness.model.errors import EngineAbort
-from simharness.model.host import (
+from simharness.simulator.disk.crash import CrashDisk
+from simharness.simulator.hosts.host import (
     Action,
     HostContext,
     Received,
@@ -23,11 +22,12 @@ from simharness.model.host import (
     Wire,
     WorkerExited,
 )
-from simharness.model.kind import PeerFacts
-from simharness.model.rng import Root
-from simharness.model.scenario import PeerDecl
-from simharness.properties.conformance import HostKindConformance
-from simharness.scenario.kind_config import resolve_config
+from simharness.simulator.hosts.kind import PeerFacts
+from simharness.simulator.rng.streams import Root
+from simharness.simulator.scenario.scenario import PeerDecl
+from simharness.simulator.scenario_files.kind_config import resolve_config
+from simharness.stateful.conformance import HostKindConformance
+from simharness.support.errors import EngineAbort
 from simharness.systems.swim.config import Bug
 from simharness.systems.swim.host import SwimHost
 from simharness.systems.swim.host_codec import Malformed, SwimCodec
@@ -333,8 +333,8 @@ def test_checking_a_swim_peer_imports_no_node_code() -> None:
     """`simharness check` stays fast: the node, the adapter and the codec come with the first host."""
     script = (
         "import sys\n"
-        "from simharness.registry import Kinds\n"
-        "from simharness.model.kind import PeerFacts\n"
+        "from simharness.simulator.plugins.registry import Kinds\n"
+        "from simharness.simulator.hosts.kind import PeerFacts\n"
         "kind = Kinds().get('swim')\n"
         "from simharness.extension import resolve_config\n"
         "resolve_config(kind, {}, PeerFacts(id='a', initial_state='alive', tick_period_ns=1, peer_ids=('a',)))\n"

@@ -2,10 +2,10 @@
 
 import pytest
 
-from simharness.properties.machine import property_named
-from simharness.properties.seeded_examples import SeededExamples
-from simharness.registry import KINDS
-from simharness.run import simulate
+from simharness.simulator.plugins.registry import KINDS
+from simharness.simulator.run import simulate
+from simharness.stateful.machine import property_named
+from simharness.stateful.seeded_examples import SeededExamples
 from simharness.systems.swim.node import SwimNode
 
 NAMES = ("mesh_under_faults", "pause_excused", "restart_rejoin", "names_in_operation", "cluster_operation")

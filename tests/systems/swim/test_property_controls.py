@@ -8,14 +8,14 @@ from properties.swim.test_battery import claims, excess
 from properties.swim.test_failure_detection import _noticed
 from properties.swim.test_relay_hol import RelayHol, _talkative
 from properties.swim.test_stage_death import StageDeath
-from simharness.model.mutations import PeerKill
-from simharness.model.units import NS_PER_MS
-from simharness.overrides import Overrides
-from simharness.properties.seeded_examples import SeededExamples
-from simharness.registry import KINDS
-from simharness.run import Run, simulate
 from simharness.search import session_options
 from simharness.search.session_options import Options
+from simharness.simulator.plugins.overrides import Overrides
+from simharness.simulator.plugins.registry import KINDS
+from simharness.simulator.run import Run, simulate
+from simharness.simulator.scenario.mutations import PeerKill
+from simharness.stateful.seeded_examples import SeededExamples
+from simharness.support.units import NS_PER_MS
 
 
 @pytest.mark.slow

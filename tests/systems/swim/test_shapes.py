@@ -4,8 +4,8 @@ from functools import cache
 
 import pytest
 
-from simharness.registry import Kinds
-from simharness.scenario.loader import load
+from simharness.simulator.plugins.registry import Kinds
+from simharness.simulator.scenario_files.loader import load
 from tests.lint.check import ROOT
 from tests.systems.swim.cases.base import MS, SECOND, base, run, run_scenario
 from tests.systems.swim.cases.claimant import Claim, kinds, with_claims

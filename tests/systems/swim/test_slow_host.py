@@ -7,8 +7,16 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from simharness.model.host import Action, Received, RecordEvent, ScheduleTimer, SendFailed, SlowedDown, TimerFired
-from simharness.model.units import NS_PER_MS
+from simharness.simulator.hosts.host import (
+    Action,
+    Received,
+    RecordEvent,
+    ScheduleTimer,
+    SendFailed,
+    SlowedDown,
+    TimerFired,
+)
+from simharness.support.units import NS_PER_MS
 from simharness.systems.swim.host import FIRST_TICKET, SERVICE_NS, Backlog
 from simharness.systems.swim.ids import node_id
 from simharness.systems.swim.kind import KIND as SWIM

@@ -3,7 +3,7 @@
 from collections.abc import Callable
 from typing import Any
 
-from simharness.model.rng import Root, Stream
+from simharness.simulator.rng.streams import Root, Stream
 from simharness.systems.training.config import TrainConfig, config_from
 from simharness.systems.training.kind import resolve
 from simharness.systems.training.kind_config import group_rules

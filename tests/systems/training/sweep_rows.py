@@ -1,9 +1,9 @@
 """The row that the sweep of training jobs has for a run."""
 
-from simharness.fault_kinds.effects import Effects
-from simharness.registry import KINDS
-from simharness.run import Run
+from simharness.search.faults.effects import Effects
 from simharness.search.judge_run import Example, judge_example
+from simharness.simulator.plugins.registry import KINDS
+from simharness.simulator.run import Run
 from simharness.sweep.target import Row
 from simharness.systems.training.sweep import Jobs
 

@@ -7,10 +7,10 @@ from typing import Any, Final, NamedTuple
 
 import pytest
 
-from simharness.model.records import EventRecord, MutationRecord, Record
-from simharness.model.scenario import Scenario
-from simharness.registry import Kinds
-from simharness.run import Run, simulate
+from simharness.simulator.engine.records import EventRecord, MutationRecord, Record
+from simharness.simulator.plugins.registry import Kinds
+from simharness.simulator.run import Run, simulate
+from simharness.simulator.scenario.scenario import Scenario
 from simharness.systems.training.checkers.job_facts import job_of
 from simharness.systems.training.config import Strategy
 from simharness.systems.training.coverage import REQUIRED, covered, missing

@@ -8,18 +8,26 @@ from typing import Any, ClassVar
 import pytest
 from hypothesis import strategies as st
 
-from simharness.disk.crash import CrashDisk
-from simharness.model.errors import EngineAbort, ScenarioError
-from simharness.model.host import HostContext, Received, RecordEvent, ScheduleTimer, Send, SlowedDown, TimerFired
-from simharness.model.kind import PeerFacts
-from simharness.model.rng import Root
-from simharness.model.scenario import PeerDecl
-from simharness.properties.conformance import HostKindConformance
-from simharness.registry import Kinds
-from simharness.run import run_to_bundle
-from simharness.scenario.emit import emit
-from simharness.scenario.kind_config import resolve_config
-from simharness.scenario.loader import load, loads
+from simharness.simulator.disk.crash import CrashDisk
+from simharness.simulator.hosts.host import (
+    HostContext,
+    Received,
+    RecordEvent,
+    ScheduleTimer,
+    Send,
+    SlowedDown,
+    TimerFired,
+)
+from simharness.simulator.hosts.kind import PeerFacts
+from simharness.simulator.plugins.registry import Kinds
+from simharness.simulator.rng.streams import Root
+from simharness.simulator.run import run_to_bundle
+from simharness.simulator.scenario.scenario import PeerDecl
+from simharness.simulator.scenario_files.emit import emit
+from simharness.simulator.scenario_files.kind_config import resolve_config
+from simharness.simulator.scenario_files.loader import load, loads
+from simharness.stateful.conformance import HostKindConformance
+from simharness.support.errors import EngineAbort, ScenarioError
 from simharness.systems.training.config import HUB_KIND, STRATEGY_OF, WORKER_KIND, TrainingBug
 from simharness.systems.training.host import TrainHost
 from simharness.systems.training.kind import KIND_HUB, KIND_WORKER

@@ -4,7 +4,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from simharness.disk.crash import CrashDisk
+from simharness.simulator.disk.crash import CrashDisk
 from simharness.systems.training.bugs.selection import with_bugs
 from simharness.systems.training.config import TrainingBug
 from simharness.systems.training.events import TrainingAbort

@@ -8,11 +8,11 @@ from typing import Any, get_args
 import pytest
 from msgspec.structs import replace
 
-from simharness.model.mutations import Mutation, PeerKill, PeerResurrect, PeerSlow, ProcessSignal
-from simharness.model.scenario import Scenario
-from simharness.registry import KINDS
-from simharness.run import Run, simulate
-from simharness.scenario.loader import loads
+from simharness.simulator.plugins.registry import KINDS
+from simharness.simulator.run import Run, simulate
+from simharness.simulator.scenario.mutations import Mutation, PeerKill, PeerResurrect, PeerSlow, ProcessSignal
+from simharness.simulator.scenario.scenario import Scenario
+from simharness.simulator.scenario_files.loader import loads
 from simharness.systems.training.admission import Admission
 from simharness.systems.training.config import STRATEGIES
 from simharness.systems.training.events import TrainingEvent

@@ -2,7 +2,7 @@
 
 import itertools
 
-from simharness.registry import Kinds
+from simharness.simulator.plugins.registry import Kinds
 from simharness.systems.training.checkers.job_facts import job_of
 from simharness.systems.training.reference.ieee import decode
 from simharness.systems.training.reference.update import DecodedState, Oracle

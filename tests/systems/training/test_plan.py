@@ -4,7 +4,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from simharness.model.rng import Root
+from simharness.simulator.rng.streams import Root
 from simharness.systems.training.config import TrainConfig
 from simharness.systems.training.data import draw_data, draw_start, shards, shuffled
 from simharness.systems.training.plan import Member, Planner

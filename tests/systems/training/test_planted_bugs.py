@@ -5,10 +5,10 @@ from typing import Final
 import msgspec
 import pytest
 
-from simharness.model.scenario import Scenario
-from simharness.registry import KINDS
-from simharness.run import simulate
-from simharness.scenario.loader import loads
+from simharness.simulator.plugins.registry import KINDS
+from simharness.simulator.run import simulate
+from simharness.simulator.scenario.scenario import Scenario
+from simharness.simulator.scenario_files.loader import loads
 from simharness.systems.training.planted_bugs import DIRECTED, SWEPT_BUGS, PlantedTrainingBug
 from simharness.systems.training.report.first_failure import INVARIANTS
 

@@ -5,13 +5,13 @@ from typing import Any
 import msgspec
 import pytest
 
-from simharness.draws.numbers import ints
-from simharness.properties.machine import property_named
-from simharness.registry import KINDS
-from simharness.run import simulate
-from simharness.scenario.loader import loads
+from simharness.search.draws.numbers import ints
 from simharness.search.session_options import FIX
-from simharness.shrink.shrinker import Shrinker
+from simharness.search.shrink.shrinker import Shrinker
+from simharness.simulator.plugins.registry import KINDS
+from simharness.simulator.run import simulate
+from simharness.simulator.scenario_files.loader import loads
+from simharness.stateful.machine import property_named
 from simharness.sweep.planted_bugs import Detection, with_file
 from simharness.systems.training.strategies import HUB, SIX_INVARIANTS, training_job, training_jobs, workers_named
 from tests.properties.running import explore

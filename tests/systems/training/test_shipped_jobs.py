@@ -9,7 +9,7 @@ from typing import Any, Final
 
 import pytest
 
-from simharness.scenario.emit import emit
+from simharness.simulator.scenario_files.emit import emit
 from simharness.systems.training.assertions import TRAINING_INVARIANTS, TrainProgress, TrainUpdateMatchesReference
 from simharness.systems.training.report.first_failure import INVARIANTS
 from tests.lint.check import ROOT

@@ -9,14 +9,14 @@ import msgspec
 import pytest
 
 from simharness.cli.main import main
-from simharness.model.canonical_json import parse
-from simharness.model.records import EventRecord
-from simharness.model.scenario import Scenario
-from simharness.registry import Kinds
-from simharness.run import simulate
-from simharness.scenario.emit import emit
-from simharness.scenario.loader import load, loads
 from simharness.search.judge_run import ExampleResult
+from simharness.simulator.engine.records import EventRecord
+from simharness.simulator.plugins.registry import Kinds
+from simharness.simulator.run import simulate
+from simharness.simulator.scenario.scenario import Scenario
+from simharness.simulator.scenario_files.emit import emit
+from simharness.simulator.scenario_files.loader import load, loads
+from simharness.support.canonical_json import parse
 from simharness.sweep.target import Row, Totals
 from simharness.systems.training import sweep
 from simharness.systems.training.assertions import TrainProgress

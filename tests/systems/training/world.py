@@ -6,7 +6,7 @@ from collections.abc import Callable
 from heapq import heappop, heappush
 from typing import Any
 
-from simharness.disk.crash import CrashDisk
+from simharness.simulator.disk.crash import CrashDisk
 from simharness.systems.training.bugs.selection import JobWithBugs, with_bugs
 from simharness.systems.training.config import TrainConfig
 from simharness.systems.training.events import Effect, SendMessage, Timer

@@ -6,11 +6,11 @@ from typing import Any
 from simharness.cli import arguments, formatting
 from simharness.cli.arguments import add_actions, refuse_with
 from simharness.cli.exit_codes import FAILED, PASSED
-from simharness.model.errors import InputError, UsageError, choose_bugs
-from simharness.model.safe_repr import printable
-from simharness.model.units import NS_PER_S
-from simharness.registry import Kinds
-from simharness.scenario.loader import load
+from simharness.simulator.plugins.registry import Kinds
+from simharness.simulator.scenario_files.loader import load
+from simharness.support.errors import InputError, UsageError, choose_bugs
+from simharness.support.safe_repr import printable
+from simharness.support.units import NS_PER_S
 from simharness.systems.supervisor.config import SupervisorBug
 from simharness.systems.supervisor.world import runner
 from simharness.systems.supervisor.world.causes import CauseLog

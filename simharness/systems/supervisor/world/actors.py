@@ -3,8 +3,8 @@
 from collections.abc import Generator
 from typing import Any, Final
 
-from simharness.model.rng import Stream
-from simharness.model.units import NS_PER_S
+from simharness.simulator.rng.streams import Stream
+from simharness.support.units import NS_PER_S
 from simharness.systems.supervisor import effects
 from simharness.systems.supervisor.backend import Act, BackendObject
 from simharness.systems.supervisor.checkpoint import newest_step, publish

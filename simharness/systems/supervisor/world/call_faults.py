@@ -2,7 +2,7 @@
 
 from typing import Final
 
-from simharness.model.units import NS_PER_S
+from simharness.support.units import NS_PER_S
 from simharness.systems.supervisor import effects
 from simharness.systems.supervisor import events as ev
 from simharness.systems.supervisor.world.process_faults import ProcessFaults

@@ -2,7 +2,7 @@
 
 from typing import TYPE_CHECKING, Any, Final
 
-from simharness.model.units import NS_PER_S, PPM
+from simharness.support.units import NS_PER_S, PPM
 from simharness.systems.supervisor import effects
 from simharness.systems.supervisor.store.codec import TOMBSTONE
 from simharness.systems.supervisor.store.memory import MemoryRecord

@@ -6,8 +6,8 @@ Steps without any of these are left out.
 from collections.abc import Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Final
 
-from simharness.model.canonical_json import readable
-from simharness.model.units import NS_PER_MS, NS_PER_S
+from simharness.support.canonical_json import readable
+from simharness.support.units import NS_PER_MS, NS_PER_S
 
 if TYPE_CHECKING:
     from simharness.systems.supervisor.world.schedule import ScheduleEntry

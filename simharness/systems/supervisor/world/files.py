@@ -3,7 +3,7 @@
 from collections.abc import Callable, Mapping
 from typing import Final
 
-from simharness.disk.crash import CrashDisk
+from simharness.simulator.disk.crash import CrashDisk
 from simharness.systems.supervisor import effects
 from simharness.systems.supervisor.events import Batch
 from simharness.systems.supervisor.store.codec import decode_entry, record_name

@@ -6,7 +6,7 @@ Supervisors take each step as soon as they can, so a late question is their faul
 from collections.abc import Iterable, Mapping
 from typing import Any, Final
 
-from simharness.model.units import NS_PER_S
+from simharness.support.units import NS_PER_S
 from simharness.systems.supervisor.backend import BackendObject
 from simharness.systems.supervisor.config import NO_BUGS, Bugs
 from simharness.systems.supervisor.state import JobState

@@ -10,8 +10,8 @@ from typing import Any, Final
 import msgspec
 import tomli_w
 
-from simharness.model.units import NS_PER_S
-from simharness.shrink.passes import chunks
+from simharness.search.shrink.passes import chunks
+from simharness.support.units import NS_PER_S
 from simharness.systems.supervisor.config import NO_BUGS, Bugs
 from simharness.systems.supervisor.world.causes import CauseLog
 from simharness.systems.supervisor.world.params import table

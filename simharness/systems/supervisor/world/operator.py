@@ -2,8 +2,8 @@
 
 from typing import TYPE_CHECKING, Final, cast
 
-from simharness.model.rng import Stream
-from simharness.model.units import NS_PER_S
+from simharness.simulator.rng.streams import Stream
+from simharness.support.units import NS_PER_S
 from simharness.systems.supervisor import effects
 from simharness.systems.supervisor import events as ev
 from simharness.systems.supervisor.operator_commands import COMMANDS, Command, Refusal, answer, command

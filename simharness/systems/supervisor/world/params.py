@@ -5,7 +5,7 @@ from typing import Annotated, Any, Final, Literal
 
 import msgspec
 
-from simharness.model.units import NS_PER_S, PPM
+from simharness.support.units import NS_PER_S, PPM
 from simharness.systems.supervisor.world.fault_modes import CLASS_SHARES, CLASSES, KINDS, LASTING, LastingFault
 from simharness.systems.supervisor.world.schedule_source import Draws
 

@@ -2,7 +2,7 @@
 
 from typing import Final
 
-from simharness.model.units import NS_PER_S, PPM
+from simharness.support.units import NS_PER_S, PPM
 from simharness.systems.supervisor import effects
 from simharness.systems.supervisor import events as ev
 from simharness.systems.supervisor.store.codec import TOMBSTONE, chain, decode_entry, encode_entry, version_of

@@ -3,7 +3,7 @@
 from collections.abc import Callable, Sequence
 from typing import Any, Final
 
-from simharness.model.units import NS_PER_S
+from simharness.support.units import NS_PER_S
 from simharness.systems.supervisor import effects
 from simharness.systems.supervisor.operator_commands import declare
 from simharness.systems.supervisor.process import Ending, supervisor

@@ -3,7 +3,7 @@
 from collections.abc import Callable, Generator
 from typing import Any, Final
 
-from simharness.model.rng import Stream
+from simharness.simulator.rng.streams import Stream
 from simharness.systems.supervisor import effects
 from simharness.systems.supervisor.world.record import CommitWatch
 

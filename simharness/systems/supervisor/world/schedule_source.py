@@ -8,8 +8,8 @@ are integers in ppm. The low end of every choice is the harmless one.
 from collections.abc import Iterable, Sequence
 from typing import Final, Protocol, TypeVar
 
-from simharness.model.rng import HostRng, Root, Stream, siphash
-from simharness.model.units import NS_PER_MS, PPM
+from simharness.simulator.rng.streams import HostRng, Root, Stream, siphash
+from simharness.support.units import NS_PER_MS, PPM
 from simharness.systems.supervisor.world.schedule import OWN_FORMS, ScheduleEntry, stands_in_for
 
 JOB: Final = "job"

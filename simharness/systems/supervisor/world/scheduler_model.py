@@ -5,7 +5,7 @@ Random decisions are keyed draws with the object as the key. Counters are raised
 
 from typing import TYPE_CHECKING, Final
 
-from simharness.model.units import NS_PER_S
+from simharness.support.units import NS_PER_S
 from simharness.systems.supervisor import effects
 from simharness.systems.supervisor.backend import Act, Adapter, BackendObject, Env, MemoryBackend
 from simharness.systems.supervisor.config import Bugs, Timing

@@ -2,7 +2,7 @@
 
 from typing import Final, Protocol
 
-from simharness.model.units import NS_PER_S
+from simharness.support.units import NS_PER_S
 from simharness.systems.supervisor.world.call_faults import TargetedFaults
 from simharness.systems.supervisor.world.calls import Calls
 from simharness.systems.supervisor.world.process_table import ProcessTable

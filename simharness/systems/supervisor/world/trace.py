@@ -4,7 +4,7 @@ from collections.abc import Iterable, Sequence
 from hashlib import blake2b
 from typing import Any, Final
 
-from simharness.model.units import NS_PER_MS, NS_PER_S
+from simharness.support.units import NS_PER_MS, NS_PER_S
 from simharness.systems.supervisor.world.invariants import Batch, InvariantChecker, Plain
 
 _LAST_LINES: Final = 40

@@ -3,9 +3,9 @@
 from collections.abc import Sequence
 from typing import Any, Final
 
+from simharness.report.html import plotting
 from simharness.systems.swim.calibration.distances import Distribution
 from simharness.systems.swim.calibration.metrics import TERMS, Metrics
-from simharness.view import plotting
 
 OURS: Final = plotting.BLUE
 THEIRS: Final = plotting.ORANGE

@@ -6,8 +6,8 @@ from typing import Any, Final, NoReturn, TypeVar
 
 import msgspec
 
-from simharness.model import canonical_json
-from simharness.model.errors import InputError
+from simharness.support import canonical_json
+from simharness.support.errors import InputError
 
 SCHEMA: Final = "simharness.reference/1"
 FILE: Final = "tolerances.toml"

@@ -13,7 +13,7 @@ from typing import Final, NoReturn
 
 import msgspec
 
-from simharness.model.errors import InputError
+from simharness.support.errors import InputError
 from simharness.systems.swim.calibration.compare import PairComparison, against_figures, value_of
 from simharness.systems.swim.calibration.corpus import Reference, Tolerances, tolerances_for
 from simharness.systems.swim.calibration.metrics import Metrics, family_of

@@ -5,8 +5,8 @@ from collections.abc import Iterable
 from itertools import chain, pairwise
 from typing import Any
 
-from simharness.bundle.reader import EventLine
-from simharness.model.units import NS_PER_MS, NS_PER_S
+from simharness.simulator.bundle.reader import EventLine
+from simharness.support.units import NS_PER_MS, NS_PER_S
 from simharness.systems.swim.production_format.connections import next_of
 
 

@@ -8,10 +8,10 @@ from typing import Final, NamedTuple
 
 import msgspec
 
-from simharness.model.errors import InputError
-from simharness.model.mutations import PeerKill
-from simharness.model.scenario import Scenario
-from simharness.model.units import NS_PER_S
+from simharness.simulator.scenario.mutations import PeerKill
+from simharness.simulator.scenario.scenario import Scenario
+from simharness.support.errors import InputError
+from simharness.support.units import NS_PER_S
 from simharness.systems.swim.calibration.compare import MetricRow, MetricVerdict, PairComparison, value_text
 from simharness.systems.swim.calibration.distances import PERCENTILES, Distribution, median, total_variation
 from simharness.systems.swim.calibration.metrics import Metrics, family_of

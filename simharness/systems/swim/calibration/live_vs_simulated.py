@@ -6,19 +6,19 @@ from typing import TYPE_CHECKING, Final
 
 import msgspec
 
-from simharness.bundle.files import structured_io
-from simharness.bundle.manifest import check_bundle_output
-from simharness.bundle.reader import Bundle
 from simharness.live.run import check_scenario, run_live
-from simharness.model.errors import UsageError
-from simharness.model.kind import KindRegistry
-from simharness.model.links import LinkOverrides
-from simharness.model.rng import Root
-from simharness.model.scenario import Scenario
-from simharness.model.units import NS_PER_MS
-from simharness.overrides import bugs_switched_on
-from simharness.run import run_to_bundle
-from simharness.scenario.loader import Loaded, load
+from simharness.simulator.bundle.files import structured_io
+from simharness.simulator.bundle.manifest import check_bundle_output
+from simharness.simulator.bundle.reader import Bundle
+from simharness.simulator.hosts.kind import KindRegistry
+from simharness.simulator.plugins.overrides import bugs_switched_on
+from simharness.simulator.rng.streams import Root
+from simharness.simulator.run import run_to_bundle
+from simharness.simulator.scenario.links import LinkOverrides
+from simharness.simulator.scenario.scenario import Scenario
+from simharness.simulator.scenario_files.loader import Loaded, load
+from simharness.support.errors import UsageError
+from simharness.support.units import NS_PER_MS
 from simharness.systems.swim.calibration.compare import MetricVerdict, PairComparison
 from simharness.systems.swim.calibration.distances import median
 from simharness.systems.swim.calibration.live import MIN_REPEATS, LiveTolerance, against_live

@@ -6,9 +6,9 @@ from typing import Final, NamedTuple
 
 import msgspec
 
-from simharness.bundle.reader import SnapshotFile
-from simharness.model.links import Delay
-from simharness.model.units import NS_PER_MS, NS_PER_S
+from simharness.simulator.bundle.reader import SnapshotFile
+from simharness.simulator.scenario.links import Delay
+from simharness.support.units import NS_PER_MS, NS_PER_S
 from simharness.systems.swim.calibration.distances import Distribution, distribution
 from simharness.systems.swim.calibration.event_counts import EventTotals
 from simharness.systems.swim.production_format.open_run import Capture

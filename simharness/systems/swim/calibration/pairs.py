@@ -6,14 +6,14 @@ from typing import TYPE_CHECKING, Final
 
 import msgspec
 
-from simharness.bundle.reader import Bundle
-from simharness.engine.engine import Engine
-from simharness.model.errors import InputError
-from simharness.model.kind import KindRegistry
-from simharness.model.units import U64_MAX
-from simharness.overrides import bugs_switched_on
-from simharness.run import Drive, run_to_bundle
-from simharness.scenario.loader import Loaded
+from simharness.simulator.bundle.reader import Bundle
+from simharness.simulator.engine.engine import Engine
+from simharness.simulator.hosts.kind import KindRegistry
+from simharness.simulator.plugins.overrides import bugs_switched_on
+from simharness.simulator.run import Drive, run_to_bundle
+from simharness.simulator.scenario_files.loader import Loaded
+from simharness.support.errors import InputError
+from simharness.support.units import U64_MAX
 from simharness.systems.swim.calibration.compare import PairComparison, against_figures
 from simharness.systems.swim.calibration.corpus import Reference, Tolerances, tolerances_for
 from simharness.systems.swim.calibration.metrics import DelayParts, Metrics, extract

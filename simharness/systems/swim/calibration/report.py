@@ -5,12 +5,12 @@ from typing import Any, Final
 
 import msgspec
 
+from simharness.report.html import plotting
+from simharness.report.html.templating import render, template_beside
 from simharness.systems.swim.calibration import charts
 from simharness.systems.swim.calibration.compare import JUDGED, MetricVerdict, PairComparison
 from simharness.systems.swim.calibration.corpus import Reference, Tolerance
 from simharness.systems.swim.calibration.metrics import Metrics
-from simharness.view import plotting
-from simharness.view.templating import render, template_beside
 
 _COLUMNS: Final = ("metric", "ours", "theirs", "allowed", "verdict")
 _MARK: Final = ", fitted"

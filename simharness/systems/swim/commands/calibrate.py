@@ -8,7 +8,10 @@ from typing import Any, Final, NamedTuple
 
 import msgspec
 
-from simharness.bundle.files import (
+from simharness.cli import arguments, formatting, progress
+from simharness.cli.exit_codes import FAILED, INCONCLUSIVE, PASSED
+from simharness.report.html import plotting
+from simharness.simulator.bundle.files import (
     check_output_directory,
     check_output_file,
     is_temporary,
@@ -16,23 +19,20 @@ from simharness.bundle.files import (
     structured_io,
     write_files,
 )
-from simharness.bundle.manifest import check_bundle_output, is_bundle
-from simharness.cli import arguments, formatting, progress
-from simharness.cli.exit_codes import FAILED, INCONCLUSIVE, PASSED
-from simharness.model import canonical_json
-from simharness.model.errors import InputError, UsageError
-from simharness.model.safe_repr import printable
-from simharness.model.scenario import ID_RULE, is_valid_id
-from simharness.model.units import NS_PER_MS
-from simharness.registry import Kinds
-from simharness.scenario.loader import load
+from simharness.simulator.bundle.manifest import check_bundle_output, is_bundle
+from simharness.simulator.plugins.registry import Kinds
+from simharness.simulator.scenario.scenario import ID_RULE, is_valid_id
+from simharness.simulator.scenario_files.loader import load
+from simharness.support import canonical_json
+from simharness.support.errors import InputError, UsageError
+from simharness.support.safe_repr import printable
+from simharness.support.units import NS_PER_MS
 from simharness.systems.swim.calibration import corpus, live, report
 from simharness.systems.swim.calibration.compare import JUDGED, MetricVerdict, PairComparison
 from simharness.systems.swim.calibration.corpus import Reference, read_reference, read_tolerances, tolerances_for
 from simharness.systems.swim.calibration.cross_run import RELATIONS, across
 from simharness.systems.swim.calibration.live_vs_simulated import BothWays, plan, run_both_ways
 from simharness.systems.swim.calibration.pairs import calibrate, paired_run
-from simharness.view import plotting
 
 _SCENARIOS: Final = Path("scenarios", "calibration")
 _LIVE_SCENARIOS: Final = "live_*.toml"

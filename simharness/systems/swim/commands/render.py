@@ -5,7 +5,7 @@ from pathlib import Path
 
 from simharness.cli import formatting
 from simharness.cli.exit_codes import PASSED
-from simharness.model.safe_repr import printable
+from simharness.support.safe_repr import printable
 from simharness.systems.swim.production_format.open_run import open_capture
 from simharness.systems.swim.summary.write_summary import render
 

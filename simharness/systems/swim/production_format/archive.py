@@ -13,8 +13,8 @@ from typing import Annotated, Any
 
 import msgspec
 
-from simharness.bundle.reader import EventLine, SnapshotFile
-from simharness.model.units import NS_PER_MS
+from simharness.simulator.bundle.reader import EventLine, SnapshotFile
+from simharness.support.units import NS_PER_MS
 from simharness.systems.swim.production_format.archive_files import (
     EVENTS,
     EXACT,

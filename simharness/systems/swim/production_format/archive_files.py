@@ -15,9 +15,9 @@ from typing import Any, Final, NoReturn, Self, TypeVar
 
 import msgspec
 
-from simharness.bundle.files import MAX_FILE_BYTES, fault_of, read_regular, structured_io
-from simharness.model import canonical_json
-from simharness.model.errors import InputError
+from simharness.simulator.bundle.files import MAX_FILE_BYTES, fault_of, read_regular, structured_io
+from simharness.support import canonical_json
+from simharness.support.errors import InputError
 
 MANIFEST: Final = "MANIFEST.json"
 BOOT: Final = "boot.json"

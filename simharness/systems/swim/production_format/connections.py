@@ -7,7 +7,7 @@ be compared.
 from collections import Counter
 from typing import Any
 
-from simharness.bundle.reader import EventLine
+from simharness.simulator.bundle.reader import EventLine
 from simharness.systems.swim.production_format.node_names import NodeNames
 
 _COOLED = ("idle_cooled", "invalidated")

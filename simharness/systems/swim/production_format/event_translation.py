@@ -6,7 +6,7 @@ kind and fields unchanged (R5). The translation back therefore restores the orig
 
 from typing import Any, Final, NamedTuple
 
-from simharness.model.units import NS_PER_MS
+from simharness.support.units import NS_PER_MS
 from simharness.systems.swim.production_format.event_types import CUSTOM, ENVELOPE, SHARED, payload_fault
 from simharness.systems.swim.production_format.node_names import NodeNames, is_hex_id
 

@@ -10,8 +10,8 @@ from typing import Annotated, Any, Final, Literal, NamedTuple, get_args
 
 import msgspec
 
-from simharness.bundle import files
-from simharness.model.units import U32_MAX, U63_MAX
+from simharness.simulator.bundle import files
+from simharness.support.units import U32_MAX, U63_MAX
 from simharness.systems.swim.ids import ID_BYTES
 
 CUSTOM: Final = "Custom"

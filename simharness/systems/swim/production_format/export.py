@@ -11,8 +11,8 @@ from collections import Counter
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
-from simharness.bundle.files import check_output_file, structured_io, temporary_directory
-from simharness.model.canonical_json import compact, pretty
+from simharness.simulator.bundle.files import check_output_file, structured_io, temporary_directory
+from simharness.support.canonical_json import compact, pretty
 from simharness.systems.swim.production_format.archive_files import (
     BOOT,
     EVENTS,

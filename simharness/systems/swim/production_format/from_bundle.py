@@ -8,10 +8,10 @@ from itertools import chain, groupby, pairwise
 from types import MappingProxyType
 from typing import Any, Final, TypeVar
 
-from simharness.bundle.manifest import SCENARIO
-from simharness.bundle.reader import Bundle, EventLine, SnapshotFile
-from simharness.model.scenario import ID_RULE, is_valid_id
-from simharness.model.units import NS_PER_MS
+from simharness.simulator.bundle.manifest import SCENARIO
+from simharness.simulator.bundle.reader import Bundle, EventLine, SnapshotFile
+from simharness.simulator.scenario.scenario import ID_RULE, is_valid_id
+from simharness.support.units import NS_PER_MS
 from simharness.systems.swim.ids import node_id
 from simharness.systems.swim.production_format import node_names as roles
 from simharness.systems.swim.production_format.capture import CaptureFacts, Exact, ExactTime, NodeEvent, NodeSnapshot

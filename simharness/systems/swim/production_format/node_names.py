@@ -6,7 +6,7 @@ from collections import Counter
 from collections.abc import Iterable, Sequence
 from typing import Any, Final, NamedTuple, TypeGuard
 
-from simharness.model.scenario import is_valid_id
+from simharness.simulator.scenario.scenario import is_valid_id
 from simharness.systems.swim.ids import ID_BYTES, node_id
 
 ENGINE: Final = "engine"

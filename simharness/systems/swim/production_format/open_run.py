@@ -2,10 +2,10 @@
 
 from pathlib import Path
 
-from simharness.bundle.files import structured_io
-from simharness.bundle.manifest import MANIFEST
-from simharness.bundle.reader import Bundle
-from simharness.model.errors import InputError, RefusedError
+from simharness.simulator.bundle.files import structured_io
+from simharness.simulator.bundle.manifest import MANIFEST
+from simharness.simulator.bundle.reader import Bundle
+from simharness.support.errors import InputError, RefusedError
 from simharness.systems.swim.production_format.archive import Archive
 from simharness.systems.swim.production_format.archive_files import packed, unpacked
 from simharness.systems.swim.production_format.from_bundle import Simulated

@@ -5,8 +5,8 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
-from simharness.bundle.files import check_output_directory, write_directory
-from simharness.model.errors import UsageError
+from simharness.simulator.bundle.files import check_output_directory, write_directory
+from simharness.support.errors import UsageError
 from simharness.systems.swim.production_format.capture import NodeEvent
 from simharness.systems.swim.production_format.event_types import ENVELOPE
 from simharness.systems.swim.production_format.node_names import Node, NodeNames

@@ -7,12 +7,12 @@ from typing import Final, TypeVar
 
 import msgspec
 
-from simharness.bundle.files import read_named, structured_io
-from simharness.model.errors import InputError, Problem, RefusedError, ScenarioError, UsageError
-from simharness.model.safe_repr import printable, text_of
-from simharness.registry import Kinds
-from simharness.scenario.build import Reconfigure
-from simharness.scenario.loader import Loaded, load
+from simharness.simulator.bundle.files import read_named, structured_io
+from simharness.simulator.plugins.registry import Kinds
+from simharness.simulator.scenario_files.build import Reconfigure
+from simharness.simulator.scenario_files.loader import Loaded, load
+from simharness.support.errors import InputError, Problem, RefusedError, ScenarioError, UsageError
+from simharness.support.safe_repr import printable, text_of
 from simharness.sweep.planted_bugs import BugRow
 from simharness.sweep.row_file import read_rows
 from simharness.systems.training.report.report_schema import SweepRow

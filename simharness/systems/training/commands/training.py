@@ -8,15 +8,16 @@ from typing import Any, Final
 
 import msgspec
 
-from simharness.bundle.files import check_output_file, structured_io, write_file, write_files
 from simharness.cli import formatting, progress
 from simharness.cli.arguments import add_actions, refuse_with
 from simharness.cli.exit_codes import ABORTED, FAILED, INCONCLUSIVE, PASSED
-from simharness.model.errors import InputError, UsageError, choose_bugs
-from simharness.model.output_directory import ignore_in_git
-from simharness.model.safe_repr import printable
-from simharness.registry import Kinds
-from simharness.run import simulator_version
+from simharness.report.html import plotting
+from simharness.simulator.bundle.files import check_output_file, structured_io, write_file, write_files
+from simharness.simulator.plugins.registry import Kinds
+from simharness.simulator.run import simulator_version
+from simharness.support.errors import InputError, UsageError, choose_bugs
+from simharness.support.output_directory import ignore_in_git
+from simharness.support.safe_repr import printable
 from simharness.sweep.run_seeds import TWICE_EVERY
 from simharness.systems.training.commands.inputs import (
     bug_rows,
@@ -40,7 +41,6 @@ from simharness.systems.training.report.runner import (
     run_pairs,
 )
 from simharness.systems.training.sweep import Jobs
-from simharness.view import plotting
 
 FINDINGS: Final = Path(page.__file__).with_name("findings")
 _OUT: Final = Path(".simharness", "training")

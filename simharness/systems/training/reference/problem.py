@@ -8,7 +8,7 @@ from collections.abc import Mapping, Sequence
 from itertools import accumulate
 from typing import Any, Final, Literal, NamedTuple
 
-from simharness.model.rng import Root, Stream
+from simharness.simulator.rng.streams import Root, Stream
 
 ModelName = Literal["linear", "sqhinge", "mlp"]
 

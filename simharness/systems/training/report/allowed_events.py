@@ -6,7 +6,7 @@ The list is the training design's section 15. Each entry names the schedule that
 from collections.abc import Mapping, Sequence
 from typing import Final, NamedTuple
 
-from simharness.model.records import EventRecord, MutationRecord
+from simharness.simulator.engine.records import EventRecord, MutationRecord
 from simharness.systems.training.checkers.job_facts import TrainingFacts
 from simharness.systems.training.coverage import covered
 from simharness.systems.training.report.report_schema import Pair

@@ -10,13 +10,13 @@ from typing import Final, Literal
 
 import msgspec
 
-from simharness.model.errors import InputError
-from simharness.model.kind import KindRegistry
-from simharness.model.links import LinkOverrides, LinkPolicy, RelayDecl
-from simharness.model.records import EventRecord
-from simharness.model.scenario import LinkDecl, Scenario
-from simharness.model.units import NS_PER_S
-from simharness.run import simulate
+from simharness.simulator.engine.records import EventRecord
+from simharness.simulator.hosts.kind import KindRegistry
+from simharness.simulator.run import simulate
+from simharness.simulator.scenario.links import LinkOverrides, LinkPolicy, RelayDecl
+from simharness.simulator.scenario.scenario import LinkDecl, Scenario
+from simharness.support.errors import InputError
+from simharness.support.units import NS_PER_S
 from simharness.systems.training.report.report_schema import TAGS, Bench, Cell, Crossover, Disagreement
 from simharness.systems.training.strategies import HUB, training_job
 

@@ -5,10 +5,10 @@ from html import escape
 from math import ceil, floor, log10
 from typing import Any, Final
 
-from simharness.model.units import NS_PER_MS
+from simharness.report.html import plotting
+from simharness.support.units import NS_PER_MS
 from simharness.systems.training.report.first_failure import when_it_fails
 from simharness.systems.training.report.report_schema import Bench, Invisible, Pair, ReportedRun, ReportedStep, SweepRow
-from simharness.view import plotting
 
 MARKS: Final = {
     "epoch_end": ("epoch ends", "line-ns-open", "|", "#52606d", 0),

@@ -15,7 +15,7 @@ from typing import Any, Final, NamedTuple
 
 import msgspec
 
-from simharness.model.errors import InputError, OperationalError
+from simharness.support.errors import InputError, OperationalError
 from simharness.systems.training.bugs.selection import with_bugs
 from simharness.systems.training.config import TrainConfig, config_from
 from simharness.systems.training.data import Data

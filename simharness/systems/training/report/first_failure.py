@@ -4,9 +4,9 @@ from collections.abc import Sequence
 from typing import Final
 
 import simharness as sim
-from simharness.model.assertions import Evidence, Verdict
-from simharness.model.records import EventRecord, Record
-from simharness.model.units import NS_PER_S
+from simharness.simulator.engine.records import EventRecord, Record
+from simharness.simulator.scenario.assertions import Evidence, Verdict
+from simharness.support.units import NS_PER_S
 from simharness.systems.training.assertions import TRAINING_INVARIANTS
 from simharness.systems.training.report.report_schema import Break, ReportedRun, RunAbort
 

@@ -5,7 +5,9 @@ from collections.abc import Iterator, Sequence
 from string import ascii_letters, digits
 from typing import Any, Final
 
-from simharness.model.units import NS_PER_S
+from simharness.report.html import plotting
+from simharness.report.html.templating import render, template_beside
+from simharness.support.units import NS_PER_S
 from simharness.systems.training.coverage import REQUIRED
 from simharness.systems.training.report import charts
 from simharness.systems.training.report.allowed_events import NOT_VIOLATIONS, count_occurrences
@@ -20,8 +22,6 @@ from simharness.systems.training.report.report_schema import (
     Report,
     ReportedRun,
 )
-from simharness.view import plotting
-from simharness.view.templating import render, template_beside
 
 TITLE: Final = "Correctness of data-parallel training"
 _PARTS: Final = {

@@ -5,9 +5,9 @@ from typing import TYPE_CHECKING, Final
 
 import msgspec
 
-from simharness.model.errors import InputError
-from simharness.model.safe_repr import text_of
-from simharness.model.units import NS_PER_S
+from simharness.support.errors import InputError
+from simharness.support.safe_repr import text_of
+from simharness.support.units import NS_PER_S
 from simharness.sweep.planted_bugs import BugRow
 from simharness.sweep.target import Totals
 from simharness.systems.training.report.bench import check_explained

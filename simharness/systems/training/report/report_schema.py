@@ -4,7 +4,7 @@ from typing import Annotated, Final, Literal
 
 import msgspec
 
-from simharness.model.units import U63_MAX, U64_MAX
+from simharness.support.units import U63_MAX, U64_MAX
 from simharness.sweep.planted_bugs import BugRow
 from simharness.systems.training.config import Policy, Strategy
 

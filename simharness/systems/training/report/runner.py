@@ -6,15 +6,15 @@ from typing import Any, Final, NamedTuple
 
 import msgspec
 
-from simharness.model.assertions import Verdict
-from simharness.model.errors import InputError
-from simharness.model.kind import KindRegistry
-from simharness.model.scenario import Scenario
-from simharness.overrides import bugs_switched_on
-from simharness.run import simulate
-from simharness.scenario.build import Reconfigure
-from simharness.scenario.loader import Loaded
 from simharness.search.scenario_header import Header, header_of
+from simharness.simulator.hosts.kind import KindRegistry
+from simharness.simulator.plugins.overrides import bugs_switched_on
+from simharness.simulator.run import simulate
+from simharness.simulator.scenario.assertions import Verdict
+from simharness.simulator.scenario.scenario import Scenario
+from simharness.simulator.scenario_files.build import Reconfigure
+from simharness.simulator.scenario_files.loader import Loaded
+from simharness.support.errors import InputError
 from simharness.systems.training.checkers.job_facts import TrainingFacts, job_of
 from simharness.systems.training.checkers.samples import orphans_in
 from simharness.systems.training.config import HUB_KIND, STRATEGY_OF, WORKER_KIND, TrainingBug

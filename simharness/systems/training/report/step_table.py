@@ -6,8 +6,8 @@ from itertools import pairwise
 from sys import float_info
 from typing import Any, Final
 
-from simharness.model.mutations import Mutation, as_table, kind_of
-from simharness.model.scenario import Scenario
+from simharness.simulator.scenario.mutations import Mutation, as_table, kind_of
+from simharness.simulator.scenario.scenario import Scenario
 from simharness.systems.training.checkers.job_facts import TrainingFacts
 from simharness.systems.training.checkers.update import JudgedStep, TrainUpdateMatchesReferenceChecker
 from simharness.systems.training.report.allowed_events import Line

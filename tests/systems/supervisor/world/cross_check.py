@@ -6,11 +6,11 @@ from typing import Final
 import msgspec
 import tomli_w
 
-from simharness.checks.evaluation import StreamingEvaluator
-from simharness.model.records import EventRecord
-from simharness.registry import Kinds
-from simharness.run import Run, simulate
-from simharness.scenario.loader import loads
+from simharness.simulator.checks.evaluation import StreamingEvaluator
+from simharness.simulator.engine.records import EventRecord
+from simharness.simulator.plugins.registry import Kinds
+from simharness.simulator.run import Run, simulate
+from simharness.simulator.scenario_files.loader import loads
 from simharness.systems.supervisor.world.minimise import engine_document
 from simharness.systems.supervisor.world.params import SHAPES, Shape
 from simharness.systems.supervisor.world.runner import run

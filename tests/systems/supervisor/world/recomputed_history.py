@@ -7,7 +7,7 @@ reads as a value that fits nothing. Everything is kept for the whole run: what h
 from collections.abc import Sequence
 from typing import Any, Final, NamedTuple
 
-from simharness.checks.checker import Payload, int_field
+from simharness.simulator.checks.checker import Payload, int_field
 
 EVENT: Final = "event"
 """The field of a record event that names what happened."""

@@ -7,8 +7,8 @@ show the invariants 3, 8, 9 and L; for these it takes the result of the world.
 from collections.abc import Iterator
 from typing import Final
 
-from simharness.checks.checker import Checker, EvidenceRef, Handler, Payload, Subscription, int_field
-from simharness.model.scenario import Scenario
+from simharness.simulator.checks.checker import Checker, EvidenceRef, Handler, Payload, Subscription, int_field
+from simharness.simulator.scenario.scenario import Scenario
 from tests.systems.supervisor.world.recomputed_history import (
     EVENT,
     History,

@@ -2,10 +2,10 @@
 
 import tomli_w
 
-from simharness.model.scenario import Scenario
-from simharness.registry import Kinds
-from simharness.run import Run, simulate
-from simharness.scenario.loader import loads
+from simharness.simulator.plugins.registry import Kinds
+from simharness.simulator.run import Run, simulate
+from simharness.simulator.scenario.scenario import Scenario
+from simharness.simulator.scenario_files.loader import loads
 
 KINDS = Kinds()
 LONG_NS = 40_000_000_000_000

@@ -5,11 +5,11 @@ from typing import Any, NamedTuple
 
 import pytest
 
-from simharness.checks.evaluation import StreamingEvaluator
-from simharness.model.assertions import Assertion, Verdict
-from simharness.model.execution import Termination
-from simharness.model.records import EventRecord, Record
-from simharness.model.scenario import PeerDecl
+from simharness.simulator.checks.evaluation import StreamingEvaluator
+from simharness.simulator.engine.execution import Termination
+from simharness.simulator.engine.records import EventRecord, Record
+from simharness.simulator.scenario.assertions import Assertion, Verdict
+from simharness.simulator.scenario.scenario import PeerDecl
 from simharness.systems.supervisor.assertions import SupervisorInvariantsHold, SupervisorSettlesWithin
 from simharness.systems.supervisor.config import SupervisorBug
 from simharness.systems.supervisor.world.params import SHAPES, Shape

@@ -6,7 +6,7 @@ import orjson
 import pytest
 
 from simharness.extension import PeerFacts, resolve_config
-from simharness.model.errors import ScenarioError
+from simharness.support.errors import ScenarioError
 from simharness.systems.supervisor.host import KIND
 from simharness.systems.supervisor.world.fault_modes import CLASSES, KINDS, call_faults
 from simharness.systems.supervisor.world.params import FIELDS, SHAPES, WorldProfile, draw, table
@@ -81,7 +81,7 @@ def test_a_violation_is_recorded_and_ends_the_run() -> None:
 
 def test_a_snapshot_shows_the_world() -> None:
     """The fold of the record, objects, parked calls and counters, as one JSON object."""
-    from simharness.run import MemorySink, engine_for
+    from simharness.simulator.run import MemorySink, engine_for
     from tests.systems.supervisor.world.scenarios import KINDS
 
     sink = MemorySink()

@@ -6,7 +6,7 @@ from typing import Any, Final
 
 import pytest
 
-from simharness.model.units import PPM
+from simharness.support.units import PPM
 from simharness.systems.supervisor.config import SECOND
 from simharness.systems.supervisor.effects import Find
 from simharness.systems.supervisor.world.fault_modes import CallFaults

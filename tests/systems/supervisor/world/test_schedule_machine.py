@@ -7,8 +7,8 @@ from hypothesis import Phase, settings
 from hypothesis.stateful import run_state_machine_as_test
 
 from properties.supervisor.test_supervisor_schedule import STEPS, ScheduleMachine
-from simharness.draws._hypothesis import ANY_SPEED
 from simharness.search import session_options
+from simharness.search.draws._hypothesis import ANY_SPEED
 from simharness.systems.supervisor.config import SupervisorBug
 from simharness.systems.supervisor.world.invariants import Violation
 from simharness.systems.supervisor.world.runner import run

@@ -9,10 +9,10 @@ import pytest
 import tomli_w
 
 from simharness.cli.main import main
-from simharness.registry import Kinds
-from simharness.run import simulate
-from simharness.scenario.loader import loads
 from simharness.search.scenario_header import header_of
+from simharness.simulator.plugins.registry import Kinds
+from simharness.simulator.run import simulate
+from simharness.simulator.scenario_files.loader import loads
 from simharness.systems.supervisor.planted_bugs import BUGS
 from simharness.systems.supervisor.world.runner import WorldRun, run
 from simharness.systems.supervisor.world.schedule import read

@@ -5,8 +5,8 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Final
 
-from simharness.registry import Kinds
-from simharness.scenario.loader import load
+from simharness.simulator.plugins.registry import Kinds
+from simharness.simulator.scenario_files.loader import load
 from simharness.systems.swim.calibration import corpus
 from simharness.systems.swim.calibration.corpus import Reference, Tolerances, read_reference, read_tolerances
 from simharness.systems.swim.calibration.pairs import PairResult, calibrate, paired_run

@@ -3,7 +3,7 @@
 import msgspec
 import pytest
 
-from simharness.model.errors import InputError
+from simharness.support.errors import InputError
 from simharness.systems.swim.calibration.corpus import Figure, Reference, read_reference
 from simharness.systems.swim.calibration.cross_run import RELATIONS, across, relations
 from simharness.systems.swim.calibration.metrics import Metrics

@@ -7,7 +7,7 @@ from typing import Any
 import msgspec
 import pytest
 
-from simharness.model.errors import InputError
+from simharness.support.errors import InputError
 from simharness.systems.swim.calibration.corpus import (
     SCHEMA,
     Figure,

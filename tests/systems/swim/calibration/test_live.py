@@ -7,9 +7,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from simharness.model.errors import InputError, RefusedError
-from simharness.model.scenario import Scenario
-from simharness.scenario.loader import load
+from simharness.simulator.scenario.scenario import Scenario
+from simharness.simulator.scenario_files.loader import load
+from simharness.support.errors import InputError, RefusedError
 from simharness.systems.swim.calibration.distances import distribution
 from simharness.systems.swim.calibration.live import LiveTolerance, against_live, band, read_live_tolerance
 from simharness.systems.swim.calibration.live_vs_simulated import BothWays, plan, run_both_ways

@@ -7,10 +7,10 @@ from typing import Any
 
 import pytest
 
-from simharness.bundle.reader import Bundle, EventLine, SnapshotFile
-from simharness.model.links import Delay
-from simharness.run import run_to_bundle
-from simharness.scenario.loader import load
+from simharness.simulator.bundle.reader import Bundle, EventLine, SnapshotFile
+from simharness.simulator.run import run_to_bundle
+from simharness.simulator.scenario.links import Delay
+from simharness.simulator.scenario_files.loader import load
 from simharness.systems.swim.calibration.metrics import TERMS, DelayParts, Metrics, Part, extract, family_of, terms_ns
 from simharness.systems.swim.production_format.export import export
 from simharness.systems.swim.production_format.open_run import open_bundle, open_capture

@@ -5,8 +5,8 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from simharness.model.errors import InputError
-from simharness.scenario.loader import load, loads
+from simharness.simulator.scenario_files.loader import load, loads
+from simharness.support.errors import InputError
 from simharness.systems.swim.calibration.metrics import Metrics
 from simharness.systems.swim.calibration.pairs import calibrate, median_numbers, paired_run
 from tests.systems.swim.calibration.shipped import KINDS, PAIRS, file_of, outcome, reference, tolerances

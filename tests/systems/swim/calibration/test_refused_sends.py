@@ -2,7 +2,7 @@
 
 import pytest
 
-from simharness.bundle.reader import EventLine
+from simharness.simulator.bundle.reader import EventLine
 from simharness.systems.swim.calibration.event_counts import EventTotals
 
 

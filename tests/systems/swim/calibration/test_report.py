@@ -7,10 +7,10 @@ from html.parser import HTMLParser
 
 import pytest
 
-from simharness.model.errors import OperationalError
+from simharness.report.html import plotting
+from simharness.support.errors import OperationalError
 from simharness.systems.swim.calibration.live import against_live
 from simharness.systems.swim.calibration.report import ReportPart, page, plain, table
-from simharness.view import plotting
 from tests.systems.swim.calibration.shipped import outcome, reference, tolerances
 from tests.systems.swim.calibration.test_live import scenario, tolerance
 

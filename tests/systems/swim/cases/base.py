@@ -12,14 +12,14 @@ import msgspec
 import orjson
 import tomli_w
 
-from simharness.checks.evaluation import StreamingEvaluator
-from simharness.model.assertions import Verdict
-from simharness.model.kind import KindRegistry
-from simharness.model.records import Record, SnapshotRecord
-from simharness.model.scenario import Scenario
-from simharness.registry import Kinds
-from simharness.run import MemorySink, engine_for
-from simharness.scenario.loader import loads
+from simharness.simulator.checks.evaluation import StreamingEvaluator
+from simharness.simulator.engine.records import Record, SnapshotRecord
+from simharness.simulator.hosts.kind import KindRegistry
+from simharness.simulator.plugins.registry import Kinds
+from simharness.simulator.run import MemorySink, engine_for
+from simharness.simulator.scenario.assertions import Verdict
+from simharness.simulator.scenario.scenario import Scenario
+from simharness.simulator.scenario_files.loader import loads
 
 MS: Final = 1_000_000
 SECOND: Final = 1_000_000_000

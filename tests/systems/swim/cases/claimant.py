@@ -5,9 +5,9 @@ import json
 from collections.abc import Sequence
 from typing import Any, Final, NamedTuple
 
-from simharness.model.host import Action, HostContext, Send
-from simharness.model.kind import Kind
-from simharness.registry import Kinds
+from simharness.simulator.hosts.host import Action, HostContext, Send
+from simharness.simulator.hosts.kind import Kind
+from simharness.simulator.plugins.registry import Kinds
 from simharness.systems.swim.host_codec import Malformed, SwimCodec
 from tests.systems.swim.cases.base import Document
 

@@ -6,14 +6,14 @@ from typing import Any
 import msgspec
 import pytest
 
-from simharness.checks.bounds import RelayQueueDepthBounded
-from simharness.engine.engine import Engine
-from simharness.model.host import Action, Send
-from simharness.model.links import LinkOverrides, RelayDecl
-from simharness.model.records import EventRecord
-from simharness.model.scenario import LinkDecl, Scenario
-from simharness.network.link_network import LinkNetwork
-from simharness.run import MemorySink, Run
+from simharness.simulator.checks.bounds import RelayQueueDepthBounded
+from simharness.simulator.engine.engine import Engine
+from simharness.simulator.engine.records import EventRecord
+from simharness.simulator.hosts.host import Action, Send
+from simharness.simulator.network.link_network import LinkNetwork
+from simharness.simulator.run import MemorySink, Run
+from simharness.simulator.scenario.links import LinkOverrides, RelayDecl
+from simharness.simulator.scenario.scenario import LinkDecl, Scenario
 from tests.engine.scripted import MS, POLICY, ScriptedHost, ScriptedKind, disks_of, scenario
 
 

@@ -6,13 +6,13 @@ from typing import Final
 import orjson
 import pytest
 
-from simharness.bundle.reader import Bundle
-from simharness.engine.engine import Engine
-from simharness.model.errors import ScenarioError
-from simharness.model.execution import Termination
-from simharness.registry import Kinds
-from simharness.run import run_to_bundle
-from simharness.scenario.loader import Loaded, Source
+from simharness.simulator.bundle.reader import Bundle
+from simharness.simulator.engine.engine import Engine
+from simharness.simulator.engine.execution import Termination
+from simharness.simulator.plugins.registry import Kinds
+from simharness.simulator.run import run_to_bundle
+from simharness.simulator.scenario_files.loader import Loaded, Source
+from simharness.support.errors import ScenarioError
 from tests.systems.swim.cases.base import LINK, SECOND, TICK, Document, at, base, claim, lossy, parsed, run
 
 KINDS: Final = ("Ping", "Ack", "PingReq", "IndirectAck", "JoinRequest", "JoinResponse")

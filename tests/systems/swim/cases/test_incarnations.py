@@ -5,7 +5,7 @@ from typing import Any, Final
 
 import pytest
 
-from simharness.scenario.loader import load
+from simharness.simulator.scenario_files.loader import load
 from tests.lint.check import ROOT
 from tests.systems.swim.cases.base import MS, SECOND, Document, Run, at, base, both_ways, claim, run, run_scenario
 from tests.systems.swim.cases.claimant import Claim, kinds, with_claims

@@ -4,10 +4,10 @@ import msgspec
 import pytest
 
 import simharness as sim
-from simharness.properties.machine import property_named
-from simharness.registry import KINDS
 from simharness.search.failures import of_verdicts
-from simharness.shrink.signature import first_failure
+from simharness.search.shrink.signature import first_failure
+from simharness.simulator.plugins.registry import KINDS
+from simharness.stateful.machine import property_named
 from simharness.systems.swim.assertions import SwimRulesHold
 from simharness.systems.swim.messages import Ack
 from simharness.systems.swim.model import lockstep

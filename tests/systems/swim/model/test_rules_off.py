@@ -7,9 +7,9 @@ import pytest
 
 import simharness as sim
 from simharness.cli.main import main
-from simharness.model.errors import InputError
-from simharness.overrides import Overrides
-from simharness.scenario.emit import emit
+from simharness.simulator.plugins.overrides import Overrides
+from simharness.simulator.scenario_files.emit import emit
+from simharness.support.errors import InputError
 from simharness.systems.swim.model import lockstep
 from simharness.systems.swim.model.rules import Rules
 from simharness.systems.swim.model.steps import Step
@@ -23,7 +23,9 @@ WARNING = f"rules switched off: {OFF}"
 _ACKS_TWICE = """
 from functools import partial
 import simharness as sim
-from simharness.systems.swim import outbox, properties, strategies
+from simharness.systems.swim import outbox
+from simharness.systems.swim import properties
+from simharness.systems.swim import strategies
 
 once = outbox.Outbox.ack
 outbox.Outbox.ack = lambda *args: once(*args) or once(*args)

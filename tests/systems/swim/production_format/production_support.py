@@ -8,13 +8,13 @@ from collections.abc import Iterable, Mapping
 from pathlib import Path
 from typing import Any, Final
 
-from simharness.bundle.manifest import RunFacts
-from simharness.bundle.writer import BundleWriter
-from simharness.model.execution import Termination
-from simharness.model.records import Record
-from simharness.registry import Kinds
-from simharness.run import run_to_bundle
-from simharness.scenario.loader import load
+from simharness.simulator.bundle.manifest import RunFacts
+from simharness.simulator.bundle.writer import BundleWriter
+from simharness.simulator.engine.execution import Termination
+from simharness.simulator.engine.records import Record
+from simharness.simulator.plugins.registry import Kinds
+from simharness.simulator.run import run_to_bundle
+from simharness.simulator.scenario_files.loader import load
 from simharness.systems.swim.production_format.export import export
 from simharness.systems.swim.production_format.open_run import Capture, open_bundle, open_capture
 from tests.bundle.support import FACTS

@@ -11,8 +11,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from simharness.bundle import files as bundle_files
-from simharness.model.errors import InputError
+from simharness.simulator.bundle import files as bundle_files
+from simharness.support.errors import InputError
 from simharness.systems.swim.production_format import archive_files
 from simharness.systems.swim.production_format.export import export
 from simharness.systems.swim.production_format.open_run import open_bundle, open_capture

@@ -12,11 +12,11 @@ from typing import Any, Final
 
 import pytest
 
-from simharness.bundle.reader import Bundle
-from simharness.model.canonical_json import compact
-from simharness.model.errors import InputError
-from simharness.model.mutations import PeerKill, PeerResurrect
-from simharness.model.records import EventRecord, MutationRecord, Record, SnapshotRecord
+from simharness.simulator.bundle.reader import Bundle
+from simharness.simulator.engine.records import EventRecord, MutationRecord, Record, SnapshotRecord
+from simharness.simulator.scenario.mutations import PeerKill, PeerResurrect
+from simharness.support.canonical_json import compact
+from simharness.support.errors import InputError
 from simharness.systems.swim.production_format import export as export_module
 from simharness.systems.swim.production_format.export import export
 from simharness.systems.swim.production_format.open_run import open_bundle

@@ -10,10 +10,10 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from simharness.bundle.reader import Bundle
-from simharness.model.canonical_json import compact
-from simharness.model.mutations import PeerKill
-from simharness.model.records import EventRecord, MutationRecord, Record, SnapshotRecord
+from simharness.simulator.bundle.reader import Bundle
+from simharness.simulator.engine.records import EventRecord, MutationRecord, Record, SnapshotRecord
+from simharness.simulator.scenario.mutations import PeerKill
+from simharness.support.canonical_json import compact
 from simharness.systems.swim.production_format.open_run import open_bundle, open_capture
 from tests.bundle.support import VALUES
 from tests.systems.swim.production_format.production_support import MS, exported, members, run_relayed, write_bundle

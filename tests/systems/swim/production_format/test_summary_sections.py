@@ -8,8 +8,8 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from simharness.bundle.reader import Bundle
-from simharness.model.errors import InputError
+from simharness.simulator.bundle.reader import Bundle
+from simharness.support.errors import InputError
 from simharness.systems.swim.production_format.export import export
 from simharness.systems.swim.production_format.open_run import open_bundle, open_capture
 from simharness.systems.swim.summary import write_summary

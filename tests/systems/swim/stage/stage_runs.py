@@ -5,15 +5,15 @@ from typing import Any, Final
 
 import tomli_w
 
-from simharness.checks.evaluation import StreamingEvaluator
-from simharness.engine.engine import Engine
-from simharness.model import canonical_json
-from simharness.model.records import EventRecord, MutationRecord, SnapshotRecord
-from simharness.model.rng import Root
-from simharness.model.scenario import Scenario
-from simharness.registry import Kinds
-from simharness.run import MemorySink, engine_for
-from simharness.scenario.loader import loads
+from simharness.simulator.checks.evaluation import StreamingEvaluator
+from simharness.simulator.engine.engine import Engine
+from simharness.simulator.engine.records import EventRecord, MutationRecord, SnapshotRecord
+from simharness.simulator.plugins.registry import Kinds
+from simharness.simulator.rng.streams import Root
+from simharness.simulator.run import MemorySink, engine_for
+from simharness.simulator.scenario.scenario import Scenario
+from simharness.simulator.scenario_files.loader import loads
+from simharness.support import canonical_json
 
 MS: Final = 10**6
 S: Final = 10**9

@@ -6,9 +6,9 @@ from typing import Final
 
 import pytest
 
-from simharness.model.mutations import kind_of
-from simharness.model.scenario import Scenario
-from simharness.scenario.loader import load
+from simharness.simulator.scenario.mutations import kind_of
+from simharness.simulator.scenario.scenario import Scenario
+from simharness.simulator.scenario_files.loader import load
 from tests.lint.check import ROOT
 from tests.systems.swim.stage.stage_runs import KINDS, LIFE, START, Run, S
 

@@ -6,9 +6,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from simharness.model import canonical_json
-from simharness.model.errors import EngineAbort, ScenarioError
-from simharness.model.host import (
+from simharness.simulator.hosts.host import (
     Action,
     Halt,
     HostMessage,
@@ -18,9 +16,11 @@ from simharness.model.host import (
     TimerFired,
     WorkerExited,
 )
-from simharness.model.mutations import WorkerExit
-from simharness.properties.conformance import HostKindConformance, Step
-from simharness.registry import Kinds
+from simharness.simulator.plugins.registry import Kinds
+from simharness.simulator.scenario.mutations import WorkerExit
+from simharness.stateful.conformance import HostKindConformance, Step
+from simharness.support import canonical_json
+from simharness.support.errors import EngineAbort, ScenarioError
 from simharness.systems.swim.stage.kind import KIND
 from tests.systems.swim.stage.stage_runs import (
     LIFE,

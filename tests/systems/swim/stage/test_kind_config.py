@@ -4,9 +4,9 @@ from typing import Any
 
 import pytest
 
-from simharness.model.errors import ScenarioError
-from simharness.scenario.emit import emit
-from simharness.scenario.loader import loads
+from simharness.simulator.scenario_files.emit import emit
+from simharness.simulator.scenario_files.loader import loads
+from simharness.support.errors import ScenarioError
 from tests.systems.swim.stage.stage_runs import KINDS, SWIM, S, scenario, stage, swim
 
 BASE = "peers[0].kind_config"

@@ -5,9 +5,18 @@ from typing import Any
 import pytest
 from hypothesis import strategies as st
 
-from simharness.model import canonical_json
-from simharness.model.host import Halt, HostMessage, Received, RecordEvent, Send, SendFailed, TimerFired, WorkerExited
-from simharness.properties.conformance import HostKindConformance, Step
+from simharness.simulator.hosts.host import (
+    Halt,
+    HostMessage,
+    Received,
+    RecordEvent,
+    Send,
+    SendFailed,
+    TimerFired,
+    WorkerExited,
+)
+from simharness.stateful.conformance import HostKindConformance, Step
+from simharness.support import canonical_json
 from simharness.systems.swim.ids import node_id
 from simharness.systems.swim.messages import Ping, RegistryGossip
 from simharness.systems.swim.stage.kind import KIND

@@ -8,9 +8,9 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from simharness.model.links import LinkRef
-from simharness.model.mutations import ClockOffset, Heal, LatencySpike, LossBurst, Partition, PeerPause
-from simharness.model.records import EventRecord
+from simharness.simulator.engine.records import EventRecord
+from simharness.simulator.scenario.links import LinkRef
+from simharness.simulator.scenario.mutations import ClockOffset, Heal, LatencySpike, LossBurst, Partition, PeerPause
 from simharness.systems.training.assertions import TrainProgress, TrainUpdateMatchesReference
 from tests.systems.training.checkers.training_history import (
     HUB,
@@ -100,7 +100,7 @@ def test_legal_histories_pass(data: st.DataObject) -> None:
 def test_nothing_committed_shows_nothing() -> None:
     """Ruling V3: without a committed step every invariant is inconclusive, without a job too."""
     assert {judged.outcome for judged, _ in verdicts(ring()).values()} == {"Inconclusive"}
-    from simharness.checks.evaluation import StreamingEvaluator
+    from simharness.simulator.checks.evaluation import StreamingEvaluator
 
     made = scenario(ring().config, [])
     assert {verdict.outcome for verdict in StreamingEvaluator(made).close(5)} == {"Inconclusive"}
@@ -644,7 +644,7 @@ def test_progress() -> None:
 
 def test_a_cut_run_shows_nothing() -> None:
     """Ruling J7: what holds for a whole run is not shown by a part of it."""
-    from simharness.checks.evaluation import StreamingEvaluator
+    from simharness.simulator.checks.evaluation import StreamingEvaluator
 
     job = steps(ring(), 3)
     evaluator = StreamingEvaluator(scenario(job.config, job.names))

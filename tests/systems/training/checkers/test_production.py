@@ -6,8 +6,8 @@ from typing import Any
 
 import pytest
 
-from simharness.model.mutations import Heal, Mutation, Partition, PeerKill, PeerPause, PeerResurrect
-from simharness.model.rng import Root
+from simharness.simulator.rng.streams import Root
+from simharness.simulator.scenario.mutations import Heal, Mutation, Partition, PeerKill, PeerPause, PeerResurrect
 from simharness.systems.training import data as production
 from simharness.systems.training.checkers.job_facts import job_of
 from simharness.systems.training.checkers.samples import TrainSampleAccountingChecker

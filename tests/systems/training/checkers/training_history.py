@@ -5,11 +5,11 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from hashlib import blake2b
 from typing import Any, Final, NamedTuple
 
-from simharness.model.assertions import Assertion
-from simharness.model.execution import Termination
-from simharness.model.links import LinkPolicy
-from simharness.model.scenario import MeshDecl, PeerDecl, Scenario
-from simharness.scenario.emit import emit
+from simharness.simulator.engine.execution import Termination
+from simharness.simulator.scenario.assertions import Assertion
+from simharness.simulator.scenario.links import LinkPolicy
+from simharness.simulator.scenario.scenario import MeshDecl, PeerDecl, Scenario
+from simharness.simulator.scenario_files.emit import emit
 from simharness.systems.training.assertions import (
     TrainProvenance,
     TrainReplicasIdentical,
@@ -394,8 +394,8 @@ class Job:
 
 def verdicts(job: Job, assertions: Sequence[Assertion] = SIX) -> dict[str, tuple[Judgement, str]]:
     """Judge after the fact and while running; both must say the same. By kind: the judgement and its note."""
-    from simharness.checks import post_run
-    from simharness.checks.evaluation import StreamingEvaluator
+    from simharness.simulator.checks import post_run
+    from simharness.simulator.checks.evaluation import StreamingEvaluator
 
     made = scenario(job.config, job.names, assertions)
     evaluator = StreamingEvaluator(made)

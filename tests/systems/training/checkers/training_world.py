@@ -2,11 +2,11 @@
 
 from typing import Any
 
-from simharness.checks.evaluation import StreamingEvaluator
-from simharness.model.assertions import Assertion, Verdict
-from simharness.model.links import LinkPolicy
-from simharness.model.mutations import Heal, Mutation, Partition, PeerKill, PeerPause, PeerResurrect
-from simharness.model.scenario import MeshDecl, PeerDecl, Scenario
+from simharness.simulator.checks.evaluation import StreamingEvaluator
+from simharness.simulator.scenario.assertions import Assertion, Verdict
+from simharness.simulator.scenario.links import LinkPolicy
+from simharness.simulator.scenario.mutations import Heal, Mutation, Partition, PeerKill, PeerPause, PeerResurrect
+from simharness.simulator.scenario.scenario import MeshDecl, PeerDecl, Scenario
 from simharness.systems.training.config import config_from
 from simharness.systems.training.kind import resolve
 from simharness.systems.training.kind_config import group_rules

@@ -7,8 +7,8 @@ from typing import Any
 import msgspec
 import pytest
 
-from simharness.model import canonical_json
-from simharness.model.errors import InputError
+from simharness.support import canonical_json
+from simharness.support.errors import InputError
 from simharness.systems.training.commands import training as training_command
 from simharness.systems.training.commands.inputs import bug_rows
 from simharness.systems.training.commands.inputs import sweep_rows as read_rows

@@ -6,10 +6,10 @@ What was wrong in a check is built here a second time, the way it was, since the
 from collections.abc import Callable, Sequence
 from typing import Final, NamedTuple
 
-from simharness.model.kind import KindRegistry
-from simharness.model.records import EventRecord
-from simharness.run import Run, simulate
-from simharness.scenario.loader import loads
+from simharness.simulator.engine.records import EventRecord
+from simharness.simulator.hosts.kind import KindRegistry
+from simharness.simulator.run import Run, simulate
+from simharness.simulator.scenario_files.loader import loads
 from simharness.systems.training.assertions import TRAINING_INVARIANTS
 from simharness.systems.training.checkers.job_facts import job_of
 from simharness.systems.training.checkers.step_order import TrainStepOrderChecker

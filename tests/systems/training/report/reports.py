@@ -5,8 +5,8 @@ from pathlib import Path
 
 import msgspec
 
-from simharness.registry import Kinds
-from simharness.scenario.loader import load
+from simharness.simulator.plugins.registry import Kinds
+from simharness.simulator.scenario_files.loader import load
 from simharness.sweep.planted_bugs import BugRow
 from simharness.systems.training.report.report_schema import (
     Bench,

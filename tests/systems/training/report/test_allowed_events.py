@@ -7,9 +7,9 @@ from typing import Any, Final
 
 import pytest
 
-from simharness.model.records import EventRecord
-from simharness.registry import Kinds
-from simharness.run import Run, simulate
+from simharness.simulator.engine.records import EventRecord
+from simharness.simulator.plugins.registry import Kinds
+from simharness.simulator.run import Run, simulate
 from simharness.systems.training.checkers.job_facts import job_of
 from simharness.systems.training.coverage import covered
 from simharness.systems.training.reference.ieee import decode

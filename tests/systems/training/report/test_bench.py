@@ -3,8 +3,8 @@
 import msgspec
 import pytest
 
-from simharness.model.errors import InputError
-from simharness.registry import Kinds
+from simharness.simulator.plugins.registry import Kinds
+from simharness.support.errors import InputError
 from simharness.systems.training.report import bench
 from simharness.systems.training.report.report_schema import Disagreement
 

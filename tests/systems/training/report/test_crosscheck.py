@@ -6,7 +6,7 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from simharness.model.errors import InputError, OperationalError
+from simharness.support.errors import InputError, OperationalError
 from simharness.systems.training.report import crosscheck
 
 FILE = Path(__file__).with_name("data") / "ddp.json"

@@ -3,7 +3,7 @@
 import msgspec
 import pytest
 
-from simharness.registry import Kinds
+from simharness.simulator.plugins.registry import Kinds
 from simharness.systems.training.commands.training import FINDINGS, all_findings
 from simharness.systems.training.config import TrainingBug
 from simharness.systems.training.report.page import RELATED_ISSUES

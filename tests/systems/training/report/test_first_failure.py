@@ -6,16 +6,16 @@ from typing import Any, Final
 import msgspec
 import pytest
 
-from simharness.bundle.digest import event_lines
-from simharness.checks.evaluation import Evaluation
 from simharness.cli.main import main
-from simharness.model.assertions import Verdict
-from simharness.model.canonical_json import parse
-from simharness.model.errors import EngineAbort
-from simharness.model.mutations import ClockOffset
-from simharness.model.records import EventRecord, MutationRecord
-from simharness.model.scenario import Scenario
-from simharness.run import Run, simulate
+from simharness.simulator.bundle.digest import event_lines
+from simharness.simulator.checks.evaluation import Evaluation
+from simharness.simulator.engine.records import EventRecord, MutationRecord
+from simharness.simulator.run import Run, simulate
+from simharness.simulator.scenario.assertions import Verdict
+from simharness.simulator.scenario.mutations import ClockOffset
+from simharness.simulator.scenario.scenario import Scenario
+from simharness.support.canonical_json import parse
+from simharness.support.errors import EngineAbort
 from simharness.systems.training import sweep
 from simharness.systems.training.events import TrainView
 from simharness.systems.training.parameter_server import ServerHub

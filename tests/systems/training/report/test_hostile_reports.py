@@ -7,11 +7,11 @@ from typing import Any, Final
 import msgspec
 import pytest
 
-from simharness.model.errors import InputError
+from simharness.report.html import plotting
+from simharness.support.errors import InputError
 from simharness.systems.training.report import report as reports
 from simharness.systems.training.report.page import page
 from simharness.systems.training.report.report_schema import Form, Report
-from simharness.view import plotting
 from tests.systems.training.report.reports import small
 
 HUGE: Final = 2**70

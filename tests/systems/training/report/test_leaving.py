@@ -5,12 +5,12 @@ from typing import Any
 import msgspec
 import pytest
 
-from simharness.model.assertions import Assertion
-from simharness.model.links import LinkRef
-from simharness.model.mutations import LossBurst, Mutation, PeerKill, PeerResurrect, ProcessSignal
-from simharness.model.units import NS_PER_MS
-from simharness.registry import Kinds
-from simharness.run import Run, simulate
+from simharness.simulator.plugins.registry import Kinds
+from simharness.simulator.run import Run, simulate
+from simharness.simulator.scenario.assertions import Assertion
+from simharness.simulator.scenario.links import LinkRef
+from simharness.simulator.scenario.mutations import LossBurst, Mutation, PeerKill, PeerResurrect, ProcessSignal
+from simharness.support.units import NS_PER_MS
 from simharness.systems.training.assertions import TrainProgress
 from simharness.systems.training.strategies import SIX_INVARIANTS, training_job
 

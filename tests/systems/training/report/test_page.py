@@ -12,12 +12,12 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from simharness.model.errors import InputError, OperationalError
+from simharness.report.html import plotting
+from simharness.support.errors import InputError, OperationalError
 from simharness.systems.training.report import report as reports
 from simharness.systems.training.report.charts import invisible_figure, sweep_figure
 from simharness.systems.training.report.page import page
 from simharness.systems.training.report.report_schema import Crossover, Report, RunAbort
-from simharness.view import plotting
 from tests.systems.training.report.reports import bench, run, small
 
 VOID = ("meta", "br")
@@ -249,7 +249,7 @@ def test_a_second_rendering_is_the_same(tmp_path: Path) -> None:
     assert page(again) == text()
     tmp_path.joinpath("report.json").write_bytes(data)
     code = (
-        "import hashlib, sys; from simharness.systems.training.report import page, report; "
+        "import hashlib, sys; from simharness.systems.training.report import page; from simharness.systems.training.report import report; "
         "made = report.decode(open(sys.argv[1], 'rb').read(), 'x'); "
         "print(hashlib.sha256(page.page(made).encode()).hexdigest())"
     )

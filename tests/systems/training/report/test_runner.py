@@ -2,7 +2,7 @@
 
 import pytest
 
-from simharness.model.errors import InputError
+from simharness.support.errors import InputError
 from simharness.systems.training.reference.problem import problem_of
 from simharness.systems.training.report.allowed_events import NOT_VIOLATIONS, count_occurrences
 from simharness.systems.training.report.first_failure import INVARIANTS

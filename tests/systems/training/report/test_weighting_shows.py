@@ -5,10 +5,10 @@ from typing import Any, Final
 import msgspec
 import pytest
 
-from simharness.model.links import LinkPolicy
-from simharness.model.units import NS_PER_MS
-from simharness.registry import Kinds
-from simharness.run import simulate
+from simharness.simulator.plugins.registry import Kinds
+from simharness.simulator.run import simulate
+from simharness.simulator.scenario.links import LinkPolicy
+from simharness.support.units import NS_PER_MS
 from simharness.systems.training.kind_config import group_rules
 from simharness.systems.training.strategies import LINK, SIX_INVARIANTS, training_job
 

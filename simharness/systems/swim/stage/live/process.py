@@ -9,9 +9,9 @@ from typing import Any, Final
 
 from simharness.live.channel import SetupCommand, StartCommand
 from simharness.live.peer import PeerProcess, peer_declaration
-from simharness.model.host import ScheduleTimer, WorkerExited
-from simharness.model.kind import Kind
-from simharness.model.mutations import WorkerExit
+from simharness.simulator.hosts.host import ScheduleTimer, WorkerExited
+from simharness.simulator.hosts.kind import Kind
+from simharness.simulator.scenario.mutations import WorkerExit
 from simharness.systems.swim.stage.host import EXIT
 
 _SCRIPT: Final = Path(__file__).with_name("worker.py")

@@ -1,0 +1,112 @@
+"""`simharness live`: run a scenario in real time, over real sockets on loopback; write the bundle, judge."""
+
+import argparse
+import shlex
+from pathlib import Path
+from typing import Any, Final
+
+from simharness.cli import arguments, formatting, progress
+from simharness.cli.default_paths import default_name
+from simharness.cli.exit_codes import ABORTED, INCONCLUSIVE, PASSED
+from simharness.cli.stdio import print_error
+from simharness.live.run import LiveResult, check_run, run_live
+from simharness.simulator.bundle.reader import Bundle
+from simharness.simulator.plugins.overrides import Overrides, bugs_switched_on, option_warnings
+from simharness.simulator.plugins.registry import Kinds
+from simharness.simulator.scenario.scenario import Scenario
+from simharness.simulator.scenario_files.loader import load
+from simharness.support.errors import EngineAbort
+from simharness.support.safe_repr import printable
+from simharness.support.units import NS_PER_MS, NS_PER_S
+
+_RUNS: Final = Path(".simharness", "live")
+_TOO_LATE: Final = "Inconclusive a tick was a whole period late: this machine was too busy for a reliable run"
+
+
+def add_options(parser: argparse.ArgumentParser) -> None:
+    """Add the arguments of the command."""
+    parser.add_argument("file", metavar="FILE", help="scenario file")
+    parser.add_argument("--out", metavar="DIR", help="bundle directory (default: in .simharness/live)")
+    parser.add_argument("--seed", type=arguments.unsigned, metavar="N", help="override the scenario seed")
+    parser.add_argument(
+        "--address", default="127.0.0.1", metavar="IP", help="loopback address to bind (default: %(default)s)"
+    )
+    parser.add_argument("--keep-partial", action="store_true", help="keep the bundle of an aborted or interrupted run")
+    arguments.add_overrides(parser)
+
+
+def run(args: argparse.Namespace) -> int:
+    """Run one file. An abort is reported in the same way as in a simulated run."""
+    kinds = Kinds()
+    options = Overrides.parse(args.bug, args.option)
+    loaded = load(args.file, kinds, seed=args.seed, reconfigure=options.reconfigure)
+    options.refuse_if_unused([loaded.scenario])
+    file, scenario = printable(args.file), loaded.scenario
+    bugs = bugs_switched_on(scenario)
+    report: dict[str, Any] = {"file": file, "seed": scenario.seed, "bugs": bugs}
+    out = Path(args.out) if args.out is not None else _RUNS.joinpath(default_name(args.file))
+    check_run(loaded, out, args.address, file=file)
+    if not args.json:
+        formatting.print_bugs(bugs, option_warnings(scenario))
+        processes = formatting.count(len(scenario.peers) + len(scenario.relays), "process", "processes")
+        head = f"{file}  seed {scenario.seed}  {formatting.exact_seconds(scenario.duration_ns)} real  {processes}"
+        print(f"scenario     {head}", flush=True)
+    try:
+        with progress.bar("live", scenario.duration_ns) as show:
+            result = run_live(
+                loaded,
+                out,
+                address=args.address,
+                keep_partial=args.keep_partial,
+                watch=lambda now_ns: show(
+                    now_ns, f"{now_ns // NS_PER_S} of {scenario.duration_ns // NS_PER_S} seconds"
+                ),
+            )
+    except EngineAbort as abort:
+        print_error(abort)
+        kept = printable(str(out)) if args.keep_partial else None
+        if args.json:
+            formatting.print_json(report | {"bundle": kept, "error": formatting.plain_abort(abort)})
+        elif kept is not None:
+            print(f"bundle       {kept} (partial)")
+        return ABORTED
+    if args.json:
+        formatting.print_json(report | _result(result))
+    else:
+        formatting.print_verdicts(result.verdicts, formatting.quotes(result.verdicts, Bundle(result.bundle)))
+        print(f"bundle       {printable(str(result.bundle))}")
+        if any(verdict.outcome == "Fail" for verdict in result.verdicts):
+            print(f"view         {_view(result, scenario, kinds)}")
+        print(f"latest tick  {_ms(result.late_ns)} late, of a period of {_ms(result.tick_period_ns)}")
+        if result.foreign_datagrams:
+            print(f"dropped      {formatting.count(result.foreign_datagrams, 'datagram')} from outside the run")
+        if not result.on_time:
+            print(_TOO_LATE)
+    code = formatting.exit_code(result.verdicts)
+    return INCONCLUSIVE if code == PASSED and not result.on_time else code
+
+
+def _view(result: LiveResult, scenario: Scenario, kinds: Kinds) -> str:
+    from simharness.cli.view_files import write_failure_page  # noqa: PLC0415  # slow to import, and needed only here
+    from simharness.report.story.run_view import read_live_run  # noqa: PLC0415  # as above
+
+    bundle = result.bundle
+    command = shlex.join(("simharness", "live", printable(f"{bundle}/scenario.toml")))
+    return write_failure_page(Path(f"{bundle}.html"), lambda: read_live_run(Bundle(bundle), scenario, command), kinds)
+
+
+def _ms(time_ns: int) -> str:
+    return f"{time_ns // NS_PER_MS} ms"
+
+
+def _result(result: LiveResult) -> dict[str, Any]:
+    return {
+        "bundle": printable(str(result.bundle)),
+        "digest": result.bundle_digest,
+        "termination": formatting.plain(result.termination),
+        "late_ns": result.late_ns,
+        "tick_period_ns": result.tick_period_ns,
+        "on_time": result.on_time,
+        "foreign_datagrams": result.foreign_datagrams,
+        "verdicts": [verdict.as_json() for verdict in result.verdicts],
+    }

@@ -1,0 +1,57 @@
+"""`simharness replay`: run a bundle's scenario again and compare."""
+
+import argparse
+import tempfile
+from pathlib import Path
+
+from simharness.cli import formatting, progress
+from simharness.cli.exit_codes import FAILED, PASSED
+from simharness.simulator.bundle.diff import bundle_divergence
+from simharness.simulator.bundle.digest import bundle_digest
+from simharness.simulator.bundle.reader import Bundle, open_checked
+from simharness.simulator.engine.execution import UNLIMITED
+from simharness.simulator.plugins.overrides import bugs_switched_on, option_warnings
+from simharness.simulator.plugins.registry import Kinds
+from simharness.simulator.process_formats.program_events import PROGRAM_STARTED
+from simharness.simulator.run import run_to_bundle
+from simharness.simulator.scenario_files.loader import load
+from simharness.support.errors import InputError
+
+
+def add_options(parser: argparse.ArgumentParser) -> None:
+    """Add the arguments of the command."""
+    parser.add_argument("bundle", metavar="BUNDLE", help="bundle directory")
+
+
+def run(args: argparse.Namespace) -> int:
+    """Replay into a scratch directory; exit 1 if the digests differ, and show the first divergence."""
+    original = open_checked(args.bundle)
+    if original.manifest["termination"].get("source") == "live":
+        rule = "a live run cannot be replayed; simulate its scenario with `simharness run` and compare the verdicts"
+        raise InputError(file=str(original.root.joinpath("manifest.json")), field="termination.source", rule=rule)
+    if original.manifest["termination"]["reason"] == "aborted":
+        rule = "this bundle is partial: its run was aborted; use `simharness run` on its scenario"
+        raise InputError(file=str(original.root.joinpath("manifest.json")), field="termination.reason", rule=rule)
+    recorded = bundle_digest(original.root)
+    kinds = Kinds()
+    loaded = load(original.root.joinpath("scenario.toml"), kinds)
+    if not args.json:
+        formatting.print_bugs(bugs_switched_on(loaded.scenario), option_warnings(loaded.scenario))
+    formatting.print_env_file_notes(loaded.scenario, is_json=args.json)
+    with tempfile.TemporaryDirectory(prefix="simharness-replay-") as scratch:
+        result = run_to_bundle(loaded, Path(scratch, "bundle"), kinds, drive=progress.finish, limits=UNLIMITED)
+        same = result.bundle_digest == recorded
+        difference = None if same else bundle_divergence(original, Bundle(result.bundle), context=3)
+    if args.json:
+        divergence = None if difference is None else difference._asdict()
+        formatting.print_json(
+            {"equal": same, "recorded": recorded, "replayed": result.bundle_digest, "divergence": divergence}
+        )
+    elif same:
+        print(f"replayed to the same digest {recorded}")
+    else:
+        assert difference is not None, "digests differ only where some file does"
+        formatting.print_divergence(difference, "recorded", "replayed")
+        if all(f'"{PROGRAM_STARTED}"' in "".join(lines[:1]) for lines in (difference.left, difference.right)):
+            print("an executable or its files changed since the recorded run; install the same version")
+    return PASSED if same else FAILED

@@ -1,0 +1,115 @@
+"""`simharness view`: write the page of a run."""
+
+import argparse
+import shlex
+import webbrowser
+from collections.abc import Sequence
+from pathlib import Path
+
+from simharness.cli import arguments
+from simharness.cli.exit_codes import PASSED
+from simharness.cli.formatting import print_json
+from simharness.cli.view_files import page_path
+from simharness.report.html.run_page import draw_run
+from simharness.report.story.run_view import RunView, read_live_run, record_run, seconds
+from simharness.simulator.bundle.files import write_file
+from simharness.simulator.bundle.reader import open_checked
+from simharness.simulator.plugins.registry import Kinds
+from simharness.simulator.scenario_files.loader import load
+from simharness.support.errors import InputError, UsageError
+from simharness.support.safe_repr import printable
+
+
+def add_options(parser: argparse.ArgumentParser) -> None:
+    """Add the arguments of the command."""
+    parser.add_argument("target", metavar="TARGET", help="scenario file or bundle directory")
+    parser.add_argument("--open", action="store_true", help="open the page in the browser")
+    parser.add_argument("--out", metavar="FILE", help="write .html or .svg (default: in .simharness/views)")
+    parser.add_argument(
+        "--from", dest="start", type=arguments.seconds, metavar="SECONDS", help="start of the virtual time to show"
+    )
+    parser.add_argument(
+        "--to", dest="end", type=arguments.seconds, metavar="SECONDS", help="end of the virtual time to show"
+    )
+    parser.add_argument(
+        "--peer",
+        metavar="ID",
+        action="append",
+        default=[],
+        help="show only this peer's messages and events (repeatable)",
+    )
+    parser.add_argument("--segments", action="store_true", help="also show TCP segments that complete no message")
+    parser.add_argument(
+        "--field", metavar="NAME", action="append", default=[], help="show this state snapshot field (repeatable)"
+    )
+
+
+def run(args: argparse.Namespace) -> int:
+    """Run the scenario again, in memory, and write what happened."""
+    if args.end is not None and args.end <= (args.start or 0):
+        rule = "must be later than 0" if args.start is None else "must be later than --from"
+        raise UsageError("--to", rule)
+    out = page_path(args.out, args.target, ".svg")
+    if args.field and out.suffix == ".svg":
+        raise UsageError("--field", "needs the .html page")
+    kinds = Kinds()
+    run_view = _record_target(args.target, kinds)
+    _check_peers(args.peer, run_view)
+    start_ns, end_ns = _within(args.start, args.end, run_view.end_ns)
+    selection = {"only": args.peer, "start_ns": start_ns, "end_ns": end_ns, "segments": args.segments}
+    content = draw_run(run_view, kinds, fields=args.field, alone=out.suffix == ".svg", **selection)
+    write_file(out, content.encode())
+    if args.open:
+        webbrowser.open(out.resolve().as_uri())
+    if args.json:
+        print_json({"view": printable(str(out)), "failures": len(run_view.failures)})
+    else:
+        print(f"view         {printable(str(out))}")
+    return PASSED
+
+
+def _within(start_ns: int | None, end_ns: int | None, last_ns: int) -> tuple[int | None, int | None]:
+    """Return the part of a time window that lies in a run.
+
+    Raises:
+        UsageError: If there is none.
+    """
+    if start_ns is not None and start_ns >= last_ns:
+        rule = f"must be earlier than the end of the run, {seconds(last_ns)}"
+        raise UsageError("--from", rule)
+    return start_ns, None if end_ns is None else min(end_ns, last_ns)
+
+
+def _check_peers(peers: Sequence[str], run_view: RunView) -> None:
+    known = [peer.id for peer in run_view.trace.scenario.peers]
+    for peer in peers:
+        if peer not in known:
+            rule = f"{peer!r} is unknown; choose from {', '.join(known)}"
+            raise UsageError("--peer", rule)
+
+
+def _record_target(target: str, kinds: Kinds) -> RunView:
+    """Run a scenario file, or the scenario of a bundle.
+
+    Raises:
+        InputError: If the bundle is partial, or its scenario now gives other events.
+    """
+    if not Path(target).is_dir():
+        return record_run(load(target, kinds).scenario, kinds, shlex.join(("simharness", "run", target)))[0]
+    bundle = open_checked(target)
+    target = str(bundle.root)
+    scenario = load(bundle.root / "scenario.toml", kinds).scenario
+    if bundle.manifest["termination"].get("source") == "live":
+        return read_live_run(bundle, scenario, shlex.join(("simharness", "live", f"{target}/scenario.toml")))
+    run_view, digest = record_run(scenario, kinds, shlex.join(("simharness", "replay", target)))
+    if digest != bundle.manifest["events_ndjson_sha256"]:
+        if bundle.manifest["termination"]["reason"] == "aborted":
+            view_command = shlex.join(("simharness", "view", f"{target}/scenario.toml"))
+            rule = f"this bundle is partial: its run was aborted. `{view_command}` shows the whole run"
+            raise InputError(file=target, field="termination.reason", rule=rule)
+        replay_command = shlex.join(("simharness", "replay", target))
+        rule = (
+            f"its scenario now gives different events: the code or the bundle changed. `{replay_command}` shows where"
+        )
+        raise InputError(file=target, field="events_ndjson_sha256", rule=rule)
+    return run_view

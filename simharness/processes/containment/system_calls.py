@@ -1,0 +1,219 @@
+"""The system calls of Linux that can have an effect outside the simulation.
+
+The seccomp filter of `python/sandbox.py` passes these calls to `call_monitor.py`, which decides about each one.
+"""
+
+import enum
+import os
+from collections.abc import Sequence
+from typing import Final, NamedTuple
+
+from simharness.processes.containment.call_numbers import numbers_on
+from simharness.processes.containment.permissions import Need
+from simharness.processes.containment.write_access import Change
+
+WRITE_FLAGS: Final = os.O_WRONLY | os.O_RDWR | os.O_CREAT | os.O_TRUNC
+MAX_PATH: Final = 4096
+_AT_FDCWD: Final = -100
+_MAP_SHARED, _MS_SYNC = 1, 4
+_CLONE_THREAD: Final = 0x10000
+_ANY_BIT: Final = 0xFFFF_FFFF
+
+
+class Effect(enum.Enum):
+    """The kind of resource that a call affects."""
+
+    FILE = enum.auto()
+    DISK = enum.auto()
+    """Writes or syncs a file that is already open. It is never forbidden, but the simulated disk must know."""
+    NETWORK = enum.auto()
+    NEW_PROCESS = enum.auto()
+    SIGNAL = enum.auto()
+    OTHER_PROCESS = enum.auto()
+    MACHINE = enum.auto()
+
+
+class PathArgument(NamedTuple):
+    """The indices of the arguments that name a file."""
+
+    directory: int | None
+    """A descriptor to which the path is relative. Without a path it is the file itself."""
+    path: int | None
+    change: Change
+    flags: int | None = None
+    """Flags that can have `AT_SYMLINK_NOFOLLOW`."""
+    need: Need = Need.WRITE
+
+
+class Condition(NamedTuple):
+    """Selects calls by the bits of one argument. All other calls run without a check."""
+
+    argument: int
+    mask: int
+    is_set: bool = True
+
+
+class SystemCall(NamedTuple):
+    """One system call."""
+
+    name: str
+    effect: Effect
+    paths: tuple[PathArgument, ...] = ()
+    target: int | None = None
+    """The index of the argument with the address or the process id."""
+    condition: Condition | None = None
+
+    def need_of(self, path: PathArgument, arguments: Sequence[int]) -> Need:
+        """Return what a call needs of one of its paths. For `open` that depends on its flags, which its condition names."""
+        return path.need if self.condition is None else need_of_open(arguments[self.condition.argument])
+
+
+def need_of_open(flags: int) -> Need:
+    """Return what `open` with these flags needs of its path."""
+    return Need.CREATE if flags & os.O_CREAT else Need.WRITE
+
+
+class Caller(NamedTuple):
+    """A thread that waits in a system call."""
+
+    pid: int
+    thread: int
+    arguments: tuple[int, ...]
+    is_scheduled: bool = True
+    """False for a thread that a C library has started in a program. It runs in real time."""
+
+    def integer(self, index: int) -> int:
+        """Return an argument of the C type `int`."""
+        return (self.arguments[index] + 2**31) % 2**32 - 2**31
+
+    def read(self, address: int, size: int) -> bytes:
+        """Return up to `size` bytes of the caller's memory."""
+        descriptor = os.open(f"/proc/{self.thread}/mem", os.O_RDONLY)
+        try:
+            return os.pread(descriptor, size, address)
+        finally:
+            os.close(descriptor)
+
+    def path(self, argument: PathArgument) -> tuple[str, str]:
+        """Return a path as it was given, and as an absolute path."""
+        address = 0 if argument.path is None else self.arguments[argument.path]
+        raw_path = os.fsdecode(self.read(address, MAX_PATH).partition(b"\0")[0]) if address else ""
+        descriptor = _AT_FDCWD if argument.directory is None else self.integer(argument.directory)
+        start = "cwd" if descriptor == _AT_FDCWD else f"fd/{descriptor}"
+        return raw_path, raw_path if raw_path.startswith("/") else f"/proc/{self.pid}/{start}/{raw_path}"
+
+
+def _file(name: str, *paths: PathArgument, when: Condition | None = None) -> SystemCall:
+    return SystemCall(name, Effect.FILE, paths, condition=when)
+
+
+def _path(index: int, change: Change = Change.CONTENT, need: Need = Need.WRITE) -> PathArgument:
+    return PathArgument(None, index, change, None, need)
+
+
+def _at(index: int, change: Change = Change.CONTENT, flags: int | None = None, need: Need = Need.WRITE) -> PathArgument:
+    return PathArgument(index, index + 1, change, flags, need)
+
+
+_DESCRIPTOR: Final = PathArgument(0, None, Change.CONTENT, need=Need.OWN)
+
+SYSTEM_CALLS: Final = (
+    _file("openat", _at(0), when=Condition(2, WRITE_FLAGS)),
+    _file("open", _path(0), when=Condition(1, WRITE_FLAGS)),
+    _file("creat", _path(0, need=Need.CREATE)),
+    _file("truncate", _path(0)),
+    _file("unlink", _path(0, Change.ENTRY)),
+    _file("unlinkat", _at(0, Change.ENTRY)),
+    _file("rmdir", _path(0, Change.ENTRY)),
+    _file("mkdir", _path(0, Change.NEW_DIRECTORY, need=Need.CREATE)),
+    _file("mkdirat", _at(0, Change.NEW_DIRECTORY, need=Need.CREATE)),
+    _file("mknod", _path(0, Change.ENTRY, need=Need.CREATE)),
+    _file("mknodat", _at(0, Change.ENTRY, need=Need.CREATE)),
+    _file("rename", _path(0, Change.ENTRY), _path(1, Change.ENTRY, need=Need.CREATE)),
+    _file("renameat", _at(0, Change.ENTRY), _at(2, Change.ENTRY, need=Need.CREATE)),
+    _file("renameat2", _at(0, Change.ENTRY), _at(2, Change.ENTRY, need=Need.CREATE)),
+    # The source of a hard link counts too, because the new name would make it writable.
+    _file("link", _path(0, need=Need.OWN), _path(1, Change.ENTRY, need=Need.CREATE)),
+    _file("linkat", _at(0, need=Need.OWN), _at(2, Change.ENTRY, need=Need.CREATE)),
+    _file("symlink", _path(1, Change.ENTRY, need=Need.CREATE)),
+    _file("symlinkat", _at(1, Change.ENTRY, need=Need.CREATE)),
+    _file("chmod", _path(0, need=Need.OWN)),
+    _file("fchmod", _DESCRIPTOR),
+    _file("fchmodat", _at(0, need=Need.OWN)),
+    _file("fchmodat2", _at(0, flags=3, need=Need.OWN)),
+    _file("chown", _path(0, need=Need.OWN)),
+    _file("lchown", _path(0, Change.LINK, need=Need.OWN)),
+    _file("fchown", _DESCRIPTOR),
+    _file("fchownat", _at(0, flags=4, need=Need.OWN)),
+    _file("utime", _path(0)),
+    _file("utimes", _path(0)),
+    _file("futimesat", _at(0)),
+    _file("utimensat", _at(0, flags=3)),
+    _file("setxattr", _path(0)),
+    _file("lsetxattr", _path(0, Change.LINK)),
+    _file("fsetxattr", _DESCRIPTOR),
+    _file("removexattr", _path(0)),
+    _file("lremovexattr", _path(0, Change.LINK)),
+    _file("fremovexattr", _DESCRIPTOR),
+    SystemCall("write", Effect.DISK),
+    SystemCall("pwrite64", Effect.DISK),
+    SystemCall("writev", Effect.DISK),
+    SystemCall("pwritev", Effect.DISK),
+    SystemCall("pwritev2", Effect.DISK),
+    SystemCall("sendfile", Effect.DISK),
+    SystemCall("copy_file_range", Effect.DISK),
+    SystemCall("splice", Effect.DISK),
+    SystemCall("fallocate", Effect.DISK),
+    SystemCall("ftruncate", Effect.DISK),
+    SystemCall("fsync", Effect.DISK),
+    SystemCall("fdatasync", Effect.DISK),
+    SystemCall("sync", Effect.DISK),
+    SystemCall("syncfs", Effect.DISK),
+    SystemCall("mmap", Effect.DISK, condition=Condition(3, _MAP_SHARED)),
+    SystemCall("msync", Effect.DISK, condition=Condition(2, _MS_SYNC)),
+    # `socket` itself is harmless. Libraries call it to find out whether the machine has IPv6.
+    SystemCall("connect", Effect.NETWORK, target=1),
+    SystemCall("bind", Effect.NETWORK, target=1),
+    SystemCall("listen", Effect.NETWORK),
+    SystemCall("sendto", Effect.NETWORK, target=4, condition=Condition(5, _ANY_BIT)),
+    SystemCall("sendmsg", Effect.NETWORK, target=1),
+    SystemCall("sendmmsg", Effect.NETWORK, target=1),
+    SystemCall("clone", Effect.NEW_PROCESS, condition=Condition(0, _CLONE_THREAD, is_set=False)),
+    SystemCall("fork", Effect.NEW_PROCESS),
+    SystemCall("vfork", Effect.NEW_PROCESS),
+    SystemCall("execve", Effect.NEW_PROCESS),
+    SystemCall("execveat", Effect.NEW_PROCESS),
+    # The signal 0 only asks whether a process exists.
+    SystemCall("kill", Effect.SIGNAL, target=0, condition=Condition(1, _ANY_BIT)),
+    SystemCall("tkill", Effect.SIGNAL, target=0),
+    SystemCall("tgkill", Effect.SIGNAL, target=0),
+    SystemCall("rt_sigqueueinfo", Effect.SIGNAL, target=0),
+    SystemCall("rt_tgsigqueueinfo", Effect.SIGNAL, target=0),
+    SystemCall("pidfd_send_signal", Effect.SIGNAL),
+    # In these calls, the process id 0 means the caller.
+    SystemCall("setpriority", Effect.OTHER_PROCESS, target=1, condition=Condition(1, _ANY_BIT)),
+    SystemCall("sched_setaffinity", Effect.OTHER_PROCESS, target=0, condition=Condition(0, _ANY_BIT)),
+    SystemCall("prlimit64", Effect.OTHER_PROCESS, target=0, condition=Condition(0, _ANY_BIT)),
+    SystemCall("ptrace", Effect.OTHER_PROCESS),
+    SystemCall("process_vm_writev", Effect.OTHER_PROCESS),
+    SystemCall("shmget", Effect.MACHINE),
+    SystemCall("semget", Effect.MACHINE),
+    SystemCall("msgget", Effect.MACHINE),
+    SystemCall("mq_open", Effect.MACHINE),
+    SystemCall("mq_unlink", Effect.MACHINE),
+    SystemCall("settimeofday", Effect.MACHINE),
+    SystemCall("clock_settime", Effect.MACHINE),
+    SystemCall("sethostname", Effect.MACHINE),
+    SystemCall("mount", Effect.MACHINE),
+    SystemCall("umount2", Effect.MACHINE),
+    SystemCall("reboot", Effect.MACHINE),
+)
+
+HIDDEN_CALLS: Final = ("io_uring_setup", "clone3", "openat2", "setxattrat", "removexattrat")
+"""Newer calls that bypass the table. They fail as on an old kernel, and libraries then use the calls above."""
+
+
+def calls_by_number(architecture: str) -> dict[int, SystemCall]:
+    """Return the calls that a processor has."""
+    numbers = numbers_on(architecture)
+    return {numbers[call.name]: call for call in SYSTEM_CALLS if call.name in numbers}

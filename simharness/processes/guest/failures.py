@@ -1,0 +1,194 @@
+"""Records each failure of a program as an event: `ProgramFailed`, or `ProgramErrorTolerated` if the scenario tolerates it."""
+
+import asyncio
+import traceback
+from collections.abc import Callable, Sequence
+from typing import ClassVar, Final
+
+from simharness.processes.guest.error_marks import ErrorMark, add_mark, has_mark
+from simharness.processes.guest.outage_errors import is_exit_after_bug, symptom_of, unknown_class
+from simharness.processes.shared import frames
+from simharness.processes.shared.event_log import EventLog
+from simharness.processes.shared.frames import CodeOrigin, SourceLine
+from simharness.simulator.process_formats.program_events import (
+    PROGRAM_ERROR_TOLERATED,
+    PROGRAM_FAILED,
+    PROGRAM_WORKER,
+    Excuse,
+    Symptom,
+    WorkerState,
+    symptom_field,
+)
+from simharness.support.raised import Raised
+
+_UNREAD: Final = " (unread)"
+
+
+class Failures:
+    """The failures of one process."""
+
+    of_process: ClassVar["Failures"]
+    """The instance of this process."""
+
+    def __init__(self, log: EventLog) -> None:
+        Failures.of_process = self
+        self._log = log
+        self.tolerate: Sequence[str] = ()
+        """The setting `tolerate`: names of exception classes, signatures, and `deadlock`."""
+        self.after_error: Callable[[BaseException, str], None] = lambda _error, _signature: None
+        """Called with each recorded error and the signature in its event, while its frames still have their variables."""
+
+    def mark_held(self, error: BaseException) -> None:
+        """Note that the program is stopped with an unread error. An error after the end of the run is not marked."""
+        if not self._log.is_closed:
+            add_mark(error, ErrorMark.HELD)
+
+    def add_error(
+        self,
+        error: BaseException,
+        context: str = "",
+        *,
+        at: Sequence[SourceLine] = (),
+        tolerated: bool = False,
+        if_excusable: Callable[[str], None] = lambda _signature: None,
+    ) -> None:
+        """Record an error that no code of the program handles, once.
+
+        Args:
+            error: The error.
+            context: A line that says where it appeared, if its traceback does not.
+            at: Its stack, if it has no traceback. Or the line that has started the code of its traceback.
+            tolerated: Tolerate it, whatever the setting says.
+            if_excusable: Called with the signature if the error is a failure that an outage may excuse.
+        """
+        if has_mark(error, ErrorMark.RECORDED):
+            return
+        add_mark(error, ErrorMark.RECORDED)
+        causes = _leaf_exceptions(error)
+        fatal = [cause for cause in causes if not self._tolerates(cause, at)]
+        bugs = [cause for cause in fatal if _symptom(cause) is None]
+        cause = (bugs or fatal or causes)[0]
+        is_held = _comes_from_held(error, set())
+        signature = _signature(cause, at) + (_UNREAD if is_held else "")
+        # After the end of the run, only the errors that the program held by then count.
+        (self._log.add_even_if_closed if is_held else self._log.add)(
+            PROGRAM_FAILED if fatal and not tolerated else PROGRAM_ERROR_TOLERATED,
+            error="".join(traceback.format_exception_only(error)).strip(),
+            signature=signature,
+            traceback=(f"{context}\n" if context else "") + _traceback(error, at),
+            tolerate=_signature(cause, at),  # the whole class could hide other errors
+            **symptom_field(_symptom(cause)),
+            **({"unknown_class": name} if (name := unknown_class(cause)) else {}),
+            **({"raised": Raised.of(error).as_table()} if fatal and not tolerated else {}),
+        )
+        if fatal and not (bugs or tolerated) and (is_held or not self._log.is_closed):
+            if_excusable(signature)
+        self.after_error(cause, self._log.text(signature))
+
+    def add_worker(self, state: WorkerState, signature: str) -> None:
+        """Record what has become of a long-lived thread or task, after the error with this signature."""
+        self._log.add_even_if_closed(PROGRAM_WORKER, state=state, signature=signature)
+
+    def add_retried_status(self, status: int) -> None:
+        """Record an HTTP response after which the test tries again. It fails nothing, but a Pass lists it."""
+        name = f"HTTP {status}"
+        self._log.add(PROGRAM_ERROR_TOLERATED, error=name, signature=name, traceback="", excuse=Excuse.RETRIED)
+
+    def add_verdict(self, summary: str, text: str, error: BaseException | None) -> None:
+        """Record that pytest has failed an existing test, with its text. Some failures have no error, such as a strict `xfail`."""
+        signature = self._log.text("Failed" if error is None else _signature(error, ()))
+        self._log.add(PROGRAM_FAILED, error=summary, signature=signature, traceback=text, is_verdict=True)
+        if error is not None:
+            self.after_error(error, signature)
+
+    def add_finding(self, signature: str, error: BaseException) -> None:
+        """Record a failed check of ours. `error` is not raised, but gives `xfail` its class and a debugger its frame."""
+        raised = Raised.of(error).as_table()
+        self._log.add(PROGRAM_FAILED, error=str(error), signature=signature, traceback="", raised=raised)
+        self.after_error(error, self._log.text(signature))
+
+    def add_handled_error(self, error: BaseException, excuse: Excuse, at: Sequence[SourceLine] = ()) -> None:
+        """Record an error that is logged or retried, once. It fails nothing, but a Pass lists it."""
+        if not has_mark(error, ErrorMark.RECORDED) and not has_mark(error, ErrorMark.LISTED):
+            add_mark(error, ErrorMark.LISTED)
+            summary = "".join(traceback.format_exception_only(error)).strip()
+            signature = _signature(_leaf_exceptions(error)[0], at)
+            text = _traceback(error, at)
+            self._log.add(PROGRAM_ERROR_TOLERATED, error=summary, signature=signature, traceback=text, excuse=excuse)
+            self.after_error(error, self._log.text(signature))
+
+    def add_background_error(self, error: BaseException | None, context: str = "", **options: object) -> None:
+        """Record an error outside the main thread's own stack. There, a cancellation or `sys.exit()` is a normal end."""
+        is_exit = isinstance(error, SystemExit) and not error.code
+        if isinstance(error, BaseException) and not is_exit and not isinstance(error, asyncio.CancelledError):
+            self.add_error(error, context, **options)  # type: ignore[arg-type]  # the options are those of `add_error`
+
+    def add(
+        self,
+        name: str,
+        summary: str,
+        *,
+        at: SourceLine | None = None,
+        details: str = "",
+        symptom: Symptom | None = None,
+    ) -> None:
+        """Record a failure that is not an exception. `name` is what the setting `tolerate` calls it."""
+        signature = self._log.text(name if at is None else f"{name} at {at}")
+        kind = PROGRAM_ERROR_TOLERATED if name in self.tolerate or signature in self.tolerate else PROGRAM_FAILED
+        text = f"{summary}\n{details}" if details else ""
+        self._log.add(kind, error=summary, signature=signature, traceback=text, tolerate=name, **symptom_field(symptom))
+
+    def _tolerates(self, error: BaseException, at: Sequence[SourceLine]) -> bool:
+        names = [self._log.text(_signature(error, at))]
+        # A program that tolerates `OSError` for its network must still learn of a call that is not simulated.
+        for kind in [type(error)] if type(error).__module__.startswith("simharness.") else type(error).__mro__:
+            package = kind.__module__.partition(".")[0]
+            names += [kind.__name__, f"{package}.{kind.__name__}", f"{kind.__module__}.{kind.__qualname__}"]
+        return any(name.removesuffix(_UNREAD) in names for name in self.tolerate)
+
+
+def _symptom(error: BaseException) -> Symptom | None:
+    if isinstance(error, SystemExit):
+        return None if is_exit_after_bug(error) else Symptom.EXIT_STATUS
+    return symptom_of(error)
+
+
+def _comes_from_held(error: BaseException | None, visited: set[int]) -> bool:
+    """Return whether an error is marked by `mark_held`, contains such an error, or was raised from one."""
+    if error is None or id(error) in visited:
+        return False
+    visited.add(id(error))
+    # Not `__context__`: a handler may try again, and fail only because the program runs alone.
+    sources = (error.__cause__, *_leaf_exceptions(error))
+    return has_mark(error, ErrorMark.HELD) or any(_comes_from_held(source, visited) for source in sources)
+
+
+def _leaf_exceptions(error: BaseException) -> list[BaseException]:
+    """Return the errors of a group, or the error itself."""
+    if isinstance(error, BaseExceptionGroup):
+        return [leaf for member in error.exceptions for leaf in _leaf_exceptions(member)]
+    return [error]
+
+
+def _start_of(error: BaseException, at: Sequence[SourceLine]) -> list[SourceLine]:
+    """Return the line that has started the failed code, if the traceback has only lines of the standard library."""
+    lines = frames.lines_of(error)
+    if not lines or frames.nearest(lines).origin < CodeOrigin.STANDARD_LIBRARY:
+        return []
+    return [line for line in at if line.origin < CodeOrigin.STANDARD_LIBRARY]
+
+
+def _signature(error: BaseException, at: Sequence[SourceLine]) -> str:
+    stack = [*_start_of(error, at), *frames.lines_of(error)] or at
+    return type(error).__name__ + (f" at {frames.failing_line(stack)}" if stack else "")
+
+
+def _traceback(error: BaseException, at: Sequence[SourceLine]) -> str:
+    """Return the traceback of an error, without the frames of the simulator at its start."""
+    described = traceback.TracebackException.from_exception(error)
+    if not described.stack:
+        described.stack = traceback.StackSummary.from_list([(*line, None) for line in at])
+    while described.stack and SourceLine(described.stack[0].filename, 0, "").origin is CodeOrigin.SIMULATOR:
+        del described.stack[0]
+    described.stack[:0] = traceback.StackSummary.from_list([(*line, None) for line in _start_of(error, at)])
+    return "".join(described.format())

@@ -1,0 +1,52 @@
+"""Ways to watch the calls of the standard library and of other packages."""
+
+import functools
+import sys
+from collections.abc import Callable
+from typing import Any
+
+from simharness.processes.guest.type_entries import replace_in_type
+
+
+def before(owner: Any, name: str, observe: Callable[..., object]) -> None:
+    """Call `observe` before each call of a function or a method, with the same arguments."""
+    original = getattr(owner, name)
+
+    @functools.wraps(original)
+    def observed(*args: Any, **kwargs: Any) -> Any:
+        observe(*args, **kwargs)
+        return original(*args, **kwargs)
+
+    replace(owner, name, observed)
+
+
+def replace(owner: Any, name: str, function: Callable[..., Any]) -> None:
+    """Replace a function or a method."""
+    try:
+        setattr(owner, name, function)
+    except TypeError:  # a type from C code
+        replace_in_type(owner, {name: function})
+
+
+def after_import(name: str, change: Callable[[Any], object]) -> None:
+    """Call `change` with a module, as soon as the program has imported it."""
+
+    class Finder:
+        @staticmethod
+        def find_spec(wanted: str, path: Any, _target: object = None) -> Any:
+            if wanted != name:
+                return None
+            # A later finder may refuse the module, or wait for it too.
+            later = sys.meta_path[sys.meta_path.index(Finder) + 1 :]
+            spec: Any = next(
+                filter(None, (finder.find_spec(name, path) for finder in later if hasattr(finder, "find_spec"))), None
+            )
+            if spec is not None:
+                execute = spec.loader.exec_module
+                spec.loader.exec_module = lambda module: (execute(module), change(module))
+            return spec
+
+    if name in sys.modules:
+        change(sys.modules[name])
+    else:
+        sys.meta_path.insert(0, Finder)

@@ -1,0 +1,151 @@
+"""Records the printed lines and the log records of a program as events."""
+
+import io
+import logging
+import sys
+import traceback
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import AbstractContextManager, contextmanager
+from threading import get_ident
+from typing import Any, Final
+
+from simharness.processes.shared.event_log import EventLog, is_event, printed_event
+
+_RECORDED: Final = "_simharness_recorded"
+"""Marks a log record whose printed line is an event. Several handlers may print it."""
+
+
+class LineWriter(io.TextIOBase):
+    """A standard stream that records each line as an event."""
+
+    encoding = "utf-8"
+    errors = "backslashreplace"
+
+    def __init__(self, log: EventLog, name: str, descriptor: int) -> None:
+        self._log, self.name, self._descriptor = log, name, descriptor
+        self.muted_threads: list[int] = []
+        """The threads that write a log record, which is already an event. Other threads may print while a handler waits."""
+
+    def write(self, text: str) -> int:
+        """Record each complete line."""
+        self.write_bytes(text.encode(self.encoding, self.errors))
+        return len(text)
+
+    def write_bytes(self, data: bytes) -> None:
+        """Record each complete line of encoded text."""
+        if get_ident() not in self.muted_threads:
+            self._log.print(self.name, data)
+
+    def writable(self) -> bool:
+        """Return True."""
+        return True
+
+    def fileno(self) -> int:
+        """Return the usual descriptor of the stream."""
+        return self._descriptor
+
+    @property
+    def buffer(self) -> "ByteWriter":
+        """The same stream for bytes."""
+        return ByteWriter(self)
+
+
+class ByteWriter(io.RawIOBase):
+    """The byte side of a standard stream."""
+
+    def __init__(self, lines: LineWriter) -> None:
+        self._lines = lines
+
+    def write(self, data: Any) -> int:
+        """Record the text of these bytes."""
+        self._lines.write_bytes(bytes(data))
+        return len(data)
+
+    def writable(self) -> bool:
+        """Return True."""
+        return True
+
+
+def running_log_call() -> Mapping[str, Any]:
+    """Return the arguments of the call, such as `info`, that asks `isEnabledFor`. It is empty if other code asks."""
+    frame = sys._getframe(1)
+    while frame.f_back is not None and (
+        frame.f_code.co_name == "isEnabledFor" or frame.f_globals.get("__package__") == __package__
+    ):
+        frame = frame.f_back
+    return frame.f_locals if frame.f_globals is vars(logging) else {}
+
+
+def watch_dropped_events(observe: Callable[[Any], object]) -> None:
+    """Call `observe` with each event that a logger drops, because of a level or a filter, or because it is disabled."""
+    is_enabled_for, passes = logging.Logger.isEnabledFor, logging.Logger.filter
+
+    def watched_is_enabled_for(logger: logging.Logger, level: int) -> bool:
+        is_enabled = is_enabled_for(logger, level)
+        if not is_enabled and is_event(message := running_log_call().get("msg")):
+            observe(message)
+        return is_enabled
+
+    def watched_filter(logger: logging.Logger, record: logging.LogRecord) -> Any:
+        result = passes(logger, record)
+        if not result and is_event(record.msg):
+            observe(record.msg)
+        return result
+
+    logging.Logger.isEnabledFor = watched_is_enabled_for  # type: ignore[assignment]  # a stand-in
+    logging.Logger.filter = watched_filter  # type: ignore[assignment]  # a stand-in
+
+
+def install(log: EventLog) -> None:
+    """Record printed lines and log records as events."""
+    streams = LineWriter(log, "stdout", 1), LineWriter(log, "stderr", 2)
+    sys.stdout = sys.__stdout__ = streams[0]  # type: ignore[assignment,misc]  # a stand-in
+    sys.stderr = sys.__stderr__ = streams[1]  # type: ignore[assignment,misc]  # a stand-in
+
+    @contextmanager
+    def muted() -> Iterator[None]:
+        thread = get_ident()
+        for stream in streams:
+            stream.muted_threads.append(thread)
+        try:
+            yield
+        finally:
+            for stream in streams:
+                stream.muted_threads.remove(thread)
+
+    record_logging(log, muted)
+
+
+def record_logging(log: EventLog, muted: Callable[[], AbstractContextManager[None]]) -> None:
+    """Record log records as events. `muted` keeps the standard streams from being recorded.
+
+    Every record that a logger is enabled for becomes one event, whatever handlers the program uses. If a handler also writes it to
+    a standard stream, it is not recorded twice. A log record whose message is a dictionary with `kind` becomes an event of that
+    kind, whatever the level of its logger is. So does one that a handler prints as a JSON object with `kind`.
+    """
+    original, format_record = logging.Logger.callHandlers, logging.Handler.format
+
+    def call_handlers(self: logging.Logger, record: logging.LogRecord) -> None:
+        if is_event(record.msg):
+            log.add_own_event(record.msg)
+        else:
+            text = record.getMessage()
+            if record.exc_info and record.exc_info[1] is not None:
+                text += "\n" + log.text("".join(traceback.format_exception(record.exc_info[1])).rstrip())
+            log.add_own_event({"kind": "ProgramLogged", "level": record.levelname, "logger": record.name, "text": text})
+        with muted():
+            original(self, record)
+
+    def watched_format(self: logging.Handler, record: logging.LogRecord) -> str:
+        # The streams are muted while a handler writes, so they cannot see the line of a JSON formatter.
+        line = format_record(self, record)
+        is_printed = getattr(self, "stream", None) in (sys.stdout, sys.stderr)
+        is_new = is_printed and not is_event(record.msg) and _RECORDED not in vars(record)
+        if is_new and (fields := printed_event(str(line))) is not None:
+            vars(record)[_RECORDED] = True
+            log.add_own_event(fields)
+        return line
+
+    logging.Logger.callHandlers = call_handlers
+    logging.Handler.format = watched_format
+    watch_dropped_events(log.add_own_event)

@@ -1,0 +1,292 @@
+"""Finds the errors that no code of a program handles (ruling PG1).
+
+An error that leaves the program's code ends in one of four places:
+
+- a hook of last resort, which Python or an event loop calls;
+- a library that catches it and only writes its traceback, as servers do for their handlers (see `logged_errors`);
+- a library that takes it for an error of its own connection;
+- a task or a future whose result no code reads.
+"""
+
+import asyncio
+import asyncio.sslproto
+import concurrent.futures
+import functools
+import gc
+import inspect
+import sys
+import threading
+import warnings
+from collections.abc import Callable, Iterable
+from types import CoroutineType
+from typing import Any, Final
+
+from simharness.processes.guest import logged_errors, long_lived, real, start_lines
+from simharness.processes.guest.failures import Failures
+from simharness.processes.guest.hooks import after_import, before, replace
+from simharness.processes.guest.start_lines import started_at
+from simharness.processes.guest.waiters import name_of
+from simharness.processes.shared import frames
+from simharness.processes.shared.frames import SourceLine
+
+_FUTURES: Final = (asyncio.Future, concurrent.futures.Future)
+_OTHER_FUTURES: Final = (("multiprocessing.pool", "ApplyResult"), ("twisted.internet.defer", "DebugInfo"))
+_FORWARDING_MODULES: Final = ("/asyncio/tasks.py", "/asyncio/futures.py", "/concurrent/futures/thread.py")
+"""Code that stores the error of a task or of a pool's job in a future, as `gather` and `run_in_executor` do."""
+_SET_AT: Final = "_simharness_set_at"
+"""The line that stored an error in a future."""
+_SETTLED: Final = "_simharness_settled"
+"""Marks the future of a pool that the program has read."""
+_ABANDONED: Final = "_simharness_abandoned"
+"""Marks the future of a pool that the program has cancelled. Its job may still run."""
+_PROGRAMMING_ERRORS: Final = (AssertionError, AttributeError, NameError, TypeError, ZeroDivisionError)
+"""Errors that show a mistake in the code. Callers do not expect them, as they may expect a `KeyError` or a `ValueError`."""
+_CANCELLED: Final = "<cancelled>"
+"""The `__name__` of a coroutine that a cancelled task was still to start."""
+_NETWORK_ERRORS: Final = (OSError, EOFError)
+
+
+def install(failures: Failures) -> None:
+    """Record the unhandled errors of this process from now on."""
+    start_lines.install()
+    long_lived.install()
+    _watch_last_resorts(failures)
+    _watch_coroutines(failures)
+    logged_errors.install(failures)
+    _watch_connections(failures)
+    _watch_futures(failures)
+    _watch_abandoned_work()
+
+
+def _add_death(
+    failures: Failures, work: object, error: BaseException | None, context: str = "", **options: object
+) -> None:
+    """Record the error that has ended a thread, a task or a job."""
+
+    def note(signature: str) -> None:
+        if error is not None and long_lived.classify(work, error, all_futures):
+            long_lived.note_death(work, signature)
+
+    failures.add_background_error(error, context, if_excusable=note, **options)
+
+
+# --- hooks of last resort --------------------------------------------------------------------------------------------
+
+
+def _watch_last_resorts(failures: Failures) -> None:
+    def thread_failed(failure: threading.ExceptHookArgs) -> None:
+        _add_death(failures, failure.thread, failure.exc_value, at=started_at(failure.thread))
+
+    def unraisable(failure: Any) -> None:
+        # The finalizers of libraries often fail after their event loop is closed. The program cannot prevent that.
+        if failure.exc_value is not None and any(line.is_own for line in frames.lines_of(failure.exc_value)):
+            failures.add_background_error(failure.exc_value, "Python ignored this error:")
+
+    def loop_failed(_loop: object, context: dict[str, Any]) -> None:
+        future = context.get("future")
+        if isinstance(future, asyncio.Future) and context.get("message", "").endswith("never retrieved"):
+            _add_unread(failures, future, context.get("exception"))
+        else:
+            failures.add_background_error(context.get("exception"), at=started_at(context.get("handle")))
+
+    # The defaults are replaced too, because a hook of the program may call them.
+    threading.excepthook = threading.__excepthook__ = thread_failed
+    sys.excepthook = sys.__excepthook__ = lambda _kind, error, _traceback: failures.add_background_error(error)
+    before(sys, "unraisablehook", unraisable)
+    before(asyncio.BaseEventLoop, "default_exception_handler", loop_failed)
+
+
+def _watch_coroutines(failures: Failures) -> None:
+    def dropped(coroutine: "CoroutineType[Any, Any, Any]") -> None:
+        code = coroutine.cr_code
+        defined = SourceLine(code.co_filename, code.co_firstlineno, code.co_qualname)
+        own = [line for line in (defined, frames.caller()) if line.is_own]
+        if own and coroutine.__name__ != _CANCELLED:
+            summary = f"the coroutine {coroutine.__qualname__} was never awaited"
+            failures.add("never awaited", summary, at=own[0], details=f"  {own[-1].quoted()}")
+
+    before(warnings, "_warn_unawaited_coroutine", dropped)
+
+
+def _excuse_coroutines(task: "asyncio.Task[Any]") -> None:
+    """Mark the coroutines that a task holds and has not started. Once it is cancelled, it cannot await them."""
+    running: Any = task.get_coro()
+    while isinstance(running, CoroutineType):
+        for held in gc.get_referents(running):
+            if isinstance(held, CoroutineType) and inspect.getcoroutinestate(held) == inspect.CORO_CREATED:
+                held.__name__ = _CANCELLED
+        running = running.cr_await
+
+
+# --- libraries that take an error for one of their connection --------------------------------------------------------
+
+
+def _watch_connections(failures: Failures) -> None:
+    def add_if_own(error: BaseException | None, context: str) -> None:
+        if error is not None and any(line.is_own for line in frames.lines_of(error)):
+            failures.add_background_error(error, context)
+
+    def transport_failed(_transport: object, exc: BaseException, *_: object, **__: object) -> None:
+        if isinstance(exc, OSError):  # the loop's exception handler gets all other errors
+            add_if_own(exc, "asyncio caught this error of a protocol and only closed the connection:")
+
+    def request_failed(handler: Any, *_: object, **__: object) -> None:
+        is_timeout = frames.caller().function == "BaseHTTPRequestHandler.handle_one_request"
+        if is_timeout and handler.connection.gettimeout() is None:  # so the client is not the cause
+            add_if_own(sys.exception(), "http.server caught this error and only closed the connection:")
+
+    transport = asyncio.selector_events._SelectorTransport  # type: ignore[attr-defined]  # private, so it has no stub
+    before(transport, "_fatal_error", transport_failed)
+    before(asyncio.sslproto.SSLProtocol, "_fatal_error", transport_failed)
+    after_import("http.server", lambda module: before(module.BaseHTTPRequestHandler, "log_error", request_failed))
+
+
+# --- tasks and futures -----------------------------------------------------------------------------------------------
+
+
+def _watch_futures(failures: Failures) -> None:
+    def stored(future: object, *_: object, **__: object) -> None:
+        # Libraries also store errors as notices, such as "the connection is closed", which the program need not read.
+        line = frames.caller()
+        if line.is_own or line.file.endswith(_FORWARDING_MODULES):
+            setattr(future, _SET_AT, line)
+
+    cancel_task = asyncio.Task.cancel
+
+    def cancel(task: "asyncio.Task[Any]", msg: object = None) -> bool:
+        # `cancel` makes asyncio forget the error of a task that has already failed, although no code has seen it.
+        if _unread_error(task) is not None and frames.caller().is_own:
+            return False
+        _excuse_coroutines(task)
+        return cancel_task(task, msg)
+
+    for kind in _FUTURES:
+        before(kind, "set_exception", stored)
+    replace(asyncio.Task, "cancel", cancel)
+    _watch_pool_futures(failures, concurrent.futures.Future, "result", "exception")
+    after_import("multiprocessing.pool", lambda module: _watch_pool_futures(failures, module.ApplyResult, "get"))
+
+
+def _watch_abandoned_work() -> None:
+    """Keep a mistake unread if it occurs in work that the program no longer waits for (ruling PG8)."""
+
+    def cancelled(future: object) -> None:
+        # `Executor.map` cancels the other jobs after the first error. They probably fail alike.
+        is_map = frames.caller().file.endswith("/concurrent/futures/_base.py")
+        setattr(future, _SETTLED if is_map else _ABANDONED, True)
+
+    def keeping_programming_errors(read: Callable[[Any], Any]) -> Callable[[Any], Any]:
+        def exception(future: Any) -> Any:
+            # When their own future is done, `gather` and `shield` read an error only to silence it.
+            frame = sys._getframe(1)
+            is_callback = frame.f_code.co_qualname.startswith(("gather.<locals>.", "shield.<locals>."))
+            if is_callback and _is_programming_error(error := _unread_error(future)):
+                outer = frame.f_locals.get("outer")
+                if isinstance(outer, asyncio.Future) and outer.done() and type(outer._exception) is not type(error):
+                    return error
+            return read(future)
+
+        return exception
+
+    before(concurrent.futures.Future, "cancel", cancelled)
+    for kind in (asyncio.Task, asyncio.Future):
+        replace(kind, "exception", keeping_programming_errors(kind.exception))
+
+
+def _is_programming_error(error: BaseException | None) -> bool:
+    """Return whether own code has raised a programming error. A library may do so because the program has closed its connection."""
+    return isinstance(error, _PROGRAMMING_ERRORS) and any(line.is_own for line in frames.lines_of(error)[-1:])
+
+
+def _watch_pool_futures(failures: Failures, kind: type, *readers: str) -> None:
+    """Make the futures of a pool of threads report an unread error when they are dropped, as those of asyncio do."""
+
+    def marking(method: Callable[..., Any]) -> Callable[..., Any]:
+        @functools.wraps(method)
+        def marked(self: object, *args: Any, **kwargs: Any) -> Any:
+            try:
+                return method(self, *args, **kwargs)
+            finally:
+                if _unread_error(self) is not None:  # else the call may have timed out
+                    setattr(self, _SETTLED, True)
+                del self  # the error refers to this frame, and the future to the error
+
+        return marked
+
+    for name in readers:
+        replace(kind, name, marking(getattr(kind, name)))
+    replace(kind, "__del__", lambda future: _add_unread(failures, future, _unread_error(future)))
+
+
+def _unread_error(future: Any) -> BaseException | None:
+    """Return the error of a task or a future, if no code has read it."""
+    if isinstance(future, asyncio.Future):
+        return future._exception if future._log_traceback else None
+    fields: dict[str, Any] = {} if _SETTLED in vars(future) else vars(future)
+    if "failResult" in fields:  # of Twisted
+        return getattr(fields["failResult"], "value", None)
+    if fields.get("_success") is False and fields.get("_error_callback") is None:  # of `multiprocessing.pool`
+        return fields.get("_value")
+    error = fields.get("_exception")
+    return None if _ABANDONED in fields and not _is_programming_error(error) else error
+
+
+def _is_reported(future: Any) -> bool:
+    """Return whether the error of a future must be read, and is not only a notice of a library."""
+    return isinstance(future, asyncio.Task) or not isinstance(future, _FUTURES) or hasattr(future, _SET_AT)
+
+
+def _add_unread(failures: Failures, future: Any, error: BaseException | None, **options: bool) -> None:
+    stack: list[SourceLine] = []
+    if error is None or not _is_reported(future):
+        return
+    if isinstance(future, asyncio.Task):
+        holder, stack = name_of("the task", future.get_name()), started_at(future)
+    elif hasattr(future, "failResult"):
+        holder, stack = "a Deferred", logged_errors.stack_of_failure(future.failResult)
+    elif not isinstance(future, _FUTURES):
+        holder = "a pool's job"
+    else:
+        holder, stack = "a future", [*started_at(future), getattr(future, _SET_AT)]
+    _add_death(failures, future, error, f"No code read this error of {holder}:", at=stack, **options)
+
+
+def all_futures() -> list[Any]:
+    """Return the tasks and futures of the process, also those of `multiprocessing.pool` and of Twisted."""
+    kinds = (*_FUTURES, *[getattr(sys.modules.get(module), name, _FUTURES) for module, name in _OTHER_FUTURES])
+    futures = [candidate for candidate in gc.get_objects() if issubclass(type(candidate), kinds)]
+    return [future for future in futures if getattr(future, "_loop", True) is not None]  # else `__init__` has not run
+
+
+def hold_unread_errors(failures: Failures, futures: Iterable[Any]) -> list[tuple[Any, BaseException]]:
+    """Return the tasks and futures that hold an unread error, each with that error, and mark the errors as held."""
+    unread = [(future, error) for future in futures if (error := _unread_error(future)) is not None]
+    unread = [(future, error) for future, error in unread if _is_reported(future)]
+    for future, error in unread:
+        failures.mark_held(error)
+        long_lived.classify(future, error, lambda: futures)  # now, because its starter may end while it runs alone
+    return unread
+
+
+def add_unread_errors(failures: Failures, futures: Iterable[Any], *, is_killed: bool) -> None:
+    """Record the errors that tasks and futures still hold when the process or the run ends.
+
+    A fault may kill a correct program between a network error and the `await` that reads it. So a kill tolerates such errors.
+    """
+    unread = hold_unread_errors(failures, futures)
+    for future, error in sorted(unread, key=lambda pair: frames.lines_of(pair[1])):
+        if not _is_about_to_be_read(future):
+            _add_unread(failures, future, error, tolerated=is_killed and isinstance(error, _NETWORK_ERRORS))
+    if not is_killed:
+        long_lived.add_lost_workers()
+
+
+def _is_about_to_be_read(future: Any) -> bool:
+    """Return whether code that waits for a failed future has not run yet, because other code of the process is busy."""
+    if isinstance(future, asyncio.Future):
+        return any(future is part for handle in getattr(future.get_loop(), "_ready", ()) for part in handle._args or ())
+    return any(
+        frame.f_code.co_qualname == "Future.result" and frame.f_locals.get("self") is future
+        for innermost in real.current_frames().values()
+        for frame in frames.frames_of(innermost)
+    )

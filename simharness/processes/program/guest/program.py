@@ -1,0 +1,256 @@
+"""Runs one program in a process that a template has forked."""
+
+import _random
+import asyncio
+import atexit
+import concurrent.futures.thread  # noqa: F401  # else each program imports it for asyncio's first lookup of a name
+import gc
+import importlib
+import inspect
+import os
+import runpy
+import sys
+import threading
+import traceback
+from collections.abc import Callable, Iterable
+from functools import partial
+from types import FrameType
+from typing import Any, Final, NoReturn
+
+import msgspec
+
+import simharness.processes.guest.peer_pdb  # noqa: F401  # a later import would take locks, which draws the next thread
+from simharness.processes.guest import (
+    deadlocks,
+    line_recorder,
+    object_hashes,
+    output,
+    randomness,
+    real,
+    unhandled,
+    unmocked,
+    waiters,
+)
+from simharness.processes.guest.debugger import Debugger
+from simharness.processes.guest.failures import Failures
+from simharness.processes.guest.inspection import Reason, inspect_process
+from simharness.processes.guest.outage_errors import declare_outage_errors, is_exit_after_bug
+from simharness.processes.guest.thread_tracing import trace_threads
+from simharness.processes.net.socket_faults import SocketFaults
+from simharness.processes.net.stack import Stack
+from simharness.processes.program.guest import file_locks, file_times, machine, networking, refusals, sandbox, signals
+from simharness.processes.program.guest.kernel import KERNEL
+from simharness.processes.program.guest.program_stalls import ProgramStalls
+from simharness.processes.program.guest.scheduler import ThreadScheduler
+from simharness.processes.program.guest.turns import Turns
+from simharness.processes.shared import frames
+from simharness.processes.shared.event_log import EventLog
+from simharness.processes.shared.frames import CodeOrigin, SourceLine
+from simharness.processes.shared.process_protocol import Channel, DisconnectedError, ProgramStart, TurnEnd
+from simharness.processes.shared.stall_faults import StallFaults
+from simharness.simulator.process_formats.program_events import PROGRAM_WAITING, Symptom
+
+_SIGNAL_STATUS: Final = 128
+"""By convention, a program that ends because of signal N exits with this status plus N."""
+_STATUS_MASK: Final = 0xFF
+"""The kernel keeps one byte of an exit status, so `sys.exit(-1)` gives 255."""
+_decode_start = msgspec.msgpack.Decoder(ProgramStart).decode
+
+
+class Program:
+    """One program on its simulated machine: the clock, network, files and other replaced parts."""
+
+    def __init__(
+        self,
+        scheduler: ThreadScheduler,
+        virtual_machine: machine.Machine,
+        system_signals: signals.Signals,
+        source: randomness.SystemRandomness,
+    ) -> None:
+        self._randomness = source
+        self._scheduler, self._machine, self._signals = scheduler, virtual_machine, system_signals
+        self._signals.end = self._end_by_signal
+        self.log = EventLog(heaps=(id(self), id(type(self))))  # Python keeps small and large objects apart
+        self.arcs: list[line_recorder.Arc] = []
+        """The recorded lines that the engine has not got yet."""
+        self._end_is_explained = False
+        """Whether the program has raised an error, or exits in its handler of a signal of the scenario."""
+        self._exits_after_bug = False
+        self._scenario_signals: set[int] = set()
+        self._failures = Failures(self.log)
+        self._turns: Turns
+        os._exit = self._exit
+
+    def prepare(self) -> None:
+        """Do the part of the start that is the same for all programs. A template calls this once, after its imports."""
+        self.log.remember_search_path()
+        output.install(self.log)
+        unhandled.install(self._failures)
+        deadlocks.install(threading.get_ident)
+        unmocked.protect_modules()
+
+    def run(self, channel: Channel) -> NoReturn:
+        """Run the program that the engine names. When it has ended, the process continues as the machine's kernel."""
+        start = _decode_start(channel.receive())
+        object_hashes.start_program()
+        stack = Stack.of_process(
+            start.peer, start.peers, start.now_ns - start.boot_ns, start.seed, start.forwarded_ports
+        )
+        networking.install(stack)
+        KERNEL.socket_faults = SocketFaults(self.log.add)
+        self._turns = Turns(channel, stack, self.log, self.arcs, self._deliver_from_scenario, -start.boot_ns)
+        self._scheduler.start_clock(self._turns)
+        machine.set_up(self._machine, start)
+        self._signals.pid = self._machine.pid
+        sandbox.POWER_FAILURE.action = self._turns.end_by_power_loss
+        sandbox.STOP.action = self._turns.wait_for_kill
+        vars(threading)["_set_name"] = None  # Python 3.14 would undo `sandbox.mark_as_scheduled`
+        file_locks.allow(start.directory)
+        file_times.FILE_TIMES.start(start.directory, lambda: self._turns.wall_ns)
+        self._randomness.reseed(start.seed)
+        order, stalls = _random.Random(start.seed), StallFaults(start.seed)
+        if start.thread_order == "drawn":
+            self._scheduler.draw = lambda count: order.getrandbits(32) % count
+        self.log.directory = start.directory
+        frames.set_project(start.project_packages)
+        frames.set_entry(start.entry)
+        sys.path[:0] = start.python_path
+        self._failures.tolerate = start.tolerate
+        declare_outage_errors(start.outage_errors)
+        self._turns.add_stalls = ProgramStalls(self._scheduler, self.log, stalls).add
+        self._turns.reseed = partial(self._reseed, order, stalls)
+        self._turns.at_last_turn = self._inspect
+        self._turns.after_running_alone = lambda: unhandled.add_unread_errors(
+            self._failures, unhandled.all_futures(), is_killed=False
+        )
+        refusals.confine_peer(start, channel, self.log, self._failures.add_error)
+        self._turns.begin_turn()
+        self._install_debugger(start)
+        try:
+            main = _load(start.entry)
+        except BaseException as error:  # the module can raise any exception, also `SystemExit`
+            channel.send(TurnEnd([], [], None, refused=_why_not_loaded(error), opened=refusals.GUARD.opened))
+            raise DisconnectedError from error
+        self._scheduler.resumed()
+        self._end(self._run_to_end(main))
+
+    def _reseed(self, order: _random.Random, stalls: StallFaults, seed: int) -> None:
+        """Change what a kernel would draw. The generators of the program keep their state, as those of an executable do."""
+        self._randomness.seed_bytes(seed)
+        order.seed(seed)
+        stalls.seed = seed
+
+    def _install_debugger(self, start: ProgramStart) -> None:
+        debugger = Debugger(self._turns.ask_engine, self._scheduler.time_stopped)
+        debugger.install()
+        self._failures.after_error = debugger.at_error
+        if start.debug_at_ns is not None:
+            steady_ns = start.debug_at_ns - start.boot_ns
+            watch = debugger.line_watch(lambda: self._turns.now_ns >= steady_ns and not self.log.is_closed)
+            trace_threads(watch)
+
+    def _run_to_end(self, main: Callable[[], Any]) -> int:
+        """Run the program, then the exit steps of Python. Return the exit status."""
+        status = self._guarded(main)
+        status = self._guarded(threading._shutdown) or status  # type: ignore[attr-defined]  # private, so it has no stub
+        return self._guarded(atexit._run_exitfuncs) or status
+
+    def _guarded(self, function: Callable[[], Any]) -> int:
+        try:
+            result = function()
+        except SystemExit as exit_:
+            self._excuse_exit_in_handler(frame for frame, _ in traceback.walk_tb(exit_.__traceback__))
+            self._exits_after_bug |= is_exit_after_bug(exit_)
+            if exit_.code is None or isinstance(exit_.code, int):
+                return exit_.code or 0
+            self.log.print("stderr", f"{exit_.code}\n".encode("utf-8", "backslashreplace"))
+            return 1
+        except BaseException as error:  # noqa: BLE001  # a program that fails is an event, not an error of the run
+            self._failures.add_error(error)
+            self._end_is_explained = True
+            return 1
+        if inspect.iscoroutine(result) or inspect.isgenerator(result) or inspect.isasyncgen(result):
+            remedy = "Make the entry an `async def`, or a function that calls `asyncio.run`"
+            self._failures.add(
+                "never awaited", f"the entry returned {result.__qualname__}(), which never ran. {remedy}"
+            )
+            getattr(result, "close", lambda: None)()
+        return result if type(result) is int else 0
+
+    def _deliver_from_scenario(self, signum: int) -> None:
+        self._scenario_signals.add(signum)
+        self._signals.deliver(signum)
+
+    def _excuse_exit_in_handler(self, stack: Iterable[FrameType]) -> None:
+        self._end_is_explained |= not self._scenario_signals.isdisjoint(signals.handled_in(stack))
+
+    def _end(self, status: int) -> NoReturn:
+        gc.collect()  # as Python does at exit, so that the finalizers of cycles run
+        self._exit(status)
+
+    def _exit(self, status: int) -> NoReturn:
+        """End the program immediately."""
+        self._excuse_exit_in_handler(frames.frames_of(sys._getframe()))
+        self._exits_after_bug |= is_exit_after_bug(sys.exception())
+        status &= _STATUS_MASK
+        self._record_end("status", status, by_signal=status - _SIGNAL_STATUS)
+        self._turns.run_without_program()
+
+    def _end_by_signal(self, signum: int) -> NoReturn:
+        self._record_end("signal", signum, by_signal=signum)
+        self._turns.run_without_program()
+
+    def _record_end(self, kind: str, number: int, *, by_signal: int) -> None:
+        self.log.finish_lines()
+        is_killed = by_signal in self._scenario_signals
+        if number and not is_killed and not self._end_is_explained:
+            symptom = Symptom.EXIT_STATUS if kind == "status" and not self._exits_after_bug else None
+            self._failures.add(
+                f"exit {kind} {number}", f"the program ended itself with {kind} {number}", symptom=symptom
+            )
+        self._inspect("kill" if is_killed else "exit")
+        self.log.add("ProgramEnded", **{kind: number})
+
+    def _inspect(self, reason: Reason) -> bool:
+        """Record what only the end shows. Return whether the program must run on alone, because it holds unread errors."""
+        self.log.finish_lines()
+        found = inspect_process(self._failures, reason, _threads_of(self._scheduler), unhandled.all_futures())
+        if reason == "end":
+            self.log.add(PROGRAM_WAITING, places=found.places)
+            self.log.is_closed = found.holds_errors
+        return found.holds_errors
+
+
+def _threads_of(scheduler: ThreadScheduler) -> waiters.Threads:
+    """Return the threads that have started and not ended."""
+    names = {thread.ident: thread.name for thread in threading.enumerate()}
+    found = []
+    for innermost in real.current_frames().values():
+        stack = frames.frames_of(innermost)
+        suspended = [frame for frame in stack if frame.f_code.co_qualname == "ThreadScheduler._suspend"]
+        thread = suspended[-1].f_locals["thread"] if suspended else scheduler.current
+        if any(SourceLine.of(frame).origin is not CodeOrigin.SIMULATOR for frame in stack):
+            is_blocked = thread in scheduler.waiting and thread.deadline_ns is None and not thread.ready()
+            name = waiters.name_of("thread", names.get(thread.ident, thread.ident))
+            found.append(waiters.Waiter(thread.ident, name, stack, is_blocked=is_blocked, ident=thread.ident))
+    # The scheduler also has threads that have not started, and the simulator's own, such as the timer of `alarm`.
+    is_idle = sum(waiter.is_blocked for waiter in found) == max(len(found), len(scheduler.waiting))
+    return waiters.Threads(sorted(found, key=lambda waiter: waiter.key), is_idle)
+
+
+def _load(entry: str) -> Callable[[], Any]:
+    """Return the function `module:attribute`, or one that runs `module` as `python -m` does."""
+    module, _, attributes = entry.partition(":")
+    if not attributes:
+        return lambda: runpy.run_module(module, run_name="__main__", alter_sys=True) and 0
+    function: Any = importlib.import_module(module)
+    for attribute in attributes.split("."):
+        function = getattr(function, attribute)
+    return (lambda: asyncio.run(function())) if inspect.iscoroutinefunction(function) else function
+
+
+def _why_not_loaded(error: BaseException) -> str:
+    """Return why a program could not be loaded, and where its import failed."""
+    stack = [frame for frame in traceback.extract_tb(error.__traceback__) if not frame.filename.startswith("<frozen")]
+    where = f" ({stack[-1].filename}, line {stack[-1].lineno})" if stack[-1].filename != __file__ else ""
+    return f"cannot be loaded: {type(error).__name__}: {error}{where}"

@@ -1,0 +1,207 @@
+"""The host of a program: its process, its directory, and the reports on a process that hangs or leaves the simulation."""
+
+import os
+import select
+import shutil
+import signal
+import tempfile
+import weakref
+from contextlib import suppress
+from pathlib import Path
+from typing import Any, Final
+
+import msgspec
+
+from simharness.processes.containment.permissions import project_directories
+from simharness.processes.containment.write_access import EscapeError, describe_escape
+from simharness.processes.disk.disk_calls import BeforeChange, ProgramDisk
+from simharness.processes.host.machine_host import ESCAPED, Boots, MachineHost
+from simharness.processes.program.template_process import ProgramProcess, TemplateProcess
+from simharness.processes.shared.outside import require_space, signal_error
+from simharness.processes.shared.process_protocol import DisconnectedError, ProgramStart, TurnEnd, TurnStart
+from simharness.processes.shared.stack_dump import location_in
+from simharness.simulator.disk.interface import Disk
+from simharness.simulator.hosts.host import (
+    HostContext,
+)
+from simharness.simulator.process_formats.program_events import PROGRAM_FILES_UNSEEN, PROGRAM_KIND, data_lost_event
+from simharness.simulator.scenario_files.env_files import variables_of
+from simharness.support.errors import InputError
+from simharness.support.project import project_packages
+from simharness.support.run_context import measured_coverage
+
+_decode = msgspec.msgpack.Decoder(TurnEnd).decode
+_SENT_SIGNALS: Final = (signal.SIGKILL, signal.SIGTERM, signal.SIGINT, signal.SIGHUP, signal.SIGQUIT)
+"""The kernel answers no mistake of a program with one of these."""
+_DUMP_START_MS: Final = 5_000
+_DUMP_SILENCE_MS: Final = 300
+"""How long to wait for a dump of stack traces, and for each further part of it. A dump has no end marker."""
+
+
+class PeerFiles:
+    """A real directory for the program.
+
+    It is kept when its process ends, and deleted at the end of the run.
+
+    Args:
+        template: It removes all directories of its programs when this process ends.
+        disk: The machine's disk. It records power losses, and the directories are removed with it.
+    """
+
+    def __init__(self, template: TemplateProcess, disk: Disk) -> None:
+        self._template = template  # keeps the template alive as long as this object
+        root = Path(tempfile.mkdtemp(prefix="peer-", dir=template.directory))
+        weakref.finalize(disk, shutil.rmtree, root, ignore_errors=True)
+        self.directory, scratch = root / "files", root / "scratch"
+        for directory in (self.directory, scratch):
+            directory.mkdir()
+            directory.chmod(0o755)  # whatever the umask of the shell is
+        self.disk = ProgramDisk(self.directory, scratch)
+        self.boots = Boots(disk)
+
+
+class ProgramHost(MachineHost):
+    """One process of a program, from `start` to `close`."""
+
+    kind_tag = PROGRAM_KIND
+
+    def __init__(self, context: HostContext, template: TemplateProcess, files: PeerFiles) -> None:
+        super().__init__(context, files.boots, context.config["entry"])
+        self._template, self._files = template, files
+        self._process: ProgramProcess | None = None
+        self._has_unseen_files = False
+
+    def _launch(self, now_ns: int, boot_ns: int, seed: int) -> list[dict[str, Any]]:
+        config, context, cut, log = self._context.config, self._context, self._power_cut, self._files.disk.log
+        losses = [] if cut is None else log.lose_power(cut.kept_ppm, lambda bound: cut.rng.u64() % bound)
+        if self._is_rebooted:
+            log.restart()
+        self._process, self._is_running = self._template.fork(config["turn_seconds"]), True
+        writable = (str(self._files.directory), *self._template.paths)
+        project = project_directories(config)
+        self._template.monitor.allow(self._process.pid, writable, self._files.disk, project)
+        start = ProgramStart(
+            peer=self.id,
+            peers=tuple(peer.id for peer in context.peers),
+            entry=config["entry"],
+            args=tuple(config["args"]),
+            env=variables_of(config),
+            directory=str(self._files.directory),
+            seed=seed,
+            thread_order=config["thread_order"],
+            tolerate=tuple(config["tolerate"]),
+            outage_errors=tuple(config.get("outage_errors") or ()),
+            project_packages=project_packages(),
+            instance=context.instance,
+            now_ns=now_ns,
+            boot_ns=boot_ns,
+            writable=writable,
+            project=project,
+            python_path=tuple(map(os.path.abspath, config["python_path"])),
+            debug_at_ns=self._debug_at_ns(),
+            forwarded_ports=config.get("forwarded_ports", {}),
+        )
+        with suppress(DisconnectedError):  # the first turn finds the cause
+            self._process.channel.send(start)
+        return [data_lost_event(losses)] if losses else []
+
+    def close(self) -> None:
+        """Kill the process."""
+        process, self._process, self._is_running = self._process, None, False
+        if process is None:
+            return
+        try:
+            if not self._is_aborted:
+                self._template.monitor.settle(process.pid)
+        except EscapeError as escape:
+            detail = describe_escape(escape.call, " in a thread of a C library", escape.objection)
+            raise self._abort(ESCAPED, detail, self._now_ns) from None
+        finally:
+            self._template.kill(process)
+
+    def _exchange(self, turn: TurnStart, before_change: BeforeChange | None) -> TurnEnd:
+        assert self._process is not None
+        now_ns, self._files.disk.before_change = turn.now_ns, before_change
+        try:
+            self._process.channel.send(turn)
+            end = self._receive()
+        except BlockingIOError:
+            detail = _describe_stuck(self._template, self._process, self._context.config["turn_seconds"])
+            raise self._abort("program-does-not-wait", detail, now_ns) from None
+        except EscapeError as escape:
+            detail = describe_escape(escape.call, _read_location(self._process), escape.objection)
+            raise self._abort(ESCAPED, detail, now_ns) from None
+        except DisconnectedError:
+            require_space(self._template.directory)  # a write to a mapped file then ends in SIGBUS
+            number = self._template.fatal_signal(self._process)
+            if number in _SENT_SIGNALS and number not in self._template.monitor.own_signals.get(self._process.pid, ()):
+                raise signal_error(f"the process of {self.id}", number) from None
+            detail = "its process has crashed; a C extension may have failed. Its last output is on standard error"
+            raise self._abort("program-crashed", detail, now_ns) from None
+        finally:
+            self._files.disk.before_change = None  # threads of C libraries run between turns, in real time
+        require_space(self._template.directory)
+        if end.opened:  # see `redirect_bytecode`. TMPDIR may be inside the project
+            bytecode, private = os.fsencode(f"{self._template.bytecode}/"), os.fsencode(self._template.directory)
+            paths = [path.removeprefix(bytecode) for path in end.opened]
+            end.opened = [path for path in paths if not path.startswith(private)]
+        measured_coverage.store(end.arcs)
+        if not self._template.monitor.is_active:
+            self._report_unseen_disk(end, is_checked=before_change is not None)
+        # They come first: the error of such a call may have ended the program in this turn.
+        end.events[:0] = [refusal.event() for refusal in self._template.monitor.refusals.pop(self._process.pid, ())]
+        self._power_loss = self._template.monitor.power_losses.get(self._process.pid)
+        return end
+
+    def _report_unseen_disk(self, end: TurnEnd, *, is_checked: bool) -> None:
+        """Refuse the faults that need the system calls of a program, and record that its files are no sites."""
+        config = self._context.config
+        # The default faults include `disk_crash`, which means nothing to a program without files.
+        has_files = is_checked and bool(sorted(self._files.directory.iterdir()))
+        if has_files and self._watched_sites and not self._has_unseen_files:
+            self._has_unseen_files = True
+            end.events.append({"kind": PROGRAM_FILES_UNSEEN})
+        if config["power_loss"] or (has_files and self._disk_faults):
+            rule = "needs Linux seccomp notifications, which are missing here. Use a Linux virtual machine, or leave it out"
+            raise InputError(
+                file=config["entry"], field="power_loss" if config["power_loss"] else "(disk fault)", rule=rule
+            )
+
+    def _receive(self) -> TurnEnd:
+        """Return what ends the turn, and answer its debugger until then. While that is open, there is no limit of real time."""
+        assert self._process is not None
+        channel, is_debugged = self._process.channel, False
+        while True:
+            try:
+                self._template.monitor.wait(self._process.pid, channel.descriptor, self._context.config["turn_seconds"])
+                end = _decode(channel.receive())
+            except BlockingIOError:
+                if is_debugged:
+                    continue
+                raise
+            if end.debugger is None:
+                return end
+            answer = self._answer_debugger(end.debugger)
+            is_debugged = answer.is_open
+            channel.send(answer)
+
+
+def _describe_stuck(template: TemplateProcess, process: ProgramProcess, seconds: int) -> str:
+    """Return a description of where a process is that has computed for `seconds` of real time without waiting."""
+    template.dump_stacks(process)
+    return (
+        f"the program has not waited for {seconds} s of wall time{_read_location(process)}. It computes without end, "
+        "or a C library waits there for the real world. Let the loop sleep or wait for something, use a package written in "
+        "Python for the call, or raise `turn_seconds` if the work is that long"
+    )
+
+
+def _read_location(process: ProgramProcess) -> str:
+    """Read the stack traces that a process writes after `DUMP_SIGNAL`. Return ` at FILE:LINE ...`, or an empty text."""
+    text = ""
+    poll = select.poll()
+    poll.register(process.channel.descriptor, select.POLLIN)
+    with suppress(DisconnectedError):
+        while poll.poll(_DUMP_SILENCE_MS if text else _DUMP_START_MS):
+            text += process.channel.receive_text()
+    return location_in(text)

@@ -1,0 +1,145 @@
+"""Collects the events of a program or an executable, in a form that is equal in equal runs."""
+
+import json
+import numbers
+import re
+import sys
+from collections import deque
+from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Set as AbstractSet
+from typing import Any, Final, TypeGuard
+
+from simharness.processes.shared.addresses import GUEST_HEAPS, mask_addresses
+from simharness.simulator.engine.records import ENGINE_EVENTS
+from simharness.simulator.process_formats.program_events import OBJECT_TAG, PROGRAM_PRINTED, tagged
+from simharness.support.safe_repr import without_shortened_addresses
+
+_SHORTENED_REPR: Final = re.compile(r"<[^<>\n]{12}\.\.\.[^<>\n]{13}>")
+"""An object that `reprlib` has cut to 30 characters, as in the messages of asyncio."""
+_OBJECT_TEXT: Final = re.compile(r"<.* at 0x\.\.\.>")
+_MIN_INTEGER: Final = -(2**63)
+_MAX_INTEGER: Final = 2**64 - 1
+_LAST_LINES: Final = 12
+
+
+def is_event(value: object) -> TypeGuard[Mapping[Any, Any]]:
+    """Tell whether a printed or logged value is an event of the code under test: a mapping with a `kind`."""
+    return isinstance(value, Mapping) and isinstance(kind := value.get("kind"), str) and bool(kind)
+
+
+def printed_event(line: str) -> Mapping[str, Any] | None:
+    """Return the event that a line of output stands for, if it is a JSON object with a `kind`."""
+    if not (line.startswith("{") and '"kind"' in line):  # few lines are worth parsing
+        return None
+    try:
+        fields = json.loads(line)
+    except (ValueError, RecursionError):
+        return None
+    # A reserved kind stays a line, and is not refused: the user cannot change what a third-party server prints.
+    return fields if is_event(fields) and fields["kind"] not in ENGINE_EVENTS else None
+
+
+class EventLog:
+    """Collects the events of a turn.
+
+    What the program prints and logs is data, and loses only what differs between equal runs: see `masked`.
+    Our own descriptions, such as tracebacks, are also shortened: see `text`.
+
+    Args:
+        heaps: An address in each heap of the program.
+    """
+
+    def __init__(self, heaps: Sequence[int] = GUEST_HEAPS) -> None:
+        self._heaps = heaps
+        self._events: list[dict[str, Any]] = []
+        self._parts: dict[str, bytes] = {}  # incomplete lines, by stream
+        self.last_lines: deque[str] = deque(maxlen=_LAST_LINES)
+        """The latest printed lines. They explain a failure that has no traceback."""
+        self._path_prefixes = re.compile("(?!)")
+        self.directory = "."
+        """The program's directory. Texts show it as a dot."""
+        self.is_closed = False
+        """Whether the run has ended. The program may still run."""
+
+    def record(self, kind: str, fields: dict[str, Any], *, even_if_closed: bool = False) -> None:
+        """Record an event whose fields are already plain and masked."""
+        if even_if_closed or not self.is_closed:
+            self._events.append({"kind": kind, **fields})
+
+    def add(self, kind: str, /, **fields: Any) -> None:
+        """Record one of our events, unless the run has ended."""
+        self.record(kind, _plain(fields, self.text))
+
+    def add_even_if_closed(self, kind: str, /, **fields: Any) -> None:
+        """Record one of our events."""
+        self.record(kind, _plain(fields, self.text), even_if_closed=True)
+
+    def add_own_event(self, fields: Mapping[Any, Any]) -> None:
+        """Record what the code under test has printed or logged, if `is_event` accepts it."""
+        if not self.is_closed:
+            others = {str(name): value for name, value in fields.items() if name != "kind"}
+            self.record(fields["kind"], _plain(others, self.masked))
+
+    def print(self, stream: str, data: bytes) -> None:
+        """Record each complete line. A JSON object with a `kind` is an event of that kind; other lines are `ProgramPrinted`."""
+        *lines, self._parts[stream] = (self._parts.get(stream, b"") + data).split(b"\n")
+        for line in lines:
+            text = line.decode("utf-8", "backslashreplace")
+            if (fields := printed_event(text)) is not None:
+                self.add_own_event(fields)
+            else:
+                self.last_lines.append(text)
+                self.record(PROGRAM_PRINTED, {"stream": stream, "text": self.masked(text)})
+
+    def finish_lines(self) -> None:
+        """Record printed text without a final line break."""
+        for stream in [stream for stream, part in self._parts.items() if part]:
+            self.print(stream, b"\n")
+
+    def take(self) -> list[dict[str, Any]]:
+        """Return the events since the last call."""
+        events, self._events = self._events, []
+        return events
+
+    def remember_search_path(self) -> None:
+        """Shorten the paths of modules to the part below their search directory."""
+        # The Python of a distribution shares its prefix with all other software, whose paths must stay whole.
+        own = [prefix for prefix in (sys.prefix, sys.base_prefix) if prefix not in ("/usr", "/usr/local")]
+        prefixes = sorted([*sys.path, *own], key=len, reverse=True)
+        self._path_prefixes = re.compile("|".join(re.escape(f"{prefix}/") for prefix in prefixes if prefix))
+
+    def masked(self, value: object) -> str:
+        """Return a string without memory addresses, and without the random name of the program's directory."""
+        text = mask_addresses(str(value).replace(self.directory, "."), self._heaps)
+        if "..." in text:
+            text = _SHORTENED_REPR.sub(lambda match: without_shortened_addresses(match[0]), text)
+        return text.encode("utf-8", "backslashreplace").decode()
+
+    def text(self, value: object) -> str:
+        """Return a masked string for a report, with short paths of modules."""
+        text = self.masked(without_shortened_addresses(str(value)))
+        return self._path_prefixes.sub("", text) if "/" in text else text
+
+
+def _plain(value: object, as_text: Callable[[object], str]) -> Any:
+    """Return a value that an event may contain. Numbers and times that JSON lacks get a tag; other objects become text."""
+    if value is None or isinstance(value, bool):
+        return value
+    if isinstance(value, str):
+        return as_text(str.__str__(value))  # of a member of an enum, its value
+    if isinstance(value, numbers.Integral) and _MIN_INTEGER <= int(value) <= _MAX_INTEGER:
+        return int(value)
+    if (table := tagged(value)) is not None:
+        return table
+    if isinstance(value, Mapping):
+        items = {as_text(key): _plain(item, as_text) for key, item in value.items()}
+        # Keys with the same text would hide each other.
+        return items if len(items) == len(value) else {OBJECT_TAG: as_text(value)}
+    if isinstance(value, Sequence):
+        return [_plain(item, as_text) for item in value]
+    if isinstance(value, AbstractSet):
+        return sorted((_plain(item, as_text) for item in value), key=repr)
+    if type(value).__module__ == "numpy" and hasattr(value, "tolist"):
+        return _plain(value.tolist(), as_text)
+    text = as_text(value)
+    return {OBJECT_TAG: text} if _OBJECT_TEXT.fullmatch(text) else text

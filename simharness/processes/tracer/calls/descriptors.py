@@ -1,0 +1,480 @@
+"""Reading, writing and waiting on descriptors of every kind."""
+
+import errno
+import os
+import select
+import socket
+import stat
+from collections.abc import Generator, Sequence
+from typing import Final
+
+from simharness.processes.containment.write_access import Change
+from simharness.processes.net.errors import failure
+from simharness.processes.tracer.abi.c_types import INT, LONG, UINT, ULONG, Int, aligned, as_int, as_uint
+from simharness.processes.tracer.abi.fcntl import (
+    F_ADD_SEALS,
+    F_DUPFD,
+    F_DUPFD_CLOEXEC,
+    F_GET_FILE_RW_HINT,
+    F_GET_RW_HINT,
+    F_GET_SEALS,
+    F_GETFD,
+    F_GETFL,
+    F_GETLK,
+    F_GETPIPE_SZ,
+    F_OFD_GETLK,
+    F_OFD_SETLK,
+    F_OFD_SETLKW,
+    F_SET_FILE_RW_HINT,
+    F_SET_RW_HINT,
+    F_SETFD,
+    F_SETFL,
+    F_SETLK,
+    F_SETLKW,
+    F_SETOWN,
+    F_SETPIPE_SZ,
+    F_UNLCK,
+    LOCK_EX,
+    Flock,
+)
+from simharness.processes.tracer.abi.ioctl import FIONREAD, TIOCOUTQ, is_socket_request, is_terminal_request
+from simharness.processes.tracer.abi.limits import UIO_MAXIOV
+from simharness.processes.tracer.abi.poll import PollFd
+from simharness.processes.tracer.abi.signalfd import SignalfdSigInfo
+from simharness.processes.tracer.abi.socket import (
+    MSG_DONTWAIT,
+    MSG_NOSIGNAL,
+    MSG_PEEK,
+    MSG_WAITALL,
+    IoVec,
+    MMsgHdr,
+    MsgHdr,
+)
+from simharness.processes.tracer.calls import signals, sockets
+from simharness.processes.tracer.calls.action import DONE, RESTART, RUN, RUN_FREE, Action
+from simharness.processes.tracer.calls.handler import NotSimulatedCallError, Outcome, handles
+from simharness.processes.tracer.threads import Blocking, Thread, Wait, Waiting, Woken
+from simharness.processes.tracer.virtual_files import guest_socket, link_of
+
+Buffers = Sequence[tuple[int, int]]
+"""The address and the length of each part of the guest's memory that a call reads or writes."""
+_RANDOM: Final = ("/dev/urandom", "/dev/random")
+_MAX_RANDOM_BYTES: Final = 1 << 25
+"""Linux too returns at most 32 MiB in one call (`getrandom(2)`)."""
+_MILLISECOND, _MICROSECOND = 1_000_000, 1_000
+_SIGNALFD: Final = "anon_inode:[signalfd]"
+_SENDFILE_BYTES: Final = 65_536
+"""`sendfile` may send less than it is asked for. The limit keeps a large file out of the tracer's memory."""
+_NAME_LENGTH_AT: Final = MsgHdr.offset("namelen")
+_BITS_PER_WORD: Final = 8 * ULONG.size
+
+
+def buffers_at(thread: Thread, address: int, count: int) -> Buffers:
+    """Return an array of `struct iovec`."""
+    if not 0 <= count <= UIO_MAXIOV:
+        raise failure(errno.EINVAL)
+    return [(buffer.base, buffer.len) for buffer in IoVec.read_array(thread, address, count)]
+
+
+def _gather(thread: Thread, buffers: Buffers) -> bytes:
+    return b"".join([thread.read(address, length) for address, length in buffers if length])
+
+
+def _scatter(thread: Thread, buffers: Buffers, data: bytes) -> int:
+    start = 0
+    for address, length in buffers:
+        if length and start < len(data):
+            thread.write(address, data[start : start + length])
+            start += length
+    return min(start, len(data))
+
+
+def _size(buffers: Buffers) -> int:
+    return sum([length for _, length in buffers])
+
+
+# --- reading and writing ---------------------------------------------------------------------------------------------
+
+
+@handles("read")
+def _read(thread: Thread, descriptor: Int, address: int, size: int) -> Outcome:
+    return _receive(thread, descriptor, ((address, size),))
+
+
+@handles("readv")
+def _readv(thread: Thread, descriptor: Int, address: int, count: Int) -> Outcome:
+    return _receive(thread, descriptor, buffers_at(thread, address, count))
+
+
+@handles("pread64", "preadv")
+def _pread(thread: Thread, descriptor: Int, address: int, size: int) -> Outcome:
+    link = link_of(thread, descriptor)
+    if link in _RANDOM:
+        return (_read if thread.call_name == "pread64" else _readv)(thread, descriptor, address, size)
+    return RUN if thread.machine.files.is_private(link) else RUN_FREE
+
+
+@handles("recvfrom")
+def _recvfrom(thread: Thread, descriptor: Int, address: int, size: int, flags: Int, name: int, length: int) -> Outcome:
+    return _receive(thread, descriptor, ((address, size),), flags, sockets.Sender(name, length))
+
+
+@handles("recvmsg")
+def _recvmsg(thread: Thread, descriptor: Int, message: int, flags: Int) -> Outcome:
+    header = MsgHdr.read(thread, message)
+    sender = sockets.Sender(header.name, message + _NAME_LENGTH_AT, message)
+    return _receive(thread, descriptor, buffers_at(thread, header.iov, header.iovlen), flags, sender)
+
+
+def _receive(
+    thread: Thread, descriptor: int, buffers: Buffers, flags: int = 0, sender: "sockets.Sender | None" = None
+) -> Outcome:
+    link, machine = link_of(thread, descriptor), thread.machine
+    if (virtual := machine.virtual_files.by_link.get(link)) is not None:
+        return sockets.receive(
+            thread, descriptor, virtual, _size(buffers), flags, sender, lambda data: _scatter(thread, buffers, data)
+        )
+    if link in _RANDOM:
+        return _scatter(thread, buffers, machine.random.randbytes(min(_size(buffers), _MAX_RANDOM_BYTES)))
+    if _is_file(thread, descriptor, link):
+        return RUN if machine.files.is_private(link) else RUN_FREE
+    return _receive_real(thread, descriptor, buffers, flags, link, sender)
+
+
+def _is_file(thread: Thread, descriptor: int, link: str) -> bool:
+    """Tell whether a descriptor is of a kind that never blocks."""
+    return link.startswith("/") and not (
+        thread.machine.files.has_fifos
+        and stat.S_ISFIFO(os.stat(f"fd/{descriptor}", dir_fd=thread.process.directory).st_mode)
+    )
+
+
+def _receive_real(
+    thread: Thread, descriptor: int, buffers: Buffers, flags: int, link: str, sender: "sockets.Sender | None"
+) -> Waiting[int | Action]:
+    capacity = 0 if sender is None else sockets.capacity_of(thread, sender.name, sender.length)
+    result = yield from _transfer(thread, descriptor, select.POLLIN, flags, link)
+    if result is RESTART or result < 0:
+        return result
+    if link == _SIGNALFD:
+        start, _ = buffers[0]
+        for address in range(start, start + result, SignalfdSigInfo.SIZE):
+            signals.translate_read_info(thread, address)
+    if sender is not None:
+        sockets.translate_unix_name(thread, sender.name, sender.length, capacity)
+    if flags & (MSG_WAITALL | MSG_PEEK | MSG_DONTWAIT) == MSG_WAITALL:
+        return (yield from _complete(thread, descriptor, buffers, result, select.POLLIN, link))
+    return result
+
+
+def _transfer(thread: Thread, descriptor: int, event: int, flags: int, link: str) -> Blocking:
+    """Read or write a pipe, a Unix socket or a similar file of the kernel."""
+    result = thread.attempt()
+    if result is not None:
+        return result
+    if flags & MSG_DONTWAIT:
+        return RESTART
+    timeout_ns = sockets.timeout_ns_of(thread, descriptor, event) if link.startswith("socket:") else None
+    return (yield from thread.wait_to_restart(((descriptor, event),), thread.deadline_after(timeout_ns)))
+
+
+def _complete(thread: Thread, descriptor: int, buffers: Buffers, done: int, event: int, link: str) -> Waiting[int]:
+    """Continue a blocking transfer that the attempt has cut short. As on Linux, a signal, a timeout or an error ends it early."""
+    if not 0 < done < _size(buffers) or not sockets.is_blocking(thread, descriptor):
+        return done
+    name, deadline_ns, start = "write", None, 0
+    if link.startswith("socket:"):
+        with guest_socket(thread, descriptor) as theirs:
+            if theirs.getsockopt(socket.SOL_SOCKET, socket.SO_TYPE) != socket.SOCK_STREAM:
+                return done
+        name = "recvfrom" if event == select.POLLIN else "sendto"
+        deadline_ns = thread.deadline_after(sockets.timeout_ns_of(thread, descriptor, event))
+    for address, length in buffers:
+        while done < start + length:
+            if thread.has_signal():
+                return done
+            woken = yield Wait(deadline_ns, None, thread.copies_of(((descriptor, event),)))
+            if woken is Woken.TIMEOUT or thread.has_signal():
+                return done
+            thread.rewind()
+            rest = address + done - start, start + length - done
+            count = thread.attempt(descriptor, *rest, MSG_NOSIGNAL, 0, 0, name=name)
+            if count is not None and count <= 0:
+                return done
+            done += count or 0
+            thread.finish(done)
+        start += length
+    return done
+
+
+@handles("write", "pwrite64")
+def _write(thread: Thread, descriptor: Int, address: int, size: int) -> Outcome:
+    return _send(thread, descriptor, ((address, size),))
+
+
+@handles("writev", "pwritev")
+def _writev(thread: Thread, descriptor: Int, address: int, count: Int) -> Outcome:
+    return _send(thread, descriptor, buffers_at(thread, address, count))
+
+
+@handles("sendto")
+def _sendto(thread: Thread, descriptor: Int, address: int, size: int, flags: Int, name: int, length: Int) -> Outcome:
+    return _send(thread, descriptor, ((address, size),), flags, thread.read(name, length) if name and length else b"")
+
+
+@handles("sendmsg")
+def _sendmsg(thread: Thread, descriptor: Int, message: int, flags: Int) -> Outcome:
+    header = MsgHdr.read(thread, message)
+    if header.controllen:
+        sockets.check_control_data(thread, descriptor, thread.read(header.control, header.controllen))
+    target = thread.read(header.name, header.namelen) if header.name and header.namelen else b""
+    return _send(thread, descriptor, buffers_at(thread, header.iov, header.iovlen), flags, target)
+
+
+@handles("sendmmsg", "recvmmsg")
+def _first_message(thread: Thread, descriptor: Int, messages: int, count: Int, flags: Int) -> Waiting[int | Action]:
+    """Both calls may do less than they are asked for. So they transfer one message."""
+    if thread.machine.virtual_files.find(thread, descriptor) is None:
+        raise failure(errno.ENOSYS)  # callers then use `sendmsg`
+    if not count:
+        return 0
+    outcome = (_sendmsg if thread.call_name == "sendmmsg" else _recvmsg)(thread, descriptor, messages, flags)
+    assert isinstance(outcome, Generator), "each transfer of a virtual file may wait"
+    size = yield from outcome
+    assert isinstance(size, int), "the kernel runs no transfer of a virtual file"
+    UINT.store(thread, messages + MMsgHdr.offset("len"), size)
+    return 1
+
+
+def _send(thread: Thread, descriptor: int, buffers: Buffers, flags: int = 0, target: bytes = b"") -> Outcome:
+    link, machine = link_of(thread, descriptor), thread.machine
+    if (virtual := machine.virtual_files.by_link.get(link)) is not None:
+        return sockets.send(thread, descriptor, virtual, _gather(thread, buffers), flags, target)
+    if (stream := machine.streams.get(link)) is not None:
+        data = _gather(thread, buffers)
+        machine.output.print(stream, data, is_muted=thread.is_muted)
+        return len(data)
+    if _is_file(thread, descriptor, link):
+        return machine.files.before_descriptor_call(thread, link)
+    if target:
+        return _send_to_name(thread, descriptor, flags, target)
+    return _send_real(thread, descriptor, buffers, flags, link)
+
+
+def _send_to_name(thread: Thread, descriptor: int, flags: int, target: bytes) -> Waiting[int | Action]:
+    """Send a datagram to a named Unix socket. No descriptor of the sender shows when that has room."""
+    name, length = sockets.store_real_name(thread, target)
+    if thread.call_name == "sendto":
+        *arguments, _, _ = thread.arguments
+        arguments += name, length
+    else:
+        # The guest's own header must not change, so the kernel gets a copy, which lies behind the name.
+        _, message, *_ = thread.arguments
+        header = MsgHdr.read(thread, message)
+        header.name, header.namelen = name, length
+        header.write(thread, name + length)
+        arguments = [descriptor, name + length]
+    timeout_ns = None if flags & MSG_DONTWAIT else sockets.timeout_ns_of(thread, descriptor, select.POLLOUT)
+    return (yield from thread.retry(thread.deadline_after(timeout_ns), *arguments))
+
+
+def _send_real(thread: Thread, descriptor: int, buffers: Buffers, flags: int, link: str) -> Blocking:
+    result = yield from _transfer(thread, descriptor, select.POLLOUT, flags, link)
+    if result is RESTART or flags & MSG_DONTWAIT:
+        return result
+    return (yield from _complete(thread, descriptor, buffers, result, select.POLLOUT, link))
+
+
+@handles("sendfile")
+def _sendfile(thread: Thread, target: Int, source: Int, offset_at: int, size: int) -> Waiting[int | Action]:
+    link = link_of(thread, target)
+    virtual, stream = thread.machine.virtual_files.by_link.get(link), thread.machine.streams.get(link)
+    if stream is None and _is_file(thread, target, link):
+        return thread.machine.files.before_descriptor_call(thread, link)
+    copy = thread.process.copy_descriptor(source)
+    try:
+        offset = LONG.read(thread, offset_at) if offset_at else os.lseek(copy, 0, os.SEEK_CUR)
+        data = os.pread(copy, min(size, _SENDFILE_BYTES), offset)
+        if virtual is not None:
+            count = yield from sockets.send(thread, target, virtual, data, 0, b"")
+        elif stream is not None:
+            count = len(data)
+            thread.machine.output.print(stream, data)
+        else:  # the kernel's `sendfile` gives up before it starts if an interrupt is pending
+            count = yield from _write_for_guest(thread, target, data)
+        LONG.store(thread, offset_at, offset + count)
+        if not offset_at:
+            os.lseek(copy, offset + count, os.SEEK_SET)
+        return count
+    finally:
+        os.close(copy)
+
+
+def _write_for_guest(thread: Thread, descriptor: int, data: bytes) -> Waiting[int]:
+    """Write to a pipe or a Unix socket as much as cannot block."""
+    poll = select.poll()
+    poll.register(copy := thread.process.copy_descriptor(descriptor), select.POLLOUT)
+    try:
+        while not poll.poll(0):
+            if os.get_blocking(copy):
+                yield from thread.suspend(None, lambda: poll.poll(0))
+            else:
+                raise failure(errno.EAGAIN)
+        return os.write(copy, data[: select.PIPE_BUF])
+    finally:
+        os.close(copy)
+
+
+# --- waiting ---------------------------------------------------------------------------------------------------------
+
+
+@handles("epoll_wait", "epoll_pwait")
+def _epoll_wait(thread: Thread, descriptor: Int, _events: int, _count: Int, timeout_ms: Int, mask: int) -> Outcome:
+    thread.machine.virtual_files.update()
+    if not timeout_ms:
+        return RUN
+    deadline_ns = thread.deadline_after(None if timeout_ms < 0 else timeout_ms * _MILLISECOND)
+    if thread.process.may_have_signal or (mask and thread.call_name == "epoll_pwait"):
+        thread.has_signal()
+        return _block(thread, ((descriptor, select.POLLIN),), deadline_ns)
+    return _wait_for_events(thread, descriptor, deadline_ns)
+
+
+def _wait_for_events(thread: Thread, descriptor: int, deadline_ns: int | None) -> Waiting[int | Action]:
+    """Wait before the call and not after an attempt. That saves two of three stops in each turn of an event loop."""
+    while True:
+        poll = select.poll()
+        poll.register(copy := thread.process.copy_descriptor(descriptor), select.POLLIN)
+        if poll.poll(0):
+            os.close(copy)
+            return RUN
+        woken = yield Wait(deadline_ns, None, ((copy, select.POLLIN),))
+        if woken is Woken.TIMEOUT:
+            return 0
+        if thread.process.may_have_signal:
+            return (yield from _block(thread, ((descriptor, select.POLLIN),), deadline_ns))
+
+
+def _block(thread: Thread, descriptors: Sequence[tuple[int, int]], deadline_ns: int | None) -> Waiting[int | Action]:
+    return thread.block(descriptors, deadline_ns, on_timeout=0)
+
+
+@handles("poll", "ppoll")
+def _poll(thread: Thread, address: int, count: Int, timeout: int) -> Waiting[int | Action]:
+    thread.machine.virtual_files.update()
+    if thread.call_name == "poll":
+        timeout_ms, timeout = as_int(timeout), 0  # it is no pointer, so no remaining time is stored
+        timeout_ns = None if timeout_ms < 0 else timeout_ms * _MILLISECOND
+    else:
+        timeout_ns = thread.read_time(timeout) if timeout else None
+    if timeout_ns == 0:
+        return RUN
+    if thread.call_name == "ppoll" and not address and not timeout:  # arm64 has no call of its own for `pause`
+        thread.call_name = "pause"
+        return (yield from signals.pause(thread))
+    descriptors = [(entry.fd, entry.events) for entry in PollFd.read_array(thread, address, count) if entry.fd >= 0]
+    deadline_ns = thread.deadline_after(timeout_ns)
+    result = yield from _block(thread, descriptors, deadline_ns)
+    _store_time_left(thread, timeout, deadline_ns, 1)
+    return result
+
+
+@handles("select", "pselect6")
+def _select(thread: Thread, count: Int, reading: int, writing: int, urgent: int, timeout: int) -> Waiting[int | Action]:
+    thread.machine.virtual_files.update()
+    unit_ns = _MICROSECOND if thread.call_name == "select" else 1
+    timeout_ns = thread.read_time(timeout, unit_ns) if timeout else None
+    if timeout_ns == 0:
+        return RUN
+    size = aligned(count, _BITS_PER_WORD) // 8  # a set is an array of words, with one bit for each descriptor
+    sets = [
+        pair
+        for pair in ((reading, select.POLLIN), (writing, select.POLLOUT), (urgent, select.POLLPRI))
+        if pair[0] and size
+    ]
+    descriptors = []
+    for address, event in sets:
+        bits = int.from_bytes(thread.read(address, size), "little")
+        descriptors += [(number, event) for number in range(min(bits.bit_length(), count)) if bits >> number & 1]
+    deadline_ns = thread.deadline_after(timeout_ns)
+    result: int | Action | None = thread.attempt()
+    if result is None:
+        # `poll` reports each hangup, but `select` only as readable. Waiting for such a descriptor would end at once, for ever.
+        descriptors = [pair for pair in descriptors if pair[1] == select.POLLIN or not _is_ready(thread, *pair)]
+        result = yield from thread.wait_to_restart(descriptors, deadline_ns, on_timeout=0)
+        if result is not RESTART:  # at the timeout, no descriptor is ready
+            for address, _ in sets:
+                thread.write(address, bytes(size))
+    _store_time_left(thread, timeout, deadline_ns, unit_ns)
+    return result
+
+
+def _is_ready(thread: Thread, descriptor: int, event: int) -> bool:
+    poll = select.poll()
+    poll.register(copy := thread.process.copy_descriptor(descriptor), event)
+    try:
+        return bool(poll.poll(0))
+    finally:
+        os.close(copy)
+
+
+def _store_time_left(thread: Thread, address: int, deadline_ns: int | None, unit_ns: int) -> None:
+    """Overwrite the real time that the kernel has stored."""
+    if deadline_ns is not None:
+        thread.write_time(address, max(deadline_ns - thread.machine.scheduler.now_ns, 0), unit_ns)
+
+
+# --- control ---------------------------------------------------------------------------------------------------------
+
+PLAIN_COMMANDS: Final = (F_DUPFD, F_GETFD, F_SETFD, F_GETFL, F_SETFL, F_DUPFD_CLOEXEC)
+"""Commands of `fcntl` that run without a stop."""
+_KERNEL_COMMANDS: Final = (
+    *(F_SETLK, F_OFD_SETLK, F_SETPIPE_SZ, F_GETPIPE_SZ, F_ADD_SEALS, F_GET_SEALS),
+    *(F_GET_RW_HINT, F_SET_RW_HINT, F_GET_FILE_RW_HINT, F_SET_FILE_RW_HINT),
+)
+"""The kernel runs these too, because they neither wait nor return an id."""
+
+
+@handles("fcntl")
+def _fcntl(thread: Thread, descriptor: Int, command: Int, argument: int) -> Outcome:
+    if command in {F_SETLKW, F_OFD_SETLKW}:
+        return thread.retry()
+    if command in {F_GETLK, F_OFD_GETLK}:
+        # A lock of an open file description has no owner, and the id -1.
+        if not thread.run() and (lock := Flock.read(thread, argument)).type != F_UNLCK and lock.pid > 0:
+            lock.pid = thread.machine.processes.virtual_id(lock.pid)
+            lock.write(thread, argument)
+        return DONE
+    if command == F_SETOWN:
+        process = thread.machine.processes.thread(as_uint(argument)).process
+        thread.machine.sigio_owners[process] = None
+        return thread.run(descriptor, command, process.pid)
+    if command not in _KERNEL_COMMANDS:
+        raise NotSimulatedCallError(f"fcntl command {command}", errno.EINVAL)
+    return RUN
+
+
+@handles("flock")
+def _flock(thread: Thread, descriptor: Int, operation: Int) -> Outcome:
+    if operation & LOCK_EX:  # on a real file it would stop real processes
+        thread.machine.files.check_change(thread, "", f"/proc/{thread.tid}/fd/{descriptor}", Change.CONTENT)
+    return thread.retry()
+
+
+@handles("ioctl")
+def _ioctl(thread: Thread, descriptor: Int, request: Int, argument: int) -> Outcome:
+    link = link_of(thread, descriptor)
+    virtual = thread.machine.virtual_files.by_link.get(link)
+    if is_socket_request(request) and link.startswith("socket:"):
+        return thread.machine.interfaces.control(thread, request, argument)
+    if virtual is not None and request in {FIONREAD, TIOCOUTQ}:
+        INT.store(thread, argument, virtual.file.unread() if request == FIONREAD else virtual.file.unsent())
+        return 0
+    if not is_terminal_request(request):  # the others belong to devices and file systems, which may lack any
+        raise failure(errno.ENOTTY)
+    return RUN_FREE
+
+
+@handles("getrandom")
+def _getrandom(thread: Thread, address: int, size: int) -> Outcome:
+    return _scatter(thread, ((address, size),), thread.machine.random.randbytes(min(size, _MAX_RANDOM_BYTES)))

@@ -1,0 +1,239 @@
+"""Runs a Python command in the copy of a template, and reports its log records, errors and waiting threads to the tracer."""
+
+import atexit
+import builtins
+import ctypes
+import faulthandler
+import logging
+import os
+import runpy
+import signal
+import sys
+import threading
+import types
+from _thread import get_ident  # gevent replaces the attribute of the module
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
+from importlib.machinery import BuiltinImporter, SourceFileLoader
+from pathlib import Path
+from typing import Any
+
+from simharness.processes.guest import deadlocks, output, unhandled, unmocked, waiters
+from simharness.processes.guest.debugger import Debugger
+from simharness.processes.guest.failures import Failures
+from simharness.processes.guest.hooks import before
+from simharness.processes.guest.inspection import Inspection, Reason, inspect_process
+from simharness.processes.guest.outage_errors import declare_outage_errors
+from simharness.processes.guest.thread_tracing import trace_threads
+from simharness.processes.shared import frames
+from simharness.processes.shared.debugger_protocol import DebuggerAnswer, DebuggerRequest
+from simharness.processes.shared.event_log import EventLog
+from simharness.processes.shared.frames import COMMAND_CODE
+from simharness.processes.tracer.guest import guest_coverage, guest_random, lock_holders, process_end
+from simharness.processes.tracer.guest.guest_stalls import GuestStalls
+from simharness.processes.tracer.guest.guest_statements import GuestStatements
+from simharness.processes.tracer.shared.guest_script import (
+    CALL_GUEST,
+    DUMP_GUEST,
+    INTERRUPT_GUEST,
+    LIBC,
+    ThreadState,
+    request,
+)
+
+
+class _TracerLog(EventLog):
+    """Sends each event at once, because a process may be killed at any call."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.remember_search_path()
+
+    def record(self, kind: str, fields: dict[str, Any], *, even_if_closed: bool = False) -> None:
+        request("event", kind, fields, even_if_closed)
+
+
+@contextmanager
+def _muted() -> Iterator[None]:
+    was_muted = request("mute", True)
+    try:
+        yield
+    finally:
+        request("mute", was_muted)
+
+
+@contextmanager
+def _time_stopped() -> Iterator[None]:
+    was_inside = request("enter_debugger", True)
+    try:
+        yield
+    finally:
+        request("enter_debugger", was_inside)
+
+
+def _ask_engine(message: DebuggerRequest) -> DebuggerAnswer:
+    request("ask_engine", message.action, message.text)
+    return DebuggerAnswer(*request("debugger_answer"))
+
+
+class PythonProcess:
+    """A process of this Python, and those that it forks. A template makes it after its imports, `site_hook.py` at a cold start."""
+
+    def __init__(self) -> None:
+        self._print_error = sys.excepthook
+        self._log = _TracerLog()
+        self._failures = Failures(self._log)
+        output.record_logging(self._log, _muted)
+        unhandled.install(self._failures)
+        deadlocks.install(lock_holders.current_thread)
+        self._stalls = GuestStalls()
+        self._statements = GuestStatements()
+        self._inherited: dict[int, object] = {}
+        """Copies of the parent's futures, by address. The parent reads their errors, and runs those that are tasks."""
+        os.register_at_fork(after_in_child=self._after_fork)
+        signal.signal(CALL_GUEST, self._on_signal)
+        # Python runs its own handlers only when a call returns to it. `sigwait` and libpq repeat the call instead.
+        self._c_handler = ctypes.CFUNCTYPE(None, ctypes.c_int)(lambda number: self._on_signal(number, None))
+        LIBC.signal(INTERRUPT_GUEST, self._c_handler)
+        # The tracer takes the text. With `chain` the handler then raises the signal again, and that call marks the end.
+        faulthandler.register(DUMP_GUEST, file=2, all_threads=False, chain=True)
+        unmocked.protect_modules()
+
+    def _configure(self, start: Mapping[str, Any]) -> None:
+        frames.set_project(start["project_packages"])
+        self._failures.tolerate = start["tolerate"]
+        declare_outage_errors(start["outage_errors"])
+        guest_random.offer()
+        process_end.watch(start["stop_signal"], self._inspect)
+        debugger = Debugger(_ask_engine, _time_stopped)
+        debugger.install()
+        self._failures.after_error = debugger.at_error
+        if start["debug_at_ns"] is not None:
+            watch = debugger.line_watch(lambda: request("is_debugger_due"))
+            threading.settrace(watch)
+            trace_threads(watch)
+
+    def run(self, kind: str, target: str, arguments: list[str], *, start: Mapping[str, Any]) -> None:
+        """Do what the interpreter does with a `PythonStart`. It then ends in its usual way."""
+        self._configure(start)
+        if kind == "module":
+            frames.set_entry(target)
+        atexit.register(self._at_exit)
+        sys.orig_argv[:] = start["command"]
+        request("begin_command", self._statements.flag_address)
+        try:
+            _run_main(kind, target, arguments)
+        except SystemExit:
+            process_end.report_cause_of_exit()
+            raise
+        except KeyboardInterrupt:  # Python ends itself by SIGINT, which may be the stop signal
+            sys.excepthook = lambda *_: None
+            raise
+        except BaseException as error:  # noqa: BLE001  # a program that fails is an event
+            self._failures.add_error(error)
+            request("explain_end")
+            sys.exit(1)
+
+    def attach(self) -> None:
+        """Watch a process that has started by `exec`. The interpreter runs its command."""
+        start = request("start")
+        lock_holders.install()
+        guest_coverage.start()
+        guest_random.watch()
+        self._configure(start)
+        if sys.argv[0] == "-m":
+            frames.set_entry(sys.orig_argv[-len(sys.argv)].removeprefix("-m"))
+        elif start["python"] and start["python"][1] == "module":
+            frames.set_entry(start["python"][2])
+        is_inline = sys.argv[0] == "-c" and "from multiprocessing" not in sys.orig_argv[-len(sys.argv)]
+        is_probe = is_inline and not request("is_first_process")
+
+        def report_last_error() -> None:
+            error = getattr(sys, "last_value", None)
+            if error is None or isinstance(error, KeyboardInterrupt):
+                return
+            # Test runners and consoles also store an error there, but have caught it below the outermost frame.
+            if error.__traceback__ is None or error.__traceback__.tb_frame.f_back is None:
+                is_own = any(line.is_own for line in frames.lines_of(error))
+                self._failures.add_error(error, tolerated=is_probe and not is_own)  # ruling EX8
+                request("explain_end")
+
+        def on_error(kind: type[BaseException], error: BaseException, traceback: types.TracebackType | None) -> None:
+            report_last_error()
+            if not isinstance(error, KeyboardInterrupt):
+                self._failures.add_background_error(error)
+            with _muted():  # the parent may read it from a pipe
+                self._print_error(kind, error, traceback)
+
+        sys.excepthook = sys.__excepthook__ = on_error
+        before(sys, "exit", process_end.report_cause_of_exit)  # no hook gets a `SystemExit`
+        logging.getLogger().setLevel(logging.INFO)  # as in a template
+        atexit.register(self._at_exit)
+        atexit.register(report_last_error)  # the program may have a hook of its own
+        request("begin_command", self._statements.flag_address)
+
+    def _at_exit(self) -> None:
+        self._inspect("exit")
+        guest_random.withdraw()  # Python soon frees the generator
+        LIBC.signal(INTERRUPT_GUEST, None)  # Python soon cannot run its handler
+        self._stalls.stop_watching([], all_threads=True)
+        # Python now empties the modules of `sys.modules`, while finalizers still hash objects, log and fail.
+        for name in [name for name in sys.modules if name.startswith("simharness.")]:
+            del sys.modules[name]
+
+    def _on_signal(self, _number: int, frame: types.FrameType | None) -> None:
+        """Do what the tracer has sent `CALL_GUEST` or `INTERRUPT_GUEST` for."""
+        if (reason := request("reason")) == "stall":
+            self._stalls.begin(frame)
+        else:
+            request("inspected", *self._inspect(reason))
+
+    def _inspect(self, reason: Reason) -> Inspection:
+        futures = [future for future in unhandled.all_futures() if id(future) not in self._inherited]
+        found = inspect_process(self._failures, reason, _threads(), futures)
+        self._log.is_closed |= reason == "end"
+        return found
+
+    def _after_fork(self) -> None:
+        self._inherited = {id(future): future for future in unhandled.all_futures() if _is_of_parent(future)}
+
+
+def _is_of_parent(future: Any) -> bool:
+    """Tell whether a future is done, or is a task that waits. This takes no lock: a thread of the parent may have held it."""
+    return getattr(future, "_state", "FINISHED") == "FINISHED" or getattr(future, "_fut_waiter", None) is not None
+
+
+def _threads() -> waiters.Threads:
+    """Return the threads with their stacks. Only the tracer knows how they wait."""
+    states = [ThreadState(*state) for state in request("thread_states", get_ident())]
+    innermost, active = sys._current_frames(), vars(threading)["_active"]  # a stalled thread may have its lock
+    found, is_idle = [], all(state.is_blocked for state in states) and not request("has_timers")
+    for ident, is_blocked, waits_in_process in states:
+        if ident in innermost:
+            number, stack = lock_holders.number_of(ident), frames.frames_of(innermost[ident])
+            name = waiters.name_of("thread", active[ident].name if ident in active else number)
+            found.append(
+                waiters.Waiter(
+                    number, name, stack, is_blocked=is_blocked, ident=ident, waits_in_process=waits_in_process
+                )
+            )
+        else:  # a thread of a C library, which may wait for the network
+            is_idle &= waits_in_process
+    return waiters.Threads(found, is_idle)
+
+
+def _run_main(kind: str, target: str, arguments: list[str]) -> None:
+    main = sys.modules["__main__"] = types.ModuleType("__main__")
+    vars(main).update(__builtins__=builtins, __loader__=BuiltinImporter)
+    sys.argv[:] = [{"module": "-m", "code": "-c"}.get(kind, target), *arguments]
+    if kind == "module":
+        sys.path.insert(0, str(Path.cwd()))
+        runpy._run_module_as_main(target)  # type: ignore[attr-defined]  # the interpreter calls it for `-m`
+    elif kind == "code":
+        sys.path.insert(0, "")
+        exec(compile(target, COMMAND_CODE, "exec", dont_inherit=True), vars(main))  # noqa: S102  # the command of the scenario
+    else:
+        path = Path(target).absolute()
+        sys.path.insert(0, str(path.resolve().parent))
+        vars(main).update(__file__=str(path), __cached__=None, __loader__=SourceFileLoader("__main__", str(path)))
+        exec(compile(path.read_bytes(), path, "exec", dont_inherit=True), vars(main))  # noqa: S102  # as above

@@ -1,0 +1,75 @@
+"""Watches the ways in which a process ends without its exit functions, and exits in the handler of the stop signal."""
+
+import _signal  # type: ignore[import-not-found]  # it has no stub
+import os
+import signal
+import sys
+from collections.abc import Callable
+from types import FrameType
+from typing import Any
+
+from simharness.processes.guest.inspection import Reason
+from simharness.processes.guest.outage_errors import is_exit_after_bug
+from simharness.processes.shared import frames
+from simharness.processes.tracer.shared.guest_script import request
+
+
+class _StopHandler:
+    """The program's handler of the stop signal. An exit in it is what the signal asks for, whatever the status is."""
+
+    def __init__(self, handler: Callable[[int, FrameType | None], object]) -> None:
+        self.handler = handler
+
+    def __call__(self, number: int, frame: FrameType | None) -> None:
+        try:
+            self.handler(number, frame)
+        except SystemExit:
+            request("exit_in_handler")
+            raise
+
+
+def _unwrapped(handler: object) -> object:
+    return handler.handler if isinstance(handler, _StopHandler) else handler
+
+
+def report_cause_of_exit(*_: object) -> None:
+    """Tell the tracer if the process exits for a bug. Call this while the error, or its `SystemExit`, is being handled."""
+    if is_exit_after_bug(sys.exception()):
+        request("exit_after_bug")
+
+
+def watch(stop_signal: int, inspect: Callable[[Reason], object]) -> None:
+    """Call `inspect` before `os._exit`, and before the process ends itself with the stop signal, as uvicorn does."""
+    set_handler, get_handler, exit_now = _signal.signal, _signal.getsignal, os._exit
+    kill, raise_signal = os.kill, signal.raise_signal
+
+    def watched_signal(number: int, handler: Any, /) -> object:
+        is_watched = number == stop_signal and callable(handler)
+        return _unwrapped(set_handler(number, _StopHandler(handler) if is_watched else handler))
+
+    def watched_exit(status: int) -> None:
+        if any(frame.f_code is _StopHandler.__call__.__code__ for frame in frames.frames_of(sys._getframe())):
+            request("exit_in_handler")
+        try:
+            report_cause_of_exit()
+            inspect("exit")
+        finally:
+            exit_now(status)
+
+    def is_fatal(number: int) -> bool:
+        return number == stop_signal and get_handler(number) == _signal.SIG_DFL
+
+    def watched_kill(pid: int, number: int, /) -> None:
+        if is_fatal(number) and pid == os.getpid():
+            inspect("kill")
+        kill(pid, number)
+
+    def watched_raise_signal(number: int, /) -> None:
+        if is_fatal(number):
+            inspect("kill")
+        raise_signal(number)
+
+    _signal.signal, _signal.getsignal = watched_signal, lambda number: _unwrapped(get_handler(number))
+    # A class may store these functions. Like a built-in function, a `staticmethod` does not become a method there.
+    vars(os).update(_exit=staticmethod(watched_exit), kill=staticmethod(watched_kill))
+    vars(signal).update(raise_signal=staticmethod(watched_raise_signal))

@@ -1,0 +1,71 @@
+"""The events of a machine: what its guests print, and their failures."""
+
+import sys
+from contextlib import suppress
+from typing import Final
+
+from simharness.processes.shared.event_log import EventLog
+from simharness.processes.tracer.abi.native import RESULT
+from simharness.processes.tracer.threads import Thread
+from simharness.simulator.process_formats.program_events import (
+    PROGRAM_ERROR_TOLERATED,
+    PROGRAM_FAILED,
+    Symptom,
+    symptom_field,
+)
+
+_PATH_ARGUMENTS: Final = {
+    **dict.fromkeys(("open", "stat", "lstat", "access", "readlink", "mkdir", "unlink", "rename", "chdir"), 0),
+    **dict.fromkeys(
+        ("openat", "newfstatat", "faccessat", "faccessat2", "readlinkat", "mkdirat", "unlinkat", "renameat"), 1
+    ),
+}
+
+
+class Output:
+    """Passes the output of the guests to the log, and records the failures that the tracer sees."""
+
+    def __init__(self, log: EventLog, tolerate: tuple[str, ...]) -> None:
+        self._log, self._tolerate = log, tolerate
+
+    def print(self, stream: str, data: bytes, *, is_muted: bool = False) -> None:
+        """Record each complete line. Muted text shows only among the last lines before a failure."""
+        if is_muted:
+            self._log.last_lines.extend(data.decode("utf-8", "backslashreplace").splitlines())
+        else:
+            self._log.print(stream, data)
+
+    def add_failure(
+        self,
+        name: str,
+        summary: str,
+        *,
+        shows_output: bool = False,
+        tolerated: bool = False,
+        symptom: Symptom | None = None,
+        **fields: object,
+    ) -> None:
+        """Record a failure. `name` is what the setting `tolerate` calls it. Its event also gets the `fields`."""
+        lines = [f"{summary}. Its last output:", *[f"  {line}" for line in self._log.last_lines]]
+        details = self._log.text("\n".join(lines)) if shows_output and self._log.last_lines else ""
+        kind = PROGRAM_ERROR_TOLERATED if tolerated or name in self._tolerate else PROGRAM_FAILED
+        self._log.add(
+            kind, error=summary, signature=name, traceback=details, tolerate=name, **symptom_field(symptom), **fields
+        )
+
+
+def trace_call(thread: Thread) -> None:
+    """Write the call that a thread has just made to standard error, with the virtual time."""
+    machine = thread.machine
+    if thread.is_before_call:
+        thread.run()
+    arguments = [str(value) if abs(value) < 1 << 20 else hex(value) for value in thread.arguments[:4]]
+    if (index := _PATH_ARGUMENTS.get(thread.call_name)) is not None:
+        with suppress(OSError):
+            arguments[index] = repr(thread.read_text(thread.arguments[index]))
+    seconds, rest_ns = divmod(machine.scheduler.now_ns + machine.start.boot_ns, 1_000_000_000)
+    result = "(is restarted)" if thread.restart is not None else thread.registers[RESULT]
+    name = f"{machine.start.peer} {thread.process.name}[{machine.processes.virtual_id(thread.tid)}]"
+    sys.stderr.write(
+        f"{seconds:4}.{rest_ns // 1_000:06} {name} {thread.call_name}({', '.join(arguments)}) = {result}\n"
+    )

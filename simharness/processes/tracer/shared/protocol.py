@@ -1,0 +1,217 @@
+"""The messages between the engine and the tracer. The tracer answers each request with a `Reply`."""
+
+from typing import Final, Literal
+
+import msgspec
+
+from simharness.processes.disk.disk_calls import FileChange
+from simharness.processes.shared.debugger_protocol import DebuggerRequest
+from simharness.processes.shared.process_protocol import TurnEnd, TurnStart
+from simharness.processes.shared.table_changes import SqliteReply
+from simharness.support.run_context.coverage_arc import Arc
+
+HOME: Final = "/peer"
+"""The home directory of a peer, as its guests see it. By default it is also the working directory."""
+
+
+class _Message(msgspec.Struct, array_like=True, tag=True, frozen=True):
+    pass
+
+
+class UnsharedImport(_Message, frozen=True):
+    """Why each start must import some modules itself."""
+
+    module: str
+    reason: str
+    """What the module does, such as `uses sys.argv on import`."""
+    packages: tuple[str, ...] | None = None
+    """The modules that the template lacks for this reason, with their submodules. None if it ends the template's imports."""
+
+
+class Template(_Message, frozen=True):
+    """A Python process from which peers are forked. Such a copy runs Python code, or replaces itself by another program."""
+
+    visible: tuple[str, ...]
+    """Real directories that stay visible although they are below a private one, such as a virtual environment in /tmp."""
+    writable: tuple[str, ...]
+    project: tuple[str, ...] = ()
+    """The real directories that belong to the user."""
+    env: tuple[tuple[str, str], ...] = ()
+    imports: tuple[str, ...] | None = None
+    """The modules to import, as far as peers can share them. None if the copies run no Python code."""
+    measured_packages: tuple[str, ...] | None = None
+    """The installed packages whose lines are recorded besides those of the project. None if coverage is not measured."""
+    settings_variables: tuple[str, ...] = ()
+    """The variables that name a module of the project. An import that reads one is not shared."""
+    working_directory: str = HOME
+    """That of the copies. A module may store it on import, as gunicorn does."""
+    unshared: tuple[UnsharedImport, ...] = ()
+    """Why `imports` ends early, if it does."""
+    shares_more: bool = False
+    """The setting `share_more_imports`."""
+
+
+class PythonStart(_Message, frozen=True):
+    """The module, script or code that a Python command runs."""
+
+    kind: Literal["module", "script", "code"]
+    target: str
+    arguments: tuple[str, ...]
+
+
+class SiteHook(_Message, frozen=True):
+    """The `.pth` files that a peer sees in a real directory, each with its name and its text."""
+
+    directory: str
+    files: tuple[tuple[str, str], ...]
+
+
+Stamp = tuple[int, ...]
+"""See `input_recorder.stamp_of`."""
+
+
+class Listing(msgspec.Struct, array_like=True):
+    """The names that a real directory had, and which names matter to a step of `setup`."""
+
+    names: set[bytes]
+    unexplained: int = 0
+    """How often it was listed for an unknown purpose. Unless that is 0, all names matter."""
+    wanted: set[bytes] = set()
+    suffixes: set[bytes] = set()
+
+
+class Inputs(_Message, frozen=True):
+    """The real paths that a step of `setup` has named, and the directories that it has listed."""
+
+    stamps: dict[bytes, Stamp]
+    listings: dict[bytes, Listing]
+
+
+class Image(_Message, frozen=True):
+    """The initial contents of a disk."""
+
+    copies: tuple[tuple[str, str], ...]
+    """Each path of the guest, with the real file or directory that is copied there. An empty source gives an empty directory."""
+    digest: str
+    attributes: str = ""
+    """For the result of `setup`: the real file with what a copy lacks. See `PeerDisk.save`."""
+
+
+class Boot(_Message, frozen=True):
+    """Starts the first process of a machine."""
+
+    disk: int
+    """The number of the machine's disk. It also names the machine in other requests."""
+    image: Image
+    mounts: tuple[str, ...]
+    """The paths of the guest that are on the disk."""
+    template: Template
+    peer: str
+    peers: tuple[str, ...]
+    program: str
+    command: tuple[str, ...]
+    env: dict[str, str]
+    seed: int
+    now_ns: int
+    boot_ns: int
+    python: PythonStart | None = None
+    """What the copy of the template runs in place of `program`."""
+    site_hook: SiteHook | None = None
+    """A template has none."""
+    is_rebooted: bool = False
+    power_cut: tuple[int, int] | None = None
+    """The `kept_ppm` and the seed of a loss of power since the last process."""
+    thread_order: str = "first"
+    project_packages: tuple[str, ...] = ()
+    tolerate: tuple[str, ...] = ()
+    outage_errors: tuple[str, ...] = ()
+    stop_signal: int = 15
+    turn_seconds: int = 60
+    forwarded_ports: dict[str, list[int]] = {}
+    traces_calls: bool = False
+    debug_at_ns: int | None = None
+    """The virtual time from which a debugger opens at the next line of Python."""
+    unused_disks: tuple[int, ...] = ()
+    """Disks of runs that have ended."""
+    directory: str = ""
+    """The real directory whose changes go to the disk, if there is one."""
+    records_inputs: bool = False
+    """Whether `AskPaths` gets `Reply.inputs`."""
+
+
+class Turn(_Message, frozen=True):
+    """Runs a machine."""
+
+    disk: int
+    start: TurnStart
+    asks_before_changes: bool
+    """Whether the engine must hear of each change of the disk. That costs a round trip."""
+
+
+class Stop(_Message, frozen=True):
+    """Kills all processes of a machine. Its disk stays."""
+
+    disk: int
+    copy_to: str = ""
+    """A new real directory that gets the content of the disk."""
+
+
+class AskPaths(_Message, frozen=True):
+    """Asks for `Reply.real_paths`, or for `Reply.inputs`."""
+
+    disk: int
+
+
+class AskSqlite(_Message, frozen=True):
+    """Asks for `Reply.sqlite`. The disk needs no running machine."""
+
+    disk: int
+    since: int | None
+    writable: tuple[str, ...] = ()
+    directory: str = ""
+    """The real directory whose changes go to the disk, if there is one."""
+
+
+class Freeze(_Message, frozen=True):
+    """Makes a snapshot of disks and their machines.
+
+    Unless the reply has `not_copied`, the engine then passes a new connection, which is that of the snapshot. Each connection
+    that it passes over that one gets a branch.
+    """
+
+    disks: tuple[int, ...]
+
+
+class DiskAnswer(_Message, frozen=True):
+    """Answers `Reply.disk_change`."""
+
+    fault: Literal["", "full", "sync", "power", "stop"]
+
+
+class Reply(_Message, frozen=True):
+    """The result of a request, or a question in the middle of a turn."""
+
+    end: TurnEnd | None = None
+    disk_change: FileChange | None = None
+    """A guest is about to change its disk. The tracer waits for a `DiskAnswer`."""
+    debugger: DebuggerRequest | None = None
+    """The tracer waits for a `DebuggerAnswer`."""
+    stuck: str = ""
+    """The thread that has not waited for `turn_seconds`, or that spins without end."""
+    spins: bool = False
+    real_paths: tuple[str, ...] = ()
+    """The files of the real machine that the guests of a machine have looked at."""
+    inputs: Inputs | None = None
+    sqlite: SqliteReply | None = None
+    unavailable: str = ""
+    """Why this machine cannot run executables, and what to do."""
+    arcs: tuple[Arc, ...] = ()
+    """The lines that processes have run for the first time, if coverage is measured."""
+    unmeasured: tuple[str, ...] = ()
+    """The names of Python processes that could not record their lines."""
+    not_copied: str = ""
+    """Why `Freeze` has made no snapshot."""
+    outside: str = ""
+    """The message of an `OutsideError`. The state of the tracer is then unknown."""
+    unshared: tuple[UnsharedImport, ...] = ()
+    """For a `Boot`: the imports that its template has given up."""

@@ -1,0 +1,249 @@
+"""Runs an existing test in the peer `test`, in a real session of pytest (ruling SV18).
+
+The session starts and collects the file of the test. Only then does it learn which test to run, so all share that start. The run
+ends at the first failure, or when the session has ended and Python has waited for the threads of the test.
+"""
+
+import ast
+import atexit
+import gc
+import io
+import os
+import sys
+import traceback
+from collections.abc import Callable, Generator, Iterator
+from importlib.util import find_spec
+from pathlib import Path
+from time import monotonic_ns, sleep
+from typing import Any, Final, NoReturn
+
+import hypothesis
+import pytest
+from hypothesis.configuration import set_hypothesis_home_dir
+
+from simharness.processes.guest import stall_points
+from simharness.processes.guest.failures import Failures
+from simharness.processes.guest.stall_gate import STALL_GATE
+from simharness.processes.shared.frames import CodeOrigin, SourceLine
+from simharness.pytest_plugin import plugin
+from simharness.pytest_plugin.inner_options import reset_outer_options, run_once
+from simharness.pytest_plugin.local_servers import system_of_config
+from simharness.services.guest.peer_channel import call, record, record_return
+from simharness.services.guest.world import World
+from simharness.services.shared.world_requests import BeginExample
+from simharness.simulator.process_formats.service_test import (
+    TEST_ARGUMENT,
+    TEST_BEGAN,
+    TEST_PEER,
+    TEST_REJECTED,
+    PytestDecl,
+    Rejection,
+)
+from simharness.simulator.scenario.fault_names import STALL
+from simharness.support.units import NS_PER_S
+
+_RUNNERS: Final = ("pytest", "_pytest", "pluggy", "hypothesis")
+
+
+def run_session(declared: PytestDecl, begin_example: Callable[[], None]) -> None:
+    """Run the test of the example, and report its outcome. `begin_example` is called after the start."""
+    own_disk = Path.cwd()
+    set_hypothesis_home_dir(own_disk / ".hypothesis")
+    sys.dont_write_bytecode = True  # else pytest writes each module that it rewrites into the project
+    os.chdir(declared.directory)
+    if not declared.imports_from_directory:
+        sys.path[:] = [entry for entry in sys.path if entry not in ("", str(own_disk), declared.directory)]
+    arguments = [
+        *declared.arguments,
+        *("-o", f"cache_dir={own_disk / '.pytest_cache'}"),
+        # This peer has imported some plugins before pytest could rewrite them.
+        *("-W", "ignore:Module already imported:pytest.PytestAssertRewriteWarning"),
+        declared.file,
+    ]
+    sys.argv[:] = ["pytest", *arguments]
+    stall_points.preempt_loops()
+    session = _Session(begin_example)
+    try:
+        status = pytest.main(arguments, plugins=[session])
+    except Exception as error:  # pytest collects garbage and the errors of threads once more, after its session
+        if session.passed is None:
+            raise
+        text = "".join(traceback.format_exception(error))
+        _fail(f"{type(error).__name__}: {error}", f"error at the end of the session:\n{text}", error)
+    if session.passed is None:
+        reason = f"pytest has ended with status {int(status)} before the test has. {session.error}"
+        session.reject(Rejection.NOT_RUN, reason)
+    if status != pytest.ExitCode.OK:
+        reason = f"the test has passed, but its session has ended with status {int(status)}"
+        _fail(reason, reason, None)
+    atexit.register(record_return, **session.passed)  # Python first waits for the threads, which may never end
+
+
+class _Session:
+    """The plugin that runs one test, in place of all."""
+
+    _world: World
+
+    def __init__(self, begin_example: Callable[[], None]) -> None:
+        self._begin_example, self._process = begin_example, os.getpid()
+        self._reports: list[pytest.TestReport] = []
+        self.error = ""
+        """Why the session has not collected the test, or has ended early."""
+        self.passed: dict[str, str] | None = None
+        """The fields of the event `TestReturned`, once the test has passed."""
+
+    @pytest.hookimpl(wrapper=True, tryfirst=True)
+    def pytest_load_initial_conftests(self, early_config: pytest.Config) -> Generator[None, None, None]:
+        """Start the services before a conftest.py can use them. pytest-cov would begin to measure here."""
+        reset_outer_options(early_config, early_config.known_args_namespace)
+        self._world = World(system_of_config(early_config, {}))
+        self._world._start_all()  # noqa: SLF001  # no API for users
+        try:
+            return (yield)
+        except Exception as error:
+            self.error = str(error)
+            raise
+
+    @pytest.hookimpl(wrapper=True, tryfirst=True)
+    def pytest_cmdline_main(self, config: pytest.Config) -> Generator[None, Any, Any]:
+        """Switch off what `addopts` has asked of the outer session."""
+        reset_outer_options(config, config.option)
+        config.pluginmanager.unregister(plugin)  # only its options are needed
+        return (yield)
+
+    @pytest.hookimpl(tryfirst=True)
+    def pytest_sessionstart(self, session: pytest.Session) -> None:
+        """Discard what pytest prints. The report of a failure would show it as output of the test."""
+        if session.config.pluginmanager.has_plugin("terminalreporter"):
+            session.config.get_terminal_writer()._file = io.StringIO()  # noqa: SLF001  # pytest has no public way
+
+    @pytest.hookimpl(tryfirst=True)
+    def pytest_collection(self, session: pytest.Session) -> None:
+        """Keep stalls out of the test runners. Hypothesis must not take the stalls of a test for its slowness."""
+        stall_points.exclude(_runner_paths(session.config))
+        slow = (hypothesis.HealthCheck.too_slow, *hypothesis.settings().suppress_health_check)
+        hypothesis.settings.register_profile(
+            "simulate", hypothesis.settings(), deadline=None, suppress_health_check=slow
+        )
+        hypothesis.settings.load_profile("simulate")
+
+    def pytest_collectreport(self, report: pytest.CollectReport) -> None:
+        """Store why a module is not collected."""
+        if not report.passed:
+            self.error = _reason(report)
+
+    def pytest_keyboard_interrupt(self, excinfo: pytest.ExceptionInfo[BaseException]) -> None:
+        """End at `pytest.exit`, before a plugin writes its report."""
+        self.reject(Rejection.NOT_RUN, f"the test has ended pytest: {excinfo.exconly()}")
+
+    def pytest_internalerror(self, excrepr: object) -> None:
+        """End at an error of a plugin."""
+        self.reject(Rejection.NOT_RUN, f"pytest has an internal error:\n{excrepr}")
+
+    @pytest.hookimpl(tryfirst=True)
+    def pytest_runtestloop(self, session: pytest.Session) -> bool:
+        """End the start, and run the test of the example."""
+        # pytest collects garbage at its end. In a copy of the snapshot, that would touch and so copy the pages of all objects.
+        gc.collect()
+        gc.freeze()
+        # A stall has a time. With this, it still hits its line if the start takes a few more system calls.
+        sleep((NS_PER_S - monotonic_ns() % NS_PER_S) / NS_PER_S)
+        sources = call(BeginExample(), dict[str, str])
+        self._begin_example()
+        name = ast.literal_eval(sources[TEST_ARGUMENT])
+        items = [item for item in session.items if item.nodeid.partition("::")[2] == name]
+        if len(items) != 1:
+            reason = self.error or "Its name may depend on the time, on random numbers or on a variable of your shell"
+            self.reject(Rejection.NOT_RUN, f"pytest collects {len(items)} tests of this name in the peer. {reason}")
+        record(TEST_BEGAN, function=name, arguments={}, is_existing=True)
+        self._world._open_block([STALL], [TEST_PEER])  # noqa: SLF001  # as above
+        session.config.hook.pytest_runtest_protocol(item=items[0], nextitem=None)
+        self._note_outcome()
+        return True
+
+    @pytest.hookimpl(tryfirst=True)
+    def pytest_runtest_protocol(self, item: pytest.Item) -> bool:
+        """Run the test once, whatever a plugin for flaky tests would do."""
+        self._reports = run_once(item, None)
+        return True
+
+    @pytest.hookimpl(wrapper=True, tryfirst=True)
+    def pytest_runtest_makereport(
+        self, call: pytest.CallInfo[None]
+    ) -> Generator[None, pytest.TestReport, pytest.TestReport]:
+        """End the run at the first failure, also that of a subtest. Fixtures still exist then, as they do under `--pdb`."""
+        report = yield
+        self._end_if_failed(report, None if call.excinfo is None else call.excinfo.value)
+        return report
+
+    @pytest.hookimpl(tryfirst=True)
+    def pytest_runtest_logreport(self, report: pytest.TestReport) -> None:
+        """End the run at a failure that a plugin reports by itself, or that it is about to repeat."""
+        self._end_if_failed(report, None)
+
+    def _end_if_failed(self, report: pytest.TestReport, error: BaseException | None) -> None:
+        if report.passed or report.skipped:
+            return
+        refusals = sys.modules.get("simharness.processes.program.guest.refusals")  # only a program has it
+        if refusals is not None and isinstance(error, refusals.NotSimulatedError):
+            self.reject(Rejection.NOT_RUN, str(error))
+        self._close_gate()
+        crash = getattr(report.longrepr, "reprcrash", None)
+        summary = report.longreprtext if crash is None else crash.message
+        captured = [f"--- {title} ---\n{text.rstrip()}" for title, text in report.sections]
+        phase = [] if report.when == "call" else [f"error at {report.when}:"]
+        _fail(summary, "\n".join((*phase, report.longreprtext, *captured)), error)
+
+    def _note_outcome(self) -> None:
+        for report in self._reports:
+            if report.skipped and hasattr(report, "wasxfail"):
+                self.reject(Rejection.XFAIL, report.wasxfail)
+            if report.skipped:
+                self.reject(Rejection.SKIP, _reason(report).removeprefix("Skipped: "))
+        calls = [report for report in self._reports if report.when == "call"]
+        if not calls:
+            self.reject(Rejection.NOT_RUN, "a plugin has kept pytest from calling the test")
+        self._close_gate()
+        self.passed = {"xfail": calls[0].wasxfail} if hasattr(calls[0], "wasxfail") else {}
+
+    def reject(self, cause: Rejection, reason: str) -> NoReturn:
+        """End the run without a verdict."""
+        self._close_gate()
+        record(TEST_REJECTED, cause=cause.value, reason=reason.strip())
+        _wait_for_end()
+
+    def _close_gate(self) -> None:
+        if os.getpid() != self._process:  # a child of the test has returned into pytest, and has no say in the verdict
+            os._exit(1)
+        STALL_GATE.is_open = False
+
+
+def _is_library(module: str) -> bool:
+    file = str(getattr(sys.modules.get(module), "__file__", ""))
+    return SourceLine(file, 0, "").origin in (CodeOrigin.ENTRY_PACKAGE, CodeOrigin.PACKAGE)
+
+
+def _fail(summary: str, text: str, error: BaseException | None) -> NoReturn:
+    Failures.of_process.add_verdict(summary, text, error)
+    _wait_for_end()
+
+
+def _wait_for_end() -> NoReturn:
+    while True:
+        sleep(3600)
+
+
+def _reason(report: pytest.TestReport | pytest.CollectReport) -> str:
+    return report.longrepr[2] if isinstance(report.longrepr, tuple) else report.longreprtext
+
+
+def _runner_paths(config: pytest.Config) -> Iterator[str]:
+    """Yield the code of pytest and of its installed plugins. A library that has a plugin, such as anyio, keeps its other code."""
+    modules = list(_RUNNERS)
+    for loaded, distribution in config.pluginmanager.list_plugin_distinfo():
+        name = getattr(loaded, "__name__", type(loaded).__module__)
+        # A plugin that is not a library is the project under test.
+        if _is_library(name):
+            modules.append(name.partition(".")[0] if "pytest" in distribution.project_name.lower() else name)
+    for spec in filter(None, map(find_spec, modules)):
+        yield from spec.submodule_search_locations or [str(spec.origin)]

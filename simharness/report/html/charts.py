@@ -1,0 +1,193 @@
+"""The time axis and the colours of all pictures, and the layout of bar charts: states of hosts, and operations of clients."""
+
+from collections import Counter
+from collections.abc import Iterable, Mapping, Sequence
+from typing import Final, NamedTuple
+
+from simharness.report.story.run_view import RunView, seconds
+from simharness.report.story.states import StateRow, StateSpan
+from simharness.report.story.timeline import TimeWindow
+from simharness.simulator.checks.histories.operations import EVENT, read_operations
+from simharness.support.units import NS_PER_MS
+
+RIGHT_MARGIN: Final = 40
+_COLOURS: Final = ("#e3eef9", "#ffd27f", "#e8915b", "#a9c7a0", "#9b8fc4", "#7b8794")
+"""The colours of values. They differ in brightness too."""
+_MAX_TICKS: Final = 8
+_MAX_STATE_ROWS: Final = 60
+_MAX_LABEL_CHARS: Final = 30
+_CHAR_WIDTH: Final = 6
+_STATE_ROW_HEIGHT: Final = 20
+_CLIENT_ROW_HEIGHT: Final = 26
+_VALID_OPERATION: Final = (("fill", "#e3eef9"), ("stroke", "#52606d"))
+_INVALID_OPERATION: Final = (("fill", "#ffd27f"), ("stroke", "#d55e00"), ("stroke-width", "2.5"))
+
+
+class TimeAxis(NamedTuple):
+    """Maps the times of a picture to x positions in pixels."""
+
+    start_ns: int
+    end_ns: int
+    left: int
+    right: int
+
+    def x(self, at_ns: int) -> int:
+        """Return the x position of a time."""
+        return self.left + (at_ns - self.start_ns) * (self.right - self.left) // max(1, self.end_ns - self.start_ns)
+
+    def clip(self, start_ns: int, end_ns: int) -> tuple[int, int]:
+        """Return the part of a time span within the picture. If there is none, its end is before its start."""
+        return max(start_ns, self.start_ns), min(end_ns, self.end_ns)
+
+    def extent(self, start_ns: int, end_ns: int) -> tuple[int, int]:
+        """Return the x position and the width of a time span, within the picture."""
+        left, right = map(self.x, self.clip(start_ns, end_ns))
+        return left, right - left
+
+    def percent(self, at_ns: int) -> str:
+        """Return the x position of a time as a percentage of the width."""
+        return f"{100 * (at_ns - self.start_ns) / max(1, self.end_ns - self.start_ns):.7g}%"
+
+    def tick_times(self) -> range:
+        """Return the times with a tick, in steps of 1, 2 or 5 times a power of ten."""
+        steps = (factor * NS_PER_MS * 10**power for power in range(13) for factor in (1, 2, 5))
+        step_ns = next(step for step in steps if (self.end_ns - self.start_ns) // step <= _MAX_TICKS)
+        return range(-(-self.start_ns // step_ns) * step_ns, self.end_ns + 1, step_ns)
+
+
+class Palette:
+    """The colours of the values on one page. A value has the same colour in all pictures that have enough colours."""
+
+    def __init__(self) -> None:
+        self._chosen: dict[str, str] = {}
+
+    def colours_of(self, spans: Iterable[StateSpan]) -> dict[str, str]:
+        """Return a colour for each value of a picture. In the first picture, the value that lasts longest is the lightest."""
+        durations: Counter[str] = Counter()
+        for span in spans:
+            durations[span.value] += span.end_ns - span.start_ns
+        if len(durations) > len(_COLOURS):
+            return {value: _COLOURS[index % len(_COLOURS)] for index, value in enumerate(durations)}
+        values = sorted(durations, key=lambda value: (-durations[value], value))
+        used = {self._chosen[value] for value in values if value in self._chosen}
+        free = (colour for colour in _COLOURS if colour not in used)
+        for value in values:
+            if value not in self._chosen:
+                self._chosen[value] = next(free)
+        return {value: self._chosen[value] for value in values}
+
+
+class Bar(NamedTuple):
+    """A rectangle, in pixels."""
+
+    x: int
+    y: int
+    width: int
+    height: int
+    paint: Mapping[str, str]
+    """SVG attributes, such as `fill`."""
+    title: str
+    text: str
+    """Empty if the bar is too short for it."""
+
+
+class BarChart(NamedTuple):
+    """Rows of bars over time. `templates/charts.svg` draws it."""
+
+    description: str
+    """For screen readers."""
+    axis: TimeAxis
+    width: int
+    bottom: int
+    padding: int
+    """From the start of a bar to its text, in pixels."""
+    labels: Sequence[tuple[int, str]]
+    """The y position and the name of each row."""
+    bars: Sequence[Bar]
+    failed_ns: int | None = None
+    legend: Sequence[tuple[str, str]] = ()
+    """Each value with its colour. Empty if there are too many values to tell apart."""
+    omitted_rows: int = 0
+    has_marks: bool = False
+
+
+def state_chart(run: RunView, rows: Sequence[StateRow], palette: Palette, *, width: int, description: str) -> BarChart:
+    """Return a chart of the whole run, with a coloured bar for each time in which a value stays the same."""
+    omitted_rows, rows = max(0, len(rows) - _MAX_STATE_ROWS), rows[:_MAX_STATE_ROWS]
+    left = 16 + 7 * min(_MAX_LABEL_CHARS, max(len(row.label) for row in rows))
+    axis = TimeAxis(0, run.end_ns, left, width - RIGHT_MARGIN)
+    colours = palette.colours_of(span for row in rows for span in row.spans)
+    labels, bars = [], []
+    for index, row in enumerate(rows):
+        y = 4 + index * _STATE_ROW_HEIGHT
+        labels.append((y + 13, row.label[:_MAX_LABEL_CHARS]))
+        for span in row.spans:
+            if span.end_ns > 0 and span.start_ns < run.end_ns:
+                x, length = axis.extent(span.start_ns, span.end_ns)
+                title = f"{row.label}: {span.value}, {seconds(span.start_ns)} to {seconds(span.end_ns)}"
+                paint, text = {"fill": colours[span.value]}, _text_if_it_fits(span.value, length - 10)
+                bars.append(Bar(x, y, max(1, length), _STATE_ROW_HEIGHT - 3, paint, title, text))
+    failed_ns = None if run.first_failure is None else run.first_failure.at_ns
+    return BarChart(
+        description=description,
+        axis=axis,
+        width=width,
+        bottom=4 + _STATE_ROW_HEIGHT * len(rows),
+        padding=7,
+        labels=labels,
+        bars=bars,
+        failed_ns=failed_ns if failed_ns is not None and failed_ns <= run.end_ns else None,
+        legend=[*colours.items()] if len(colours) <= len(_COLOURS) else (),
+        omitted_rows=omitted_rows,
+    )
+
+
+def operation_chart(run: RunView, window: TimeWindow, *, width: int) -> BarChart | None:
+    """Return a chart of the operations around the first contradiction, or else in the window; None without operations.
+
+    Operations that have no valid order are marked. Those without an end are dashed: their client does not know the outcome.
+
+    Raises:
+        ValueError: If the events of the operations are malformed.
+    """
+    events = run.trace.events
+    operations = read_operations((event.host, event.event) for event in events)
+    if not operations:
+        return None
+    evidence = [
+        event for failure in run.failures if not failure.steps for event in failure.evidence if event.kind == EVENT
+    ]
+    invalid = {event.number for event in evidence}
+    start_ns, end_ns = window.start_ns, window.end_ns
+    if times := [event.at_ns for event in evidence if event.number >= 0]:
+        margin_ns = (max(times) - min(times)) // 4 + 1
+        start_ns, end_ns = max(0, min(times) - margin_ns), min(run.end_ns, max(times) + margin_ns)
+    clients = dict.fromkeys(operation.client for operation in operations)
+    row_y = {client: 4 + _CLIENT_ROW_HEIGHT * index for index, client in enumerate(clients)}
+    axis = TimeAxis(start_ns, end_ns, 110, width - RIGHT_MARGIN)
+    bars = []
+    for operation in operations:
+        began_ns = events[operation.start].at_ns
+        ended_ns = run.end_ns if operation.end is None else events[operation.end].at_ns
+        if began_ns <= end_ns and ended_ns >= start_ns:
+            x, length = axis.extent(began_ns, ended_ns)
+            paint = dict(_INVALID_OPERATION if operation.start in invalid else _VALID_OPERATION)
+            if operation.end is None:
+                paint["stroke-dasharray"] = "4 3"
+            title = f"{operation}, {seconds(began_ns)} to {'?' if operation.end is None else seconds(ended_ns)}"
+            text = _text_if_it_fits(str(operation).partition(": ")[2], length - 6)
+            bars.append(Bar(x, row_y[operation.client], max(2, length), _CLIENT_ROW_HEIGHT - 6, paint, title, text))
+    return BarChart(
+        description=f"Operations of {len(clients)} clients",
+        axis=axis,
+        width=width,
+        bottom=4 + _CLIENT_ROW_HEIGHT * len(clients),
+        padding=4,
+        labels=[(y + 14, str(client)[:14]) for client, y in row_y.items()],
+        bars=bars,
+        has_marks=bool(invalid),
+    )
+
+
+def _text_if_it_fits(text: str, width: int) -> str:
+    return text if len(text) <= width // _CHAR_WIDTH else ""

@@ -1,0 +1,380 @@
+"""The messages, faults and failures of a simulated or live run, and their descriptions."""
+
+import json
+from collections.abc import Iterable, Mapping, Sequence
+from typing import Any, Final, NamedTuple
+
+import msgspec
+
+from simharness.search.program_report import failure_title, program_report
+from simharness.simulator.bundle.manifest import MESSAGES
+from simharness.simulator.bundle.reader import Bundle, MessageLine
+from simharness.simulator.checks.claims import claim_of, explanation_of, forbids_program_failures, steps_of
+from simharness.simulator.checks.post_run import evaluate
+from simharness.simulator.engine.call_trace import UNDECODABLE, Call, CallTrace, Message, decoded_content, read_messages
+from simharness.simulator.engine.execution import DEFAULT_LIMITS, Limits
+from simharness.simulator.engine.records import COMMAND_ID, OPERATION
+from simharness.simulator.hosts.host import Wire
+from simharness.simulator.hosts.kind import JsonKind, KindRegistry
+from simharness.simulator.process_formats.consistency import CHECK_BEGAN
+from simharness.simulator.process_formats.program_events import PROCESS_KINDS, program_output
+from simharness.simulator.run import simulate
+from simharness.simulator.scenario.assertions import Evidence, Verdict
+from simharness.simulator.scenario.checks import Event, Trace
+from simharness.simulator.scenario.fault_ends import ends, is_lasting
+from simharness.simulator.scenario.fault_names import PEER_KILL, PROCESS_EXIT
+from simharness.simulator.scenario.mutations import Mutation, PeerKill, PeerResurrect, ProcessSignal
+from simharness.simulator.scenario.scenario import Scenario
+from simharness.support.canonical_json import readable
+from simharness.support.safe_repr import shown
+from simharness.support.units import NS_PER_MS
+
+_FAULT_LABELS: Final = {"partition": "network cut", "peer_kill": "down", "peer_pause": "paused", "peer_slow": "slow"}
+_SIGKILL: Final = 9
+_MAX_NAMES: Final = 4
+_MAX_EVIDENCE: Final = 6
+_MAX_DETAILS: Final = 300
+
+CRASHED_RECEIVER: Final = ", and the host crashed while handling it"
+MESSAGE_EVENTS: Final = ("MessageSent", "MessageReceived")
+NOT_DRAWN_AS_POINTS: Final = (*MESSAGE_EVENTS, OPERATION)
+"""Events that a page shows as arrows or bars. A command is a point as well."""
+_RECORDED_KIND: Final = JsonKind("recorded", lambda _: None)
+"""Reads the content of a message as its bundle has it."""
+
+
+class FaultSpan(NamedTuple):
+    """A mutation and how long it lasted. `peer` is None for a fault of the network."""
+
+    label: str
+    peer: str | None
+    start_ns: int
+    end_ns: int
+
+
+class FailedCheck(NamedTuple):
+    """A failed assertion. `at_ns` is None if no record shows the failure."""
+
+    name: str
+    claim: str
+    at_ns: int | None
+    evidence: Sequence[Event]
+    note: str = ""
+    steps: Sequence[tuple[int, str]] = ()
+    """The time and the code of each step, if a rule or an invariant has failed."""
+    report: Sequence[str] = ()
+    """The lines of `program_report`, if a program has failed, or those of an assertion that explains itself."""
+    is_explained: bool = False
+    """Whether `claim` and `report` say all that the fields of the evidence say."""
+
+    @property
+    def first_evidence(self) -> Sequence[Event]:
+        """The evidence up to the time of the failure. Later events show that the same happened again."""
+        return [event for event in self.evidence if self.at_ns is None or event.at_ns <= self.at_ns]
+
+
+class RunView(NamedTuple):
+    """The data of a run that its page shows."""
+
+    trace: Trace
+    calls: Sequence[Call]
+    messages: Sequence[Message]
+    """Every message, in the order of their sending."""
+    call_of: Mapping[int, int]
+    """The call that recorded an event, by the number of the event."""
+    failures: Sequence[FailedCheck]
+    end_ns: int
+    replay: str
+    """The command that repeats the run."""
+    snapshots: Mapping[str, Mapping[int, dict[str, Any]]] | None = None
+    """The snapshots of each host by their time, if the run cannot be repeated."""
+
+    @property
+    def first_failure(self) -> FailedCheck | None:
+        """The failure that happened first; failures without a time come last."""
+        return min(self.failures, key=lambda failure: (failure.at_ns is None, failure.at_ns or 0), default=None)
+
+
+def record_run(
+    scenario: Scenario, kinds: KindRegistry, replay: str, limits: Limits = DEFAULT_LIMITS
+) -> tuple[RunView, str]:
+    """Run a scenario; return what happened, and the digest of its events.
+
+    Raises:
+        InputError: If a kind is not known.
+    """
+    calls = CallTrace()
+    run = simulate(scenario, kinds, call_trace=calls, limits=limits, catch_abort=True)
+    call_of = {
+        number: calls.call_of_record[record.sequence]
+        for number, record in enumerate(run.ordered.events)
+        if record.sequence in calls.call_of_record
+    }
+    last_calls = {(call.host, call.at_ns): number for number, call in enumerate(calls.calls)}
+    for event in run.events:  # the engine records a command before the call that handles it
+        if is_command(event) and event.host is not None and (event.host, event.at_ns) in last_calls:
+            call_of.setdefault(event.number, last_calls[event.host, event.at_ns])
+    failures = [_failed_check(verdict, run.events) for verdict in run.verdicts if verdict.outcome == "Fail"]
+    end_ns = run.termination.at_ns
+    if run.abort is not None:
+        failures.insert(0, FailedCheck("aborted", str(run.abort), end_ns, ()))
+    messages = read_messages(calls.messages, scenario)
+    trace = Trace(run.scenario, run.events)
+    return RunView(trace, calls.calls, messages, call_of, failures, end_ns, replay), run.digest
+
+
+def calls_before(run: RunView) -> set[int]:
+    """Return the calls that show the first failure, and all earlier ones that can have influenced them.
+
+    That is Lamport's happens-before ("Time, Clocks, and the Ordering of Events in a Distributed System", 1978): a call follows the
+    one that sent its message or set its timer, and the previous call of its host.
+    """
+    failure = run.first_failure
+    pending = [] if failure is None else list(_last_calls(run, failure))
+    calls = set(pending)
+    while pending:
+        causes = [call for call in run.calls[pending.pop()].after if call not in calls]
+        calls.update(causes)
+        pending += causes
+    return calls
+
+
+def faults_of(trace: Trace, end_ns: int) -> list[FaultSpan]:
+    """Return the faults of a run. A fault that no mutation ends lasts until the end of the run."""
+    applied = [msgspec.convert(event.event["mutation"], Mutation) for event in trace.of_kind("Mutation")]
+    faults = []
+    for index, mutation in enumerate(applied):
+        duration_ns = getattr(mutation, "duration_ns", None)
+        if is_lasting(mutation):
+            end_times = (other.at_ns for other in applied[index + 1 :] if ends(other, mutation, trace.scenario))
+            fault_end_ns = next(end_times, end_ns)
+        elif duration_ns is None:
+            continue  # it ends others, is a command, or is a restart, whose kills follow as separate mutations
+        else:
+            fault_end_ns = mutation.at_ns + duration_ns if duration_ns else end_ns
+        label = fault_label(msgspec.to_builtins(mutation))
+        span = FaultSpan(label, getattr(mutation, "peer", None), mutation.at_ns, min(fault_end_ns, end_ns))
+        faults.append(_with_shutdown(span, applied, trace, end_ns) if isinstance(mutation, ProcessSignal) else span)
+    return faults
+
+
+def _with_shutdown(signal: FaultSpan, applied: Sequence[Mutation], trace: Trace, end_ns: int) -> FaultSpan:
+    """Extend a stop signal to its program's exit, which the restart waits for. The label names a missing exit or a kill."""
+    if not any(peer.id == signal.peer and peer.kind in PROCESS_KINDS for peer in trace.scenario.peers):
+        return signal
+    own = [other for other in applied if isinstance(other, PeerKill | PeerResurrect) and other.peer == signal.peer]
+    started_ns = max(
+        [0, *(other.at_ns for other in own if other.at_ns <= signal.start_ns and isinstance(other, PeerResurrect))]
+    )
+    exits = {other.at_ns: None for other in own if isinstance(other, PeerKill)} | {
+        event.at_ns: event.event.get("signal") for event in trace.of_kind("ProgramEnded") if event.host == signal.peer
+    }
+    exit_ns = min((at_ns for at_ns in exits if at_ns > started_ns), default=None)
+    if exit_ns is None:
+        return signal._replace(label=f"{signal.label}, no exit", end_ns=end_ns)
+    is_killed = exit_ns > signal.start_ns and exits[exit_ns] == _SIGKILL
+    return signal._replace(label=signal.label + is_killed * ", then SIGKILL", end_ns=max(signal.end_ns, exit_ns))
+
+
+def fault_label(mutation: Mapping[str, Any]) -> str:
+    """Return a description of a fault, with its peers, links or relay."""
+    label = _FAULT_LABELS.get(mutation["kind"], mutation["kind"].replace("_", " "))
+    if mutation["kind"] == "partition":
+        return f"{label}: {_list_names(mutation['peers_a'])} | {_list_names(mutation['peers_b'])}"
+    if mutation["kind"] == "one_way_cut":
+        return f"{label}: {_list_names(mutation['peers_a'])} to {_list_names(mutation['peers_b'])}"
+    if "message_kind" in mutation:
+        return f"{label}: {mutation['message_kind']}"
+    if "peers" in mutation:
+        return f"{label}: {_list_names(mutation['peers'])}"
+    if "links" in mutation:
+        links = [f"{link['from']} to {link['to']}" for link in mutation["links"]]
+        return f"{label}: {_list_names(links)}"
+    return f"{label}: {mutation['relay']}" if "relay" in mutation else label
+
+
+CRASH_LABELS: Final = (fault_label({"kind": PROCESS_EXIT}), fault_label({"kind": PEER_KILL}))
+
+
+def _list_names(names: Sequence[str]) -> str:
+    omitted = len(names) - _MAX_NAMES
+    return ", ".join(names[:_MAX_NAMES]) + (f" and {omitted} more" if omitted > 0 else "")
+
+
+def _failed_check(verdict: Verdict, events: Sequence[Event]) -> FailedCheck:
+    """Return the failure of a verdict."""
+    steps, at_ns = steps_of(verdict), verdict.failed_at_ns
+    evidence = [_cited_event(item, events) for item in verdict.evidence_near_failure(_MAX_EVIDENCE)]
+    if steps:  # the commands of the last step, with their answers
+        recent = [event for event in events if is_command(event) and steps[-1][0] <= event.at_ns <= at_ns]
+        evidence = recent[-_MAX_EVIDENCE:]
+    failed = FailedCheck(verdict.name, claim_of(verdict), at_ns, evidence, verdict.note or "", steps)
+    if lines := explanation_of(verdict):
+        return failed._replace(claim=lines[0], note="", report=lines[1:], is_explained=True)
+    if forbids_program_failures(verdict.parameters) and evidence and (title := failure_title(evidence[0].event)):
+        is_trial = any(event.kind == CHECK_BEGAN for event in events)  # its threads are idle at the end
+        report = program_report(((event.host, event.event) for event in events), is_brief=is_trial)
+        return failed._replace(claim=f"{evidence[0].host} fails: {_shorten(title)}", report=report)
+    return failed
+
+
+def _cited_event(item: Evidence, events: Sequence[Event]) -> Event:
+    """Return the event that a verdict cites. A snapshot, or the end of the run, appears as an event without fields."""
+    file, _, number = item.event_or_snapshot_ref.partition(":")
+    if number:
+        return events[int(number)]
+    host, kind = (file.split("/")[1], "snapshot") if "/" in file else (None, "end of the run")
+    return Event(-1, item.virtual_time_ns, host, kind, {})
+
+
+def _last_calls(run: RunView, failure: FailedCheck) -> Iterable[int]:
+    """Return the calls that show a failure: those of its events, and for a snapshot the last one of its host before it."""
+    if failure.steps:  # a step may have read any host
+        return {
+            call.host: number for number, call in enumerate(run.calls) if call.at_ns <= (failure.at_ns or 0)
+        }.values()
+    calls: dict[int, None] = {}
+    for event in failure.first_evidence:
+        if event.number in run.call_of:
+            calls[run.call_of[event.number]] = None
+        elif event.number < 0:
+            earlier = [
+                number for number, call in enumerate(run.calls) if call.host == event.host and call.at_ns < event.at_ns
+            ]
+            calls.update(dict.fromkeys(earlier[-1:]))
+    return calls
+
+
+def tag_of(message: Message) -> str:
+    """Return the type of a message without the path of its module."""
+    return message.wire.tag.rpartition("::")[2]
+
+
+def ends_of(message: Message) -> tuple[str, str]:
+    """Return the sender and the receiver of a message, with their ports if they are known."""
+    return message.reading[:2] if message.reading else (message.source, message.target)
+
+
+def content_of(message: Message, peers: Sequence[str]) -> str:
+    """Return the decoded message as text: that of its codec's `describe`, or else its fields."""
+    if message.reading is not None:
+        return _shorten(message.reading.text)
+    content = decoded_content(message, peers)
+    if content is UNDECODABLE:
+        return f"{len(message.wire.payload)} bytes that cannot be decoded"
+    if not isinstance(content, dict):
+        return _shorten(readable(content))
+    return details({name: value for name, value in content.items() if (name, value) != ("type", message.wire.tag)})
+
+
+def is_command(event: Event) -> bool:
+    """Tell whether an event is a command or its answer."""
+    return event.kind == OPERATION and str(event.event.get("id")).startswith(COMMAND_ID)
+
+
+def describe_event(event: Event) -> str:
+    """Return the output of a program, a command, an answer, or the kind and fields of another event."""
+    if is_command(event):
+        fields = event.event
+        if fields.get("type") == "invoke":
+            given = [repr(fields[name]) for name in ("key", "argument") if fields.get(name) is not None]
+            return _shorten(f"{fields.get('call')}({', '.join(given)}), {fields['id']}")
+        result = "" if fields.get("result") is None else f" {fields['result']!r}"
+        return _shorten(f"{fields.get('type')}{result}, {fields['id']}")
+    output = failure_title(event.event) or program_output(event.event)
+    return f"{event.kind} {details(event.event)}" if output is None else _shorten(output)
+
+
+def details(event: Mapping[str, Any]) -> str:
+    """Return the fields of an event as `name=value` words, without its kind, shortened to a few lines."""
+    return _shorten(" ".join(f"{name}={readable(value)}" for name, value in event.items() if name != "kind"))
+
+
+def _shorten(text: str) -> str:
+    return text if len(text) <= _MAX_DETAILS else f"{text[:_MAX_DETAILS]}…"
+
+
+def describe_message(message: Message, peers: Sequence[str]) -> str:
+    """Return the type, the route, the outcome and the content of a message."""
+    route = " to ".join(ends_of(message)) + "".join(f" by {relay}" for relay in dict(message.stops))
+    outcome = f"arrived {seconds(message.ended_at_ns)}{CRASHED_RECEIVER if message.crashed_receiver else ''}"
+    if message.lost:
+        outcome = f"lost at {seconds(message.ended_at_ns)}: {message.lost.replace('_', ' ')}"
+    elif message.received_by is None:
+        outcome = "still in flight at the end"
+    return (
+        f"{tag_of(message)} from {route}, sent {seconds(message.sent_at_ns)}, {outcome}: {content_of(message, peers)}"
+    )
+
+
+def seconds(at_ns: int) -> str:
+    """Return a virtual time in seconds, rounded down to milliseconds."""
+    ms = at_ns // NS_PER_MS
+    return f"{ms // 1000}.{ms % 1000:03} s"
+
+
+def read_live_run(bundle: Bundle, scenario: Scenario, command: str) -> RunView:
+    """Return what happened in a live run, from its bundle alone: it cannot be repeated. `command` runs its scenario again.
+
+    Raises:
+        InputError: If the bundle is malformed.
+    """
+    events = [
+        Event(line.line, line.virtual_time_ns, line.host_id, line.event["kind"], line.event) for line in bundle.events()
+    ]
+    times: dict[int, int] = {}  # hosts take the same snapshot at slightly different times
+    snapshots: dict[str, dict[int, dict[str, Any]]] = {}
+    for snapshot in bundle.snapshots():
+        at_ns = times.setdefault(snapshot.number, snapshot.virtual_time_ns)
+        snapshots.setdefault(snapshot.host_id, {})[at_ns] = snapshot.snapshot
+    failures = [_failed_check(verdict, events) for verdict in evaluate(bundle) if verdict.outcome == "Fail"]
+    end_ns = bundle.manifest["termination"]["at_ns"]
+    sent = list(bundle.messages())
+    peers = {peer.id for peer in scenario.peers}
+    for number, message in enumerate(sent):
+        for field, peer in (("from", message.source), ("to", message.target)):
+            if peer not in peers:
+                raise bundle.malformed(
+                    MESSAGES, f"line {number}", f"{field}: {shown(peer)} is not a peer of the scenario"
+                )
+    calls, numbers = _live_calls(events, sent)
+    messages = [_live_message(line, numbers, end_ns) for line in sent]
+    call_of = {event.number: numbers[event.host, event.at_ns] for event in events if event.host is not None}
+    return RunView(Trace(scenario, events), calls, messages, call_of, failures, end_ns, command, snapshots)
+
+
+def _live_calls(events: Sequence[Event], sent: Sequence[MessageLine]) -> tuple[list[Call], dict[tuple[str, int], int]]:
+    """Return the calls of the hosts, and the number of each by host and time: a process handles one input at a time."""
+    causes: dict[tuple[str, int], list[tuple[str, int]]] = {
+        (event.host, event.at_ns): [] for event in events if event.host is not None
+    }
+    for message in sent:
+        causes.setdefault((message.source, message.sent_at_ns), [])
+        if message.outcome == "delivered" and message.at_ns is not None:
+            causes.setdefault((message.target, message.at_ns), []).append((message.source, message.sent_at_ns))
+    numbers = {call: number for number, call in enumerate(sorted(causes, key=lambda call: (call[1], call[0])))}
+    calls: list[Call] = []
+    latest: dict[str, int] = {}
+    for (host, at_ns), number in numbers.items():
+        after = [numbers[cause] for cause in causes[host, at_ns]]
+        if host in latest:
+            after.append(latest[host])
+        calls.append(Call(host, at_ns, tuple(dict.fromkeys(after))))
+        latest[host] = number
+    return calls, numbers
+
+
+def _live_message(line: MessageLine, numbers: dict[tuple[str, int], int], end_ns: int) -> Message:
+    ended_at_ns = end_ns if line.at_ns is None else line.at_ns
+    delivered = line.outcome == "delivered"
+    return Message(
+        source=line.source,
+        target=line.target,
+        wire=Wire(line.type_tag, json.dumps(line.content).encode()),
+        kind=_RECORDED_KIND,
+        sent_at_ns=line.sent_at_ns,
+        sent_by=numbers[line.source, line.sent_at_ns],
+        ended_at_ns=ended_at_ns,
+        lost="" if line.outcome in ("delivered", "in_flight") else line.outcome,
+        received_by=numbers.get((line.target, ended_at_ns)) if delivered else None,
+    )

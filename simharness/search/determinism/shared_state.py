@@ -1,0 +1,201 @@
+"""Finds hosts that keep state outside their instances, for example in a class or a module (ruling H12).
+
+All hosts of a run live in one process. Such state would survive a kill, and other peers could read it without a message. So a
+scenario runs twice: with one copy of the project's modules, and with a new copy for each instance of a host, as in real processes.
+Constants and caches give the same events both times.
+"""
+
+import sys
+import sysconfig
+from collections import deque
+from collections.abc import Callable, Iterator
+from functools import partial
+from itertools import count
+from types import FunctionType, ModuleType, SimpleNamespace
+from typing import Any, Final, TypeVar
+
+from msgspec.structs import replace
+
+from simharness.simulator.bundle.diff import first_divergence
+from simharness.simulator.bundle.digest import event_lines
+from simharness.simulator.checks.claims import milliseconds
+from simharness.simulator.engine.execution import Limits
+from simharness.simulator.hosts.host import Action, HostContext, HostMessage, Received, Send
+from simharness.simulator.hosts.kind import Kind, accepted_mutations
+from simharness.simulator.plugins.registry import Kinds
+from simharness.simulator.run import simulate
+from simharness.simulator.scenario.mutations import Restart
+from simharness.simulator.scenario.scenario import Scenario
+from simharness.simulator.scenario_files.loader import loads
+from simharness.support.project import installed_module, is_library_file
+
+T = TypeVar("T")
+
+_DATA: Final = (dict, list, set, deque, bytearray, count, int, str, bytes, tuple, frozenset, type(None))
+_MAX_NAMES: Final = 5
+_REMEDY: Final = "Keep state in attributes that `__init__` sets, and write to `context.disk` what must survive a kill"
+
+
+class _Project:
+    """The modules that get copies: those of the project, and the packages of the host kinds."""
+
+    def __init__(self, load_kinds: Callable[[], Kinds]) -> None:
+        self.load_kinds = load_kinds
+        self.packages: list[str] = []
+        self._loaded_before = frozenset(sys.modules)
+        self._standard_library = sysconfig.get_path("stdlib")
+
+    def owns(self, name: str, module: object) -> bool:
+        """Return whether a module is a part of the project."""
+        package = name.partition(".")[0]
+        if name in self._loaded_before or package == "simharness" or not issubclass(type(module), ModuleType):
+            return False
+        file = str(module.__dict__.get("__file__") or next(iter(module.__dict__.get("__path__", ())), ""))
+        is_library = is_library_file(file) if installed_module(file) else file.startswith(self._standard_library)
+        return bool(file) and not file.endswith(".so") and (package in self.packages or not is_library)
+
+
+class _Modules:
+    """One copy of the project's modules. It is in `sys.modules` during its calls only, where `pickle` and imports look for it."""
+
+    def __init__(self, project: _Project) -> None:
+        self._project = project
+        self._modules: dict[str, ModuleType] = {}
+        self.kinds = self.call(project.load_kinds)
+
+    def call(self, function: Callable[..., T], *arguments: Any) -> T:
+        """Call a function with this copy."""
+        sys.modules.update(self._modules)
+        known = len(sys.modules)
+        try:
+            return function(*arguments)
+        finally:
+            if len(sys.modules) != known:
+                self.collect()
+            for name in self._modules:
+                del sys.modules[name]
+
+    def collect(self) -> None:
+        """Add the modules of the project that have been imported."""
+        self._modules = {name: module for name, module in [*sys.modules.items()] if self._project.owns(name, module)}
+
+    def variables(self) -> dict[str, str]:
+        """Return the values of the variables of all modules, their classes and their functions, as text."""
+        return {
+            name: value
+            for prefix, module in self._modules.items()
+            for name, value in _variables(prefix, module, module.__name__)
+        }
+
+
+def _variables(prefix: str, owner: object, module: str) -> Iterator[tuple[str, str]]:
+    for name, value in owner.__dict__.items():
+        path = f"{prefix}.{name}"
+        if isinstance(value, FunctionType):
+            yield f"a default argument of {path}", repr((value.__defaults__, value.__kwdefaults__))
+        elif name.startswith(("__", "_abc_")):
+            continue
+        elif isinstance(value, _DATA):
+            yield path, repr(value)
+        elif isinstance(value, type):
+            if value.__module__ == module and path.endswith(f".{value.__qualname__}"):
+                yield from _variables(path, value, module)
+        elif type(value).__module__ == module:
+            yield path, repr(getattr(value, "__dict__", None))
+
+
+class _Host:
+    """A host that runs in a copy of the modules. Its messages cross as bytes, because each copy has its own classes."""
+
+    def __init__(self, modules: _Modules, tag: str, context: HostContext) -> None:
+        self._modules = modules
+        kind: Any = modules.call(modules.kinds.get, tag)
+        self._codec = kind.codec
+        self._host = modules.call(kind.new, context)
+
+    def __getattr__(self, name: str) -> Any:
+        member = getattr(self._host, name)
+        if name in {"start", "tick"}:
+            return partial(self._actions, member)
+        return partial(self._modules.call, member) if name in {"snapshot", "close"} else member
+
+    def recv(self, message: HostMessage, now_ns: int) -> Iterator[Action]:
+        """Decode a message, and pass it on."""
+        if isinstance(message, Received):
+            message = Received(self._modules.call(self._codec.decode, message.message), message.sender)
+        return self._actions(self._host.recv, message, now_ns)
+
+    def _actions(self, method: Callable[..., Any], *arguments: Any) -> Iterator[Action]:
+        call = self._modules.call
+        actions = iter(call(method, *arguments))
+        while (action := call(next, actions, None)) is not None:  # a generator runs code of the host for each action
+            if isinstance(action, Send):
+                action = Send(action.to, None, action.wire or call(self._codec.encode, action.message))
+            yield action
+
+
+class _Kind(Kind):
+    """A host kind whose hosts each run in the copy of the modules that `modules_of_host` returns."""
+
+    def __init__(self, kind: Kind, modules_of_host: Callable[[], _Modules]) -> None:
+        for name in Kind.__annotations__:
+            setattr(self, name, getattr(kind, name))
+        self._modules_of_host = modules_of_host
+        self.codec = SimpleNamespace(encode=None, decode=lambda wire: wire, frame_overhead=kind.codec.frame_overhead)
+
+    def new(self, context: HostContext) -> Any:
+        """Build a host."""
+        return _Host(self._modules_of_host(), self.kind_tag, context)
+
+
+def shared_state(text: str, load_kinds: Callable[[], Kinds], limits: Limits) -> tuple[str, ...]:
+    """Return lines that say how the hosts of a scenario file depend on shared state; none if they do not.
+
+    Call it in a new process, which has imported no module of the project. Each call of `load_kinds` must import them by name.
+    """
+    project = _Project(load_kinds)
+    shared = _Modules(project)
+    scenario = shared.call(loads, text, shared.kinds)
+    kinds: dict[str, Any] = {
+        peer.kind: shared.kinds.get(peer.kind) for peer in scenario.peers if not shared.kinds.is_built_in(peer.kind)
+    }
+    project.packages += [tag.partition(":")[0].partition(".")[0] for tag in kinds]
+    project.packages += [type(kind).__module__.partition(".")[0] for kind in kinds.values()]
+    shared.call(shared.collect)
+    scenario, restart = _with_restart(scenario, kinds)
+
+    def events(modules_of_host: Callable[[], _Modules]) -> list[bytes]:
+        wrapped = Kinds()
+        for kind in kinds.values():
+            wrapped.register(_Kind(kind, modules_of_host))
+        return [*event_lines(simulate(scenario, wrapped, limits=limits, catch_abort=True).records)]
+
+    before = shared.variables()
+    with_one_copy = events(lambda: shared)
+    after = shared.variables()
+    position = first_divergence(with_one_copy, events(partial(_Modules, project)))
+    if position is None:
+        return ()
+    changed = ", ".join([name for name in after if after[name] != before.get(name)][:_MAX_NAMES])
+    return (
+        f"a host keeps state outside its instance{changed and f': the run has changed {changed}'}",
+        "such state survives a kill, and all peers and examples share it. Real processes do not",
+        *f"the second run imports the modules again for each host{restart}. It differs at {position}".split("\n"),
+        _REMEDY,
+    )
+
+
+def _with_restart(scenario: Scenario, kinds: dict[str, Kind]) -> tuple[Scenario, str]:
+    """Return the scenario with a late restart of each peer, which it may lack, and words that say so. It has no assertions."""
+    at_ns = scenario.duration_ns * 3 // 4
+    peers = tuple(
+        peer.id for peer in scenario.peers if peer.kind in kinds and "restart" in accepted_mutations(kinds[peer.kind])
+    )
+    restart = (Restart(at_ns=at_ns, peers=peers, down_ns=1),) if peers else ()
+    changed = replace(
+        scenario,
+        mutations=(*scenario.mutations, *restart),
+        assertions=(),
+        early_terminate_on_all_assertions_resolved=False,
+    )
+    return changed, f"; both restart the peers at {milliseconds(at_ns)}" if peers else ""

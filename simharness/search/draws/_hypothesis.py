@@ -1,0 +1,292 @@
+"""The uses of Hypothesis' internal objects. A new version of Hypothesis may break this module.
+
+`tests/private_names.toml` lists each private name with the reason, and `pyproject.toml` allows only tested versions.
+"""
+
+from base64 import b64decode, b64encode
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager, suppress
+from functools import wraps
+from hashlib import shake_256
+from random import Random
+from typing import Any, Concatenate, Final, ParamSpec, TypeVar, cast
+
+import hypothesis
+from hypothesis import HealthCheck, Phase, Verbosity, given, settings
+from hypothesis import strategies as st
+from hypothesis._settings import local_settings
+from hypothesis.control import BuildContext, current_build_context
+from hypothesis.core import encode_failure
+from hypothesis.database import choices_from_bytes, choices_to_bytes
+from hypothesis.errors import StopTest, UnsatisfiedAssumption
+from hypothesis.internal.conjecture.choice import choice_permitted
+from hypothesis.internal.conjecture.data import ConjectureData
+from hypothesis.internal.conjecture.engine import ConjectureRunner
+from hypothesis.internal.conjecture.providers import AVAILABLE_PROVIDERS, GLOBAL_CONSTANTS, HypothesisProvider
+from hypothesis.internal.conjecture.shrinker import sort_key
+from hypothesis.reporting import with_reporter
+from hypothesis.stateful import (
+    RuleBasedStateMachine,
+)
+
+from simharness.search.shrink.origin import Choices
+
+_T = TypeVar("_T")
+_P = ParamSpec("_P")
+
+ANY_SPEED: Final[dict[str, Any]] = {
+    "deadline": None,
+    "suppress_health_check": (HealthCheck.too_slow, HealthCheck.data_too_large, HealthCheck.filter_too_much),
+}
+"""Results must not depend on the speed of the machine. So there is no deadline, and no health check that measures time."""
+
+BACKEND: Final = "simharness"
+"""The name of `IndependentExamples` for `hypothesis.settings(backend=...)`."""
+
+SEED: Final = "_hypothesis_internal_use_seed"
+REPRODUCE_FAILURE: Final = "_hypothesis_internal_use_reproduce_failure"
+EXAMPLES: Final = "hypothesis_explicit_examples"
+SETTINGS: Final = "_hypothesis_internal_use_settings"
+"""The attributes that `@seed`, `@reproduce_failure`, `@example` and `@settings` set on a function."""
+DATABASE_KEY: Final = "_hypothesis_internal_add_digest"
+"""The attribute that gives tests with the same source different keys in the database. Else one erases the failures of another."""
+
+REJECTED: Final = (StopTest, UnsatisfiedAssumption)
+"""The exceptions with which a strategy or `assume` abandons an example."""
+_PADDING: Final = (0,) * 256
+"""Choices for a strategy that asks for more than before. Hypothesis replaces one that does not fit by the simplest."""
+_BYTES: Final = 1 << 16
+"""More than Hypothesis lets one example draw."""
+
+
+class IndependentExamples(HypothesisProvider):
+    """Draws values as Hypothesis does, but each example is independent of the others.
+
+    With its own backend, Hypothesis begins with a tenth of the examples as short as possible, and adds up to five variants of many
+    an example. This suits tests that take a millisecond. A run takes up to seconds, and such examples find little.
+    """
+
+
+AVAILABLE_PROVIDERS[BACKEND] = f"{__name__}.{IndependentExamples.__name__}"
+
+
+class _WithoutConstants(HypothesisProvider):
+    """Draws the same values in each process. Hypothesis would also draw the constants of the modules that are imported."""
+
+    def _maybe_draw_constant(self, *_: object, **__: object) -> None:
+        return None
+
+
+class _WithBuiltInConstants(HypothesisProvider):
+    """Also draws the same values in each process, but keeps the edge cases that come with Hypothesis, such as the string "NULL"."""
+
+    def _maybe_draw_constant(self, choice_type: Any, constraints: Any, *, p: Any = 0.05) -> Any:
+        rng = cast("Random", self._random)
+        if rng.random() > p:
+            return None
+        values = [value for value in GLOBAL_CONSTANTS.set_for_type(choice_type) if choice_permitted(value, constraints)]
+        return rng.choice(values) if values else None
+
+
+def _no_test() -> None:
+    """Stand for the test function, which a `BuildContext` requires, outside a search."""
+
+
+class Draws:
+    """Draws values from the choices of one example, and tells which choices they took."""
+
+    def __init__(self, data: ConjectureData, *, can_aim: bool = False) -> None:
+        self._data, self._can_aim = data, can_aim
+
+    def __call__(self, strategy: st.SearchStrategy[_T]) -> _T:
+        return self._data.draw(strategy)
+
+    def pick(self, items: Sequence[_T]) -> _T:
+        """Draw one of a few items, with the same choices as `sampled_from`, but without building a strategy."""
+        return items[self._data.draw_integer(0, len(items) - 1) if len(items) > 1 else 0]
+
+    @property
+    def choices(self) -> Choices:
+        """The choices so far."""
+        return tuple(self._data.choices)
+
+    def with_choices(self, strategy: st.SearchStrategy[_T]) -> tuple[_T, Choices]:
+        """Draw a value; return it with the choices from which it was built."""
+        first = len(self.choices)
+        return self(strategy), self.choices[first:]
+
+    def aim(self, choices: Choices) -> None:
+        """Take these choices next, unless Hypothesis gives them. So a step that draws more now shifts no other."""
+        if self._can_aim:
+            self._data.prefix = (*self.choices, *choices, *_PADDING)
+            self._data.max_choices = len(self._data.prefix)
+
+    def serve(self, machine: RuleBasedStateMachine) -> None:
+        """Make `st.runner()` and bundles draw from a machine."""
+        self._data.hypothesis_runner = machine
+
+
+class _StandaloneDraws(Draws):
+    """Draws outside `@given`. Strategies such as `map` and `builds` need a context even there."""
+
+    def __call__(self, strategy: st.SearchStrategy[_T]) -> _T:
+        with BuildContext(self._data, wrapped_test=_no_test):
+            return super().__call__(strategy)
+
+
+def current_draws() -> Draws:
+    """Return the draws of the example that Hypothesis is running."""
+    return Draws(current_build_context().data)
+
+
+def seeded_draws(seed: str | None) -> Draws:
+    """Return draws that a text determines, and that are no choices of the running example. None gives the simplest values."""
+    if seed is None:
+        data = ConjectureData.for_choices((0,) * _BYTES)
+    else:
+        data = ConjectureData(random=Random(seed), provider=_WithoutConstants)  # noqa: S311  # seeded
+    data.max_length = 2**62  # no limit: a long run may draw many faults
+    return _StandaloneDraws(data)
+
+
+def draw_seeded(draw: Callable[[Draws], _T], seed: str | None) -> _T | None:
+    """Draw from a user's strategies outside `@given`. Return None if they reject the draw.
+
+    A seed gives the same values in each process, and None gives the simplest ones.
+    """
+    if seed is None:
+        data = ConjectureData.for_choices((0,) * _BYTES)
+    else:
+        data = ConjectureData(random=Random(seed), provider=_WithBuiltInConstants)  # noqa: S311  # seeded
+    with suppress(*REJECTED), with_reporter(lambda _: None), BuildContext(data, wrapped_test=_no_test):
+        return draw(Draws(data))
+    return None
+
+
+@contextmanager
+def aimed_draws(notes: list[str] | None = None) -> Iterator[Draws]:
+    """Give a block draws without a search; see `Draws.aim`. `notes` collects what it passes to `hypothesis.note`."""
+    data = ConjectureData.for_choices(_PADDING)
+    verbosity = Verbosity.quiet if notes is None else Verbosity.normal
+    with (
+        local_settings(settings(verbosity=verbosity, suppress_health_check=[HealthCheck.nested_given])),
+        with_reporter(lambda note: None if notes is None else notes.append(str(note))),
+        BuildContext(data, is_final=notes is not None, wrapped_test=_no_test),
+    ):
+        yield Draws(data, can_aim=True)
+
+
+def encode_choices(choices: Choices) -> str:
+    """Return choices as one word, in the format of Hypothesis' database."""
+    return b64encode(choices_to_bytes(choices)).decode()
+
+
+def decode_choices(word: str) -> Choices | None:
+    """Return the choices of `encode_choices`; None if the word is damaged."""
+    try:
+        return choices_from_bytes(b64decode(word, validate=True))
+    except ValueError:
+        return None
+
+
+def reproduce_failure_line() -> str:
+    """Return the decorator that repeats the example which Hypothesis is running."""
+    return f"@reproduce_failure({hypothesis.__version__!r}, {encode_failure(current_draws().choices)!r})"
+
+
+def shrink_choices(first: Choices, test: Callable[[Draws, Callable[[], bool]], bool]) -> None:
+    """Run Hypothesis' shrinker on choices. Its search is the same every time. An exception of `test` ends it.
+
+    Args:
+        first: The choices of a failing example.
+        test: Draws an example and tells whether it fails. Its second argument tells whether the draws so far are simpler than
+            those of the last failure. If they are not, the example need not run.
+    """
+    best: list[Any] = []
+
+    def run(data: ConjectureData) -> None:
+        def is_simpler() -> bool:
+            return not best or sort_key(data.nodes) < best[0]
+
+        with BuildContext(data, wrapped_test=_no_test), suppress(UnsatisfiedAssumption):
+            if test(Draws(data), is_simpler):
+                best[:] = [sort_key(data.nodes)]
+
+    quiet = settings(database=None, backend="hypothesis", phases=[Phase.shrink], verbosity=Verbosity.quiet, **ANY_SPEED)
+    with local_settings(quiet):
+        runner = ConjectureRunner(run, settings=quiet, random=Random(0), ignore_limits=True)  # noqa: S311  # seeded
+        start: Any = runner.cached_test_function((*first, *_PADDING))
+        if best:
+            # Many failures need no particular value. Hypothesis would find that out with one run for each choice.
+            before, simplest = best[0], runner.cached_test_function(_PADDING)
+            start = start if best[0] == before else simplest
+            runner.new_shrinker(start, lambda data: sort_key(data.nodes) == best[0]).shrink()  # type: ignore[union-attr]  # valid
+
+
+class Chooser(st.SearchStrategy[Any]):
+    """A function as a strategy. It is never empty and has no arguments, so Hypothesis need not validate it."""
+
+    is_empty = False
+
+    def validate(self) -> None:
+        pass
+
+    def __init__(self, choose: Callable[[Draws], Any]) -> None:
+        super().__init__()
+        self._choose = choose
+
+    def do_draw(self, data: ConjectureData) -> Any:
+        return self._choose(Draws(data))
+
+
+def composite(function: Callable[Concatenate[st.DrawFn, _P], _T]) -> Callable[_P, st.SearchStrategy[_T]]:
+    """Like `st.composite`, for a strategy that is built for one draw. Hypothesis takes longer to validate it than to draw."""
+
+    @wraps(function)
+    def build(*args: _P.args, **kwargs: _P.kwargs) -> st.SearchStrategy[_T]:
+        return Chooser(lambda draws: function(cast("st.DrawFn", draws), *args, **kwargs))
+
+    return build
+
+
+def loaded_profile() -> tuple[str, settings]:
+    """Return the name and the settings of the loaded profile. Inside a test, `settings()` has those of the test."""
+    name = settings.get_current_profile_name()
+    return name, settings.get_profile(name)
+
+
+def draw_from(strategy: st.SearchStrategy[_T], choices: Choices) -> Iterator[tuple[_T, Choices]]:
+    """Yield what a strategy draws with some choices, and the choices that it used. Yield nothing if it rejects them."""
+    try:
+        with aimed_draws() as draws:
+            draws.aim(choices)
+            value = draws(strategy)
+    except (StopTest, Exception):  # noqa: BLE001  # `assume` and filters raise, and so may the code of the strategy
+        return
+    yield value, draws.choices
+
+
+def sampler(strategy: st.SearchStrategy[_T]) -> Callable[[str], list[_T]]:
+    """Return a function that draws the one value that a text determines. Its list is empty if the strategy rejects that input.
+
+    A search with a seed would not do: it draws the simplest value first.
+    """
+    values: list[_T] = []
+
+    @settings(
+        database=None,
+        deadline=None,
+        derandomize=False,
+        suppress_health_check=list(HealthCheck),
+        verbosity=Verbosity.quiet,
+    )
+    @given(st.data())
+    def keep(_data: st.DataObject) -> None:
+        values.append(current_draws()(strategy))  # `data.draw` would add a note with the value to each exception
+
+    def sample(text: str) -> list[_T]:
+        values.clear()
+        keep.hypothesis.fuzz_one_input(shake_256(text.encode()).digest(_BYTES))  # type: ignore[attr-defined]  # `given` adds it
+        return values.copy()
+
+    return sample

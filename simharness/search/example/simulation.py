@@ -1,0 +1,352 @@
+"""A run that advances step by step, and the equivalent scenario file."""
+
+from bisect import insort
+from collections.abc import Collection, Iterator, Mapping, Sequence
+from operator import attrgetter
+from typing import Final
+
+import msgspec
+
+from simharness.search.coverage.goals import Goals
+from simharness.search.coverage.vacuity import goals_of_templates
+from simharness.search.declared_assertions import Declared, bound, deadline_ns, with_named_checks
+from simharness.search.example.safety_monitor import SafetyMonitor
+from simharness.search.faults.effects import Effects
+from simharness.search.faults.state import FaultState
+from simharness.search.shrink.passes import cut_at, with_assertions
+from simharness.simulator.checks.counts import EventCount
+from simharness.simulator.checks.templates import Facts
+from simharness.simulator.engine.execution import DEFAULT_LIMITS, Limits, Termination
+from simharness.simulator.engine.records import OPERATION, EventRecord, MutationRecord, Record
+from simharness.simulator.hosts.host import Answer, Host
+from simharness.simulator.hosts.kind import KindRegistry
+from simharness.simulator.process_formats.interactions import Site
+from simharness.simulator.process_formats.program_events import PROGRAM_STALLED
+from simharness.simulator.run import MemorySink, Run, engine_for, kinds_of
+from simharness.simulator.scenario.assertions import Assertion
+from simharness.simulator.scenario.fault_ends import end_of, ends, is_end, over_ns
+from simharness.simulator.scenario.mutations import Mutation, Triggered, resolve_targets
+from simharness.simulator.scenario.scenario import Scenario, SnapshotDecl
+from simharness.support.errors import EngineAbort
+from simharness.support.units import NS_PER_S
+
+_TIME: Final = attrgetter("at_ns")
+
+
+class Simulation:
+    """One running engine. At the caller's time `now_ns`, all entries before it are dispatched, and none at it.
+
+    Args:
+        base: The scenario to start from. Its faults are injected when their time comes; its duration is that of the run.
+        kinds: The registry of its host kinds.
+        declared: The property's assertions.
+        delays: Counts effects of faults on deliveries during the run.
+        limits: The limits after which the run is aborted.
+        exposed: The ids and host kinds of the peers that faults may hit; () for all peers.
+
+    Raises:
+        InputError: If the base names an unknown kind, or has no peer that faults may hit.
+    """
+
+    def __init__(
+        self,
+        base: Scenario,
+        kinds: KindRegistry,
+        declared: tuple[Declared, ...],
+        delays: Effects | None = None,
+        limits: Limits = DEFAULT_LIMITS,
+        exposed: Collection[str] = (),
+    ) -> None:
+        self._script = sorted(base.mutations, key=_TIME)
+        """The mutations whose time has not come. `fault_state` has to see all faults in order of time."""
+        self.abort: EngineAbort | None = None
+        """The error that has aborted the run. A rule may have caught it."""
+        triggered, base = base.triggered, msgspec.structs.replace(base, mutations=(), triggered=())
+        declared = with_named_checks(declared)
+        assertions = bound(declared, Facts(scenario=base))
+        self._base = msgspec.structs.replace(
+            base, assertions=assertions, early_terminate_on_all_assertions_resolved=False
+        )
+        self._declared, self.delays = declared, delays
+        self._sink = MemorySink()
+        self._monitor = SafetyMonitor(self._sink.records)
+        self._failed: Assertion | None = None
+        self._engine = engine_for(self._base, kinds, self._sink, observer=delays, limits=limits)
+        self.fault_state = FaultState(base, kinds_of(base, kinds), exposed)
+        if delays is not None:
+            self.fault_state.message_kinds = delays.message_kinds
+        self.now_ns, self._is_over = 0, False
+        self.mutations: list[Mutation] = []
+        self.triggered: tuple[Triggered, ...] = ()
+        self._followed = 0  # the number of records whose mutations are in `fault_state`
+        self._snapshots: list[SnapshotDecl] = []
+        self.quiet_from_ns: int | None = None
+        self.inject_after(*triggered)
+        self.advance(0)
+
+    @property
+    def base(self) -> Scenario:
+        """The scenario without faults, with the assertions that are judged during the run."""
+        return self._base
+
+    @property
+    def records(self) -> Sequence[Record]:
+        """The records of the run so far, in the order of emission."""
+        return self._sink.records
+
+    def advance(self, to_ns: int) -> None:
+        """Dispatch everything before `to_ns`.
+
+        Raises:
+            EngineAbort: If the run is aborted. `now_ns` is `to_ns` even then, so that the scenario file lasts until the abort.
+        """
+        self._check_open()
+        while self._script and self._script[0].at_ns <= to_ns:
+            self._run_until(self._script[0].at_ns)
+            self.inject(self._script.pop(0))
+        self._run_until(to_ns)
+
+    def _run_until(self, to_ns: int) -> None:
+        self.now_ns = to_ns
+        try:
+            self._engine.run_until(to_ns)
+        except EngineAbort as abort:
+            self.abort = abort
+            raise
+        for record in self._sink.records[self._followed :]:
+            if isinstance(record, MutationRecord) and record.index < 0:
+                self.fault_state.follow(record.mutation)
+        self._followed = len(self._sink.records)
+
+    @property
+    def script_end_ns(self) -> int:
+        """The time of the last mutation whose time has not come; 0 if there is none."""
+        return self._script[-1].at_ns if self._script else 0
+
+    @property
+    def next_ns(self) -> int:
+        """The earliest time at which anything may happen."""
+        return min([self._engine.next_ns, *map(_TIME, self._script[:1])])
+
+    @property
+    def has_ended(self) -> bool:
+        """Whether the run has ended before its duration, as that of a service test does."""
+        return self._engine.termination is not None
+
+    @property
+    def answers(self) -> Mapping[int, Answer]:
+        """The answers so far. The id of a command is its index in `mutations`."""
+        return self._engine.answers
+
+    @property
+    def dispatches(self) -> int:
+        """How many entries the engine has dispatched."""
+        return self._engine.dispatches
+
+    def running_hosts(self) -> dict[str, Host]:
+        """Return the hosts of the peers that are not killed, by id."""
+        return self._engine.running_hosts()
+
+    @property
+    def event_counts(self) -> Mapping[str, int]:
+        """How often the peers that faults may hit have recorded each kind of event, apart from stalls, which are faults."""
+        counts, peers = self._engine.event_counts, self.fault_state.recorders
+        numbers = {kind: counts.number(kind, peers) for kind in counts.kinds() if kind != PROGRAM_STALLED}
+        return {kind: number for kind, number in numbers.items() if number}
+
+    @property
+    def clients(self) -> tuple[str, ...]:
+        """The peers that have recorded an `Operation`."""
+        return tuple([peer for peer in self.fault_state.peers if self._engine.event_counts.number(OPERATION, (peer,))])
+
+    def visits(self, site: Site) -> int:
+        """Return how many interactions a site of a service test has had."""
+        return self._engine.event_counts.number(site)
+
+    def since(self, event: str) -> int:
+        """Return the nanoseconds since the latest event of a kind, at the peers that faults may hit."""
+        return self.now_ns - self._engine.event_counts.latest(event, self.fault_state.recorders)[0]
+
+    def inject_after(self, *triggered: Triggered) -> None:
+        """Add mutations that follow the latest event of a kind, or a future one."""
+        for entry in triggered:
+            self._engine.inject_after(entry)
+        self.triggered = (*self.triggered, *triggered)
+
+    def forget_waiting(self) -> None:
+        """Remove the mutations whose event has not occurred."""
+        self.triggered = self._engine.forget_triggered()
+
+    def inject(self, mutation: Mutation) -> None:
+        """Add a mutation dated now or later."""
+        self._check_open()
+        if mutation.at_ns > self.now_ns:
+            insort(self._script, mutation, key=_TIME)
+            return
+        self._engine.inject(mutation)
+        self.mutations.append(mutation)
+        self.fault_state.follow(mutation)
+
+    def snapshot(self, at_ns: int) -> None:
+        """Request a snapshot of every live host, now or later."""
+        request = SnapshotDecl(at_ns=at_ns)
+        self._engine.inject(request)
+        self._snapshots.append(request)
+
+    def newly_failed(self) -> Assertion | None:
+        """Return a safety assertion that has failed since the last call, or None. From then on the scenario claims only that.
+
+        Raises:
+            EngineAbort: If an assertion reads a snapshot that is no JSON object.
+        """
+        # With the mutations to come: a template may leave out a fault that one of them ends.
+        mutations = (*self.mutations, *self._script)
+        facts = Facts(scenario=self._base, quiet_from_ns=self.quiet_from_ns, mutations=mutations)
+        prefix = msgspec.structs.replace(
+            self._base,
+            duration_ns=self.now_ns,
+            mutations=tuple(self.mutations),
+            triggered=self.triggered,
+            assertions=bound(self._declared, facts),
+        )
+        try:
+            failed = self._monitor.first_failed(prefix)
+        except EngineAbort as abort:
+            self.abort = abort
+            raise
+        self._failed = self._failed or failed
+        return failed
+
+    def heal_all(self, quiet_ns: int) -> None:
+        """End every fault, wait for the timed ones, then advance by `quiet_ns`, with a snapshot every second and at the end."""
+        self.forget_waiting()
+        # Wait also for what a fault would do at another peer. Else the limits below would exclude the events of this very run.
+        due = self._due_times()
+        self.advance(max([self.now_ns, *[due_ns + 1 for due_ns in due.values()]]))
+        ended_ns = self.now_ns
+        for mutation in dict.fromkeys((*self.fault_state.ends_of_all(ended_ns), *self._ends_of_triggered())):
+            self.inject(mutation)
+        over = [due_ns + self._longest_ns(entry) for entry, due_ns in due.items()]
+        self.advance(max([self.now_ns, self.fault_state.busy_until_ns, *over]))
+        self.quiet_from_ns = self.now_ns
+        self._keep_triggered_before(ended_ns, self.now_ns)
+        end_ns = self.now_ns + quiet_ns
+        for at_ns in range(self.now_ns + NS_PER_S, end_ns, NS_PER_S):
+            self.snapshot(at_ns)
+        self.snapshot(end_ns)
+        self.advance(end_ns)
+
+    def _due_times(self) -> dict[Triggered, int]:
+        """Return when each triggered mutation is due. The event of each has occurred."""
+        times: dict[tuple[str, tuple[str, ...] | None], list[int]] = {}
+        for event, peers in dict.fromkeys((entry.after.event, entry.after.peers) for entry in self.triggered):
+            times[event, peers] = [
+                record.virtual_time_ns
+                for record in self._sink.records
+                if type(record) is EventRecord
+                and record.event["kind"] == event
+                and record.kind_tag != "engine"
+                and (peers is None or record.host_id in peers)
+            ]
+        return {
+            entry: times[entry.after.event, entry.after.peers][entry.after.nth - 1] + entry.after.delay_ns
+            for entry in self.triggered
+        }
+
+    def _longest_ns(self, entry: Triggered) -> int:
+        return max(map(over_ns, self._possible_faults(entry)), default=0)
+
+    def _ends_of_triggered(self) -> Iterator[Mutation]:
+        """Yield the ends of faults that follow an event and have no end of their own.
+
+        The file must also hold for changed code. There another peer may record the event, so these are the ends for all peers.
+        """
+        own = [entry.mutation for entry in self.triggered if is_end(entry.mutation, self._base)]
+        for entry in self.triggered:
+            if entry.mutation not in own and not any(ends(end, entry.mutation, self._base) for end in own):
+                for fault in self._possible_faults(entry):
+                    yield from end_of(fault, self.now_ns, self._base)
+
+    def _keep_triggered_before(self, ended_ns: int, quiet_from_ns: int) -> None:
+        """Limit how late each event may trigger its faults. In changed code it may come in the quiet phase."""
+        latest: dict[tuple[str, int], int] = {}
+        for entry in self.triggered:
+            event_ns = min(ended_ns - 1, quiet_from_ns - self._longest_ns(entry)) - entry.after.delay_ns
+            key = entry.after.event, entry.after.nth
+            latest[key] = max(0, min(event_ns, latest.get(key, event_ns)))
+        replace = msgspec.structs.replace
+        self.triggered = tuple(
+            replace(entry, after=replace(entry.after, until_ns=latest[entry.after.event, entry.after.nth]))
+            for entry in self.triggered
+        )
+
+    def _possible_faults(self, entry: Triggered) -> list[Mutation]:
+        """Return what a mutation becomes at time 0, for each peer that may record its event."""
+        kinds = {peer.id: peer.kind for peer in self._base.peers}
+        return [fault for peer in self.fault_state.exposed for fault in resolve_targets(entry.mutation, 0, peer, kinds)]
+
+    def scenario(self, name: str) -> Scenario:
+        """Return a scenario that reproduces this run so far.
+
+        It lasts until now, or until its latest deadline. Open windows end with it. After `newly_failed` it has only the failed
+        assertion: correct code may fail the others in a run that ends early.
+        """
+        facts = self._facts(max(self.now_ns, self._base.default_tick_period_ns, 1))
+        failed = self._failed
+        if isinstance(failed, EventCount):
+            failed = msgspec.structs.replace(failed, min=None)
+        if failed is None:
+            claims = bound(self._declared, facts)
+        else:
+            claims = cut_at(msgspec.structs.replace(self._base, assertions=(failed,)), facts.end_ns).assertions
+        end_ns = max([facts.end_ns, *map(deadline_ns, claims)])
+        declared = (snapshot for snapshot in self._base.snapshots if snapshot.at_ns <= end_ns)
+        scenario = msgspec.structs.replace(
+            self._base,
+            name=name,
+            duration_ns=end_ns,
+            mutations=tuple(self.mutations),
+            triggered=self.triggered,
+            snapshots=(*declared, *self._snapshots),
+            assertions=bound(self._declared, self._facts(end_ns)),
+        )
+        return scenario if failed is None else with_assertions(scenario, claims, scenario.assertions)
+
+    def _facts(self, end_ns: int) -> Facts:
+        return Facts(
+            scenario=self._base, end_ns=end_ns, quiet_from_ns=self.quiet_from_ns, mutations=tuple(self.mutations)
+        )
+
+    def goals(self, end_ns: int) -> Goals:
+        """Return whether each template gives an assertion for a run that ends at this time."""
+        return goals_of_templates(self._declared, self._facts(end_ns))
+
+    def aborted(self, name: str, abort: EngineAbort) -> Run:
+        """Return the run up to the error that has aborted it."""
+        ended = self._engine.termination or Termination(reason="aborted", at_ns=self.now_ns, detail=str(abort))
+        return Run(self.scenario(name), self._sink.records, ended, abort)
+
+    def refuse_steps(self) -> None:
+        """Let `advance` and `inject` raise an `EngineAbort` from now on. Code that cleans up must not change a run that is over."""
+        self._is_over = True
+
+    def _check_open(self) -> None:
+        if self._is_over:
+            raise EngineAbort(rule="inject-after-end", detail="the run is over", at_ns=self.now_ns)
+
+    def close(self) -> None:
+        """Close the hosts of an abandoned run."""
+        self._engine.close()
+
+    def finish(self, name: str) -> Run:
+        """End the run and return it with its scenario.
+
+        Raises:
+            EngineAbort: If the run is aborted.
+        """
+        scenario = self.scenario(name)
+        try:
+            return Run(scenario, self._sink.records, self._engine.finish(scenario.duration_ns))
+        except EngineAbort as abort:
+            self.abort = abort
+            raise

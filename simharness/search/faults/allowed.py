@@ -1,0 +1,72 @@
+"""`Faults`: the fault kinds that a property allows, and the ranges of their numbers."""
+
+from itertools import compress
+from typing import Final
+
+import msgspec
+from hypothesis import strategies as st
+
+from simharness.search.draws.numbers import favouring, ints, logarithmic, pick, pool
+from simharness.simulator.scenario.fault_names import (
+    HEAL,
+    PEER_RESURRECT,
+    RELAY_BOOT,
+)
+from simharness.support.units import PPM
+
+_MANY: Final = 4
+"""With more kinds, half of the examples have only a few of them."""
+ENDS: Final = {HEAL, PEER_RESURRECT, RELAY_BOOT}
+"""Mutations that only end others."""
+
+Ints = st.SearchStrategy[int]
+
+
+class Faults(msgspec.Struct, frozen=True, kw_only=True):
+    """The fault kinds that a machine may use, and the strategies for their numbers; see `faults`."""
+
+    kinds: tuple[str, ...] = ()
+    peers: tuple[str, ...] = ()
+    """The ids and host kinds of the peers that faults may hit; () for all peers."""
+    is_default: bool = False
+    """Whether `kinds` is the default set. Then an example uses only those that apply to its scenario."""
+    duration_ms: Ints = logarithmic(100, 5_000)
+    factor_x100: Ints = ints(150, 1_000)
+    loss_ppm: Ints = favouring((PPM, *pool(50_000, PPM)[:-1]))
+    """A loss of 100 % is the simplest value, because it has the same effect under every seed."""
+    duplicate_ppm: Ints = favouring((PPM, *pool(50_000, PPM)[:-1]))
+    """100 % is the simplest value here too."""
+    floor_ms: Ints = logarithmic(10, 2_000)
+    capacity_bps: Ints = ints(1_000, 1_000_000)
+    queue_bytes: Ints = ints(1_000, 100_000)
+    offset_ms: Ints = favouring((100, -100, 1_000, -1_000, 10_000, -10_000))
+    drift_ppm: Ints = favouring((100, -100, 1_000, -1_000, 50_000, -50_000))
+    preserve_state: st.SearchStrategy[bool] = st.sampled_from((False, True))
+    last_sender_first: st.SearchStrategy[bool | None] = st.sampled_from((None, True))
+    """The order in which a process reads its messages after a pause."""
+    down_ms: Ints = favouring((100, 10, 30, 1_000, 3_000))
+    """How long a restarted peer is down. After a short time, messages that were sent before reach the new process."""
+    change: Ints = favouring((1, 2, 3, 4, 5, 6, 7, 8, 10, 12, 15, 20))
+    """Before which change of its disk a peer loses its power. 2 is often between a write and its sync, 6 between two `put`."""
+    kept_ppm: Ints = favouring((0, PPM // 2, PPM))
+    """The share of unsynced bytes that a loss of power keeps."""
+    connection: Ints = favouring((0, 1, 2, 3, 4, 5, 6, 7))
+    """The index of the connection that is reset or dropped."""
+    stall_ms: Ints = favouring((250, 1_000, 2_000))
+    """The longest stall. Most are much shorter."""
+    stall_ppm: Ints = favouring((30_000, 100_000, 10_000, 200_000, 1_000))
+    """The chance of a stall at each point of a program. With a low one, stalls reach all code of a busy program."""
+    events: tuple[str, ...] | None = ()
+    """Kinds of events that may trigger faults; () for every kind that the hosts record, None for no such faults."""
+
+    def subsets(self) -> st.SearchStrategy[tuple[str, ...]]:
+        """Return a strategy for the fault kinds of one example (swarm testing, Groce et al. 2012). It is not empty.
+
+        With many kinds, half of the examples have at most three: some bugs need two particular faults one soon after the other.
+        """
+        flags = st.tuples(*(st.sampled_from((False, True)) for _ in self.kinds))
+        subsets = flags.map(lambda on: tuple(compress(self.kinds, on)))
+        if len(self.kinds) > _MANY:
+            few = st.lists(pick(self.kinds), min_size=1, max_size=3, unique=True)
+            subsets = few.map(lambda chosen: tuple(sorted(chosen, key=self.kinds.index))) | subsets
+        return subsets.map(lambda kinds: kinds if set(kinds) - ENDS else self.kinds)

@@ -1,0 +1,529 @@
+"""Every fault that a property can inject: how it is drawn, when it makes sense, and how its effect is measured (§5.5).
+
+`FAULTS` has one entry for each kind of mutation.
+"""
+
+from collections.abc import Callable, Iterable, Mapping
+from typing import Any, Final, NamedTuple, TypedDict, Unpack, get_args
+
+import msgspec
+from hypothesis import strategies as st
+
+from simharness.search.draws._hypothesis import composite
+from simharness.search.draws.numbers import pick
+from simharness.search.faults.allowed import Faults, Ints
+from simharness.search.faults.effects import Effects
+from simharness.search.faults.state import FaultState
+from simharness.search.faults.strategies import (
+    Strategy,
+    at_peer,
+    at_relay,
+    capacity_changes,
+    clock_offsets,
+    cuts,
+    draw_numbers,
+    heals,
+    on_links,
+    on_messages,
+    refused_pairs,
+    restarts,
+    tag_of,
+    worker_exits,
+)
+from simharness.simulator.hosts.kind import Kind
+from simharness.simulator.process_formats.program_events import PROCESS_KINDS, PROGRAM_SOCKET_FAULT
+from simharness.simulator.scenario.fault_names import (
+    BANDWIDTH_DROP,
+    CLOCK_DRIFT,
+    CLOCK_OFFSET,
+    CONNECTION_DROP,
+    CONNECTION_RESET,
+    DISK_CRASH,
+    DISK_FULL,
+    DISK_SYNC_FAILURE,
+    DNS_DELAY,
+    DNS_FAILURE,
+    DUPLICATE_BURST,
+    HEAL,
+    LATENCY_SPIKE,
+    LOSS_BURST,
+    MESSAGE_DELAY,
+    MESSAGE_LOSS,
+    ONE_WAY_CUT,
+    PARTITION,
+    PEER_KILL,
+    PEER_PAUSE,
+    PEER_RESURRECT,
+    PEER_SLOW,
+    PROCESS_EXIT,
+    PROCESS_SIGNAL,
+    RELAY_BOOT,
+    RELAY_BUFFER,
+    RELAY_CAPACITY_CHANGE,
+    RELAY_KILL,
+    RELAY_PEER_CONN_DOWN,
+    RESTART,
+    STALL,
+    WORKER_EXIT,
+)
+from simharness.simulator.scenario.mutations import (
+    BandwidthDrop,
+    ClockDrift,
+    ClockOffset,
+    ConnectionDrop,
+    ConnectionReset,
+    DiskCrash,
+    DiskFull,
+    DiskSyncFailure,
+    DnsDelay,
+    DnsFailure,
+    DuplicateBurst,
+    LatencySpike,
+    LossBurst,
+    MachineFault,
+    MessageDelay,
+    MessageLoss,
+    Mutation,
+    OneWayCut,
+    Partition,
+    PeerKill,
+    PeerPause,
+    PeerResurrect,
+    PeerSlow,
+    ProcessExit,
+    ProcessSignal,
+    RelayBoot,
+    RelayBuffer,
+    RelayKill,
+    Restart,
+    SocketFault,
+    Stall,
+    WorkerExit,
+    kind_of,
+)
+from simharness.support.errors import ArgumentError
+
+MACHINE_FAULTS: Final = tuple([str(of.__struct_config__.tag) for of in get_args(MachineFault)])
+
+
+class AfterEvents(NamedTuple):
+    """The result of `after_events`."""
+
+    events: tuple[str, ...]
+
+
+def after_events(*events: str) -> AfterEvents:
+    """Allow only these event kinds to trigger faults. Pass the result to `sim.faults`.
+
+    By default, any event kind may trigger faults, and rare ones are favoured.
+
+    Example:
+        >>> class SurvivesCrashAfterWrite(Store):
+        ...     faults = sim.faults(sim.RESTART, sim.after_events("Stored"))
+    """
+    return AfterEvents(events)
+
+
+class _FaultOptions(TypedDict, total=False):
+    """The fields of `Faults` that `faults` takes by name."""
+
+    duration_ms: Ints | int
+    factor_x100: Ints | int
+    loss_ppm: Ints | int
+    duplicate_ppm: Ints | int
+    floor_ms: Ints | int
+    capacity_bps: Ints | int
+    queue_bytes: Ints | int
+    offset_ms: Ints | int
+    drift_ppm: Ints | int
+    preserve_state: st.SearchStrategy[bool]
+    last_sender_first: st.SearchStrategy[bool | None]
+    down_ms: Ints | int
+    change: Ints | int
+    kept_ppm: Ints | int
+    connection: Ints | int
+    stall_ms: Ints | int
+    stall_ppm: Ints | int
+    events: tuple[str, ...] | None
+
+
+def faults(*kinds: str | AfterEvents, peers: Iterable[str | Kind] = (), **numbers: Unpack[_FaultOptions]) -> Faults:
+    """Return the faults that a property may inject. Each example uses a random subset of them.
+
+    Args:
+        kinds: Fault kinds such as `PARTITION`, and the result of `sim.after_events`. With no fault kind, each example uses the
+            default faults that apply to its peers and links.
+        peers: The peers that faults may hit, as ids or host kinds. Defaults to all peers.
+        numbers: Any of the options below. Each number is an integer or a strategy.
+
+    Keyword Args:
+        duration_ms: The duration of a fault: 100 to 5,000 by default.
+        down_ms: How long a restarted peer is down: 10 to 3,000.
+        factor_x100: The factor of a latency spike, a bandwidth drop or a slow peer: 150 to 1,000.
+        loss_ppm: The probability of loss in a burst: 5 % to 100 %.
+        duplicate_ppm: The probability of a duplicate in a burst: 5 % to 100 %.
+        offset_ms: The clock offset: up to 10,000 in either direction.
+        drift_ppm: The clock drift: up to 5 % in either direction.
+        change: The disk change before which a peer loses power: the 1st to the 20th.
+        kept_ppm: The fraction of unsynced bytes that survive a power loss: 0 to 100 %.
+        stall_ms: The longest stall: 250 to 2,000.
+        stall_ppm: The probability of a stall at each point of a program: 0.1 % to 20 %.
+        connection: The index of the connection that is reset or dropped: 0 to 7.
+        floor_ms: The minimum delay of `RELAY_BUFFER`: 10 to 2,000.
+        capacity_bps: The new capacity of a relay: 1,000 to 1,000,000.
+        queue_bytes: The new queue size of a relay: 1,000 to 100,000.
+        preserve_state: A strategy for whether a resurrected peer keeps its memory.
+        last_sender_first: A strategy for whether a peer reads the last sender's messages first after a pause.
+        events: None disables event-triggered faults.
+
+    Raises:
+        InputError: If a fault kind or option is unknown, or an option has the wrong type.
+
+    Example:
+        >>> class SurvivesShortOutages(Store):
+        ...     faults = sim.faults(sim.RESTART, peers=[SERVER], down_ms=sim.ints(10, 500))
+    """
+    numbers.setdefault(
+        "events", tuple([event for aim in kinds if isinstance(aim, AfterEvents) for event in aim.events])
+    )
+    names = tuple([kind for kind in kinds if not isinstance(kind, AfterEvents)])
+    for kind in names:
+        if not issubclass(type(kind), str):
+            rule = f"{kind!r} is not a fault kind; give each kind as an argument, as in `faults(STALL, RESTART)`"
+            raise ArgumentError("sim.faults(kinds)", rule)
+        if kind not in FAULTS:
+            rule = f"unknown fault kind {kind!r}; choose from {', '.join(FAULTS)}"
+            raise ArgumentError("sim.faults(kinds)", rule)
+    return Faults(
+        kinds=names or tuple([name for name, kind in FAULTS.items() if kind.is_default]),
+        is_default=not names,
+        peers=tuple([peer.kind_tag if isinstance(peer, Kind) else peer for peer in peers]),
+        **{name: _checked_option(name, value) for name, value in numbers.items()},
+    )
+
+
+def _checked_option(name: str, value: Any) -> Any:
+    """Return an option of `faults`. A strategy raises `InputError` if it draws something other than an integer."""
+
+    def checked(number: object) -> object:
+        if not isinstance(number, int) and (name, number) != ("last_sender_first", None):
+            raise ArgumentError(f"sim.faults({name})", f"its strategy draws {number!r}; draw whole numbers only")
+        return number
+
+    if name not in _FaultOptions.__annotations__:
+        rule = f"unknown option; choose from peers, {', '.join(_FaultOptions.__annotations__)}"
+        raise ArgumentError(f"sim.faults({name})", rule)
+    if name == "events":
+        return value
+    if isinstance(value, int):
+        return st.just(value)
+    if not isinstance(value, st.SearchStrategy):
+        rule = f"{value!r} is neither a whole number nor a strategy such as `sim.ints(1, 100)`"
+        raise ArgumentError(f"sim.faults({name})", rule)
+    return value.map(checked)
+
+
+def suited_to(allowed: Faults, start: FaultState) -> Faults:
+    """Return the default set without the kinds that cannot apply to a scenario. Kinds that a user has named all stay."""
+    kinds = tuple([kind for kind in allowed.kinds if not allowed.is_default or FAULTS[kind].applies_to(start)])
+    return msgspec.structs.replace(allowed, kinds=kinds)
+
+
+# --- the table -------------------------------------------------------------------------------------------------------
+
+
+class FaultKind(NamedTuple):
+    """Everything that properties need to know about one kind of mutation."""
+
+    draws: Strategy
+    possible: Callable[[FaultState], bool]
+    """Whether such a fault makes sense now."""
+    effect: Callable[[Any, Effects], int]
+    """Counts its visible effects in a run."""
+    in_delays: bool = False
+    """Whether the records do not show the effect, so that a `DeliveryObserver` must count it."""
+    applies: Callable[[FaultState], bool] | None = None
+    """Whether such a fault can ever make sense in a scenario. None if `possible` tells that at the start of a run."""
+    is_default: bool = False
+    """Whether `faults()` has it: it is common on real machines, and correct code must survive it wherever it applies."""
+
+    def applies_to(self, start: FaultState) -> bool:
+        """Tell whether such a fault can ever make sense in a scenario, given the state at its start."""
+        return (self.applies or self.possible)(start)
+
+
+def _has_links(now: FaultState) -> bool:
+    return any(peer in now.senders for peer in now.exposed)
+
+
+def _has_target(of: type[Mutation]) -> Callable[[FaultState], bool]:
+    return lambda now: any(now.takes(tag_of(of), peer) for peer in now.peers)
+
+
+def _relay_up(now: FaultState) -> bool:
+    return any(map(now.relay_is_up, now.relays))
+
+
+def _cut_off(fault: Partition | OneWayCut, seen: Effects) -> int:
+    lost = seen.lost(fault, "partitioned", "partition")
+    backwards = isinstance(fault, Partition)
+    return sum(
+        (a in fault.peers_a and b in fault.peers_b) or (backwards and b in fault.peers_a and a in fault.peers_b)
+        for a, b in lost
+    )
+
+
+def _lost_on_links(fault: LossBurst, seen: Effects) -> int:
+    """Count lost messages on the links of a fault. A relayed route is given by its legs, so only one end must match."""
+    end_ns = fault.at_ns + fault.duration_ns
+    timely = [drop.event for drop in seen.drops if fault.at_ns <= drop.virtual_time_ns < end_ns]
+    lossy = [(event["from"], event["to"]) for event in timely if event["reason"] == "lossy"]
+    return sum(any(a == link.source or b == link.target for link in fault.links) for a, b in lossy)
+
+
+def _loses_memory(_fault: PeerKill | Restart, _seen: Effects) -> int:
+    """Count one effect. The host loses its memory, which an invariant can see without any message or event."""
+    return 1
+
+
+def _records_at_fault(fault: Any, seen: Effects) -> int:
+    """Count what the peer recorded at the instant of the fault."""
+    return seen.acted(fault.peer).count(fault.at_ns)
+
+
+def _records_since_fault(fault: ProcessSignal, seen: Effects) -> int:
+    """Count what the peer recorded at the fault or later: a graceful shutdown takes time."""
+    return sum(at_ns >= fault.at_ns for at_ns in seen.acted(fault.peer))
+
+
+def _misread(fault: ClockOffset | ClockDrift, seen: Effects) -> int:
+    return sum(peer == fault.peer and at_ns >= fault.at_ns for peer, at_ns in seen.skewed_calls)
+
+
+def _held(fault: PeerPause, seen: Effects) -> int:
+    end_ns = fault.at_ns + fault.duration_ns
+    return sum(peer == fault.peer and fault.at_ns <= at_ns < end_ns for peer, at_ns in seen.held_calls)
+
+
+def _socket_fault(of: type[SocketFault], *, is_default: bool = False, **fields: str) -> FaultKind:
+    """Return the entry of a fault that needs a program with a link. The program records each connection or lookup that it hits."""
+
+    def hits(fault: SocketFault, seen: Effects) -> int:
+        since = (
+            item.event for item in seen.events if item.host_id == fault.peer and item.virtual_time_ns >= fault.at_ns
+        )
+        return sum(event["kind"] == PROGRAM_SOCKET_FAULT and event.get("fault") == kind_of(fault) for event in since)
+
+    return FaultKind(
+        is_default=is_default,
+        draws=at_peer(of, **fields),
+        possible=lambda now: _has_links(now) and _has_target(of)(now),
+        effect=hits,
+    )
+
+
+FAULTS: Final[Mapping[str, FaultKind]] = {
+    PARTITION: FaultKind(
+        is_default=True,
+        draws=cuts(Partition),
+        possible=lambda now: len(now.senders) > 1,
+        effect=_cut_off,
+    ),
+    HEAL: FaultKind(
+        is_default=True,
+        draws=heals,
+        possible=lambda now: now.is_cut,
+        applies=lambda start: len(start.senders) > 1,
+        effect=lambda fault, seen: seen.healed(fault.at_ns),
+        in_delays=True,
+    ),
+    LATENCY_SPIKE: FaultKind(
+        is_default=True,
+        draws=on_links(LatencySpike, factor_x100="factor_x100", duration_ns="duration_ms"),
+        possible=_has_links,
+        effect=lambda fault, seen: seen.delayed(fault, "latency_spike"),
+        in_delays=True,
+    ),
+    LOSS_BURST: FaultKind(
+        is_default=True,
+        draws=on_links(LossBurst, prob_ppm="loss_ppm", duration_ns="duration_ms"),
+        possible=_has_links,
+        effect=_lost_on_links,
+    ),
+    RELAY_BUFFER: FaultKind(
+        draws=on_links(RelayBuffer, floor_ns="floor_ms", duration_ns="duration_ms"),
+        possible=_has_links,
+        effect=lambda fault, seen: seen.delayed(fault, "relay_buffer"),
+        in_delays=True,
+    ),
+    PEER_KILL: FaultKind(
+        draws=at_peer(PeerKill),
+        possible=lambda now: (
+            sum(map(now.is_up, now.peers)) > 1 and _has_target(PeerKill)(now)
+        ),  # one must remain to detect it
+        effect=_loses_memory,
+    ),
+    PEER_RESURRECT: FaultKind(
+        draws=at_peer(PeerResurrect, preserve_state="preserve_state"),
+        possible=_has_target(PeerResurrect),
+        effect=lambda fault, seen: seen.called(fault.peer, fault.at_ns),
+        in_delays=True,
+    ),
+    WORKER_EXIT: FaultKind(draws=worker_exits, possible=_has_target(WorkerExit), effect=_records_at_fault),
+    RELAY_KILL: FaultKind(
+        is_default=True,
+        draws=at_relay(RelayKill, up=True),
+        possible=_relay_up,
+        effect=lambda fault, seen: len(seen.lost(fault, "relay_down")),
+    ),
+    RELAY_BOOT: FaultKind(
+        is_default=True,
+        draws=at_relay(RelayBoot, up=False),
+        possible=lambda now: not all(map(now.relay_is_up, now.relays)),
+        applies=_relay_up,
+        effect=lambda fault, seen: seen.delayed(fault, "relay_cold_start"),
+        in_delays=True,
+    ),
+    RELAY_CAPACITY_CHANGE: FaultKind(
+        draws=capacity_changes,
+        possible=_relay_up,
+        effect=lambda fault, seen: (
+            len(seen.lost(fault, "relay_queue_full")) + seen.delayed(fault, "relay_egress", "relay_ingress")
+        ),
+        in_delays=True,
+    ),
+    RELAY_PEER_CONN_DOWN: FaultKind(
+        is_default=True,
+        draws=refused_pairs,
+        possible=lambda now: any(now.through(relay, peer) for relay in now.relays for peer in now.exposed),
+        effect=lambda fault, seen: seen.lost(fault, "relay_peer_conn_down").count((fault.source, fault.target)),
+    ),
+    PEER_PAUSE: FaultKind(
+        is_default=True,
+        draws=at_peer(PeerPause, duration_ns="duration_ms", last_sender_first="last_sender_first"),
+        possible=_has_target(PeerPause),
+        effect=_held,
+        in_delays=True,
+    ),
+    PEER_SLOW: FaultKind(
+        is_default=True,
+        draws=at_peer(PeerSlow, factor_x100="factor_x100", duration_ns="duration_ms"),
+        possible=_has_target(PeerSlow),
+        effect=lambda fault, seen: _records_at_fault(fault, seen) + seen.late_receipts(fault),
+        in_delays=True,
+    ),
+    STALL: FaultKind(
+        is_default=True,
+        draws=at_peer(Stall, duration_ns="duration_ms", delay_ns="stall_ms", prob_ppm="stall_ppm"),
+        possible=_has_target(Stall),
+        effect=lambda fault, seen: seen.stalled(fault),
+    ),
+    PROCESS_EXIT: FaultKind(draws=at_peer(ProcessExit), possible=_has_target(ProcessExit), effect=_records_at_fault),
+    PROCESS_SIGNAL: FaultKind(
+        draws=at_peer(ProcessSignal), possible=_has_target(ProcessSignal), effect=_records_since_fault
+    ),
+    CLOCK_OFFSET: FaultKind(
+        draws=clock_offsets,
+        possible=_has_target(ClockOffset),
+        effect=_misread,
+        in_delays=True,
+    ),
+    CLOCK_DRIFT: FaultKind(
+        draws=at_peer(ClockDrift, drift_ppm="drift_ppm"),
+        possible=_has_target(ClockDrift),
+        effect=_misread,
+        in_delays=True,
+    ),
+    DUPLICATE_BURST: FaultKind(
+        is_default=True,
+        draws=on_links(DuplicateBurst, prob_ppm="duplicate_ppm", duration_ns="duration_ms"),
+        possible=_has_links,
+        effect=lambda fault, seen: sum(at_ns >= fault.at_ns for at_ns in seen.copied_at),
+        in_delays=True,
+    ),
+    BANDWIDTH_DROP: FaultKind(
+        draws=on_links(BandwidthDrop, factor_x100="factor_x100", duration_ns="duration_ms"),
+        possible=_has_links,
+        effect=lambda fault, seen: sum(
+            delivery.delay.serialisation > 0
+            for delivery in seen.sent_over(fault.links, fault.at_ns, fault.at_ns + fault.duration_ns)
+        ),
+        in_delays=True,
+    ),
+    ONE_WAY_CUT: FaultKind(
+        is_default=True,
+        draws=cuts(OneWayCut),
+        possible=lambda now: len(now.senders) > 1,
+        effect=_cut_off,
+    ),
+    RESTART: FaultKind(
+        is_default=True,
+        draws=restarts,
+        possible=_has_target(Restart),
+        effect=_loses_memory,
+        in_delays=True,  # rounds of restarts read the deliveries
+    ),
+    DISK_CRASH: FaultKind(
+        is_default=True,
+        draws=at_peer(DiskCrash, nth="change", duration_ns="duration_ms", kept_ppm="kept_ppm"),
+        possible=_has_target(DiskCrash),
+        effect=lambda fault, seen: seen.disk_refused(fault, "power_lost"),
+    ),
+    DISK_FULL: FaultKind(
+        draws=at_peer(DiskFull, duration_ns="duration_ms"),
+        possible=_has_target(DiskFull),
+        effect=lambda fault, seen: seen.disk_refused(fault, "full"),
+    ),
+    DISK_SYNC_FAILURE: FaultKind(
+        draws=at_peer(DiskSyncFailure, duration_ns="duration_ms"),
+        possible=_has_target(DiskSyncFailure),
+        effect=lambda fault, seen: seen.disk_refused(fault, "sync_failed"),
+    ),
+    MESSAGE_LOSS: FaultKind(
+        is_default=True,
+        draws=on_messages(MessageLoss, duration_ns="duration_ms"),
+        possible=lambda now: bool(now.message_kinds),
+        applies=lambda start: bool(start.senders),
+        effect=lambda fault, seen: len(seen.lost(fault, "message_loss")),
+        in_delays=True,
+    ),
+    MESSAGE_DELAY: FaultKind(
+        is_default=True,
+        draws=on_messages(MessageDelay, delay_ns="duration_ms", duration_ns="duration_ms"),
+        possible=lambda now: bool(now.message_kinds),
+        applies=lambda start: bool(start.senders),
+        effect=lambda fault, seen: sum(
+            delivery.message_kind == fault.message_kind and delivery.delay.relay_buffer >= fault.delay_ns > 0
+            for delivery in seen.deliveries
+            if fault.at_ns <= delivery.sent_at_ns < fault.at_ns + fault.duration_ns
+        ),
+        in_delays=True,
+    ),
+    CONNECTION_RESET: _socket_fault(ConnectionReset, connection="connection"),
+    CONNECTION_DROP: _socket_fault(ConnectionDrop, is_default=True, duration_ns="duration_ms", connection="connection"),
+    DNS_FAILURE: _socket_fault(DnsFailure, duration_ns="duration_ms"),
+    DNS_DELAY: _socket_fault(DnsDelay, delay_ns="duration_ms", duration_ns="duration_ms"),
+}
+"""All fault kinds, in the order of `model.mutations`."""
+
+
+@composite
+def faults_from_start(
+    draw: st.DrawFn, kind: str, allowed: Faults, start: FaultState, last_ns: int, *, is_certain: bool
+) -> tuple[Mutation, ...]:
+    """No fault, or faults of one of `MACHINE_FAULTS` that cover the start of programs. A program may do all its work at time 0.
+
+    Stalls hit each program until after `last_ns`. Another kind hits one program, and less often: it may stop it for long.
+    With `is_certain`, the faults come whenever they are possible.
+    """
+    peers = [peer.id for peer in start.scenario.peers if peer.kind in PROCESS_KINDS and start.takes(kind, peer.id)]
+    chances = (False, True, True) if kind == STALL else (False, True)
+    if not (peers and FAULTS[kind].possible(start) and (is_certain or draw(st.sampled_from(chances)))):
+        return ()
+    if kind != STALL:
+        return (msgspec.structs.replace(draw(FAULTS[kind].draws(allowed, start, 0)), peer=draw(pick(peers))),)
+    numbers = draw_numbers(
+        draw, allowed, {"duration_ns": "duration_ms", "delay_ns": "stall_ms", "prob_ppm": "stall_ppm"}
+    )
+    numbers["duration_ns"] += last_ns
+    return tuple([Stall(at_ns=0, peer=peer, **numbers) for peer in peers])

@@ -1,0 +1,266 @@
+"""The outcomes that are possible at a fault point, and the fault that causes each (ruling SV7).
+
+Several kinds of faults look the same to a program: a reset, a partition and a dropped connection all lose a reply. Trying
+each kind everywhere would multiply the fault list and find little more. So one table lists the causes of each outcome, and
+a fault point gets the first that its block allows. Nothing is drawn, and nothing depends on what a request seems to do.
+"""
+
+from collections.abc import Mapping
+from enum import Enum, auto
+from typing import Any, Final, NamedTuple
+
+from msgspec.structs import replace
+
+from simharness.search.coverage.outcome import Outcome
+from simharness.search.service_rules.long_faults import MAX_SHORT_NS
+from simharness.simulator.process_formats.interactions import AT_STATEMENT, INTERACTION, Interaction
+from simharness.simulator.scenario.fault_ends import end_of, kills_child
+from simharness.simulator.scenario.fault_names import PROCESS_EXIT
+from simharness.simulator.scenario.fault_targets import aimed_at, peers_hit
+from simharness.simulator.scenario.links import LinkRef
+from simharness.simulator.scenario.mutations import (
+    RECORDER,
+    After,
+    ConnectionDrop,
+    ConnectionFault,
+    ConnectionReset,
+    LatencySpike,
+    Mutation,
+    OneWayCut,
+    Partition,
+    PeerPause,
+    ProcessExit,
+    ProcessSignal,
+    Restart,
+    Stall,
+    Triggered,
+    kind_of,
+)
+from simharness.simulator.scenario.scenario import Scenario
+from simharness.support.units import NS_PER_MS, NS_PER_S
+
+IN_FLIGHT_NS: Final = 1_000
+"""A message has not arrived this long after it was sent."""
+_AT_WORK_NS: Final = 30 * NS_PER_MS
+"""By then the receiver works on a message. Before that, a shutdown or a killed child has no work to lose."""
+_BRIEF_NS: Final = 500 * NS_PER_MS
+"""Another request can run to its end in this time, and a timeout of one second does not expire."""
+_DOWN_NS: Final = 2 * NS_PER_S
+_LATE_NS: Final = 3 * NS_PER_S
+"""The caller has time to reconnect and to check, and the usual keep-alive timeout of five seconds does not expire."""
+_BEYOND_TIMEOUTS_NS: Final = MAX_SHORT_NS
+"""TCP resends a lost message, so it is only lost if its sender gives up first. The usual timeout is five seconds."""
+
+
+class _End(Enum):
+    """The end of a message that a fault hits. A process that changes a file or runs a statement counts as a sender."""
+
+    SENDER = auto()
+    RECEIVER = auto()
+
+
+class _Cause(NamedTuple):
+    """A fault that begins while a message is in flight, or at a change of a file."""
+
+    site_type: str
+    fault: Mutation
+    """Without its target and its duration."""
+    end: _End
+
+
+class _Row(NamedTuple):
+    duration_ns: int | None
+    """None for the `outage_seconds` of the block."""
+    causes: tuple[_Cause, ...]
+
+
+def _row(duration_ns: int | None, *causes: tuple[str, Mutation, _End]) -> _Row:
+    return _Row(duration_ns, tuple([_Cause(*cause) for cause in causes]))
+
+
+_DATAGRAM: Final = "datagram"
+"""In place of a site type: a request over UDP."""
+_SENDER, _RECEIVER = _End.SENDER, _End.RECEIVER
+_RESET: Final = ConnectionReset(at_ns=0, peer="")
+_DROP: Final = ConnectionDrop(at_ns=0, peer="", duration_ns=0)
+_PARTITION: Final = Partition(at_ns=0, peers_a=(), peers_b=())
+_CUT: Final = OneWayCut(at_ns=0, peers_a=(), peers_b=())
+_SPIKE: Final = LatencySpike(at_ns=0, links=(), factor_x100=1_000, duration_ns=0)
+_PAUSE: Final = PeerPause(at_ns=0, peer="", duration_ns=0)
+_EXIT: Final = ProcessExit(at_ns=0, peer="")
+_SIGNAL: Final = ProcessSignal(at_ns=0, peer="")
+_KILL_CHILD: Final = replace(_EXIT, only_child=True)
+_RESTART: Final = Restart(at_ns=0, peers=(), down_ns=0)
+_HOLD: Final = Stall(at_ns=0, peer="", duration_ns=10 * NS_PER_MS, delay_ns=0, line=AT_STATEMENT)
+
+_TABLE: Final[Mapping[Outcome, _Row]] = {
+    Outcome.REPLY_LOST: _row(
+        _BEYOND_TIMEOUTS_NS,
+        ("reply", _RESET, _RECEIVER),
+        ("reply", _PARTITION, _SENDER),
+        ("reply", _DROP, _RECEIVER),
+        ("reply", _CUT, _SENDER),
+    ),
+    Outcome.DIES_AFTER: _row(
+        _DOWN_NS,
+        ("reply", _EXIT, _RECEIVER),
+        ("reply", _RESTART, _RECEIVER),
+        ("changed", _EXIT, _SENDER),
+        ("changed", _RESTART, _SENDER),
+        # A datagram may have no reply, and a crash cannot take back the next one. Nothing else would crash between two.
+        (_DATAGRAM, _EXIT, _SENDER),
+        (_DATAGRAM, _RESTART, _SENDER),
+    ),
+    # TCP resends the message. Only its connection waits, so other messages of the same process overtake it.
+    Outcome.HELD_BRIEFLY: _row(
+        _BRIEF_NS, ("request", _DROP, _RECEIVER), ("request", _SPIKE, _RECEIVER), ("statement", _HOLD, _SENDER)
+    ),
+    Outcome.REPLY_HELD: _row(_BRIEF_NS, ("reply", _DROP, _RECEIVER), ("reply", _PAUSE, _RECEIVER)),
+    Outcome.REQUEST_LOST: _row(
+        _BEYOND_TIMEOUTS_NS,
+        ("request", _RESET, _RECEIVER),
+        ("request", _PARTITION, _SENDER),
+        ("request", _CUT, _SENDER),
+        ("connect", _PARTITION, _SENDER),
+        ("connect", _CUT, _SENDER),
+    ),
+    Outcome.DIES_BEFORE: _row(
+        _DOWN_NS,
+        ("request", replace(_EXIT, loses_request=True), _SENDER),
+        ("request", replace(_RESTART, loses_request=True), _SENDER),
+        ("change", _EXIT, _SENDER),
+        ("change", _RESTART, _SENDER),
+        ("statement", _EXIT, _SENDER),
+        ("statement", _RESTART, _SENDER),
+    ),
+    Outcome.CALLER_LOSES_POWER: _row(
+        _DOWN_NS,
+        ("reply", _RESTART, _RECEIVER),
+        ("request", _RESTART, _SENDER),
+        ("change", _RESTART, _SENDER),
+        ("changed", _RESTART, _SENDER),
+    ),
+    Outcome.HELD_LONG: _row(
+        _BEYOND_TIMEOUTS_NS,
+        ("request", _PAUSE, _RECEIVER),
+        ("request", _DROP, _RECEIVER),
+        ("request", _PARTITION, _SENDER),
+    ),
+    Outcome.CALLER_PAUSED: _row(_BEYOND_TIMEOUTS_NS, ("reply", _PAUSE, _RECEIVER)),
+    Outcome.OTHER_EXITS: _row(
+        _DOWN_NS,
+        ("request", _EXIT, _RECEIVER),
+        ("reply", _EXIT, _SENDER),
+        ("connect", _EXIT, _RECEIVER),
+    ),
+    # The reply still arrives. So the caller relies on a write that may be lost, and no reset tells it of the restart.
+    Outcome.OTHER_LOSES_POWER: _row(_DOWN_NS, ("reply", _RESTART, _SENDER), ("request", _RESTART, _RECEIVER)),
+    Outcome.TAKES_EFFECT_LATE: _row(_LATE_NS, ("request", replace(_RESET, late_ns=_LATE_NS), _RECEIVER)),
+    Outcome.CALLER_STOPPED: _row(_DOWN_NS, ("reply", _SIGNAL, _RECEIVER), ("request", _SIGNAL, _SENDER)),
+    Outcome.OTHER_STOPPED: _row(_DOWN_NS, ("request", _SIGNAL, _RECEIVER)),
+    Outcome.CHILD_KILLED: _row(
+        0, ("request", _KILL_CHILD, _SENDER), ("request", _KILL_CHILD, _RECEIVER), ("reply", _KILL_CHILD, _RECEIVER)
+    ),
+    Outcome.LEASE_EXPIRES: _row(None, ("reply", _PAUSE, _RECEIVER)),
+    Outcome.LONG_OUTAGE: _row(
+        None,
+        ("request", _EXIT, _RECEIVER),
+        ("request", _RESTART, _RECEIVER),
+        ("request", _PARTITION, _SENDER),
+        ("request", _PAUSE, _RECEIVER),
+        ("request", _CUT, _SENDER),
+    ),
+}
+LISTED_KINDS: Final = frozenset(
+    kind_of(cause.fault) for row in _TABLE.values() for cause in row.causes if cause.fault is not _HOLD
+)
+"""The kinds that cause an outcome in `world.faults`. Others, such as a wrong clock, are only drawn at random."""
+
+
+def outcomes_at(visit: Interaction, block: Mapping[str, Any], scenario: Scenario) -> list[Outcome]:
+    """Return all that can go wrong at a fault point. `block` is the event `FaultsBegan` of the open block."""
+    return [outcome for outcome in _TABLE if _first_allowed(outcome, visit, block, scenario) is not None]
+
+
+def faults_for(
+    outcome: Outcome, visit: Interaction, nth: int, block: Mapping[str, Any], scenario: Scenario, lasts_ns: int = 0
+) -> tuple[Triggered, ...]:
+    """Return the fault that causes one of `outcomes_at`, then its ends. `nth` counts the visits of the site in the run, from 1.
+
+    `lasts_ns` replaces the usual duration.
+    """
+    fault, duration_ns = _first_allowed(outcome, visit, block, scenario), lasts_ns or _TABLE[outcome].duration_ns
+    assert fault is not None
+    fault = with_grace(fault, visit.peer, block, scenario)
+    duration_ns = block["outage_ns"] if duration_ns is None else duration_ns
+    if isinstance(fault, Restart):
+        fault = replace(fault, down_ns=duration_ns)
+    elif isinstance(fault, PeerPause | ConnectionDrop | LatencySpike):
+        fault = replace(fault, duration_ns=duration_ns)
+    elif isinstance(fault, Stall):
+        fault = replace(fault, delay_ns=duration_ns)
+    # Without a delay, a process dies in the middle of its turn, right at the change of the file.
+    delay_ns = 0 if visit.site.is_file or visit.site.type == "statement" else IN_FLIGHT_NS
+    if (isinstance(fault, ProcessSignal) or kills_child(fault)) and RECORDER not in peers_hit(fault):
+        delay_ns = _AT_WORK_NS
+    after = After(event=INTERACTION, site=visit.site, nth=nth, delay_ns=delay_ns)
+    later = replace(after, delay_ns=after.delay_ns + duration_ns)
+    ends = [Triggered(after=later, mutation=end) for end in end_of(fault, 0, scenario)]
+    return (Triggered(after=after, mutation=fault), *ends)
+
+
+def with_grace(fault: Mutation, recorder: str, block: Mapping[str, Any], scenario: Scenario) -> Mutation:
+    """Let SIGKILL follow a SIGTERM if the service has a grace period and the block allows crashes.
+
+    There is no default period, because the kill would hide a deadlock in the shutdown. `recorder` is the peer for `RECORDER`.
+    """
+    if not (isinstance(fault, ProcessSignal) and PROCESS_EXIT in block["faults"] and scenario.test):
+        return fault
+    name = scenario.test.service_by_peer()[recorder if fault.peer == RECORDER else fault.peer]
+    return replace(fault, grace_ns=scenario.test.services[name].stop_grace_ns)
+
+
+def _may_lose_child(end: _End, visit: Interaction, scenario: Scenario) -> bool:
+    """A correct service may exit when it loses a child. That needs a policy that restarts it."""
+    peer, name = (visit.peer, visit.site.service) if end is _SENDER else (visit.other_peer, visit.site.other)
+    service = scenario.test.services.get(name) if scenario.test else None
+    return peer in visit.parents and service is not None and service.restart != "no"
+
+
+def peers_with_power_loss(scenario: Scenario) -> list[str]:
+    """Return the peers that lose unsynced data in a restart. The others keep their files, as in a crash."""
+    return [peer.id for peer in scenario.peers if peer.kind_config.get("power_loss")]
+
+
+def _first_allowed(
+    outcome: Outcome, visit: Interaction, block: Mapping[str, Any], scenario: Scenario
+) -> Mutation | None:
+    if _TABLE[outcome].duration_ns is None and block["outage_ns"] <= MAX_SHORT_NS:
+        return None
+    caller = visit.other_peer if visit.site.type == "reply" else visit.peer
+    if outcome is Outcome.CALLER_LOSES_POWER and not (
+        PROCESS_EXIT in block["faults"] and caller in peers_with_power_loss(scenario)
+    ):
+        return None  # it would repeat `DIES_BEFORE` and `DIES_AFTER`
+    is_datagram = visit.site.type == "request" and visit.tcp_port is None
+    for cause in _TABLE[outcome].causes:
+        fits = is_datagram if cause.site_type == _DATAGRAM else cause.site_type == visit.site.type
+        if not fits or kind_of(cause.fault) not in block["faults"]:
+            continue
+        if kills_child(cause.fault) and not _may_lose_child(cause.end, visit, scenario):
+            continue
+        fault = _aimed(cause, visit)
+        needs_tcp = isinstance(fault, ConnectionFault) or getattr(fault, "loses_request", None)
+        # A network fault has two ends, and the block needs to allow only one.
+        is_exposed = any((visit.peer if peer == RECORDER else peer) in block["peers"] for peer in peers_hit(fault))
+        if is_exposed and (visit.tcp_port is not None or not needs_tcp):
+            return fault
+    return None
+
+
+def _aimed(cause: _Cause, visit: Interaction) -> Mutation:
+    # `RECORDER` is whichever replica sends the message, so the fault stays in place while the arguments shrink.
+    peer, other = (RECORDER, visit.other_peer) if cause.end is _SENDER else (visit.other_peer, RECORDER)
+    outward, inward = LinkRef(source=peer, target=other), LinkRef(source=other, target=peer)
+    fault = aimed_at(cause.fault, peer=peer, cut=outward, links=(outward, inward))
+    return replace(fault, other=other) if isinstance(fault, ConnectionFault) else fault

@@ -1,0 +1,205 @@
+"""The program of the peer `test`: it starts the services and calls the test function.
+
+The table `[test]` of the scenario names the function and its arguments. The arguments arrive only after the start, which
+is the start of the services and the function `prepare`. So that part of the run is the same for all arguments.
+"""
+
+import ast
+import asyncio
+import atexit
+import importlib
+import importlib.abc
+import importlib.machinery
+import inspect
+import random
+import sys
+import threading
+import traceback
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import closing, suppress
+from types import CodeType, ModuleType
+from typing import Any
+
+from _pytest.assertion.rewrite import rewrite_asserts  # pytest has no public way to rewrite outside a session
+from hypothesis.configuration import set_hypothesis_home_dir
+
+from simharness.processes.guest.failures import Failures
+from simharness.processes.guest.hooks import before
+from simharness.processes.guest.stall_gate import STALL_GATE
+from simharness.search.draws._hypothesis import aimed_draws
+from simharness.services.guest.peer_channel import call, ignore_mocks, record, record_return
+from simharness.services.guest.rejections import NothingToJudge, rejection_of
+from simharness.services.guest.world import World
+from simharness.services.shared.world_requests import BeginExample, GetTest
+from simharness.simulator.process_formats.service_test import (
+    TEST_BEGAN,
+    TEST_IMPORTED,
+    TEST_REJECTED,
+    Rejection,
+    ServiceTestDecl,
+)
+from simharness.support.plain_values import decode
+from simharness.support.run_context.checker_results import CheckerResults
+
+
+class _RewritingLoader(importlib.machinery.SourceFileLoader):
+    """Rewrites `assert` statements as pytest does, so that their messages have the values."""
+
+    def get_code(self, fullname: str) -> CodeType:
+        source = self.get_data(self.get_filename(fullname))
+        tree = ast.parse(source, self.path)
+        rewrite_asserts(tree, source, self.path)
+        return compile(tree, self.path, "exec", dont_inherit=True)
+
+
+class _RewritingFinder(importlib.abc.MetaPathFinder):
+    def __init__(self, module: str) -> None:
+        self._module = module
+
+    def find_spec(self, fullname: str, path: Any = None, _target: object = None) -> Any:
+        spec = importlib.machinery.PathFinder.find_spec(fullname, path) if fullname == self._module else None
+        if spec is not None and spec.origin is not None:
+            spec.loader = _RewritingLoader(fullname, spec.origin)
+        return spec
+
+
+def _import_rewritten(name: str) -> ModuleType:
+    sys.meta_path.insert(0, _RewritingFinder(name))
+    return importlib.import_module(name)
+
+
+def _import_test(name: str, django_settings: str | None) -> ModuleType | None:
+    """Return the module of the test, or None after rejecting the run."""
+    loaded = set(sys.modules)
+    with suppress(BaseException):  # the second attempt raises it again, unless the set-up was missing
+        return _import_rewritten(name)
+    from simharness.services.guest.module_setup import import_after_setup  # noqa: PLC0415  # few tests need it
+
+    try:
+        return import_after_setup(name, django_settings, loaded, _import_rewritten)
+    except BaseException as error:  # noqa: BLE001  # a module may also exit or skip
+        lines = [frame for frame in traceback.extract_tb(error.__traceback__) if frame.name == "<module>"]
+        where = "".join(f" at {frame.filename.rpartition('/')[2]}:{frame.lineno}" for frame in lines[:1])
+        _reject(Rejection.NOT_IMPORTED, f"{type(error).__name__}{where}: {error}")
+        return None
+
+
+def _reject(cause: Rejection, reason: str = "", **more: object) -> None:
+    record(TEST_REJECTED, cause=cause.value, reason=reason, **more)
+
+
+def _result(returned: Any, loop: asyncio.Runner) -> Any:
+    return loop.run(returned) if inspect.iscoroutine(returned) else returned
+
+
+def _mismatch(function: Callable[..., Any], positional: Sequence[World], names: Mapping[str, str]) -> str:
+    """Return why a function does not take these arguments; an empty text if it does."""
+    try:
+        inspect.signature(function, follow_wrapped=False).bind(*positional, **names)
+    except TypeError as mismatch:
+        return str(mismatch)
+    return ""
+
+
+def _reject_for(rejection: tuple[Rejection, BaseException], world: World) -> None:
+    world._check_forbidden_kinds()  # noqa: SLF001  # a rejection must not discard a claim that is already broken
+    cause, raised = rejection
+    more = {"returncode": getattr(raised, "returncode", None)} if cause is Rejection.EXIT else {}
+    _reject(cause, "" if cause is Rejection.ASSUME else str(raised), **more)
+
+
+def _watch_threads(world: World) -> None:
+    """Let a skip or a failed `assume` that ends a thread stop the test, as it does in the function itself."""
+    report_error = threading.excepthook
+
+    def on_error(failure: threading.ExceptHookArgs) -> None:
+        if failure.exc_value is not None and (rejection := rejection_of(failure.exc_value)) is not None:
+            # Python passes an error of this hook to `sys.excepthook`, so a broken claim still fails the run.
+            _reject_for(rejection, world)
+        else:
+            report_error(failure)
+
+    threading.excepthook = on_error
+
+
+class _GlobalRandom:
+    """Lets the example decide the numbers of `random`, unless the user's code has chosen its state, as in a service."""
+
+    def __init__(self) -> None:
+        self._is_chosen = False
+        before(random, "seed", lambda a=None, *_, **__: self._note(is_chosen=a is not None))
+        before(random, "setstate", lambda *_, **__: self._note(is_chosen=True))
+
+    def _note(self, *, is_chosen: bool) -> None:
+        self._is_chosen = is_chosen
+
+    def begin_example(self) -> None:
+        if not self._is_chosen:
+            random.seed()  # from the random bytes of the system, which now depend on the example
+
+
+def _finish(results: CheckerResults) -> None:
+    if results.problem:
+        Failures.of_process.add("unread result", results.problem)
+    record_return()
+
+
+def main() -> None:
+    """Run a test. An error of its function ends this program, which fails the run."""
+    STALL_GATE.is_open = False  # the world opens it
+    # The default is a directory of the template. With `directory`, `.hypothesis` is the one that pytest changes.
+    set_hypothesis_home_dir(".hypothesis-of-peer")
+    declared = call(GetTest(), ServiceTestDecl)
+    STALL_GATE.reports_lines = declared.max_stall_ns is not None
+    global_random = _GlobalRandom()  # before a module can call `random.seed`, or bind it
+    module_name, _, name = declared.function.partition(":")
+    if declared.pytest is not None:
+        run_session = getattr(importlib.import_module(module_name), name)
+        ignore_mocks()
+        run_session(declared.pytest, global_random.begin_example)
+        return
+    ignore_mocks()
+    if (module := _import_test(module_name, declared.django_settings)) is None:
+        return
+    test = getattr(module, name).service_test
+    record(TEST_IMPORTED, system=test.system.outline())
+    if sorted(test.system.by_peer) != sorted(declared.service_by_peer()):  # the file is older than the code
+        _reject(Rejection.OTHER_PEERS, ", ".join(test.system.by_peer))
+        return
+    world, notes = World(test.system), list[str]()
+    positional = (world,) if test.takes_world else ()
+    world._start_all()  # noqa: SLF001  # no API for users
+    _watch_threads(world)
+    CheckerResults.current = results = CheckerResults(NothingToJudge)
+    try:
+        # `assume` and `note` need draws. Both functions have one event loop, because an async client is bound to its loop.
+        with aimed_draws(notes), closing(asyncio.Runner()) as loop:
+            if (prepare := test.system.prepare) is not None:
+                world.prepared = _result(prepare(world), loop)
+            sources = call(BeginExample(), dict[str, str])
+            global_random.begin_example()
+            if mismatch := _mismatch(test.function, positional, sources):
+                _reject(Rejection.OTHER_PARAMETERS, mismatch)
+                return
+            arguments = {parameter: decode(source, vars(module)) for parameter, source in sources.items()}
+            prepared_by = {} if prepare is None else {"prepared_by": getattr(prepare, "__name__", "prepare")}
+            record(TEST_BEGAN, function=name, arguments=sources, **prepared_by)
+            world._begin_test()  # noqa: SLF001  # as above
+            result = _result(test.function(*positional, **arguments), loop)
+    except BaseException as error:
+        if (rejection := rejection_of(error)) is None:
+            for note in notes:
+                error.add_note(note)
+            raise
+        _reject_for(rejection, world)
+        return
+    world._check_forbidden_kinds()  # noqa: SLF001  # as above
+    if result is not None:
+        raise TypeError(f"{name} returns {result!r}, which nothing checks; write `assert ...`")
+    world._check_blocks()  # noqa: SLF001  # as above
+    atexit.register(_finish, results)  # Python first waits for the threads of the test, which may still fail
+    atexit.register(world._wait_for_replacements)  # noqa: SLF001  # the last handler runs first
+
+
+if __name__ == "__main__":
+    main()

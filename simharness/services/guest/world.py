@@ -1,0 +1,678 @@
+"""The first argument of a test function. It runs in the peer of the test, where clocks, threads and sockets are simulated."""
+
+import asyncio
+import socket
+import sys
+import time
+from collections.abc import Callable, Iterable, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from enum import Enum, auto
+from functools import partial
+from inspect import isasyncgenfunction, isawaitable, iscoroutinefunction, isgeneratorfunction, isroutine
+from types import AsyncGeneratorType, GeneratorType, TracebackType
+from typing import TYPE_CHECKING, Any, Final, NoReturn, ParamSpec, TypeVar
+
+from simharness.processes.guest.failures import Failures
+from simharness.processes.guest.outage_errors import (
+    asks_for_retry,
+    grpc_status,
+    http_status,
+    is_outage_error,
+    unknown_class,
+)
+from simharness.processes.guest.stall_gate import STALL_GATE
+from simharness.processes.guest.unmocked import sleep
+from simharness.search.service_rules.long_faults import MAX_SHORT_NS
+from simharness.services.guest.asserting import only_asserts
+from simharness.services.guest.attempts import Attempts, NoResults, gather_all, growing_pauses, is_pending
+from simharness.services.guest.peer_channel import call, record
+from simharness.services.guest.rejections import raise_first
+from simharness.services.shared.world_requests import (
+    DEFAULT_FAULTS,
+    FAULTS,
+    GetEvents,
+    GetExtraTime,
+    GetFaultTimeLeft,
+    GetOutput,
+    GetStatus,
+    HasDeadWorkers,
+    Inject,
+    IsCutOff,
+    PeerState,
+    StartPeer,
+    Status,
+)
+from simharness.services.system.definitions import ServiceSystem, as_tuple
+from simharness.services.system.ready_line import ReadyLine
+from simharness.simulator.process_formats.program_events import Excuse, untagged
+from simharness.simulator.process_formats.service_test import (
+    EVENTS_READ,
+    FAULTS_BEGAN,
+    FAULTS_ENDED,
+    MISTAKES,
+    SERVICE_READY,
+    TEST_PEER,
+)
+from simharness.simulator.scenario.fault_names import (
+    PEER_PAUSE,
+    STALL,
+)
+from simharness.simulator.scenario.mutations import Heal, Partition, PeerKill, PeerPause, PeerResurrect
+from simharness.support.errors import ArgumentError
+from simharness.support.units import NS_PER_S
+
+if TYPE_CHECKING:
+    from simharness.services.guest.consistency.block import ConsistencyBlock
+
+_T = TypeVar("_T")
+_P = ParamSpec("_P")
+
+_OWN_FAULTS: Final = (STALL, PEER_PAUSE)
+"""The kinds that may hit the peer of the test. Any other would end the function, or needs a link."""
+_RETRY_SECONDS: Final = 90
+"""Longer than the short faults of a block, with the time that TCP then needs to resend."""
+_MAX_OUTAGE_SECONDS: Final = 86_400
+_RECOVERY_SECONDS: Final = 6
+"""A block stays open so long after a fault, to test the code that recovers. Many clients wait five seconds to reconnect."""
+_REPLACEMENT_SECONDS: Final = 30
+"""After the test function, a supervisor has this long to replace a thread or task that has died."""
+_LAST_CALL_SECONDS: Final = 2
+"""The last call of `eventually` begins at its deadline, so it gets this long to return."""
+_QUIET_SECONDS: Final = 10
+"""How long the first start waits for the `ReadyLine` of a preset before it asks the server."""
+_LOADING_SECONDS: Final = 0.25
+"""The start waits so long for a server that still computes. That is 250,000 system calls; a server may also never rest."""
+_NOT_EVALUATED: Final = (GeneratorType, AsyncGeneratorType, map, filter)
+_OVERLAP: Final = "a block cannot overlap another one, or a partition by hand: the end of one partition heals all"
+_ONE_CHECK: Final = "a test has one `world.check_consistency` and no other block. Move each block into its own test"
+_LAST_LINES: Final = 15
+_CLIENT_ERROR: Final = 400
+_GRPC_REFUSALS: Final = (
+    *("INVALID_ARGUMENT", "NOT_FOUND", "ALREADY_EXISTS", "PERMISSION_DENIED"),
+    *("FAILED_PRECONDITION", "OUT_OF_RANGE", "UNIMPLEMENTED", "UNAUTHENTICATED"),
+)
+
+
+def _events(kind: str) -> list[dict[str, Any]]:
+    return untagged(call(GetEvents(kind)))  # type: ignore[no-any-return]  # a list stays a list
+
+
+def _extra_seconds(elapsed: float) -> float:
+    """Return how much long faults add to a limit that began `elapsed` seconds ago."""
+    return int(call(GetExtraTime(round(elapsed * NS_PER_S)))) / NS_PER_S
+
+
+def _is_permanent(error: Exception) -> bool:
+    """Tell whether another attempt would fail too: the error is a mistake, or the server has refused the request."""
+    is_refused = grpc_status(error) in _GRPC_REFUSALS
+    is_mistake = type(error) in MISTAKES or isinstance(error, AssertionError)
+    return is_mistake or is_refused or (http_status(error) >= _CLIENT_ERROR and not asks_for_retry(error))
+
+
+def _record_retry(outcome: object) -> None:
+    """Judge a failed attempt of `retry`. It may have done half of its work, so a later success does not excuse a bug.
+
+    An outage error needs no fault here: a healthy cluster also refuses requests, during an election or above a rate limit.
+    """
+    if not isinstance(outcome, Exception):
+        Failures.of_process.add_retried_status(http_status(outcome))
+    elif is_outage_error(outcome):
+        Failures.of_process.add_handled_error(outcome, Excuse.RETRIED)
+    else:
+        context = "world.retry caught this error, which is not an outage error"
+        if name := unknown_class(outcome):
+            context += f'. If it is one, give sim.system test={{"outage_errors": ["{name}"]}}'
+        Failures.of_process.add_error(outcome, f"{context}:")
+
+
+def _record_poll(outcome: object) -> None:
+    """List an error of a condition of `eventually`. It fails nothing, because the condition must still become true."""
+    if isinstance(outcome, Exception) and not isinstance(outcome, AssertionError):
+        Failures.of_process.add_handled_error(outcome, Excuse.RETRIED)
+
+
+def _refuse_generator(function: Callable[..., Any]) -> None:
+    if isgeneratorfunction(function) or isasyncgenfunction(function):
+        raise TypeError(f"{getattr(function, '__name__', function)} yields, so a call does not run it")
+
+
+class ServiceNotReadyError(Exception):
+    """A service has not become ready. The message has its output."""
+
+
+class World:
+    """The first argument of a service test. It injects faults and observes the services.
+
+    Time is virtual, and `time.sleep` advances it.
+
+    Methods take a service name, meaning all its replicas, or a replica name such as `api-2`. An unknown name raises
+    `InputError`.
+
+    Example:
+        >>> from urllib.request import urlopen
+        >>> api = sim.service("python -m http.server 8000", ready=8000, replicas=2)
+        >>> web = sim.system(api=api)
+        >>> @sim.test(web)
+        ... def test_one_replica_is_enough(world):
+        ...     world.kill("api-1")
+        ...     assert world.retry(urlopen, "http://api:8000", timeout=2).status == 200
+    """
+
+    prepared: Any = None
+    """The result of the system's `prepare` function, such as a client. Each example gets it in the same state."""
+
+    def __init__(self, system: ServiceSystem) -> None:
+        self._system = system
+        self._has_begun = False
+        self._is_quiet: dict[str, bool] = {}  # by peer, once its first start has shown it
+        self._killed: list[str] = []
+        self._is_cut = False
+        self._blocks: list[FaultBlock] = []
+        self._check: ConsistencyBlock | None = None
+        self._read_kinds: list[str] = []
+        self._forbidden_kinds: dict[str, TracebackType] = {}
+        """Each with the call of `never`, so that a later failure shows that line."""
+
+    # --- the workload ----------------------------------------------------------------------------------------------
+
+    def retry(self, function: Callable[_P, _T], /, *args: _P.args, **kwargs: _P.kwargs) -> _T:
+        """Call a function until it succeeds, as a client would, and return its result. Await this if the function is async.
+
+        A call fails if it raises an error or returns an HTTP response with status 408, 429, or 500 and above. Programming
+        errors such as `AssertionError` and `TypeError` are raised immediately, as are refusals: any other HTTP 4xx status,
+        or a gRPC status such as `INVALID_ARGUMENT`.
+
+        Any other error that is not an outage error fails the test. To retry it, name it in `sim.system(test={"tolerate": [...]})`.
+        A Pass lists everything that was retried.
+
+        Raises:
+            TimeoutError: After 90 seconds. Its cause is the last error.
+
+        Example:
+            >>> response = world.retry(urlopen, "http://api:8000", timeout=2)
+            >>> assert response.status == 200
+        """
+        _refuse_generator(function)
+        attempts = Attempts(
+            lambda: function(*args, **kwargs),
+            lambda result: not asks_for_retry(result),
+            lambda error: _is_permanent(error) or self._is_cut_off(),
+            _RETRY_SECONDS,
+            TimeoutError,
+            on_retry=_record_retry,
+            extra_seconds=_extra_seconds,
+        )
+        return attempts.run()  # type: ignore[no-any-return]  # the result of `function`
+
+    def eventually(self, condition: Callable[[], _T], seconds: float = 30) -> _T:
+        """Poll a function until it returns a truthy value, and return that value. Await this if the function is async.
+
+        Errors and None count as false. However, a function that contains an `assert` and returns nothing succeeds
+        as soon as it does not raise. Prefer this form, because its failure shows the compared values.
+
+        Raises:
+            AssertionError: After `seconds`, with the last value or error. A blocking call that succeeds too late also fails.
+
+        Example:
+            >>> world.eventually(lambda: urlopen("http://api-2:8000").status == 200)
+            >>> def is_up():
+            ...     assert urlopen("http://api-2:8000").status == 200
+            >>> world.eventually(is_up, seconds=5)
+        """
+        if not callable(condition):
+            raise TypeError(f"`eventually` takes a function, not {condition!r}; write `lambda: ...`")
+        _refuse_generator(condition)
+        accepts_none, began = only_asserts(condition), time.monotonic()
+
+        def is_good(result: object) -> bool:
+            if isinstance(result, _NOT_EVALUATED) or isroutine(result):
+                raise TypeError(f"the condition returns {result!r}, which is always true; call it, or use `all(...)`")
+            is_true = accepts_none if result is None else bool(result)
+            limit = seconds + _LAST_CALL_SECONDS
+            if is_true and (elapsed := time.monotonic() - began) > limit and elapsed > limit + _extra_seconds(elapsed):
+                raise AssertionError(f"no success in {seconds} s; the last call succeeded only after {elapsed:.0f} s")
+            return is_true
+
+        attempts = Attempts(
+            condition,
+            is_good,
+            lambda error: isinstance(error, NameError) or self._is_cut_off(),
+            seconds,
+            AssertionError,
+            on_retry=_record_poll,
+            extra_seconds=_extra_seconds,
+        )
+        return attempts.run()  # type: ignore[no-any-return]  # as above
+
+    def concurrently(self, function: Callable[..., Any], items: Iterable[Any]) -> Any:
+        """Call a function on all items concurrently, and return the list of results. Await this if the function is async.
+
+        Each call runs in its own thread or task, and tuples are unpacked into arguments. Once all calls finish,
+        the first error is raised; a failed `assert` takes precedence.
+
+        Example:
+            >>> responses = world.concurrently(urlopen, ["http://api:8000"] * 3)
+            >>> assert [response.status for response in responses] == [200, 200, 200]
+        """
+        calls = [item if isinstance(item, tuple) else (item,) for item in items]
+        _refuse_generator(function)
+        if iscoroutinefunction(function):
+            return gather_all([function(*arguments) for arguments in calls])
+        if not calls:
+            return NoResults()
+        with ThreadPoolExecutor(len(calls), "client") as pool:
+            futures = [pool.submit(function, *arguments) for arguments in calls]
+        raise_first([future.exception() for future in futures])  # each is read, so only one is reported
+        results = [future.result() for future in futures]
+        return gather_all(results) if any(map(is_pending, results)) and all(map(isawaitable, results)) else results
+
+    # --- faults ----------------------------------------------------------------------------------------------------
+
+    def faults(
+        self, *kinds: str, services: str | Sequence[str] = (), linger_seconds: float = 2, outage_seconds: float = 70
+    ) -> "FaultBlock":
+        """Return a `with` or `async with` block in which random faults hit the services.
+
+        When the block exits, even with an exception, its faults are over and all services are ready again.
+        Only an `AssertionError` propagates immediately, so do not catch one outside the block.
+
+        Args:
+            kinds: Fault kinds, such as `sim.RESTART`. Defaults to restarts, crashes, pauses, partitions, delays,
+                connection resets and drops, stalls, and SIGTERM.
+            services: The services that faults may hit. Defaults to all except those with `faults=False`. `test` names the
+                test peer. Listed with services, it only stalls, for half a second in total. Listed alone, it stalls and pauses
+                for up to four seconds.
+            linger_seconds: How long faults continue after the last statement, to hit background work.
+                They also continue until six seconds after a fault ends, to hit the recovery. 0 disables both.
+            outage_seconds: The duration of the longest pauses and outages. Make it exceed your longest lease; 10 turns them
+                off. Such a fault and an equal recovery time do not count towards `retry`, `eventually` or any other limit.
+
+        Raises:
+            InputError: If a fault kind or service is unknown, if the block overlaps another block or a `partition`,
+                or if called in `prepare`.
+
+        Example:
+            >>> with world.faults(sim.RESTART, sim.PARTITION, services=["api"]):
+            ...     world.retry(urlopen, "http://api:8000", timeout=2)
+        """
+        if not self._has_begun:
+            raise ArgumentError("world.faults", "all examples share `prepare`; move the block to the test function")
+        if self._check:
+            raise ArgumentError("world.faults", _ONE_CHECK)
+        for kind in kinds:
+            if kind not in FAULTS:
+                raise ArgumentError(f"world.faults({kind!r})", f"choose from {', '.join(FAULTS)}")
+        shortest = MAX_SHORT_NS // NS_PER_S
+        if type(outage_seconds) not in (int, float) or not shortest <= outage_seconds <= _MAX_OUTAGE_SECONDS:
+            rule = f"must be a number from {shortest} to {_MAX_OUTAGE_SECONDS}, not {outage_seconds!r}"
+            raise ArgumentError("world.faults(outage_seconds)", rule)
+        if not self._system.services:
+            raise ArgumentError(
+                "world.faults", "a test without services has faults from its first line; remove the block"
+            )
+        everyone = {**self._system.by_peer, TEST_PEER: self._system.test}
+        peers = self._peers(services) if services else [peer for peer, service in everyone.items() if service.faults]
+        if peers == [TEST_PEER] and not (services and set(kinds).issubset(_OWN_FAULTS)):
+            rule = f"name a service that faults may hit. `{TEST_PEER}` alone takes only {' and '.join(_OWN_FAULTS)}"
+            raise ArgumentError("world.faults(services)", rule)
+        self._blocks.append(
+            FaultBlock(self, kinds or DEFAULT_FAULTS, peers, linger_seconds, round(outage_seconds * NS_PER_S))
+        )
+        return self._blocks[-1]
+
+    def check_consistency(
+        self,
+        *,
+        observe: Callable[[], object] | None = None,
+        ignore: Sequence[str] = (),
+        accept: Sequence[str] = (),
+        settle_seconds: int = 30,
+        races: bool = True,
+        faults: bool = True,
+    ) -> "ConsistencyBlock":
+        """Return a `with` or `async with` block whose HTTP requests are tested without an assertion.
+
+        The search replays them, two at a time or under a fault. The PostgreSQL, MariaDB and SQLite tables must then match
+        the result of some serial order of the same requests. Bugs that also occur in serial order are not found.
+
+        Args:
+            observe: A function that returns extra state as plain data, such as a payment stub's charges. It may be async.
+            ignore: Tables and columns to exclude from the comparison, such as `audit_*` or `users.last_seen`.
+            accept: Harmless differences. Each report prints the entries to add.
+            settle_seconds: How long background work may take after a request.
+            races: Whether to overlap pairs of requests.
+            faults: Whether to inject faults into requests and their background work. The client retries if it sees a failure.
+
+        Example:
+            >>> with world.check_consistency(ignore=["audit_log"]):
+            ...     urlopen("http://api:8000/?add_to_cart=mug")
+        """
+        from simharness.services.guest.consistency import block as block  # noqa: PLC0415  # other tests start faster without it
+
+        if not self._has_begun:
+            block.refuse("all examples share `prepare`; move the block to the test function")
+        if self._check or self._blocks:
+            block.refuse(_ONE_CHECK)
+        options = block.options_of(
+            self._system, observe, settle_seconds, ignore=ignore, accept=accept, races=races, faults=faults
+        )
+        begin = partial(self._open_block, DEFAULT_FAULTS, statements=True)
+        self._check = block.ConsistencyBlock(
+            self._system,
+            options,
+            observe,
+            begin,
+            wait_for_recovery=self._wait_for_recovery,
+            check_claims=self._check_forbidden_kinds,
+        )
+        return self._check
+
+    def kill(self, name: str) -> None:
+        """Power off a service's machines, keeping their files.
+
+        They stay off until `start`, regardless of the restart policy and of random faults.
+
+        Example:
+            >>> world.kill("api-2")
+            >>> assert urlopen("http://api-1:8000").status == 200
+        """
+        for peer in self._system.peers(name):
+            self._killed.append(peer)
+            call(Inject(PeerKill(at_ns=0, peer=peer, keep_in_flight=True)))
+
+    def start(self, name: str) -> None:
+        """Start a service that exited or was killed, and wait until it is ready.
+
+        Raises:
+            ServiceNotReadyError: If it does not become ready.
+
+        Example:
+            >>> world.kill("api")
+            >>> world.start("api")
+        """
+        peers = self._system.peers(name)
+        self._killed = [peer for peer in self._killed if peer not in peers]
+        for peer in peers:
+            call(Inject(PeerResurrect(at_ns=0, peer=peer)))
+        self._wait_until_ready(peers)
+
+    def restart(self, name: str, down_seconds: float = 0.1) -> None:
+        """Kill a service, start it after `down_seconds`, and wait until it is ready.
+
+        Example:
+            >>> world.restart("api-1", down_seconds=5)
+            >>> assert urlopen("http://api-1:8000").status == 200
+        """
+        self.kill(name)
+        sleep(down_seconds)
+        self.start(name)
+
+    def pause(self, name: str, seconds: float) -> None:
+        """Freeze a service for `seconds`. The call returns immediately.
+
+        Raises:
+            InputError: If `seconds` is not positive.
+
+        Example:
+            >>> world.pause("api-1", seconds=10)
+            >>> assert urlopen("http://api-1:8000").status == 200  # after 10 seconds
+        """
+        if not seconds > 0:
+            raise ArgumentError("world.pause(seconds)", "must be positive")
+        for peer in self._system.peers(name):
+            call(Inject(PeerPause(at_ns=0, peer=peer, duration_ns=round(seconds * NS_PER_S))))
+
+    def partition(self, side: str | Sequence[str], other_side: str | Sequence[str] = ()) -> None:
+        """Cut the network between two groups until `heal`. `other_side` defaults to all other services.
+
+        The test peer is named `test`.
+
+        Raises:
+            InputError: If a side is empty, or if called inside a `faults` block.
+
+        Example:
+            >>> world.partition("api-1", ["api-2", "test"])
+            >>> assert urlopen("http://api-2:8000").status == 200
+        """
+        near = self._peers(side)
+        far = [peer for peer in (self._peers(other_side) or self._system.by_peer) if peer not in near]
+        if not (near and far):
+            raise ArgumentError(f"world.partition({side!r})", "needs other peers on the other side")
+        if self._has_open_block:
+            raise ArgumentError("world.partition", _OVERLAP)
+        self._is_cut = True
+        call(Inject(Partition(at_ns=0, peers_a=tuple(near), peers_b=tuple(far))))
+
+    def heal(self) -> None:
+        """End all partitions.
+
+        Example:
+            >>> world.heal()
+            >>> assert world.retry(urlopen, "http://api-1:8000").status == 200
+        """
+        self._is_cut = False
+        call(Inject(Heal(at_ns=0)))
+
+    # --- observations ----------------------------------------------------------------------------------------------
+
+    def events(self, kind: str) -> list[dict[str, Any]]:
+        """Return the events recorded so far with this event kind. A `peer` key is added to those that lack one.
+
+        A service records an event by logging a dictionary, as in `log.info({"kind": "Charged", "order": 1})`.
+
+        If no example records this event kind, the test fails as vacuous, in case it is misspelt. Use `never` to assert absence.
+
+        Example:
+            >>> orders = [event["order"] for event in world.events("Charged")]
+            >>> assert len(orders) == len(set(orders)), "an order was charged twice"
+        """
+        if kind not in self._read_kinds:
+            self._read_kinds.append(kind)
+            record(EVENTS_READ, of=kind)
+        return _events(kind)
+
+    def never(self, kind: str) -> None:
+        """Assert that this event kind never occurs, from service startup until the test function returns.
+
+        Raises:
+            AssertionError: If it already occurred. A later event fails the test when its function returns.
+
+        Example:
+            >>> world.never("Refunded")
+        """
+        caller = sys._getframe(1)  # noqa: SLF001  # it is documented
+        self._forbidden_kinds[kind] = TracebackType(None, caller, caller.f_lasti, caller.f_lineno)
+        self._check_forbidden_kinds()
+
+    def logs(self, name: str) -> list[str]:
+        """Return the lines that a service has printed and logged.
+
+        Example:
+            >>> assert any("GET /" in line for line in world.logs("api"))
+        """
+        return [line for peer in self._system.peers(name) for line in untagged(call(GetOutput(peer), list[str]))]
+
+    # --- for the runner and for blocks -----------------------------------------------------------------------------
+
+    @property
+    def _has_open_block(self) -> bool:
+        return any(block.state is BlockState.OPEN for block in self._blocks)
+
+    def _is_cut_off(self) -> bool:
+        return self._check is not None and self._check.is_open and bool(call(IsCutOff()))
+
+    def _check_forbidden_kinds(self) -> None:
+        for kind, claimed_at in self._forbidden_kinds.items():
+            if events := _events(kind):
+                raise AssertionError(f"{kind} must never occur, but it did: {events[0]}").with_traceback(claimed_at)
+
+    def _check_blocks(self) -> None:
+        """Refuse a wrong use of `faults` in a function that has returned."""
+        states = [block.state for block in self._blocks]
+        if BlockState.UNUSED in states:
+            raise TypeError("`world.faults()` injects nothing by itself; write `with world.faults():`")
+        if self._check and not self._check.has_ended:
+            raise TypeError("`world.check_consistency()` checks nothing by itself; write it after `with`")
+        if BlockState.FAILED in states:
+            raise TypeError(
+                "an AssertionError has left `world.faults` with its faults active; catch it inside the block"
+            )
+
+    def _wait_for_services(self) -> None:
+        """Wait until the faults are over and all services are ready again."""
+        sleep(call(GetFaultTimeLeft(), int) / NS_PER_S + 0.001)
+        self._wait_until_ready(self._system.by_peer)
+
+    def _wait_for_recovery(self) -> None:
+        self._wait_for_services()
+        self._wait_for_replacements()
+
+    def _wait_for_replacements(self) -> None:
+        for pause in growing_pauses(_REPLACEMENT_SECONDS, _extra_seconds) if self._system.services else ():
+            if not call(HasDeadWorkers(), bool):
+                break
+            sleep(pause)
+
+    def _open_block(
+        self, kinds: Sequence[str], peers: Sequence[str], outage_ns: int = MAX_SHORT_NS, *, statements: bool = False
+    ) -> None:
+        if self._has_open_block or self._is_cut:
+            raise ArgumentError("world.faults", _OVERLAP)
+        # A fault would have no effect on a service that the test has killed.
+        services = [peer for peer in peers if peer not in (*self._killed, TEST_PEER)]
+        # Beside services the test function is their client, and a pause would only make its own timeouts expire.
+        is_alone = list(peers) == [TEST_PEER]
+        own = [kind for kind in kinds if TEST_PEER in peers and kind in (_OWN_FAULTS if is_alone else (STALL,))]
+        faults = own if is_alone else kinds
+        extra = {"statements": True} if statements else {}
+        record(
+            FAULTS_BEGAN, faults=faults, peers=services, own_faults=own, is_alone=is_alone, outage_ns=outage_ns, **extra
+        )
+        STALL_GATE.is_open = STALL in own
+        if own:
+            call(GetFaultTimeLeft())  # a process learns of a fault only when it waits for the engine
+
+    def _begin_test(self) -> None:
+        """Open a block that never ends, if there are no services. Threads may outlive the function, and race there too."""
+        self._has_begun = True
+        if not self._system.services and self._system.test.faults:
+            self._open_block(_OWN_FAULTS, [TEST_PEER])
+
+    def _peers(self, names: str | Sequence[str]) -> list[str]:
+        groups = [(name,) if name == TEST_PEER else self._system.peers(name) for name in as_tuple(names, "services")]
+        return [peer for group in groups for peer in group]
+
+    def _start_all(self) -> None:
+        """Start each service as soon as those before it are ready."""
+        waiting, ready = self._system.by_peer, list[str]()
+        while waiting:
+            due = [peer for peer, service in waiting.items() if set(self._peers(service.after)).issubset(ready)]
+            for peer in due:
+                del waiting[peer]
+                call(StartPeer(peer))
+            self._wait_until_ready(due)
+            ready += due
+        for peer in [peer for peer in ready if isinstance(self._system.by_peer[peer].ready, int)]:
+            # Servers such as gunicorn open their port before they load the application. Examples should share that work too.
+            for pause in growing_pauses(_LOADING_SECONDS, first=0.005):
+                if not call(GetStatus(peer, ""), Status).is_computing:
+                    break
+                sleep(pause)
+
+    def _wait_until_ready(self, peers: Iterable[str]) -> None:
+        waited = 0.0
+        for peer in [peer for peer in peers if peer not in self._killed]:
+            service = self._system.by_peer[peer]
+            pauses = growing_pauses(service.ready_seconds, _extra_seconds, first=0.005)
+            while reason := self._why_not_ready(peer, is_late=waited >= min(_QUIET_SECONDS, service.ready_seconds / 2)):
+                pause = next(pauses, None)
+                if pause is None:
+                    self._give_up(peer, f"is not ready after {service.ready_seconds} s: {reason}")
+                sleep(pause)
+                waited += pause
+            record(SERVICE_READY, service=peer)
+
+    def _why_not_ready(self, peer: str, *, is_late: bool) -> str:
+        """Return why a peer is not ready; an empty text if it is."""
+        ready = self._system.by_peer[peer].ready
+        text = ready.text if isinstance(ready, ReadyLine) else ready
+        status = call(GetStatus(peer, text if isinstance(text, str) else ""), Status)
+        may_exit = ready is None or (isinstance(text, str) and status.has_printed)  # a job, such as a migration
+        if status.state is PeerState.FAILED or (status.state is PeerState.EXITED and not may_exit):
+            self._give_up(peer, "has ended")
+        if status.state in (PeerState.WAITING, PeerState.DOWN):
+            return "it is not running"
+        if status.state is PeerState.STOPPING:
+            return "it has got its stop signal, and has not ended"
+        if isinstance(ready, ReadyLine):
+            asks = self._is_quiet.get(peer, is_late)
+            if status.has_printed or (asks and ready.answers(peer)):
+                self._is_quiet[peer] = not status.has_printed
+                return ""
+            return (
+                f"it has not printed {ready!r}"
+                + asks * f" or answered on port {ready.port}. For another port, pass `ready`"
+            )
+        if isinstance(ready, str):
+            return "" if status.has_printed else f"it has not printed {ready!r}"
+        try:
+            if isinstance(ready, int):
+                socket.create_connection((peer, ready), timeout=1).close()
+            elif ready is not None and not ready(peer):
+                return "its function `ready` returns a false value"
+        except Exception as error:  # noqa: BLE001  # a user's function may raise anything
+            hint = f". Does it listen on 0.0.0.0:{ready}?" if isinstance(ready, int) else ""
+            return f"{type(error).__name__}: {error}{hint}"
+        return ""
+
+    def _give_up(self, peer: str, reason: str) -> NoReturn:
+        lines = [f"  {line}" for line in call(GetOutput(peer), list[str])[-_LAST_LINES:]]
+        raise ServiceNotReadyError(
+            "\n".join([f"{peer} {reason}", "Its last output:" if lines else "It has no output.", *lines])
+        )
+
+
+class BlockState(Enum):
+    """How far a block of faults has come."""
+
+    UNUSED = auto()
+    OPEN = auto()
+    CLOSED = auto()
+    FAILED = auto()
+    """An `AssertionError` has left it, and its faults may still be active."""
+
+
+class FaultBlock:
+    """The result of `World.faults`."""
+
+    def __init__(
+        self, world: World, kinds: Sequence[str], peers: Sequence[str], linger_seconds: float, outage_ns: int
+    ) -> None:
+        if not peers:
+            raise ArgumentError("world.faults(services)", "name a service that faults may hit")
+        self._world, self._kinds, self._peers, self._linger_seconds = world, kinds, peers, linger_seconds
+        self._outage_ns = outage_ns
+        self.state = BlockState.UNUSED
+
+    def __enter__(self) -> None:
+        self._world._open_block(self._kinds, self._peers, self._outage_ns)  # noqa: SLF001  # the same module
+        self.state = BlockState.OPEN
+
+    def __exit__(self, _type: object, error: object, _traceback: object) -> None:
+        if error is None and self._linger_seconds:
+            sleep(self._linger_seconds)
+            sleep(call(GetFaultTimeLeft(_RECOVERY_SECONDS * NS_PER_S), int) / NS_PER_S)
+        STALL_GATE.is_open = False
+        record(FAULTS_ENDED)
+        if isinstance(error, AssertionError):  # the run ends now, so that its report shows nothing that came later
+            self.state = BlockState.FAILED
+            return
+        # Also after another error: the test may catch it, and then relies on a system without faults.
+        self.state = BlockState.CLOSED
+        self._world._wait_for_services()  # noqa: SLF001  # as above
+
+    async def __aenter__(self) -> None:
+        self.__enter__()
+
+    async def __aexit__(self, *error: object) -> None:
+        await asyncio.to_thread(self.__exit__, *error)  # the tasks of the test run meanwhile

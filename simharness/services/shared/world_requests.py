@@ -1,0 +1,210 @@
+"""The requests that the peer of a service test sends to the orchestrator, and their replies (ruling SV5)."""
+
+from enum import StrEnum
+from typing import Final
+
+import msgspec
+
+from simharness.services.shared.consistency_script import Answer, CheckOptions
+from simharness.simulator.process_formats.consistency import Inconsistency
+from simharness.simulator.scenario.fault_names import (
+    CLOCK_DRIFT,
+    CLOCK_OFFSET,
+    CONNECTION_DROP,
+    CONNECTION_RESET,
+    DISK_CRASH,
+    DISK_FULL,
+    DISK_SYNC_FAILURE,
+    DNS_DELAY,
+    DNS_FAILURE,
+    LATENCY_SPIKE,
+    LOSS_BURST,
+    ONE_WAY_CUT,
+    PARTITION,
+    PEER_PAUSE,
+    PEER_SLOW,
+    PROCESS_EXIT,
+    PROCESS_SIGNAL,
+    RESTART,
+    STALL,
+)
+from simharness.simulator.scenario.mutations import Mutation
+
+REQUEST: Final = "WorldRequest"
+"""The kind of the log record that carries a request. Both runtimes pass log records to the engine. This one is not recorded."""
+
+
+class _Request(msgspec.Struct, frozen=True, tag=True):
+    """The base of all requests."""
+
+
+class GetTest(_Request, frozen=True):
+    """Asks for the table `[test]` of the scenario, without what belongs to the example."""
+
+
+class BeginExample(_Request, frozen=True):
+    """Ends the start, and asks for the arguments. From now on the random numbers depend on the seed of the example."""
+
+
+class StartPeer(_Request, frozen=True):
+    """Starts a replica for the first time."""
+
+    peer: str
+
+
+class GetStatus(_Request, frozen=True):
+    """Asks for the `Status` of a replica."""
+
+    peer: str
+    text: str
+    """The text to look for in its output since its last start."""
+
+
+class GetOutput(_Request, frozen=True):
+    """Asks for the lines that a replica has printed and logged."""
+
+    peer: str
+
+
+class GetEvents(_Request, frozen=True):
+    """Asks for the events of one kind so far."""
+
+    kind: str
+
+
+class Inject(_Request, frozen=True):
+    """Applies a fault now. Its `at_ns` is ignored."""
+
+    fault: Mutation
+
+
+class GetFaultTimeLeft(_Request, frozen=True):
+    """Asks for the nanoseconds until `after_ns` after the last drawn fault is over; 0 without such a fault."""
+
+    after_ns: int = 0
+
+
+class GetExtraTime(_Request, frozen=True):
+    """Asks for the nanoseconds that long faults add to a limit which began `elapsed_ns` ago."""
+
+    elapsed_ns: int
+
+
+class HasDeadWorkers(_Request, frozen=True):
+    """Asks whether an outage has ended a long-lived thread or task of a service that is not replaced yet."""
+
+
+class ReadSqlite(_Request, frozen=True):
+    """Copies the SQLite files of a replica, or asks for their changes since the copy with the number `since`."""
+
+    peer: str
+    since: int | None
+
+
+class GetMore(_Request, frozen=True):
+    """Asks for the next datagram of a long reply."""
+
+
+class BeginCheck(_Request, frozen=True):
+    """Starts to record the test's requests."""
+
+    options: CheckOptions
+
+
+class IsCutOff(_Request, frozen=True):
+    """Asks whether a trial has cut the function off, and waits for it to leave its block."""
+
+
+class EndCheck(_Request, frozen=True):
+    """Ends the recording. The reply says what could not be recorded, if anything."""
+
+
+class GetScript(_Request, frozen=True):
+    """Asks for the `Script` of a function that was cut off."""
+
+
+class ReportState(_Request, frozen=True):
+    """Hands over the answers and the state so far, for a `StateReply`."""
+
+    answers: list[Answer]
+    state: bytes
+    """A `State` as JSON. Its strings would otherwise be masked like those of a log record."""
+
+
+class StateReply(msgspec.Struct, frozen=True, kw_only=True):
+    """The reply to `ReportState`."""
+
+    is_final: bool
+    accepted: list[str] = []
+    inconsistency: Inconsistency | None = None
+    stuck_request: str | None = None
+    """The name of a request that failed in every retry, although the state is right."""
+
+
+CheckRequest = BeginCheck | IsCutOff | EndCheck | GetScript | ReportState
+WorldRequest = (
+    CheckRequest
+    | GetTest
+    | BeginExample
+    | StartPeer
+    | GetStatus
+    | GetOutput
+    | GetEvents
+    | Inject
+    | GetFaultTimeLeft
+    | GetExtraTime
+    | HasDeadWorkers
+    | ReadSqlite
+    | GetMore
+)
+
+
+class Envelope(msgspec.Struct, frozen=True):
+    """The fields of the log record."""
+
+    port: int
+    """The UDP port at which the caller waits for the reply. Each thread has its own."""
+    request: WorldRequest
+
+
+class PeerState(StrEnum):
+    """The state of a replica."""
+
+    WAITING = "waiting"
+    """The test has not started it yet."""
+    RUNNING = "running"
+    STOPPING = "stopping"
+    """It has got its stop signal, and has not ended yet."""
+    DOWN = "down"
+    """It does not run now, and may start again."""
+    EXITED = "exited"
+    """It has ended with status 0, and its restart policy leaves it off."""
+    FAILED = "failed"
+    """The same after another status or a signal."""
+
+
+class Status(msgspec.Struct, frozen=True):
+    """The reply to `GetStatus`."""
+
+    state: PeerState
+    has_printed: bool
+    is_computing: bool
+
+
+DEFAULT_FAULTS: Final = (
+    RESTART,
+    PROCESS_EXIT,
+    PEER_PAUSE,
+    PARTITION,
+    LATENCY_SPIKE,
+    CONNECTION_RESET,
+    CONNECTION_DROP,
+    STALL,
+    PROCESS_SIGNAL,
+)
+FAULTS: Final = (
+    *DEFAULT_FAULTS,
+    *(PEER_SLOW, ONE_WAY_CUT, LOSS_BURST, DNS_FAILURE, DNS_DELAY),
+    *(CLOCK_OFFSET, CLOCK_DRIFT, DISK_CRASH, DISK_FULL, DISK_SYNC_FAILURE),
+)
+"""The kinds that `World.faults` can inject."""

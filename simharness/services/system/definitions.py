@@ -1,0 +1,447 @@
+"""Describes a system of services, in the words of Docker Compose.
+
+The peer of the test function imports the test module again. So these functions only check and store their arguments.
+"""
+
+import dataclasses
+import re
+import shlex
+from collections.abc import Callable, Mapping, Sequence
+from difflib import get_close_matches
+from graphlib import CycleError, TopologicalSorter
+from inspect import Parameter, isasyncgenfunction, iscoroutinefunction, isgeneratorfunction, signature, unwrap
+from itertools import product
+from os import PathLike
+from types import FunctionType
+from typing import Any, Final, Literal, get_args
+
+from simharness.processes.net.names import service_of
+from simharness.services.system.ready_line import ReadyLine
+from simharness.simulator.process_formats.service_test import TEST_PEER, RestartPolicy, replica_ids
+from simharness.simulator.scenario.scenario import ID_RULE, is_valid_id
+from simharness.support.errors import ArgumentError
+
+CommandLine = str | Sequence[str]
+"""A line for a shell, or the words of a command."""
+Env = Mapping[str, str | int]
+Ready = int | str | ReadyLine | Callable[[str], object] | None
+
+_MAX_GRACE_SECONDS: Final = 86_400
+_SHELL_SYNTAX: Final = re.compile(r"[$&|;<>`\n]|^\s*\w+=")
+_IN_WORD: Final = r"""(?:\$\{[^{}]*\}|>&|'[^']*'|"[^"\\`]*"|[^\s'"\\;&|(){}`#])"""
+_LAST_COMMAND: Final = re.compile(  # with atomic groups, since possessive ones are broken before Python 3.11.5
+    rf"(?:(?>(?:{_IN_WORD}| )+)(?:&&|;))* *(?>(?:\w+={_IN_WORD}* *)*)(?P<last>(?=[\w./$])(?>(?:{_IN_WORD}| )+))"
+)
+"""Matches simple commands that `&&` or `;` join. The group is the last one, without its variable assignments."""
+_NEEDS_SHELL: Final = re.compile(
+    r"(?:^|[;&]|=\S* ) *(?:trap|exec|eval|exit|wait|command|read|done|fi)(?!\S)"
+    r"|(?:^|[;&]|=\S* ) *(?:\.|cd|export|set|unset|umask|ulimit) [^;&]*$"
+)
+"""Matches shell control flow, or a builtin as the last command."""
+_PORTS: Final = range(1, 65_536)
+_RESTARTS: Final = get_args(RestartPolicy)
+
+
+@dataclasses.dataclass(frozen=True, kw_only=True)
+class SqlLogin:
+    """An account that may read all tables of a database server."""
+
+    dialect: Literal["postgres", "mariadb"]
+    port: int
+    user: str
+    password: str = ""
+
+
+@dataclasses.dataclass(frozen=True, kw_only=True)
+class Service:
+    """The description of one service. `sim.service` and the presets return it, and `sim.system` takes it.
+
+    Its fields are the arguments of `sim.service`, `usual_port`, `client_env`, `version_command` and `sql_login`.
+
+    Example:
+        >>> def memcached(**options) -> sim.Service:  # a custom preset
+        ...     return sim.service("memcached -p 11211", ready=11211, **options)
+        >>> shop = sim.system(cache=memcached(replicas=2))
+    """
+
+    command: tuple[str, ...] | Callable[[str, Sequence[str]], CommandLine]
+    env: Mapping[str, str]
+    env_file: str | None
+    setup: tuple[tuple[str, ...], ...]
+    ready: Ready
+    ready_seconds: int
+    after: tuple[str, ...]
+    ports: tuple[int, ...]
+    replicas: int
+    restart: RestartPolicy
+    stop_grace_seconds: int | None
+    faults: bool
+    file_faults: bool
+    executable: bool
+    install: str
+    settings: Mapping[str, Any]
+    usual_port: int | None = None
+    """A preset's standard port. `pytest --simulate` publishes it unless the service has `ports`."""
+    client_env: Mapping[str, str] = dataclasses.field(default_factory=dict)
+    """Environment variables that point a preset's clients to `localhost`. `pytest --simulate` sets them for the test."""
+    version_command: tuple[str, ...] = ()
+    """A command that prints a preset's server version without starting the server. `simharness doctor` runs it."""
+    sql_login: SqlLogin | None = None
+    """How a consistency check reads the tables of a preset's server."""
+
+
+@dataclasses.dataclass(frozen=True, kw_only=True)
+class ServiceSystem:
+    """The services under test, by host name. `sim.system` returns it, and `sim.test` takes it.
+
+    Example:
+        >>> cluster = sim.system(store=sim.etcd(replicas=3))
+        >>> cluster.peers("store")
+        ('store-1', 'store-2', 'store-3')
+    """
+
+    services: Mapping[str, Service]
+    env: Mapping[str, str]
+    env_file: str | None
+    timeout_seconds: int
+    test: Service
+    """The test peer's settings. Its command is unused."""
+    prepare: Callable[[Any], object] | None
+    shared_starts: bool
+    directory: str | None = None
+
+    def peers(self, name: str) -> tuple[str, ...]:
+        """Return a service's peers, such as `api-1` and `api-2`. A replica name selects only that replica.
+
+        Raises:
+            InputError: If the name is unknown.
+        """
+        if name in self.services:
+            return replica_ids(name, self.services[name].replicas)
+        if service_of(name) in self.services and name in self.peers(service_of(name)):
+            return (name,)
+        raise ArgumentError(f"service {name!r}", f"no such service; choose from {', '.join(self.services)}")
+
+    @property
+    def by_peer(self) -> dict[str, Service]:
+        """The service of each peer."""
+        return {peer: service for name, service in self.services.items() for peer in self.peers(name)}
+
+    def outline(self) -> dict[str, str]:
+        """Return the options that the test peer reads from its own import of the module, such as `api.replicas`.
+
+        :meta private:
+        """
+        options = {
+            f"{name}.{option}": getattr(service, option)
+            for name, service in self.services.items()
+            for option in ("replicas", "ready", "ready_seconds", "after", "faults")
+        }
+        options["prepare"] = self.prepare
+        return {option: "a function" if callable(value) else repr(value) for option, value in options.items()}
+
+
+@dataclasses.dataclass(frozen=True, kw_only=True)
+class ServiceTest:
+    """A test function with its system. The decorated function has it as the attribute `service_test`."""
+
+    function: Callable[..., Any]
+    system: ServiceSystem
+    strategies: Mapping[str, Any]
+    decorators: dict[str, Any] = dataclasses.field(default_factory=dict)
+    """The attributes that `@settings`, `@seed` and `@example` have set."""
+
+    @property
+    def takes_world(self) -> bool:
+        """Whether the first parameter is the world. A test of a library needs none, so there it must have that name."""
+        return bool(self.system.services) or next(iter(signature(self.function).parameters), None) == "world"
+
+    @property
+    def parameters(self) -> list[Parameter]:
+        """The parameters of the function, apart from the world."""
+        return list(signature(self.function).parameters.values())[self.takes_world :]
+
+    @property
+    def namespace(self) -> dict[str, Any]:
+        """The variables of the module that defines the function."""
+        return unwrap(self.function).__globals__  # type: ignore[no-any-return]  # it is a function
+
+    def bound_name(self) -> str:
+        """Return the name under which the peer of the test finds it in its module.
+
+        Raises:
+            InputError: If there is none.
+        """
+        for name, value in self.namespace.items():
+            if self.is_own_wrapper(value):
+                return name
+        rule = (
+            "must have a name at the top level of the module that defines it, so that its peer can import it. "
+            "Put decorators that wrap it, such as `mock.patch`, below `@sim.test`, and remove `@given`"
+        )
+        raise ArgumentError(self.function.__qualname__, rule)
+
+    def is_own_wrapper(self, value: object) -> bool:
+        """Tell whether a value is the result of `test`. Another decorator may have copied its attributes."""
+        attributes = value.__dict__ if isinstance(value, FunctionType) else {}
+        return attributes.get("service_test") is self and attributes.get("service_wrapper") is value
+
+    def take_decorators(self, decorated: Callable[..., Any]) -> None:
+        """Take Hypothesis' attributes from the decorated function. Its plugin refuses them on a test without `@given`."""
+        names = [name for name in decorated.__dict__ if name.startswith(("_hypothesis_", "hypothesis_"))]
+        self.decorators.update({name: decorated.__dict__.pop(name) for name in names})
+
+
+def service(
+    command: CommandLine | Callable[[str, Sequence[str]], CommandLine],
+    *,
+    ready: Ready = None,
+    after: str | Sequence[str] = (),
+    ports: Sequence[int] = (),
+    replicas: int = 1,
+    env: Env | None = None,
+    env_file: str | PathLike[str] | None = None,
+    setup: str | Sequence[CommandLine] = (),
+    restart: Literal["on-failure", "always", "no"] = "on-failure",
+    stop_grace_seconds: int | None = None,
+    faults: bool = True,
+    file_faults: bool = True,
+    ready_seconds: int = 30,
+    executable: bool = False,
+    install: str = "",
+    **settings: Any,
+) -> Service:
+    """Describe a service for `system`. Paths are relative to the test module's directory.
+
+    Args:
+        command: A string, an argument list or a function. A string with shell syntax, such as `$PEER` or `&&`, runs in a shell.
+            A function takes the replica's name and all replica names, and returns the command.
+        ready: A TCP port to wait for, a string to expect in the output, or a predicate that takes the host name.
+            With None, the service is ready once it has started.
+        after: The services that must be ready before this one starts.
+        ports: TCP ports that the test function can also reach on `localhost`. Other services use the host name.
+        replicas: The number of copies. They are called `NAME-1`, `NAME-2` and so on, and `NAME` resolves to all of them.
+        env: Environment variables, added to the system's.
+        env_file: A file of `NAME=value` lines, which `env` overrides. Saved files store its path but not its values.
+        setup: Commands that prepare the disk before the first start. Their result is cached.
+        restart: The restart policy. A restart follows the exit by one virtual second.
+        stop_grace_seconds: Send SIGKILL this many virtual seconds after SIGTERM, as `docker stop` does.
+            With None, a shutdown that hangs fails the test.
+        faults: Whether `world.faults` may hit it. Pass False for a stub.
+        file_faults: Whether the search tries a crash at each file change. Defaults to False for presets.
+        ready_seconds: The test fails if the service is not ready within this many virtual seconds.
+        executable: Run the system as Linux executables. Pass True if Python code starts processes or opens sockets from C.
+        install: How to install the command. If given, a missing command skips the test instead of failing it.
+        settings: Program and executable settings, such as `files`, `tolerate`, `outage_errors` and `power_loss`.
+
+    Raises:
+        InputError: If an argument has an invalid type or value.
+
+    Example:
+        >>> api = sim.service(
+        ...     "uvicorn shop.api:app --host 0.0.0.0 --port 8000",
+        ...     ready=8000,
+        ...     after="db",
+        ...     replicas=2,
+        ...     env={"DATABASE_URL": "postgresql://db/postgres"},
+        ... )
+    """
+    is_ready = ready is None or (type(ready) is int and ready in _PORTS) or (isinstance(ready, str) and ready.strip())
+    is_function = callable(ready) and not iscoroutinefunction(ready)
+    _require(
+        is_ready or is_function or isinstance(ready, ReadyLine),
+        "ready",
+        "a port, a string in the output, or a plain function of the host name",
+    )
+    _require(type(replicas) is int and replicas > 0, "replicas", "an integer of at least 1")
+    are_ports = isinstance(ports, list | tuple) and all(type(port) is int and port in _PORTS for port in ports)
+    _require(are_ports, "ports", "a list of port numbers, such as [5432]")
+    _require(type(ready_seconds) is int and ready_seconds > 0, "ready_seconds", "an integer of at least 1")
+    _require(restart in _RESTARTS, "restart", f"one of {', '.join(_RESTARTS)}")
+    is_grace = stop_grace_seconds is None or (
+        type(stop_grace_seconds) is int and 0 < stop_grace_seconds <= _MAX_GRACE_SECONDS
+    )
+    _require(is_grace, "stop_grace_seconds", f"an integer from 1 to {_MAX_GRACE_SECONDS}, or None")
+    _require(isinstance(faults, bool), "faults", "True or False; `world.faults` chooses the kinds")
+    _require(isinstance(file_faults, bool), "file_faults", "True or False")
+    for name in settings:
+        _require(name not in ("directory", "working_dir", "cwd"), name, 'given as `sim.system(directory=".")`')
+        if name not in _SETTINGS:
+            near = get_close_matches(_COMPOSE_NAMES.get(name, name), [*_SETTINGS, *signature(service).parameters], 1)
+            rule = f"unknown option. Did you mean {near[0]}?" if near else "unknown option; see `help(sim.service)`"
+            raise ArgumentError(f"sim.service({name})", rule)
+    return Service(
+        command=command if callable(command) else service_words(command),
+        env=_variables(env),
+        env_file=None if env_file is None else str(env_file),
+        setup=tuple([words_of(line, "setup") for line in as_tuple(setup, "setup")]),
+        ready=ready,
+        ready_seconds=ready_seconds,
+        after=as_tuple(after, "after"),
+        ports=tuple(ports),
+        replicas=replicas,
+        restart=restart,
+        stop_grace_seconds=stop_grace_seconds,
+        faults=faults,
+        file_faults=file_faults,
+        executable=executable,
+        install=install,
+        settings=settings,
+    )
+
+
+_SETTINGS: Final = (
+    *("files", "tolerate", "outage_errors", "power_loss", "stop_signal", "base_steps"),
+    *("preload", "writable", "thread_order", "turn_seconds", "max_busy_calls", "decoder"),
+)
+_COMPOSE_NAMES: Final = {"depends_on": "after", "environment": "env", "healthcheck": "ready", "volumes": "files"}
+
+
+def system(
+    *,
+    directory: str | PathLike[str] | None = None,
+    env: Env | None = None,
+    env_file: str | PathLike[str] | None = None,
+    prepare: Callable[[Any], object] | None = None,
+    shared_starts: bool = True,
+    timeout_seconds: int = 180,
+    test: Mapping[str, Any] | None = None,
+    **services: Service,
+) -> ServiceSystem:
+    """Describe the system under test. Each service's name is also its host name.
+
+    Args:
+        directory: Your project, relative to the test module, such as `"."` or `".."`. Commands, `setup` and the test function
+            start there, but each peer's writes stay on its own disk. Requires Linux. Defaults to an empty directory.
+        env: Environment variables for all services and the test function.
+        env_file: A file of `NAME=value` lines, which `env` overrides. Saved files store its path but not its values.
+        prepare: A function for setup that all examples share, such as forming a cluster or a warm-up request. It gets the
+            `World` once all services are ready, and may be async. Its result becomes `world.prepared`.
+            It runs without random faults, and an error in it fails the test. With executables, the process snapshot
+            is taken afterwards, so it runs once for many examples.
+        shared_starts: If False, each example starts the executables with a different seed. This is slower, but finds
+            startup races, such as two replicas that both run a migration.
+        timeout_seconds: The test fails if its function does not return within this many virtual seconds, including startup.
+        test: Settings for the test peer, named as in `service`: `env`, `env_file`,
+            `files`, `writable`, `tolerate`, `preload`, `thread_order`, `turn_seconds`, `max_busy_calls`, `decoder`, `executable`,
+            `outage_errors` and `faults`.
+        services: The results of `service`, or of a preset such as `postgres`. A library test has none.
+
+    Raises:
+        InputError: If a name is invalid or unknown, if `after` has a cycle, or if one of `ports` belongs to two peers.
+
+    Example:
+        >>> shop = sim.system(
+        ...     db=sim.postgres(),
+        ...     api=sim.service("python -m shop.api", ready=8000, after="db"),
+        ...     env={"DATABASE_URL": "postgresql://db/postgres"},
+        ... )
+        >>> from urllib.request import urlopen
+        >>> def load_the_application(world):
+        ...     world.retry(urlopen, "http://api:8000")
+        >>> web = sim.system(api=sim.service("python -m http.server 8000"), prepare=load_the_application)
+    """
+    test_peer = _test_peer(test or {})
+    is_function = callable(prepare) and not (isgeneratorfunction(prepare) or isasyncgenfunction(prepare))
+    _require(prepare is None or is_function, "prepare", "a function of the world, without `yield`", "sim.system")
+    is_path = isinstance(directory, str | PathLike) and directory != ""
+    _require(directory is None or is_path, "directory", 'a path, such as "."', "sim.system")
+    _require(type(shared_starts) is bool, "shared_starts", "True or False", "sim.system")
+    _require(
+        type(timeout_seconds) is int and timeout_seconds > 0, "timeout_seconds", "a positive integer", "sim.system"
+    )
+    for name, value in services.items():
+        wanted = "the result of `sim.service(...)` or of a preset"
+        if name in (*_SETTINGS, *signature(service).parameters):
+            wanted = f"given to a service or a preset, as in `sim.redis({name}=...)`"
+        _require(isinstance(value, Service), name, wanted, "sim.system")
+        is_free = name not in (TEST_PEER, "localhost") and service_of(name) == name
+        _require(is_free, name, f"renamed: `{TEST_PEER}`, `localhost` and replica suffixes are reserved", "sim.system")
+        _require(is_valid_id(name), name, f"a host name: {ID_RULE}", "sim.system")
+        for other in value.after:
+            _require(other in services, f"{name}.after", f"among {', '.join(services)}, not {other!r}", "sim.system")
+    _check_ports(services)
+    try:
+        TopologicalSorter({name: value.after for name, value in services.items()}).prepare()
+    except CycleError as error:
+        raise ArgumentError("sim.system(after)", f"has a cycle: {', '.join(error.args[1])}") from None
+    file = None if env_file is None else str(env_file)
+    return ServiceSystem(
+        services=services,
+        env=_variables(env),
+        env_file=file,
+        timeout_seconds=timeout_seconds,
+        test=test_peer,
+        prepare=prepare,
+        shared_starts=shared_starts,
+        directory=None if directory is None else str(directory),
+    )
+
+
+def _check_ports(services: Mapping[str, Service]) -> None:
+    owners: dict[int, str] = {}
+    for name, value in services.items():
+        for peer, port in product(replica_ids(name, value.replicas), value.ports):
+            if port in owners:
+                rule = f"{owners[port]} and {peer} both publish port {port}. Only one peer can use each localhost port"
+                raise ArgumentError(f"sim.system({name}.ports)", rule)
+            owners[port] = peer
+
+
+def _test_peer(settings: Mapping[str, Any]) -> Service:
+    """Check the settings of the peer `test`. It is never stopped or started again."""
+    wanted = f'a dictionary, such as {{"env": ...}}. The service names `{TEST_PEER}` and `localhost` are reserved'
+    _require(isinstance(settings, Mapping), TEST_PEER, wanted, "sim.system")
+    allowed = ["env", "env_file", "executable", "faults"]
+    allowed += [name for name in _SETTINGS if name not in ("power_loss", "stop_signal", "base_steps")]
+    for name in settings:
+        _require(name in allowed, f"{TEST_PEER}.{name}", f"one of {', '.join(allowed)}", "sim.system")
+    return service("python", **settings)
+
+
+def words_of(command: CommandLine, field: str = "command") -> tuple[str, ...]:
+    """Return the words of a command.
+
+    Raises:
+        InputError: If it is empty, or has an open quote.
+    """
+    if isinstance(command, str):
+        try:
+            words = shlex.split(command)
+        except ValueError as error:
+            raise ArgumentError(f"sim.service({field})", f"{command!r}: {error}") from None
+        command = ["sh", "-c", command] if _SHELL_SYNTAX.search(command) else words
+    _require(isinstance(command, list | tuple) and command, field, 'a command, such as "python -m shop.api"')
+    return tuple(map(str, command))
+
+
+def service_words(command: CommandLine) -> tuple[str, ...]:
+    """Return the words of a service's command. If we add a shell, its last command replaces it where that is safe.
+
+    Otherwise the stop signal would end the shell, and the service's shutdown code would never run.
+    """
+    words = words_of(command)
+    script = words[-1].strip()
+    if (
+        words == ("sh", "-c", command)
+        and (match := _LAST_COMMAND.fullmatch(script))
+        and not _NEEDS_SHELL.search(script)
+    ):
+        return "sh", "-c", f"{script[: match.start('last')]}exec {match['last']}"
+    return words
+
+
+def as_tuple(value: Any, field: str) -> tuple[Any, ...]:
+    """Return the items of an option that takes one text or a list."""
+    _require(isinstance(value, str | list | tuple), field, "a text or a list")
+    return (value,) if isinstance(value, str) else tuple(value)
+
+
+def _variables(env: Env | None) -> dict[str, str]:
+    _require(env is None or isinstance(env, Mapping), "env", 'a dictionary, such as {"PORT": "80"}')
+    return {name: str(value) for name, value in (env or {}).items()}
+
+
+def _require(condition: object, field: str, wanted: str, function: str = "sim.service") -> None:
+    if not condition:
+        raise ArgumentError(f"{function}({field})", f"must be {wanted}")

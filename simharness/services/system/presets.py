@@ -1,0 +1,454 @@
+"""Services for common servers. Each is a call of `service`, and shows how to write another."""
+
+import shlex
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import replace
+from pathlib import PurePath, PurePosixPath
+from typing import Any, Final
+
+from simharness.processes.net.names import service_of
+from simharness.processes.tracer.shared.installed import find_installed
+from simharness.services.system.definitions import CommandLine, Service, SqlLogin, as_tuple, service, words_of
+from simharness.services.system.ready_line import ReadyLine
+from simharness.simulator.process_formats.service_test import replica_ids
+from simharness.support.errors import ArgumentError
+
+ServerPath = str | PurePath | None
+"""The absolute path of a server's program, or its name. None means the installed one."""
+_COMMON: dict[str, Any] = {"file_faults": False}
+"""A server's file changes would be most of the fault list, and they test the server rather than its clients."""
+_POSTGRES_STARTUP: Final = b"\0\0\0\x17\0\3\0\0user\0postgres\0\0"
+"""The first message of a client. The port is already open during recovery, but then the reply is an error."""
+
+_POSTGRES_SYNCFS: Final = "sed -i 's/^#\\(recovery_init_sync_method =\\) fsync/\\1 syncfs/' data/postgresql.conf"
+"""Recovery then syncs the disk with one call, not one for each of 1,000 files. Before version 14, the file has no such line."""
+
+
+class _Server:
+    """The program of a preset: the one that the user has given, or else the first of `usual` that is installed."""
+
+    def __init__(self, given: object, package: str, *usual: str) -> None:
+        if given is None:
+            installed = filter(find_installed, usual)
+            self.program, self.install = next(installed, usual[0]), f"apt install {package}"
+            return
+        path = PurePosixPath(given if isinstance(given, str | PurePath) else "")
+        # A relative path would lead elsewhere in a script of `setup`, which runs on the disk of the peer.
+        if not path.name or not (path.is_absolute() or str(given) == path.name):
+            rule = (
+                f"must be the absolute path of the server's program, or a name such as {PurePosixPath(usual[0]).name!r}"
+            )
+            raise ArgumentError("server", rule)
+        self.program, self.install = str(path), ""  # a wrong path fails the test, and does not skip it
+
+    def tool(self, name: str) -> str:
+        """Return a program of the server's installation: from its folder, or from `bin` or `scripts` beside that folder."""
+        path = PurePosixPath(self.program)
+        if not path.is_absolute():
+            return name  # the PATH of the peer leads to the server's folder
+        folders = (path.parent, path.parent.parent / "bin", path.parent.parent / "scripts")
+        return find_installed(name, ":".join(map(str, folders))) or str(path.with_name(name))
+
+
+def postgres(
+    *settings: str,
+    setup: str | Sequence[CommandLine] = (),
+    user: str = "user",
+    database: str = "",
+    server: ServerPath = None,
+    **options: Any,
+) -> Service:
+    """Describe the installed PostgreSQL, on port 5432. It accepts any password. `postgresql://NAME/postgres` connects to it.
+
+    Args:
+        settings: `name=value` strings, as in `postgresql.conf`.
+        setup: Commands that run once while the server is up, such as a migration. They get the system's environment.
+        user: A superuser besides `postgres`. Defaults to the peers' login name, which clients use if a URL names no user.
+        database: A database besides `postgres`.
+        server: The path to `postgres`, to use another version.
+        options: As for `service`.
+
+    Example:
+        >>> db = sim.postgres("max_connections=20", setup="python -m shop.migrate")
+        >>> shop = sim.system(db=db, env={"DATABASE_URL": "postgresql://db/postgres"})
+    """
+    found = _Server(server, "postgresql", "postgres")
+    small = ("listen_addresses=*", "unix_socket_directories=/tmp", "shared_buffers=16MB", "autovacuum=off")
+    flags = [f"--{setting}" for setting in (*small, *settings)]
+    creations = [[found.tool("createuser"), "--superuser", user]] if user != "postgres" else []
+    creations += [[found.tool("createdb"), database]] if database not in ("", "postgres") else []
+    start = [found.tool("pg_ctl"), "start", "--pgdata=data", "--wait", "--silent", "--log=/tmp/log"]
+    while_up = _while_up(
+        f"echo host all all all trust >> data/pg_hba.conf && {_POSTGRES_SYNCFS} && {shlex.join([*start, '-o', shlex.join(flags)])}",
+        [[*words, "--host=/tmp", "--username=postgres"] for words in creations],
+        as_tuple(setup, "setup"),
+        [found.tool("pg_ctl"), "stop", "--pgdata=data", "--wait", "--silent"],
+        {"PGHOST": "localhost", "PGUSER": user, "PGDATABASE": database or "postgres"},
+    )
+    defaults: dict[str, Any] = {
+        "ready": ReadyLine("database system is ready to accept connections", 5432, _POSTGRES_STARTUP, b"R"),
+        "stop_signal": "SIGINT",  # after SIGTERM it would wait for its clients
+        "base_steps": _base_steps(options),
+        "install": found.install,
+    }
+    described = service(
+        [found.program, "-D", "data", *flags],
+        setup=[
+            [
+                found.tool("initdb"),
+                "--pgdata=data",
+                "--username=postgres",
+                "--auth=trust",
+                "--encoding=UTF8",
+                "--no-sync",
+            ],
+            while_up,
+        ],
+        **(_COMMON | defaults | options),
+    )
+    # Without a host, libpq looks for a Unix socket, which only the machine of the server has.
+    return replace(
+        described,
+        usual_port=5432,
+        sql_login=SqlLogin(dialect="postgres", port=_port(settings, 5432), user="postgres"),
+        client_env={"PGHOST": "localhost"},
+        version_command=(found.program, "--version"),
+    )
+
+
+def redis(
+    *settings: str, setup: str | Sequence[CommandLine] = (), server: ServerPath = None, **options: Any
+) -> Service:
+    """Describe the installed Redis (or Valkey, as a fallback), on port 6379. By default, a crash loses recent data.
+
+    Args:
+        settings: `name value` strings, as in `redis.conf`.
+        setup: Commands that run once while the server is up.
+        server: The path to `redis-server` or `valkey-server`, to use another version.
+        options: As for `service`.
+
+    Example:
+        >>> durable = sim.redis("appendonly yes", "appendfsync always")
+        >>> jobs = sim.system(queue=durable, env={"REDIS_URL": "redis://queue"})
+    """
+    flags = [word for setting in settings for word in shlex.split(f"--{setting.removeprefix('--')}")]
+    found = _Server(server, "redis-server", "redis-server", "valkey-server")
+    client = found.tool("valkey-cli" if found.program.endswith("valkey-server") else "redis-cli")
+    command = [found.program, "--protected-mode", "no", *flags]
+    # SIGTERM needs no password, unlike SHUTDOWN. It saves the data if the server has a save point.
+    daemon = [*command, "--daemonize", "yes", "--pidfile", "setup.pid", "--save", "3600", "1"]
+    while_up = _while_up(
+        # Without a client, the loop would never end.
+        f"{shlex.quote(client)} --version && {shlex.join(daemon)} && until {shlex.quote(client)} ping; do sleep 1; done",
+        (),
+        as_tuple(setup, "setup"),
+        "kill $(cat setup.pid)",
+    )
+    defaults: dict[str, Any] = {
+        "ready": ReadyLine("Ready to accept connections", 6379, b"PING\r\n", rb"\+PONG|-NOAUTH|-NOPERM"),
+        "install": found.install,
+    }
+    return replace(
+        service(command, setup=[while_up] if setup else (), **(_COMMON | defaults | options)),
+        usual_port=6379,
+        version_command=(found.program, "--version"),
+    )
+
+
+def etcd(*flags: str, server: ServerPath = None, **options: Any) -> Service:
+    """Describe the installed etcd, on port 2379. Its replicas form one cluster.
+
+    Args:
+        flags: Extra `etcd` flags.
+        server: The path to `etcd`, to use another version.
+        options: As for `service`.
+
+    Example:
+        >>> cluster = sim.system(store=sim.etcd("--election-timeout=500", replicas=3))
+        >>> cluster.peers("store")
+        ('store-1', 'store-2', 'store-3')
+    """
+    found = _Server(server, "etcd-server", "etcd")
+
+    def command(name: str, members: Sequence[str]) -> CommandLine:
+        return [
+            *(found.program, f"--name={name}", "--data-dir=data"),
+            *("--listen-client-urls=http://0.0.0.0:2379", f"--advertise-client-urls=http://{name}:2379"),
+            *("--listen-peer-urls=http://0.0.0.0:2380", f"--initial-advertise-peer-urls=http://{name}:2380"),
+            f"--initial-cluster={','.join(f'{member}=http://{member}:2380' for member in members)}",
+            *flags,
+        ]
+
+    defaults: dict[str, Any] = {
+        "ready": ReadyLine("ready to serve client requests", 2379, b"GET /health HTTP/1.0\r\n\r\n", rb"HTTP/\S+ 200"),
+        "install": found.install,
+    }
+    return replace(
+        service(command, **(_COMMON | defaults | options)),
+        usual_port=2379,
+        version_command=(found.program, "--version"),
+    )
+
+
+def mariadb(
+    *settings: str,
+    setup: str | Sequence[CommandLine] = (),
+    user: str = "user",
+    password: str = "",
+    database: str = "test",
+    server: ServerPath = None,
+    **options: Any,
+) -> Service:
+    """Describe the installed MariaDB, on port 3306. `mysql://root@NAME/test` connects to it.
+
+    Args:
+        settings: `name=value` strings, as in `my.cnf`.
+        setup: Commands that run once while the server is up, such as a migration. They get the system's environment.
+        user: A user with all privileges, besides `root`. Defaults to the peers' login name.
+        password: The password for `user`. `root` has none unless it is that user.
+        database: An empty database.
+        server: The path to `mariadbd`, to use another version.
+        options: As for `service`.
+
+    Example:
+        >>> db = sim.mariadb("max_connections=20", user="shop", password="secret", database="shop")
+        >>> shop = sim.system(db=db, env={"DATABASE_URL": "mysql://shop:secret@db/shop"})
+    """
+    found = _Server(server, "mariadb-server", "mariadbd")
+    small = ("socket=/tmp/mysql.sock", "skip-name-resolve", "innodb_buffer_pool_size=16M", "innodb_log_file_size=8M")
+    flags = ["--no-defaults", "--datadir=./data", *[f"--{setting}" for setting in (*small, *settings)]]
+    statements = [f"CREATE DATABASE IF NOT EXISTS `{database.replace('`', '``')}`"]
+    for name, secret in {"root": "", user: password}.items():
+        account = f"{_sql_text(name)}@'%'"
+        statements += [f"CREATE USER {account} IDENTIFIED BY {_sql_text(secret)}"]
+        statements += [f"GRANT ALL ON *.* TO {account} WITH GRANT OPTION"]
+    client = [found.tool("mariadb"), "--no-defaults", "--socket=/tmp/mysql.sock", "--user=root", "--execute"]
+    while_up = _while_up(
+        f"{shlex.join([found.program, *flags])} & until {shlex.join(client)} 'DO 0'; do sleep 1; done",
+        [[*client, "; ".join(statements)]],
+        as_tuple(setup, "setup"),
+        f"{shlex.join(client)} SHUTDOWN",
+    )
+    install = [found.tool("mariadb-install-db"), *flags, "--auth-root-authentication-method=normal", "--skip-test-db"]
+    defaults: dict[str, Any] = {
+        "ready": ReadyLine("ready for connections", 3306, reply=rb".{4}\x0a"),
+        "base_steps": _base_steps(options, settings),
+        "install": found.install,
+    }
+    return replace(
+        service([found.program, *flags], setup=[install, while_up], **(_COMMON | defaults | options)),
+        usual_port=3306,
+        sql_login=SqlLogin(dialect="mariadb", port=_port(settings, 3306), user=user, password=password),
+        version_command=(found.program, "--version"),
+    )
+
+
+_PLUGINS: Final = '"$(dirname "$(readlink -f "$(command -v "$1")")")/../plugins"'
+"""For a shell: the directory with the modules of RabbitMQ, whose program is `$1`."""
+_LINK_MODULES: Final = f"""# link the modules of Erlang
+ln -s {_PLUGINS} plugins && mkdir -p modules/all/ebin &&
+libraries=$(erl -noshell -eval 'io:put_chars(code:lib_dir()), halt().') &&
+ln -sf "$libraries"/*/ebin/*.beam "$PWD"/plugins/*/ebin/*.beam modules/all/ebin"""
+"""Erlang looks for each of 1,000 modules in up to 100 directories. That is most of a start, unless the first has them all."""
+
+
+def rabbitmq(
+    *settings: str,
+    user: str = "guest",
+    password: str = "guest",  # noqa: S107  # the default of all clients
+    server: ServerPath = None,
+    **options: Any,
+) -> Service:
+    """Describe the installed RabbitMQ, on port 5672. `amqp://NAME` connects to it. Replicas do not form a cluster.
+
+    Args:
+        settings: `name = value` strings, as in `rabbitmq.conf`.
+        user: The only user. It may connect from any host.
+        password: Its password.
+        server: The path to `rabbitmq-server`, to use another version.
+        options: As for `service`.
+
+    Example:
+        >>> broker = sim.rabbitmq("heartbeat = 10")
+        >>> jobs = sim.system(broker=broker, env={"CELERY_BROKER_URL": "amqp://broker"})
+    """
+    from simharness.processes.tracer.shared.protocol import HOME  # noqa: PLC0415  # slow, and the peer of each test imports presets
+
+    # The command that Debian and Red Hat put in the PATH is a wrapper that only root may run.
+    found = _Server(server, "rabbitmq-server", "/usr/lib/rabbitmq/bin/rabbitmq-server", "rabbitmq-server")
+    lines = ("loopback_users = none", f"default_user = {user}", f"default_pass = {password}", *settings)
+    env = {
+        "RABBITMQ_CONF_ENV_FILE": f"{HOME}/rabbitmq-env.conf",
+        "RABBITMQ_CONFIG_FILE": f"{HOME}/rabbitmq.conf",
+        "RABBITMQ_ENABLED_PLUGINS_FILE": f"{HOME}/enabled_plugins",
+        "RABBITMQ_MNESIA_BASE": f"{HOME}/data",
+        "RABBITMQ_LOG_BASE": "/tmp",  # noqa: S108  # a private one
+        "RABBITMQ_LOGS": "-",
+        "RABBITMQ_SERVER_CODE_PATH": f"{HOME}/modules/all/ebin",
+        "RABBITMQ_PLUGINS_DIR": f"{HOME}/modules:{HOME}/plugins",
+        "ERL_FLAGS": "+IOs false",  # else the scheduler sets a timer and polls each time that it waits
+        "RUNNING_UNDER_SYSTEMD": "true",  # else the script hides the exit status of the server
+    }
+    defaults: dict[str, Any] = {
+        "ready": ReadyLine("Server startup complete", 5672),
+        "max_busy_calls": 2_000_000,
+        "install": found.install,
+    }
+    setup = [
+        _write("rabbitmq.conf", lines),
+        ["sh", "-c", _LINK_MODULES, "sh", found.program],
+        *as_tuple(options.pop("setup", ()), "setup"),
+    ]
+    described = service([found.program], setup=setup, **(_COMMON | defaults | options))
+    # `rabbitmqctl version` would leave the daemon `epmd` on the real machine.
+    version = ("sh", "-c", f"cd {_PLUGINS} && ls -d rabbit-[0-9]*", "sh", found.program)
+    return replace(described, env=env | dict(described.env), usual_port=5672, version_command=version)
+
+
+def nats(*flags: str, server: ServerPath = None, **options: Any) -> Service:
+    """Describe the installed NATS, on port 4222. `nats://NAME` connects to it. Its replicas form one cluster.
+
+    Args:
+        flags: Extra `nats-server` flags, such as `--jetstream`.
+        server: The path to `nats-server`, to use another version.
+        options: As for `service`.
+
+    Example:
+        >>> events = sim.system(bus=sim.nats("--jetstream", replicas=3), env={"NATS_URL": "nats://bus"})
+    """
+    found = _Server(server, "nats-server", "nats-server")
+
+    def command(name: str, members: Sequence[str]) -> CommandLine:
+        routes = ",".join(f"nats://{member}:6222" for member in members if member != name)
+        cluster = ("--cluster_name=nats", "--cluster=nats://0.0.0.0:6222", f"--routes={routes}") if routes else ()
+        return [found.program, f"--name={name}", "--store_dir=data", *cluster, *flags]
+
+    defaults: dict[str, Any] = {"ready": ReadyLine("Server is ready", 4222, reply=b"INFO"), "install": found.install}
+    return replace(
+        service(command, **(_COMMON | defaults | options)),
+        usual_port=4222,
+        version_command=(found.program, "--version"),
+    )
+
+
+def nginx(*directives: str, server: ServerPath = None, **options: Any) -> Service:
+    """Describe the installed nginx. It is ready when port 80 is open; for another port, pass `ready`.
+
+    Args:
+        directives: The contents of the `http` block, as in a `conf.d` file. Include `listen 80`, because for non-root users
+            the default port is 8000. Without directives, each request gets status 404.
+        server: The path to `nginx`, to use another version.
+        options: As for `service`.
+
+    Example:
+        >>> proxy = sim.nginx("server { listen 80; location / { proxy_pass http://api:8000; } }")
+        >>> from_file = sim.nginx("include site.conf;", files={"site.conf": "deploy/site.conf"})
+    """
+    found = _Server(server, "nginx", "nginx")
+    # The paths that are compiled in belong to root.
+    paths = [f"{kind}_temp_path /tmp/{kind};" for kind in ("client_body", "proxy", "fastcgi", "uwsgi", "scgi")]
+    http = ("access_log off;", *paths, *(directives or ["server { listen 80; return 404; }"]))
+    lines = ("daemon off;", "pid /tmp/nginx.pid;", "error_log stderr;", "events {}", "http {", *http, "}")
+    defaults: dict[str, Any] = {"ready": 80, "install": found.install}
+    setup = [_write("nginx.conf", lines), *as_tuple(options.pop("setup", ()), "setup")]
+    if isinstance(files := options.get("files", {}), Mapping):  # else `service` refuses it
+        options["files"] = {"/var/log/nginx": "", **files}  # most configurations write their logs there
+    command = [found.program, "-p", ".", "-c", "nginx.conf", "-e", "stderr"]
+    return replace(
+        service(command, setup=setup, **(_COMMON | defaults | options)),
+        usual_port=80,
+        version_command=(found.program, "-v"),
+    )
+
+
+def mongodb(*flags: str, replicas: int = 1, server: ServerPath = None, **options: Any) -> Service:
+    """Describe the installed MongoDB, on port 27017. `mongodb://NAME` connects to it.
+
+    Args:
+        flags: Extra `mongod` flags.
+        replicas: Two or more form the replica set `rs`, at `mongodb://NAME-1,NAME-2`. This requires `pymongo`.
+        server: The path to `mongod`, to use another version.
+        options: As for `service`.
+
+    Example:
+        >>> shop = sim.system(db=sim.mongodb(replicas=3), env={"MONGO_URL": "mongodb://db-1,db-2,db-3/?replicaSet=rs"})
+    """
+    found = _Server(server, "", "mongod")
+    small = ("--dbpath=.", "--bind_ip_all", "--quiet", "--wiredTigerCacheSizeGB=0.25")
+
+    def has_joined(host: str) -> bool:
+        import pymongo  # noqa: PLC0415  # only a replica set needs it
+
+        members = replica_ids(service_of(host), replicas)
+        with pymongo.MongoClient(host, directConnection=True, timeoutMS=2_000) as client:
+            hello = client.admin.command("hello")
+            if host == members[0] and "setName" not in hello:
+                hosts = [{"_id": number, "host": member} for number, member in enumerate(members)]
+                client.admin.command("replSetInitiate", {"_id": "rs", "members": hosts})
+            elif host == members[0] and not hello.get("primary") and hello["lastWrite"]["opTime"]["t"] < 1:
+                client.admin.command("replSetStepUp")  # else the first election begins after ten seconds
+        return bool(hello["isWritablePrimary"] or (hello["secondary"] and "primary" in hello))
+
+    defaults: dict[str, Any] = {
+        "ready": ReadyLine("Waiting for connections", 27017) if replicas == 1 else has_joined,
+        "ready_seconds": 60,
+        "install": found.install and "conda install -c conda-forge mongodb",
+    }
+    command = [found.program, *small, *(["--replSet=rs"] if replicas != 1 else []), *flags]
+    described = service(command, replicas=replicas, **(_COMMON | defaults | options))
+    return replace(described, usual_port=27017, version_command=(found.program, "--version"))
+
+
+PRESETS: Final[Mapping[str, Callable[[], Service]]] = {
+    preset.__name__: preset for preset in (postgres, redis, etcd, mariadb, mongodb, rabbitmq, nats, nginx)
+}
+
+
+def _write(file: str, lines: Sequence[str]) -> CommandLine:
+    """Return a command that writes a file."""
+    return ["sh", "-c", f'# write {file}\nprintf "%s\\n" "$@" > {file}', "sh", *lines]
+
+
+def _port(settings: Sequence[str], default: int) -> int:
+    port = dict(str(setting).partition("=")[::2] for setting in settings).get("port", "")
+    return int(port) if port.isdecimal() else default
+
+
+def _base_steps(options: Mapping[str, Any], settings: Sequence[str] = ()) -> int:
+    """Return 1 if the command that creates the data directory with these settings needs none of the peer's `files`, else 0."""
+    files = options.get("files")
+    targets = [PurePosixPath(str(target)) for target in files] if isinstance(files, Mapping) else []
+    # A setting may name a file, and an absolute path may replace a part of the installation.
+    may_need = any(settings or target.is_absolute() or target.parts[:1] in ((), ("data",)) for target in targets)
+    return 0 if may_need or options.get("writable") else 1
+
+
+def _sql_text(text: str) -> str:
+    return "'" + text.replace("\\", "\\\\").replace("'", "''") + "'"
+
+
+def _while_up(
+    start: CommandLine,
+    own: Sequence[CommandLine],
+    setup: Sequence[CommandLine],
+    stop: CommandLine,
+    env: Mapping[str, str] | None = None,
+) -> CommandLine:
+    """Return one command that starts a server, runs our and the user's commands, and stops it. Each command has its own boot.
+
+    `env` has defaults for the variables that lead a client to the server.
+    """
+    first, *middle, last = (shlex.join(words_of(command, "setup")) for command in (start, *own, *setup, stop))
+    # The server's files are in HOME. The user's commands run in the `directory` of the system, if it has one.
+    middle[len(own) :] = [f'(cd "${{SIMHARNESS_DIRECTORY:-.}}" && {line})' for line in middle[len(own) :]]
+    # Progress and errors show the first line of a script.
+    title = "; ".join(line if isinstance(line, str) else shlex.join(words_of(line)) for line in setup or own)
+    comment = f"# {' '.join(title.split())}\n" if title else ""
+    defaults = env.items() if env and setup else ()
+    exports = "".join(f'[ "${name}" ] || export {name}={shlex.quote(value)}; ' for name, value in defaults)
+    # The server stops after a failure too. Else the set-up would not end.
+    return [
+        "sh",
+        "-c",
+        f"{comment}{exports}{first} && {{ {' && '.join(middle or ['true'])}; status=$?; {last} && exit $status; }}",
+    ]

@@ -1,0 +1,69 @@
+"""The first difference between two runs or bundles, with the lines before and after it."""
+
+import os
+from collections import deque
+from collections.abc import Iterable, Iterator
+from itertools import islice, zip_longest
+from typing import NamedTuple
+
+from simharness.simulator.bundle.manifest import EVENTS, VERDICTS
+from simharness.simulator.bundle.reader import Bundle
+
+
+class Divergence(NamedTuple):
+    """The first difference between two files. A file that ended before it has no lines on its side."""
+
+    position: str
+    """`<file>:<0-based line>`."""
+    before: tuple[str, ...]
+    """The last lines that both files share."""
+    left: tuple[str, ...]
+    right: tuple[str, ...]
+    """The differing line of each side and what follows it."""
+
+    def __str__(self) -> str:
+        """Return the position, and the differing line of each of two runs."""
+        first, second = ((*lines, "(no such line)")[0] for lines in (self.left, self.right))
+        return f"{self.position}\n  first run:  {first}\n  second run: {second}"
+
+
+def first_divergence(
+    left: Iterable[bytes], right: Iterable[bytes], file: str = EVENTS, context: int = 0
+) -> Divergence | None:
+    """Return the first difference between two versions of a file, with `context` lines around it; None if they are equal."""
+    left, right = iter(left), iter(right)
+    before: deque[bytes] = deque(maxlen=context)
+    for number, (left_line, right_line) in enumerate(zip_longest(left, right)):
+        if left_line != right_line:
+            sides = _rest(left_line, left, context), _rest(right_line, right, context)
+            return Divergence(f"{file}:{number}", _text(before), *map(_text, sides))
+        before.append(left_line)
+    return None
+
+
+def bundle_divergence(left: Bundle, right: Bundle, context: int = 3) -> Divergence | None:
+    """Return the first difference between two bundles; None if the files that their digests cover are equal.
+
+    Events are compared first, then snapshots in path order, then verdicts.
+
+    Raises:
+        InputError: If a bundle cannot be read.
+    """
+    divergence = first_divergence(left.lines(), right.lines(), EVENTS, context)
+    snapshots = sorted(dict.fromkeys((*left.snapshot_paths(), *right.snapshot_paths())))
+    for file in (*snapshots, VERDICTS):
+        divergence = divergence or first_divergence(_file_lines(left, file), _file_lines(right, file), file, context)
+    return divergence
+
+
+def _rest(line: bytes | None, following: Iterator[bytes], context: int) -> list[bytes]:
+    return [] if line is None else [line, *islice(following, context)]
+
+
+def _file_lines(bundle: Bundle, path: str) -> Iterator[bytes]:
+    present = os.path.lexists(bundle.root.joinpath(path))
+    return iter(bundle.read(path).splitlines(keepends=True) if present else ())
+
+
+def _text(lines: Iterable[bytes]) -> tuple[str, ...]:
+    return tuple(line.decode(errors="replace").removesuffix("\n") for line in lines)

@@ -1,0 +1,49 @@
+"""Digests: of an event stream and of a whole bundle (ruling B6)."""
+
+import hashlib
+import os
+from collections.abc import Iterable, Iterator
+from itertools import repeat
+from pathlib import Path
+
+from simharness.simulator.bundle.event_encoding import encode_line
+from simharness.simulator.bundle.files import open_regular, structured_io
+from simharness.simulator.bundle.manifest import EVENTS, VERDICTS
+from simharness.simulator.bundle.reader import Bundle
+from simharness.simulator.engine.records import Record, SnapshotRecord
+
+
+def in_time(record: Record) -> tuple[int, int]:
+    """Return the key that sorts event records as in a bundle: by time, then by sequence."""
+    return record.virtual_time_ns, record.sequence
+
+
+def event_lines(records: Iterable[Record]) -> Iterator[bytes]:
+    """Yield the event lines of `records` in bundle order, newline included. `records` may come in any order."""
+    events = [record for record in records if not isinstance(record, SnapshotRecord)]
+    events.sort(key=in_time)
+    return map(encode_line, events, repeat({}))
+
+
+def events_digest(records: Iterable[Record]) -> str:
+    """Return the value of `events_ndjson_sha256` in the manifest of a bundle of these records."""
+    digest = hashlib.sha256()
+    for line in event_lines(records):
+        digest.update(line)
+    return digest.hexdigest()
+
+
+def bundle_digest(root: Path) -> str:
+    """Return the SHA-256, in hex, over events, snapshots in path order, and verdicts (if there are any).
+
+    The manifest is left out, because equal runs may differ in version and architecture.
+    """
+    digest = hashlib.sha256()
+    paths = [EVENTS, *Bundle(root).snapshot_paths()]
+    if os.path.lexists(root.joinpath(VERDICTS)):
+        paths.append(VERDICTS)
+    for path in paths:
+        with structured_io(root), open_regular(root.joinpath(path)) as file:
+            while block := file.read(1 << 20):
+                digest.update(block)
+    return digest.hexdigest()

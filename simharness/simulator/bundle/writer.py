@@ -1,0 +1,257 @@
+"""The bundle writer: accepts records in any order, and writes a complete bundle or nothing (§3.2, §9, ruling B9)."""
+
+import hashlib
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from contextlib import ExitStack
+from pathlib import Path
+from types import TracebackType
+from typing import Any, NamedTuple, Self
+
+from simharness.simulator.bundle.event_encoding import encode_line, encode_snapshot
+from simharness.simulator.bundle.external_sort import DEFAULT_LIMIT, LineFile
+from simharness.simulator.bundle.files import replace_directory, structured_io, temporary_directory
+from simharness.simulator.bundle.manifest import (
+    EVENTS,
+    MANIFEST,
+    MESSAGES,
+    SCENARIO,
+    SNAPSHOTS,
+    RunFacts,
+    check_bundle_output,
+    manifest,
+    sha256_hex,
+)
+from simharness.simulator.bundle.reader import Bundle
+from simharness.simulator.engine.call_trace import UNDECODABLE, Message, decoded_content
+from simharness.simulator.engine.execution import Termination
+from simharness.simulator.engine.records import Record, SnapshotRecord
+from simharness.simulator.scenario.scenario import is_valid_id
+from simharness.support import canonical_json
+from simharness.support.canonical_json import pretty
+from simharness.support.safe_repr import shown
+from simharness.support.units import U64_MAX
+
+
+class BundleWriter:
+    """A `RecordSink` that writes the bundle `final`.
+
+    Everything is written to a hidden temporary directory beside `final`, and `finish` renames it. `final` may be missing, an empty
+    directory, or an older bundle, which stays until it is replaced. The writer is a context manager. If its block ends without
+    `finish`, the bundle is removed or, with `keep_partial`, finished as aborted.
+
+    Args:
+        final: The path of the bundle.
+        scenario_toml: The resolved scenario (ruling B5).
+        facts: Facts about the run for the manifest.
+        keep_partial: Keep the written records if the run is aborted.
+        memory_limit: The most event lines that are buffered in memory.
+
+    Raises:
+        InputError: If `final` is something other than a bundle, or cannot be written.
+    """
+
+    def __init__(
+        self,
+        final: Path,
+        *,
+        scenario_toml: str,
+        facts: RunFacts,
+        keep_partial: bool = False,
+        memory_limit: int = DEFAULT_LIMIT,
+    ) -> None:
+        self._final, self._facts, self._keep_partial = final, facts, keep_partial
+        self._scenario = scenario_toml.encode()
+        check_bundle_output(final)
+        with structured_io(final), ExitStack() as cleanup:
+            temporary = cleanup.enter_context(temporary_directory(final))
+            self._partial = temporary / "new"
+            self._partial.joinpath(SNAPSHOTS).mkdir(parents=True)
+            self._partial.joinpath(SCENARIO).write_bytes(self._scenario)
+            self._events = LineFile(self._partial.joinpath(EVENTS), temporary, memory_limit)
+            self._cleanup = cleanup.pop_all()
+        self.messages: Callable[[], Iterable[bytes] | None] = lambda: None
+        """Returns the lines of `messages.ndjson` when the run has ended, or None for a bundle without that file."""
+        self._snapshots = SnapshotFiles(self._partial)
+        self._envelope: dict[str, Any] = {}
+        self._open = True
+
+    def write_record(self, record: Record) -> None:
+        """Add one record, in any order.
+
+        Raises:
+            EngineAbort: `unwritable-event` or `unwritable-snapshot`, if a host's JSON cannot be written to a bundle (ruling B10).
+            InputError: If the operating system refuses a write.
+        """
+        try:
+            if type(record) is SnapshotRecord:
+                self._snapshots.add(record)
+            else:
+                line = encode_line(record, self._envelope)  # type: ignore[arg-type]  # no snapshot
+                self._events.add(record.virtual_time_ns, record.sequence, line)
+        except OSError:
+            with structured_io(self._final):
+                raise
+
+    def finish(
+        self,
+        termination: Termination,
+        *,
+        finalize_received: bool,
+        judge: Callable[[Bundle], object] | None = None,
+    ) -> Path:
+        """Complete the bundle and rename it to `final`; return its path.
+
+        Args:
+            termination: How the run ended.
+            finalize_received: Whether all hosts of the run were finalised; a field of the manifest.
+            judge: Called with the complete but still hidden bundle; writes the verdicts.
+
+        Raises:
+            InputError: If the operating system refuses a write, or something else was written at `final` in the meantime.
+        """
+        assert self._open, "a bundle is finished once"
+        with structured_io(self._final):
+            facts = manifest(
+                self._facts,
+                scenario_sha256=sha256_hex(self._scenario),
+                termination=termination,
+                finalize_received=finalize_received,
+                events_sha256=self._events.finish(),
+                messages_sha256=self._write_messages(),
+                snapshot_sha256=self._snapshots.finish(),
+            )
+            self._partial.joinpath(MANIFEST).write_bytes(pretty(facts))
+            if judge is not None:
+                judge(Bundle(self._partial))
+            replace_directory(self._partial, self._final, check_bundle_output)
+        self._open = False
+        self._cleanup.close()
+        return self._final
+
+    def _write_messages(self) -> str | None:
+        """Write the messages of the run, if there are any to write. Return the hash of the file."""
+        lines = self.messages()
+        if lines is None:
+            return None
+        digest = hashlib.sha256()
+        with self._partial.joinpath(MESSAGES).open("wb") as file:
+            for line in lines:
+                digest.update(line)
+                file.write(line)
+        return digest.hexdigest()
+
+    def abandon(self) -> None:
+        """Remove everything that was written."""
+        self._open = False
+        self._events.close()
+        self._cleanup.close()
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
+    ) -> None:
+        if not self._open:
+            return
+        try:
+            if self._keep_partial and error is not None:
+                detail = f"{type(error).__name__}: {error}"
+                end = Termination(reason="aborted", at_ns=self._events.latest_ns, detail=detail)
+                self.finish(end, finalize_received=False)
+        finally:
+            if self._open:
+                self.abandon()
+
+
+class _Written(NamedTuple):
+    """One file: its sort key, the number in its name, its SHA-256."""
+
+    at_ns: int
+    sequence: int
+    number: int
+    sha256: str
+
+
+class SnapshotFiles:
+    """Writes each snapshot on arrival; `finish` renumbers the files of hosts whose snapshots arrived out of order."""
+
+    def __init__(self, root: Path) -> None:
+        self._root = root
+        self._hosts: dict[str, list[_Written]] = {}
+
+    def add(self, record: SnapshotRecord) -> None:
+        """Write one snapshot."""
+        host = record.host_id
+        written = self._hosts.get(host)
+        if written is None:
+            assert is_valid_id(host), host  # the id becomes a directory name (ruling L9)
+            self._root.joinpath("snapshots", host).mkdir()
+            written = self._hosts[host] = []
+        data = encode_snapshot(record)
+        self._file(host, len(written)).write_bytes(data)
+        sha256 = hashlib.sha256(data).hexdigest()
+        written.append(_Written(record.virtual_time_ns, record.sequence, len(written), sha256))
+
+    def finish(self) -> dict[str, str]:
+        """Return the SHA-256 of every snapshot by relative path, in path order."""
+        hashes: dict[str, str] = {}
+        for host, written in self._hosts.items():
+            ordered = sorted(written)
+            if ordered != written:
+                self._renumber(host, ordered)
+            hashes |= {f"snapshots/{host}/{number}.json": item.sha256 for number, item in enumerate(ordered)}
+        return dict(sorted(hashes.items()))
+
+    def _renumber(self, host: str, ordered: list[_Written]) -> None:
+        for item in ordered:
+            file = self._file(host, item.number)
+            file.rename(file.with_suffix(".moving"))
+        for number, item in enumerate(ordered):
+            self._file(host, item.number).with_suffix(".moving").rename(self._file(host, number))
+
+    def _file(self, host: str, number: int) -> Path:
+        return self._root.joinpath("snapshots", host, f"{number}.json")
+
+
+def message_lines(messages: Iterable[Message], peers: Sequence[str]) -> Iterator[bytes]:
+    """Yield one line for each message, in the order of sending. `peers` are the ids of all peers."""
+    for message in messages:
+        delivered = message.received_by is not None
+        line = {
+            "sent_at_ns": message.sent_at_ns,
+            "from": message.source,
+            "to": message.target,
+            "type_tag": message.wire.tag,
+            "byte_len": len(message.wire.payload),
+            "outcome": "delivered" if delivered else message.lost or "in_flight",
+            "at_ns": message.ended_at_ns if message.ended_at_ns <= U64_MAX else None,
+            "content": _content(message, peers),
+        }
+        yield canonical_json.compact(line) + b"\n"
+
+
+def _content(message: Message, peers: Sequence[str]) -> Any:
+    """Return the text of the codec's `describe`, or else the message as plain data; None if it cannot be decoded."""
+    if message.reading is not None:
+        return _plain(
+            {"source": message.reading.source, "target": message.reading.target, "text": message.reading.text}
+        )
+    content = decoded_content(message, peers)
+    try:
+        return None if content is UNDECODABLE else _plain(content)
+    except RecursionError:
+        return None
+
+
+def _plain(value: Any) -> Any:
+    """Return a value that a bundle can hold: no floats, no large integers, no bytes, and only text as keys (ruling B10)."""
+    if isinstance(value, str):
+        return value if value.isascii() else value.encode(errors="backslashreplace").decode()
+    if isinstance(value, Mapping):
+        return {_plain(str(key)): _plain(item) for key, item in value.items()}
+    if isinstance(value, list | tuple):
+        return [_plain(item) for item in value]
+    if isinstance(value, bytes):
+        return value.decode("ascii") if value.isascii() and value.decode().isprintable() else value.hex()
+    return value if canonical_json.unwritable(value) is None else shown(value)

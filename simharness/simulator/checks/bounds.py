@@ -1,0 +1,176 @@
+"""`message_size_bounded` and `relay_queue_depth_bounded`: a number that stays below a bound."""
+
+from collections.abc import Iterator
+from typing import ClassVar
+
+from simharness.simulator.checks.checker import (
+    Checker,
+    EvidenceRef,
+    Payload,
+    Subscription,
+    int_field,
+    recorded_mutation,
+)
+from simharness.simulator.checks.templates import Facts, Template
+from simharness.simulator.scenario.assertions import Assertion, SafetyAssertion
+from simharness.simulator.scenario.scenario import Scenario
+
+
+class MessageSizeBounded(SafetyAssertion, frozen=True, kw_only=True, tag="message_size_bounded"):
+    """No sent `message_kind` has a payload above `max_bytes` bytes.
+
+    The message kind is a type tag or its last part (ruling B11).
+
+    Example:
+        >>> small = sim.MessageSizeBounded(message_kind="put", max_bytes=50)
+        >>> sim.simulate(replace(scenario, assertions=(small,))).verdicts[0].outcome
+        'Fail'
+    """
+
+    message_kind: str
+    max_bytes: int
+
+    reads_message_sizes: ClassVar[bool] = True
+
+    def checker(self, scenario: Scenario) -> Checker:
+        """Return a new checker for one run.
+
+        :meta private:
+        """
+        del scenario
+        return _MessageSizeBoundedChecker(self)
+
+
+class RelayQueueDepthBounded(SafetyAssertion, frozen=True, kw_only=True, tag="relay_queue_depth_bounded"):
+    """The relay `relay` never holds more than `max_bytes` bytes.
+
+    `window_start_ns` and `window_end_ns` limit the claim to a part of the run.
+
+    Example:
+        >>> shallow = sim.RelayQueueDepthBounded(relay="R", max_bytes=1_000)
+        >>> sim.simulate(replace(scenario, assertions=(shallow,))).verdicts[0].outcome
+        'Pass'
+    """
+
+    relay: str
+    max_bytes: int
+    window_start_ns: int | None = None
+    window_end_ns: int | None = None
+
+    @staticmethod
+    def each_relay(*, max_bytes: int) -> Template:
+        """Return a `Template` for a property, with one such assertion for each relay, over the whole run."""
+
+        def bind(facts: Facts) -> Iterator[Assertion]:
+            for relay in facts.scenario.relays:
+                yield RelayQueueDepthBounded(relay=relay.id, max_bytes=max_bytes)
+
+        return Template(bind)
+
+    def checker(self, scenario: Scenario) -> Checker:
+        """Return a new checker for one run.
+
+        :meta private:
+        """
+        del scenario
+        return _RelayQueueDepthBoundedChecker(self)
+
+
+class _MessageSizeBoundedChecker(Checker):
+    """Fails at the first sent message of the kind whose payload is above the bound; inconclusive if none was sent."""
+
+    def __init__(self, assertion: MessageSizeBounded) -> None:
+        super().__init__()
+        self._kind, self._max = assertion.message_kind, assertion.max_bytes
+        self._sent = False
+
+    def subscriptions(self) -> tuple[Subscription, ...]:
+        """Subscribe to sent messages."""
+        return (Subscription("MessageSent", "", "", self.on_sent),)
+
+    def on_sent(self, at_ns: int, _host: str | None, event: Payload, key: int) -> None:
+        """Compare one message with the bound; its kind is a type tag or the tag's last part (ruling B11)."""
+        tag = str(event.get("message_kind"))
+        if self._kind in (tag, tag.rpartition("::")[2]):
+            self._sent = True
+            if int_field(event, "size") > self._max:
+                self.violated(EvidenceRef(at_ns, "", key))
+
+    def on_end(self, _end_ns: int, *, cut: bool) -> None:
+        """No message was too long."""
+        self.conclude("Pass" if self._sent and not cut else "Inconclusive")
+
+
+class _RelayQueueDepthBoundedChecker(Checker):
+    """Fails at the first enqueue in the window that takes the queue above the bound, or if the queue is above it at the start.
+
+    The checker adds up `byte_len` itself and does not trust the relay's `enqueued_bytes`, which could be wrong (ruling K7). A
+    `relay_kill` empties the queue. Inconclusive if no message ever reached the relay.
+    """
+
+    def __init__(self, assertion: RelayQueueDepthBounded) -> None:
+        super().__init__()
+        self._relay, self._max = assertion.relay, assertion.max_bytes
+        self._start_ns, self._end_ns = assertion.window_start_ns or 0, assertion.window_end_ns
+        self._depth = 0
+        self._reached = False
+        self._lifted: EvidenceRef | None = None
+        """The enqueue that took the queue above the bound; None while it is below."""
+        self.wake(self._start_ns)
+
+    def subscriptions(self) -> tuple[Subscription, ...]:
+        """Subscribe to the relay's queue and kills."""
+        return (
+            Subscription("RelayEnqueue", "relay", self._relay, self.on_queue),
+            Subscription("RelayDequeue", "relay", self._relay, self.on_queue),
+            Subscription("RelayDrop", "relay", self._relay, self.on_drop),
+            Subscription("Mutation", "", "", self.on_mutation),
+        )
+
+    def on_queue(self, at_ns: int, _host: str | None, event: Payload, key: int) -> None:
+        """Add or take away one message."""
+        self._reached = True
+        if event.get("kind") == "RelayDequeue":
+            self._set(self._depth - int_field(event, "byte_len"))
+            return
+        self._set(self._depth + int_field(event, "byte_len"), EvidenceRef(at_ns, "", key))
+        inside = self._start_ns <= at_ns and (self._end_ns is None or at_ns <= self._end_ns)
+        if inside and self._depth > self._max:
+            self.violated(EvidenceRef(at_ns, "", key))
+
+    def on_drop(self, _at_ns: int, _host: str | None, _event: Payload, _key: int) -> None:
+        """Note that something reached the relay."""
+        self._reached = True
+
+    def on_mutation(self, _at_ns: int, _host: str | None, event: Payload, _key: int) -> None:
+        """Empty the relay when it is killed."""
+        mutation = recorded_mutation(event)
+        if mutation.get("kind") == "relay_kill" and mutation.get("relay") == self._relay:
+            self._set(0)
+
+    def on_passed(self, at_ns: int) -> None:
+        """Check the queue at the start of the window; decide the outcome at its end."""
+        if at_ns == self._start_ns:
+            if self._lifted is not None:
+                self.conclude("Fail", self._lifted)
+            elif self._end_ns is not None and self._start_ns < self._end_ns:
+                self.wake(self._end_ns)
+        if at_ns == self._end_ns and self.outcome is None:
+            self._conclude_clean()
+
+    def on_end(self, end_ns: int, *, cut: bool) -> None:
+        """Decide the outcome for the whole run. A window that ends after the run is Inconclusive."""
+        if cut or self._end_ns is not None or end_ns < self._start_ns:
+            self.conclude("Inconclusive")
+        else:
+            self._conclude_clean()
+
+    def _conclude_clean(self) -> None:
+        self.conclude("Pass" if self._reached else "Inconclusive")
+
+    def _set(self, depth: int, cause: EvidenceRef | None = None) -> None:
+        self._depth = depth
+        if depth <= self._max:
+            self._lifted = None
+        elif self._lifted is None:
+            self._lifted = cause

@@ -1,0 +1,181 @@
+"""Models: what an object does if operations come one after the other.
+
+A model is an initial state and a function `step(state, operation)`. The function returns every state that may follow, and none
+if the operation cannot have its result in this state. An operation without an end may have any result. States must be hashable.
+A model describes the object of one key: operations on different keys do not affect each other.
+"""
+
+from collections.abc import Callable, Hashable, Sequence
+from functools import cache
+from typing import Any, Final, NamedTuple
+
+from simharness.simulator.checks.histories.operations import Operation, require_hashable
+from simharness.support.code_reference import load_reference
+from simharness.support.safe_repr import shown
+
+ModelState = Any
+"""Anything hashable."""
+
+
+class Model(NamedTuple):
+    """The sequential specification of one key's object: its initial state and the effect of each operation.
+
+    `step(state, operation)` returns every possible next state, or none if the operation's result is impossible in this state.
+    An operation without an end may have any result. States must be hashable.
+
+    Example:
+        >>> def count(total, operation):  # each call adds one and returns the new total
+        ...     is_possible = operation.end is None or operation.result == total + 1
+        ...     return [total + 1] if is_possible else []
+        >>> first = sim.Operation(client="a", call="add", result=1, start=0, end=2)
+        >>> lost = sim.Operation(client="b", call="add", result=1, start=1, end=3)
+        >>> sim.is_linearizable([first, lost], sim.Model(0, count)).outcome
+        'Fail'
+    """
+
+    initial: Hashable
+    step: Callable[[ModelState, Operation], Sequence[ModelState]]
+    merge_states: Callable[[Sequence[Operation]], Callable[[ModelState], ModelState]] | None = None
+    """An optional speed-up. Given a key's history, it returns a function that maps equivalent states to one representative.
+
+    Two states are equivalent if the same sequences of these operations are possible from both.
+    """
+
+
+def _register(value: ModelState, operation: Operation) -> Sequence[ModelState]:
+    match operation.call:
+        case "read" | "get":
+            return _if_result(operation, value, then=value)
+        case "write" | "put":
+            return (operation.argument,)
+        case "delete":
+            return (None,)
+        case "cas":
+            if not isinstance(operation.argument, tuple) or len(operation.argument) != 2:  # noqa: PLR2004  # a pair
+                raise ValueError(f"{operation}: the argument of cas must be [expected, new]")
+            expected, new = operation.argument
+            return _if_result(operation, value == expected, then=new if value == expected else value)
+    raise _unknown(operation, "read, get, write, put, delete, cas")
+
+
+_UNREAD: Final = object()
+"""The state of a string or list that no read returns, whatever is appended to it."""
+
+
+def _appendable(value: ModelState, operation: Operation) -> Sequence[ModelState]:
+    match operation.call:
+        case "read" | "get":
+            return _if_result(operation, value, then=value)
+        case "write" | "put":
+            return (operation.argument,)
+        case "append" if value is _UNREAD:
+            return (value,)
+        case "append" if isinstance(value, tuple):
+            return ((*value, operation.argument),)
+        case "append" if isinstance(value, str) and isinstance(operation.argument, str):
+            return (value + operation.argument,)
+        case "append":
+            raise ValueError(f"{operation}: cannot append to {shown(value)}; use the model string for strings, or list")
+    raise _unknown(operation, "read, get, write, put, append")
+
+
+def _merge_unread(operations: Sequence[Operation]) -> Callable[[ModelState], ModelState]:
+    """Merge all values that are no prefix of a result. Otherwise each of the n! orders of n concurrent appends is a state."""
+    trie: dict[Any, Any] = {}
+    for result in dict.fromkeys(operation.result for operation in operations):
+        node = trie
+        for item in result if isinstance(result, str | tuple) else ():
+            node = node.setdefault(item, {})
+
+    @cache
+    def merge(value: ModelState) -> ModelState:
+        if not isinstance(value, str | tuple):
+            return value
+        node = trie
+        for item in value:
+            if item not in node:
+                return _UNREAD
+            node = node[item]
+        return value
+
+    return merge
+
+
+def _queue(items: ModelState, operation: Operation) -> Sequence[ModelState]:
+    match operation.call:
+        case "enqueue":
+            return ((*items, operation.argument),)
+        case "dequeue":
+            return _if_result(operation, items[0] if items else None, then=items[1:])
+    raise _unknown(operation, "enqueue, dequeue")
+
+
+def _lock(holder: ModelState, operation: Operation) -> Sequence[ModelState]:
+    match operation.call:
+        case "acquire":
+            return (operation.client,) if holder is None else ()
+        case "release":
+            return (None,) if holder == operation.client else ()
+    raise _unknown(operation, "acquire, release")
+
+
+def _if_result(operation: Operation, result: Any, *, then: ModelState) -> Sequence[ModelState]:
+    """Return the next state if the client got this result, or got none."""
+    return (then,) if operation.end is None or operation.result == result else ()
+
+
+def _unknown(operation: Operation, known: str) -> ValueError:
+    return ValueError(f"{operation.client}: the model does not know the call {operation.call!r}; it knows {known}")
+
+
+REGISTER: Final = Model(None, _register)
+"""A value: `read`, `write`, `delete`, and `cas` with the argument [expected, new] and the result true or false.
+
+With keys it is a key-value map; `get` and `put` are other names of `read` and `write`. Before the first write the value is null.
+"""
+STRING: Final = Model("", _appendable, _merge_unread)
+"""A string, at first empty: `read`, `write`, and `append`, which concatenates."""
+LIST: Final = Model((), _appendable, _merge_unread)
+"""A list, at first empty: `read`, `write`, and `append`, which adds one item."""
+QUEUE: Final = Model((), _queue)
+"""First in, first out: `enqueue`, and `dequeue`, whose result is null if the queue is empty."""
+LOCK: Final = Model(None, _lock)
+"""`acquire` and `release`, each with the end `ok` only if it succeeded."""
+
+MODELS: Final = {"register": REGISTER, "string": STRING, "list": LIST, "queue": QUEUE, "lock": LOCK}
+
+
+def resolve_model(model: str | Model) -> Model:
+    """Return a built-in model by its name, or a user's model, which may be named as `module:NAME`.
+
+    Raises:
+        ValueError: If it is neither.
+    """
+    found = (load_reference(model) if ":" in model else MODELS.get(model)) if isinstance(model, str) else model
+    if not isinstance(found, Model):
+        raise ValueError(f"model: {shown(model)} is unknown; choose from {', '.join(MODELS)}, or give a sim.Model")  # noqa: TRY004  # mostly a misspelt name
+    return found if isinstance(model, str) and model in MODELS else _validated(found)
+
+
+def _validated(model: Model) -> Model:
+    """Return a user's model with a clear `TypeError` for a wrong state. The search would fail far from the mistake."""
+
+    def check(given: Sequence[ModelState], where: Operation | str) -> Sequence[ModelState]:
+        try:
+            states = tuple(given)
+            require_hashable(states)
+        except TypeError:
+            rule = "a step returns a list of states, and a state is hashable: use tuples and frozensets"
+            raise TypeError(f"model: {where} gives {shown(given)}; {rule}") from None
+        return states
+
+    check([model.initial], "the initial state")
+    return model._replace(step=lambda state, operation: check(model.step(state, operation), operation))
+
+
+def specialize_model(model: Model, operations: Sequence[Operation]) -> Model:
+    """Return the model for the history of one key, with equivalent states merged."""
+    if model.merge_states is None:
+        return model
+    merge, step = model.merge_states(operations), model.step
+    return Model(model.initial, lambda state, operation: [merge(after) for after in step(state, operation)])

@@ -1,0 +1,149 @@
+"""Operations of clients, and how a run records them.
+
+A client records the event `Operation` when it starts an operation and when it ends one:
+
+    {"kind": "Operation", "type": "invoke", "id": 7, "call": "put", "key": "x", "argument": 5}
+    {"kind": "Operation", "type": "ok", "id": 7, "result": null}
+
+`type` at the end is `ok`, `fail` (it has certainly not happened) or `unknown` (it may have happened, or may still happen).
+`id` tells the open operations of one client apart. `key`, `argument` and `result` may be left out. The names are those of Jepsen,
+whose `info` is `unknown` here.
+"""
+
+from collections.abc import Hashable, Iterable, Mapping
+from numbers import Real
+from typing import Any, Final
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from simharness.support.safe_repr import shown
+
+EVENT: Final = "Operation"
+INVOKE: Final = "invoke"
+ENDS: Final = ("ok", "fail", "unknown")
+
+
+Time = Any
+"""A number from a clock that all clients share, in any unit. Times are only compared."""
+
+
+class Operation(Struct, frozen=True, kw_only=True):
+    """One operation by one client. Omit operations that definitely had no effect from the history.
+
+    Example:
+        >>> timed_out = sim.Operation(client="a", call="put", argument=1, start=0.0, end=None)
+        >>> read = sim.Operation(client="b", call="get", result=1, start=5.0, end=5.2)
+        >>> sim.is_linearizable([timed_out, read]).outcome  # the put took effect
+        'Pass'
+    """
+
+    client: Hashable
+    """The name or number of a thread or task. If its next operation starts just as this one ends, this one comes first."""
+    call: str
+    key: Any = None
+    argument: Any = None
+    result: Any = None
+    """The value that the client received. It is meaningless if `end` is None."""
+    start: Time
+    """A time before the request was sent."""
+    end: Time | None
+    """A time after the reply arrived. None if the result is unknown: the operation may take effect later, or never."""
+
+    def __str__(self) -> str:
+        """Return the operation as a call: `x: put(k1, 7) -> ok`."""
+        given = ", ".join(str(value) or "''" for value in (self.key, self.argument) if value is not None)
+        return f"{self.client}: {self.call}({given}) -> {'unknown' if self.end is None else self.result}"
+
+
+def normalize_history(history: Iterable[Operation]) -> list[Operation]:
+    """Return the operations of a user with values that can be hashed.
+
+    Raises:
+        TypeError: If an item is no `Operation`, a time is no number, or a value cannot be hashed.
+        ValueError: If an operation ends before it starts.
+    """
+    operations = []
+    item: object
+    for index, item in enumerate(history):
+        if not isinstance(item, Operation):
+            raise TypeError(f"history[{index}] is {shown(item)}; write sim.Operation(client=..., call=..., ...)")
+        end = item.start if item.end is None else item.end
+        if not (isinstance(item.start, Real) and isinstance(end, Real)):
+            raise TypeError(f"history[{index}] has the times {shown(item.start)} and {shown(item.end)}; use numbers")
+        if not item.start <= end:  # NaN too
+            raise ValueError(f"history[{index}] starts at {item.start} and ends at {item.end}; use one monotonic clock")
+        try:
+            key, argument, result = frozen(item.key), frozen(item.argument), frozen(item.result)
+            require_hashable((item.client, key, argument, result))
+        except TypeError as error:
+            rule = "use hashable values, or lists, sets and dictionaries of them; the keys of a dictionary must be sortable"
+            raise TypeError(f"history[{index}] has a value that cannot be compared ({error}); {rule}") from None
+        operations.append(replace(item, key=key, argument=argument, result=result))
+    return operations
+
+
+def require_hashable(value: object) -> None:
+    """Raise `TypeError` if a value, or one inside it, cannot be hashed."""
+    dict.fromkeys([value])
+
+
+def read_operations(events: Iterable[tuple[str | None, Mapping[str, Any]]]) -> list[Operation]:
+    """Return the operations of a run, in the order in which they started. Those that failed are left out: they changed nothing.
+
+    Args:
+        events: The host and the event of each record, in the order of the run. Other events are skipped.
+            The position of an event here is the `start` or `end` of its operation.
+
+    Raises:
+        ValueError: If an event has an unknown type, or ends an operation that has not started.
+    """
+    operations: dict[int, Operation] = {}
+    open_at: dict[tuple[str, Any], int] = {}
+    for position, (host, event) in enumerate(events):
+        if event["kind"] != EVENT:
+            continue
+        client, how = host or "", event.get("type")
+        identity = (client, frozen(event.get("id")))
+        if how == INVOKE:
+            # A client that was restarted may use an id again. The outcome of the earlier operation stays unknown.
+            open_at[identity] = position
+            key, argument = frozen(event.get("key")), frozen(event.get("argument"))
+            operations[position] = Operation(
+                client=client, call=event["call"], key=key, argument=argument, start=position, end=None
+            )
+        elif how not in ENDS:
+            raise ValueError(f"{host}: an operation has the type {how!r}; choose from {INVOKE}, {', '.join(ENDS)}")
+        elif identity not in open_at:
+            raise ValueError(f"{host}: operation {event.get('id')!r} ends, but it has not started, or has ended before")
+        else:
+            start = open_at.pop(identity)
+            if how == "ok":
+                operations[start] = replace(operations[start], result=frozen(event.get("result")), end=position)
+            elif how == "fail":
+                del operations[start]
+    return list(operations.values())
+
+
+class _Object(tuple[tuple[str, Any], ...]):
+    """A JSON object as sorted pairs. It never equals an array."""
+
+    __slots__ = ()
+    __hash__ = tuple.__hash__
+
+    def __eq__(self, other: object) -> bool:
+        return type(other) is _Object and super().__eq__(other)
+
+    def __ne__(self, other: object) -> bool:
+        return not self == other
+
+
+def frozen(value: Any) -> Any:
+    """Return a value in a form that can be hashed: lists as tuples, dictionaries as sorted pairs, sets as frozensets."""
+    if value is None or isinstance(value, (str, int)):  # most are, and the test for a `Mapping` is slow
+        return value
+    if isinstance(value, list | tuple):
+        return tuple([frozen(item) for item in value])
+    if isinstance(value, Mapping):
+        return _Object(sorted((name, frozen(item)) for name, item in value.items()))
+    return frozenset(value) if isinstance(value, set) else value

@@ -1,0 +1,143 @@
+"""Judges a run with code that a scenario file names as `module:name`, such as a check that a user wrote."""
+
+from collections.abc import Callable, Container, Sequence
+from typing import Any
+
+import msgspec
+
+from simharness.simulator.checks.checker import Checker, EvidenceRef
+from simharness.simulator.scenario.assertions import Assertion, SafetyAssertion
+from simharness.simulator.scenario.checks import SAFETY_MARK, CheckResult, Event, Trace
+from simharness.simulator.scenario.scenario import Scenario
+from simharness.simulator.scenario_files.named_check import import_check
+from simharness.support.code_reference import reference_of
+from simharness.support.errors import ArgumentError, InputError
+from simharness.support.interrupts import is_interrupt
+from simharness.support.process_state import side_effects_limited
+from simharness.support.run_context.checker_results import CheckerResults, mark_read
+from simharness.support.safe_repr import describe_exception, shown
+
+_MAX_EVIDENCE = 32
+
+
+class NamedCheck(Assertion, frozen=True, kw_only=True, tag=False, tag_field=None):
+    """A reference to a user's code, with parameters. The code is not imported before a run is judged."""
+
+    kind: str
+    parameters: dict[str, Any] = msgspec.field(default_factory=dict)
+
+    @property
+    def is_function(self) -> bool:
+        """Whether the code is a function, and no subclass of `Assertion`."""
+        return not isinstance(import_check(self.kind), type)
+
+    @property
+    def is_safety(self) -> bool:
+        """Whether the code declares that it is a safety check or a `SafetyAssertion`."""
+        code = import_check(self.kind)
+        return issubclass(code, SafetyAssertion) if isinstance(code, type) else getattr(code, SAFETY_MARK)
+
+    def code_references(self) -> tuple[str, ...]:
+        """Return the check."""
+        return (self.kind,)
+
+    def identifying_parameters(self, host_ids: Container[str]) -> dict[str, Any]:
+        """Return all parameters: those of a function do not change with the scenario."""
+        del host_ids
+        return self.parameters
+
+    def checker(self, scenario: Scenario) -> Checker:
+        """Return the checker of a function, or that of the subclass of `Assertion` that the reference names.
+
+        Raises:
+            InputError: If the code cannot be imported, or is neither of the two.
+        """
+        code = import_check(self.kind)
+        if not isinstance(code, type):
+            return _FunctionChecker(self, scenario)
+        assertion: Any = msgspec.convert(self.parameters, code)
+        checker: Checker = assertion.checker(scenario)
+        return checker
+
+    def result(self, trace: Trace) -> CheckResult:
+        """Call the function.
+
+        Raises:
+            InputError: If it raises or returns no `CheckResult`.
+        """
+        function: Any = import_check(self.kind)
+        try:
+            with side_effects_limited(), CheckerResults().tracking() as results:
+                result: Any = function(Trace(trace.scenario, list(trace.events)), **self.parameters)
+                mark_read(result)
+        except BaseException as error:  # `SystemExit` included: a check must not end the command
+            if isinstance(error, InputError) or is_interrupt(error):
+                raise
+            raise ArgumentError(self.kind, f"raised {describe_exception(error)}") from error
+        if not _is_valid(result, trace.events):
+            rule = f"returned {shown(result)}; a check returns CheckResult(checked, violations), with a list of the run's events"
+            if isinstance(getattr(result, "violations", None), CheckResult):
+                rule = "returned a CheckResult inside a CheckResult; write `return sim.unique_per_key(...)`"
+            raise ArgumentError(self.kind, rule)
+        if results.problem and result.checked and not result.violations:
+            raise ArgumentError(self.kind, results.problem)
+        return CheckResult(*result)
+
+
+def with_parameters(function: Callable[..., CheckResult], **parameters: Any) -> NamedCheck:
+    """Bind a check's parameters, for use in the `assertions` of a property or scenario.
+
+    Raises:
+        TypeError: If a parameter is called `kind`. In a scenario file, that field names the check.
+
+    Example:
+        >>> thorough = sim.with_parameters(sim.linearizable, max_steps=1_000_000)
+        >>> sim.simulate(replace(scenario, assertions=(thorough,))).verdicts[0].outcome
+        'Pass'
+    """
+    if "kind" in parameters:
+        raise TypeError(
+            f"the check {function.__name__} has a parameter `kind`, which names the check itself; rename it"
+        )
+    return NamedCheck(kind=reference_of(function), parameters=parameters)
+
+
+class _FunctionChecker(Checker):
+    """Calls the function with every event when the run is over. All such checkers share the events."""
+
+    def __init__(self, assertion: NamedCheck, scenario: Scenario) -> None:
+        super().__init__()
+        self._named, self._scenario = assertion, scenario
+        self.failing_index = 0
+        self._shared.events = []
+
+    def on_end(self, end_ns: int, *, cut: bool) -> None:
+        """Judge the run. Correct code may fail a check in a run that was cut short, unless it is a safety check.
+
+        Raises:
+            InputError: If the function raises or returns no `CheckResult`.
+        """
+        del end_ns
+        checked, violations = CheckResult(0, ())
+        if not cut or self._named.is_safety:
+            checked, violations = self._named.result(Trace(self._scenario, self._shared.events or []))
+        if violations:
+            evidence = [EvidenceRef(event.at_ns, "", event.number) for event in violations[:_MAX_EVIDENCE]]
+            self.conclude("Fail", *evidence)
+        else:
+            self.conclude("Pass" if checked and not cut else "Inconclusive")
+
+
+def _is_valid(result: Any, events: Sequence[Event]) -> bool:
+    """Tell whether a check returned a `CheckResult` whose violations are events of this run."""
+    if not isinstance(result, CheckResult) or isinstance(result.violations, CheckResult):
+        return False
+    checked: Any = result.checked
+    violations: Any = result.violations
+    by_number = {event.number: event for event in events} if violations else {}
+    is_count = type(checked) is int and checked >= 0
+    return (
+        is_count
+        and isinstance(violations, Sequence)
+        and all(isinstance(event, Event) and by_number.get(event.number) == event for event in violations)
+    )

@@ -1,0 +1,75 @@
+"""Judges a finished bundle. These verdicts are the authoritative ones (§10.2, §10.4)."""
+
+from typing import Final
+
+from simharness.simulator.bundle.manifest import EVENTS, SCENARIO
+from simharness.simulator.bundle.reader import Bundle
+from simharness.simulator.checks.checker import CheckerError
+from simharness.simulator.checks.evaluation import Evaluation
+from simharness.simulator.process_formats.program_events import PROCESS_KINDS
+from simharness.simulator.scenario.assertions import ReplayingAssertion, Verdict
+from simharness.simulator.scenario.scenario import Scenario
+from simharness.simulator.scenario_files.resolved import read_resolved
+from simharness.support.canonical_json import pretty
+from simharness.support.code_reference import may_run_code_in
+from simharness.support.safe_repr import describe_exception
+
+_UNREADABLE: Final = (ArithmeticError, AttributeError, LookupError, RecursionError, TypeError, ValueError)
+"""The errors of a check that reads a field of an unexpected type."""
+
+
+def evaluate(bundle: Bundle, *, is_own: bool = False) -> tuple[Verdict, ...]:
+    """Judge every assertion that the bundle's scenario declares, in declared order.
+
+    `is_own` says that this process has just run the scenario, so that judging may run it again.
+
+    Raises:
+        InputError: If the bundle is malformed.
+    """
+    scenario, termination = _scenario(bundle, is_own=is_own), bundle.manifest["termination"]
+    snapshots = ((file.virtual_time_ns, file.host_id, file.number, file) for file in bundle.snapshots())
+    evaluation = None
+    try:
+        evaluation = Evaluation(scenario)
+        evaluation.feed(bundle.events(), snapshots, lambda file: file.snapshot)
+        evaluation.router.close(termination["at_ns"], cut=termination["reason"] != "duration")
+    except (CheckerError, *_UNREADABLE) as error:
+        if not isinstance(error, CheckerError):
+            reason = describe_exception(error)
+        elif isinstance(error.__cause__, _UNREADABLE):
+            reason = f"{error.problem.field} {error.problem.rule}"
+        else:
+            raise
+        rule = f"a check cannot read a record of this bundle: {reason}"
+        raise bundle.malformed(EVENTS, f"line {evaluation.line if evaluation else 0}", rule) from error
+    return tuple(verdict for verdict in evaluation.verdicts() if verdict is not None)
+
+
+def write_verdicts(bundle: Bundle, *, is_own: bool = False) -> tuple[Verdict, ...]:
+    """Judge a bundle, write its `verdicts.json`, and return the verdicts.
+
+    Raises:
+        InputError: If the bundle is malformed or cannot be written.
+    """
+    verdicts = evaluate(bundle, is_own=is_own)
+    bundle.put_verdicts(pretty([verdict.as_json() for verdict in verdicts]))
+    return verdicts
+
+
+def _scenario(bundle: Bundle, *, is_own: bool) -> Scenario:
+    try:
+        scenario = read_resolved(bundle.scenario_text)
+        for index, assertion in enumerate(scenario.assertions):
+            # Such an assertion builds the hosts. A program may be any code, with any arguments.
+            builds_hosts = isinstance(assertion, ReplayingAssertion) and not is_own
+            kinds = dict.fromkeys(peer.kind for peer in scenario.peers if builds_hosts)
+            if any(kind in PROCESS_KINDS for kind in kinds):
+                rule = "would run the programs of this bundle; read its scenario, then use `simharness replay`"
+                raise bundle.malformed(SCENARIO, f"assertions[{index}].kind", rule)
+            references = (*assertion.code_references(), *[kind for kind in kinds if ":" in kind])
+            if any(may_run_code_in(str(bundle.root), reference) for reference in references):
+                rule = "names code in this bundle, or the working directory lies in it; a bundle brings no code"
+                raise bundle.malformed(SCENARIO, f"assertions[{index}].kind", rule)
+    except ValueError as error:
+        raise bundle.malformed(SCENARIO, "(root)", str(error).splitlines()[0]) from None
+    return scenario

@@ -1,0 +1,44 @@
+"""`stalls_occur`: a file that names its stalls does not pass without them (ruling V25)."""
+
+from collections import Counter
+
+from simharness.simulator.checks.checker import Checker, Payload, Subscription
+from simharness.simulator.process_formats.program_events import PROGRAM_STALLED
+from simharness.simulator.scenario.assertions import SafetyAssertion
+from simharness.simulator.scenario.mutations import Stall
+from simharness.simulator.scenario.scenario import Scenario
+
+
+class StallsOccur(SafetyAssertion, frozen=True, kw_only=True, tag="stalls_occur"):
+    """Each stall that the scenario names by its line occurs.
+
+    It never fails. It is Inconclusive if the code has changed so that a stall is missed, because the run then tests no race.
+    """
+
+    def checker(self, scenario: Scenario) -> Checker:
+        """Return a new checker for one run."""
+        return _StallsOccurChecker(scenario)
+
+
+class _StallsOccurChecker(Checker):
+    def __init__(self, scenario: Scenario) -> None:
+        super().__init__()
+        stalls = [fault for fault in scenario.mutations if isinstance(fault, Stall) and fault.line is not None]
+        self._missing = Counter([(stall.peer, stall.line) for stall in stalls])
+
+    def subscriptions(self) -> tuple[Subscription, ...]:
+        """Subscribe to the stalls."""
+        return (Subscription(PROGRAM_STALLED, "", "", self.on_event),)
+
+    def on_event(self, _at_ns: int, host: str | None, event: Payload, _key: int) -> None:
+        """Count one stall."""
+        self._missing[host or "", event.get("line")] -= 1
+
+    def on_end(self, _end_ns: int, *, cut: bool) -> None:
+        """Name the first stall that did not occur."""
+        del cut
+        missing = [*+self._missing]
+        if missing:
+            peer, line = missing[0]
+            self.note = f"{peer} did not stall at `{line}`. If that code has changed, run the property again"
+        self.conclude("Inconclusive" if missing else "Pass")

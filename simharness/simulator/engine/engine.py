@@ -1,0 +1,604 @@
+"""The engine: takes entries from the queue, dispatches them, and processes actions (§4). Only a new entry advances the clock."""
+
+from collections import Counter, deque
+from collections.abc import Mapping
+from contextlib import suppress
+from heapq import heappop, heappush
+from itertools import count
+from typing import Final, Literal, assert_never, cast
+
+from simharness.simulator.disk.interface import DISK_FAULT_ERRORS, CrashableDisk
+from simharness.simulator.engine.execution import DeliveryObserver, LiveEvaluator, Network, RecordSink, Termination
+from simharness.simulator.engine.host_runtime import HostRuntime, host_raised
+from simharness.simulator.engine.peer_state import NEVER, DiskFaults, PeerState
+from simharness.simulator.engine.queue import (
+    DELIVER,
+    END,
+    ENVELOPE,
+    FAILED,
+    MACHINE_FAULTS,
+    MUTATE,
+    MUTATIONS,
+    NOTICE,
+    SNAPSHOT,
+    SNAPSHOTS,
+    STARTS,
+    TERMINATE,
+    TICK,
+    TIMER,
+    WAKE,
+    Entry,
+    Tick,
+    band,
+    deliveries,
+    mutations_in,
+    start_entry,
+)
+from simharness.simulator.engine.records import CALL_INTERRUPTED, MutationRecord, SnapshotRecord
+from simharness.simulator.hosts.host import (
+    ChildKilled,
+    GraceExpired,
+    Host,
+    HostMessage,
+    ProcessExited,
+    RequestLoss,
+    TerminationRequested,
+    TimerFired,
+    WorkerExited,
+)
+from simharness.simulator.hosts.kind import Kind
+from simharness.simulator.process_formats.program_events import PROCESS_KINDS
+from simharness.simulator.rng.streams import Root
+from simharness.simulator.scenario.mutations import (
+    AimedMutation,
+    ClockDrift,
+    ClockOffset,
+    ConnectionDrop,
+    ConnectionReset,
+    DiskCrash,
+    DiskFull,
+    DiskSyncFailure,
+    DnsDelay,
+    DnsFailure,
+    GiveCommand,
+    MachineFault,
+    Mutation,
+    PeerKill,
+    PeerPause,
+    PeerResurrect,
+    PeerSlow,
+    ProcessExit,
+    ProcessSignal,
+    Restart,
+    Stall,
+    Triggered,
+    WorkerExit,
+    kind_of,
+)
+from simharness.simulator.scenario.scenario import Scenario, SnapshotDecl
+from simharness.support.errors import EngineAbort, SimharnessError
+from simharness.support.interrupts import is_interrupt
+from simharness.support.process_state import rare_collections, side_effects_limited
+
+SAME_INSTANT_LIMIT: Final = 1_000_000
+"""Dispatches at one instant before a run counts as a zero-delay loop (ruling E20)."""
+
+_LIMIT_CHECK_MASK: Final = 4095
+"""The length of the queue is checked once in 4096 dispatches."""
+
+
+def _envelope_of(mutation: WorkerExit | ProcessExit | ProcessSignal) -> HostMessage:
+    """Return the message that tells a host about a mutation of its process."""
+    match mutation:
+        case WorkerExit(reason=reason, status_code=status_code, signal=signal):
+            return WorkerExited(reason, status_code, signal)
+        case ProcessExit(only_child=only_child):
+            return ChildKilled() if only_child else ProcessExited()
+        case ProcessSignal():
+            return TerminationRequested()
+
+
+class Engine(HostRuntime):
+    """One run of one scenario.
+
+    Drive it with `run()`, or step by step: `run_until(t)` stops before the first entry at `t`, `inject` adds a mutation or a
+    snapshot dated at `t` or later, `finish(T)` ends the run at `T`. Both ways give the same records.
+
+    Args:
+        scenario: The validated scenario; its declared mutations and snapshots are enqueued at once.
+        network: Routes sends and applies mutations.
+        kinds: A host kind for every kind that the scenario names.
+        disks: A disk for every peer.
+        sink: Takes every record.
+        evaluator: The streaming evaluator; it sees every record, and decides early termination if the scenario allows it.
+        observer: Sees the delay decomposition of each delivery.
+        root: The source of random numbers; None for that of the scenario's seed.
+        wanted_events: Record only these kinds of the events of hosts; None for all (ruling H7).
+        max_dispatches: Abort after this many dispatches in total; None for no limit.
+        max_pending: Abort when more entries than this are queued; checked every 4096 dispatches. None for no limit.
+        max_same_instant: Abort after this many dispatches at one virtual instant.
+
+    Raises:
+        EngineAbort: From every method that advances the run, if a rule of §4 is broken.
+    """
+
+    def __init__(
+        self,
+        scenario: Scenario,
+        *,
+        network: Network,
+        kinds: Mapping[str, Kind],
+        disks: Mapping[str, CrashableDisk],
+        sink: RecordSink,
+        evaluator: LiveEvaluator | None = None,
+        observer: DeliveryObserver | None = None,
+        root: Root | None = None,
+        wanted_events: frozenset[str] | None = None,
+        max_dispatches: int | None = None,
+        max_pending: int | None = None,
+        max_same_instant: int = SAME_INSTANT_LIMIT,
+    ) -> None:
+        with rare_collections():
+            super().__init__(scenario, network, kinds, disks, sink, evaluator, observer, root, wanted_events)
+        self._duration_ns = scenario.duration_ns
+        self.interrupted_calls: list[tuple[str, int]] = []
+        """The peer and the time of each call in which a fault of its disk has crashed a host."""
+        self._early = evaluator is not None and scenario.early_terminate_on_all_assertions_resolved
+        self._max_dispatches, self._max_same_instant, self._max_pending = max_dispatches, max_same_instant, max_pending
+        self._by_id = tuple(self._peers[peer_id] for peer_id in sorted(self._peers))
+        self._mutation_seq, self._snapshot_seq = band(MUTATIONS), band(SNAPSHOTS)
+        self._machine_fault_seq, self._end_seq = band(MACHINE_FAULTS), band(TERMINATE)
+        self._mutations = 0
+        self._declared: list[Mutation] = []
+        self._reached_ns = 0
+        self._dispatches = 0
+        self._before_this_instant = 0  # the number of dispatches before the current instant
+        self._termination: Termination | None = None
+        self._ticks: deque[Tick] = deque()
+        """Ticks that were enqueued in the order of their keys, as nearly all are. They need no heap."""
+        self._last_tick_ns = 0  # the time of the last of them
+        start_seq = band(STARTS)
+        for peer in [peer for peer in self._peers.values() if peer.starts]:
+            peer.held.append(start_entry(peer, 0))
+            heappush(self._heap, (0, next(start_seq), WAKE, peer))
+        for peer in [peer for peer in self._peers.values() if peer.ticked]:
+            heappush(self._heap, Tick(peer.first_tick_ns(), next(start_seq), peer).entry())
+        for mutation in scenario.mutations:
+            self.inject(mutation)
+        for triggered in scenario.triggered:
+            self.inject_after(triggered)
+        for snapshot in scenario.snapshots:
+            self.inject(snapshot)
+
+    # --- driving ---------------------------------------------------------------------------------------------------
+
+    @property
+    def now_ns(self) -> int:
+        """Virtual time of the last dispatch."""
+        return self._now_ns
+
+    @property
+    def dispatches(self) -> int:
+        """How many entries have been dispatched."""
+        return self._dispatches
+
+    @property
+    def termination(self) -> Termination | None:
+        """How the run ended, or None while it is running."""
+        return self._termination
+
+    @property
+    def next_ns(self) -> int:
+        """The time of the next entry, which may turn out to be cancelled."""
+        return min(self._heap[0][0] if self._heap else NEVER, self._ticks[0].at_ns if self._ticks else NEVER)
+
+    def running_hosts(self) -> dict[str, Host]:
+        """Return the hosts of the peers that are not killed, by id, as their kinds have built them."""
+        return {peer.id: peer.bare_host for peer in self._peers.values() if not peer.dead}
+
+    def dead_peers(self) -> tuple[str, ...]:
+        """Return the killed peers that have not restarted, in id order."""
+        return tuple(peer.id for peer in self._by_id if peer.dead)
+
+    def run(self) -> Termination:
+        """Run to the scenario's `duration_ns`."""
+        return self.finish(self._duration_ns)
+
+    def run_until(self, at_ns: int) -> None:
+        """Dispatch every entry before `at_ns`."""
+        if self._termination is None:
+            self._reached_ns = max(self._reached_ns, at_ns)
+            self._run_and_close_on_error(at_ns)
+
+    def inject(self, item: Mutation | SnapshotDecl) -> None:
+        """Enqueue a mutation or a snapshot request as if the scenario had declared it.
+
+        Raises:
+            EngineAbort: If the run is over, or if `item` is dated before the last `run_until` or names an unknown peer.
+        """
+        if self._termination is not None:
+            raise EngineAbort(rule="inject-after-end", detail="the run is over", at_ns=self._now_ns)
+        if item.at_ns < self._reached_ns:
+            detail = f"time never goes back: {item.at_ns} < {self._reached_ns}"
+            raise EngineAbort(rule="inject-in-the-past", detail=detail, at_ns=self._now_ns)
+        if isinstance(item, SnapshotDecl):
+            heappush(self._heap, (item.at_ns, next(self._snapshot_seq), SNAPSHOT))
+            return
+        if isinstance(item, AimedMutation) and item.peer not in self._peers:
+            raise EngineAbort(rule="unknown-peer", detail=f"mutation names {item.peer!r}", at_ns=self._now_ns)
+        is_first = isinstance(item, MachineFault) and self._peers[item.peer].tag in PROCESS_KINDS
+        sequence = next(self._machine_fault_seq if is_first else self._mutation_seq)
+        heappush(self._heap, (item.at_ns, sequence, MUTATE, item, self._mutations))
+        self._mutations += 1
+        self._declared.append(item)
+
+    def declared_mutations(self) -> tuple[Mutation, ...]:
+        """Return the timed mutations of the scenario, and those that `inject` has added since."""
+        return tuple(self._declared)
+
+    def inject_now(self, mutation: Mutation) -> None:
+        """Enqueue a mutation that the scenario does not declare, during the call of a host. It is dated now or later."""
+        self._mutate_later(mutation)
+
+    def keep_off(self, peer_id: str, *, is_off: bool) -> None:
+        """Drop every resurrect of a peer from now on, or stop doing so."""
+        self._peers[peer_id].is_kept_off = is_off
+
+    def end_now(self) -> None:
+        """End the run after the current instant, as if that were its duration."""
+        heappush(self._heap, (self._now_ns, next(self._end_seq), END))
+
+    def inject_after(self, triggered: Triggered) -> None:
+        """Add a mutation that follows an event: a future one, or the latest of its kind.
+
+        Raises:
+            EngineAbort: If the mutation is due before the last `run_until`.
+        """
+        first = next(self._triggered_seq)
+        numbers = range(first, first + len(self._peers))
+        self._triggered_seq = count(numbers.stop)
+        self._triggers.append((triggered, numbers))
+        after = triggered.after
+        if after.nth == self.event_counts.number(after.counted, after.peers):
+            event_ns, host_id = self.event_counts.latest(after.counted, after.peers)
+            if event_ns + after.delay_ns < self._reached_ns:
+                self._abort("inject-in-the-past", f"{after} is over")
+            self._aim(triggered, numbers, event_ns, host_id)
+
+    def forget_triggered(self) -> tuple[Triggered, ...]:
+        """Drop the mutations whose event has not occurred, and return those whose event has."""
+        number = self.event_counts.number
+        self._triggers = [
+            (triggered, sequences)
+            for triggered, sequences in self._triggers
+            if triggered.after.nth <= number(triggered.after.counted, triggered.after.peers)
+        ]
+        return tuple([triggered for triggered, _ in self._triggers])
+
+    def applied_triggers(self) -> tuple[Triggered, ...]:
+        """Return the mutations that have followed their event so far."""
+        return tuple([triggered for triggered, mutation in self._aimed if mutation.at_ns <= self._now_ns])
+
+    def aimed_triggers(self) -> tuple[tuple[Triggered, Mutation], ...]:
+        """Return each mutation whose event has occurred, with its form that has a time and targets. One may have several."""
+        return tuple(self._aimed)
+
+    def not_applied(self) -> tuple[str, ...]:
+        """Return a sentence for each mutation that was to follow an event and was not applied."""
+        reasons = [(triggered, "the peers on its two sides are the same") for triggered in self._without_target]
+        for triggered, _ in self._triggers:
+            number = self.event_counts.number(triggered.after.counted, triggered.after.peers)
+            if number < triggered.after.nth:
+                reasons.append((triggered, f"the event occurred {'once' if number == 1 else f'{number} times'}"))
+            elif triggered not in self._without_target and all(triggered is not other for other, _ in self._aimed):
+                reasons.append((triggered, "the event occurred after its until_ns"))
+        waiting = mutations_in(self._heap)
+        reasons += [
+            (triggered, "it was due after the end of the run")
+            for triggered, mutation in self._aimed
+            if any(other is mutation for other in waiting)
+        ]
+        return tuple(
+            [
+                f"{kind_of(triggered.mutation)} after event {triggered.after.nth} of kind {triggered.after.counted} "
+                f"was not applied: {reason}"
+                for triggered, reason in reasons
+            ]
+        )
+
+    def finish(self, at_ns: int) -> Termination:
+        """Run through the end of the run at `at_ns` and return how it ended."""
+        if self._termination is None:
+            if at_ns < self._reached_ns:
+                self._abort("finish-in-the-past", f"{at_ns} < {self._reached_ns}")
+            heappush(self._heap, (at_ns, next(self._end_seq), END))
+            self._run_and_close_on_error(None)
+        assert self._termination is not None
+        return self._termination
+
+    def _run_and_close_on_error(self, before_ns: int | None) -> None:
+        """Run the loop. Turn exceptions of hosts into aborts, and record every abort (ruling E21).
+
+        Hosts are closed when the run is over, however it ended.
+        """
+        try:
+            self._run_and_record_abort(before_ns)
+        except BaseException:
+            with suppress(EngineAbort):  # the first error is the one to report
+                self.close()
+            raise
+
+    def _run_and_record_abort(self, before_ns: int | None) -> None:
+        try:
+            with side_effects_limited(), rare_collections():
+                while not self._run_until_disk_crash(before_ns):
+                    pass
+            if self._termination is not None:
+                self.close()
+        except EngineAbort as abort:
+            self._termination = Termination(reason="aborted", at_ns=self._now_ns, detail=str(abort))
+            raise
+        except BaseException as error:  # `sys.exit()` in a host ends the run, not the program
+            if isinstance(error, SimharnessError) or is_interrupt(error):
+                raise
+            wrapped = host_raised(error, None if self._current is None else self._current.id, self._now_ns)
+            self._termination = Termination(reason="aborted", at_ns=self._now_ns, detail=str(wrapped))
+            raise wrapped from error
+
+    def _run_until_disk_crash(self, before_ns: int | None) -> bool:
+        """Run the loop. Kill a peer that a fault of its disk crashes, and return False: the loop has to go on."""
+        try:
+            self._loop(before_ns)
+        except DISK_FAULT_ERRORS:
+            peer = self._current
+            assert peer is not None, "only hosts change disks"
+            assert peer.disk_faults is not None, "without a fault no change is refused"
+            self._engine_event(peer.id, {"kind": CALL_INTERRUPTED})
+            if peer.tag not in PROCESS_KINDS:  # a program loses none of its earlier events
+                self.interrupted_calls.append((peer.id, self._now_ns))
+            self._mutate(PeerKill(at_ns=self._now_ns, peer=peer.id), -1)
+            self._mutate_later(PeerResurrect(at_ns=peer.disk_faults.restart_ns, peer=peer.id))
+            return False
+        return True
+
+    def _loop(self, before_ns: int | None) -> None:  # noqa: C901, PLR0912, PLR0915  # the hot loop: calls cost more than branches
+        heap, ticks, lost = self._heap, self._ticks, self._lost
+        evaluator = self._evaluator if self._early else None
+        now_ns, dispatches = self._now_ns, self._dispatches
+        # The dispatch at which the run is aborted if the clock has not advanced by then (ruling E20).
+        per_instant, check_at = self._max_same_instant + 1, self._next_limit_check()
+        stop_at = self._before_this_instant + per_instant
+        first_tick = ticks[0] if ticks else None
+        entry: Entry = ()
+        while True:  # CPython 3.11 does not specialise a running loop that has a condition
+            tick = first_tick
+            if heap:
+                entry = heap[0]
+                at_ns: int = entry[0]
+                if tick is not None and at_ns <= tick.at_ns and (at_ns < tick.at_ns or entry[1] < tick.sequence):
+                    tick = None
+            elif tick is None:
+                return
+            if tick is not None:
+                at_ns = tick.at_ns
+            if before_ns is not None and at_ns >= before_ns:
+                return
+            if tick is None:
+                heappop(heap)
+                operation: int = entry[2]
+            else:
+                ticks.popleft()
+                operation = TICK
+            if at_ns != now_ns:
+                self._now_ns = now_ns = at_ns
+                self._before_this_instant = dispatches
+                stop_at = dispatches + per_instant
+            self._dispatches = dispatches = dispatches + 1
+            if dispatches >= stop_at or dispatches == check_at:
+                self._abort_if_over_limits(entry if tick is None else tick.entry())
+                check_at = self._next_limit_check()
+            if operation == DELIVER:
+                if not lost or entry[6].message_id not in lost:
+                    self._deliver(entry)
+            elif operation == TICK:
+                if tick is None:
+                    tick = cast("Tick", entry[4])
+                peer = tick.peer
+                if peer.life == tick.life:
+                    if peer.may_skip and at_ns < peer.idle_ticks.checked_until_ns:
+                        peer.idle_ticks.skipped += 1
+                    elif at_ns >= peer.no_ticks_before_ns:
+                        self._current, peer.may_skip = peer, True
+                        actions = peer.host.tick(at_ns)
+                        if actions != ():  # most ticks do nothing
+                            self._perform(peer, actions, in_recv=False)
+                    elif not peer.halted:
+                        self._suppressed(peer)
+                    tick.at_ns = next_ns = at_ns + peer.period_ns
+                    tick.sequence = self._sequence = self._sequence + 1
+                    if next_ns < self._last_tick_ns:  # peers have different periods
+                        heappush(heap, tick.entry())
+                    else:
+                        ticks.append(tick)
+                        self._last_tick_ns = next_ns
+                first_tick = ticks[0] if ticks else None
+            elif operation == TIMER:
+                peer = entry[3]
+                if peer.instance == entry[4]:
+                    self._deliver_envelope(peer, TimerFired(entry[5]), entry)
+            elif operation == NOTICE:
+                self._fire_notice(entry[3], entry[4])
+            elif operation == FAILED:
+                self._report_failure(entry)
+            elif operation == MUTATE:
+                self._mutate(entry[3], entry[4])
+            elif operation == SNAPSHOT:
+                self._take_snapshots()
+            elif operation == WAKE:
+                self._wake(entry[3])
+            else:
+                self._end("duration")
+                return
+            if evaluator is not None and evaluator.all_final(at_ns):
+                self._end("early")
+                return
+
+    def _end(self, reason: Literal["duration", "early"]) -> None:
+        """End the run now."""
+        for peer in self._by_id:
+            self._record_last_events(peer, is_killed=False)
+        self._termination = Termination(reason=reason, at_ns=self._now_ns)
+
+    def _record_last_events(self, peer: PeerState, *, is_killed: bool) -> None:
+        """Record what a host knows only when it is stopped from outside (ruling H8)."""
+        if not peer.dead and hasattr(peer.host, "last_events"):
+            self._current = peer
+            self._perform(peer, peer.host.last_events(self._now_ns, is_killed=is_killed))
+
+    def _next_limit_check(self) -> int:
+        """Return the dispatch before which the limits are checked next. It does not depend on how the caller drives the run."""
+        budget = NEVER if self._max_dispatches is None else self._max_dispatches
+        return budget if self._max_pending is None else min(budget, (self._dispatches | _LIMIT_CHECK_MASK) + 1)
+
+    def _abort_if_over_limits(self, entry: Entry) -> None:
+        """Abort a run that makes no progress or exceeds its limits (rulings E20, E26). The error names the host of `entry`."""
+        if self._dispatches - self._before_this_instant > self._max_same_instant:
+            rule, detail = "same-instant-loop", f"{self._max_same_instant} dispatches without the clock moving"
+        elif self._dispatches == self._max_dispatches:
+            rule, detail = (
+                "dispatch-budget",
+                f"{self._max_dispatches} dispatches used up{self._queue_summary('max-dispatches')}",
+            )
+        elif self._max_pending is not None and len(self._heap) + len(self._ticks) > self._max_pending:
+            rule, detail = (
+                "pending-budget",
+                f"over {self._max_pending} entries are queued{self._queue_summary('max-pending')}",
+            )
+        else:
+            return
+        suspect = next((operand for operand in entry if isinstance(operand, PeerState)), self._current)
+        host_id = None if suspect is None else suspect.id
+        raise EngineAbort(rule=rule, detail=detail, host_id=host_id, at_ns=self._now_ns)
+
+    def _queue_summary(self, option: str) -> str:
+        """Return the most frequent messages in the queue, which cause the flood, and the option that raises the limit."""
+        attribute = option.replace("-", "_")
+        hint = f"; --{option} raises the limit, in a property `{attribute}`"
+        waiting = Counter([(delivery.wire.tag, delivery.target.id) for delivery in deliveries(self._heap)])
+        if not waiting:
+            return hint
+        (tag, host_id), count = max(waiting.items(), key=lambda item: (item[1], item[0]))
+        return f", {count} {tag} messages to {host_id} are on their way{hint}"
+
+    # --- mutations and snapshots (§4.5) ----------------------------------------------------------------------------
+
+    def _mutate(self, mutation: Mutation, index: int) -> None:  # noqa: C901  # the order of its steps is the point
+        """Record a mutation, then apply it: first dropped messages, then link notices, then the effect on the host."""
+        if isinstance(mutation, RequestLoss | GraceExpired):  # the fault that it is part of has the record
+            self._apply_to_peer(self._peers[mutation.peer], mutation, index)
+            return
+        peer = self._peers[mutation.peer] if isinstance(mutation, AimedMutation) else None
+        if peer is not None:
+            self._check_aim(mutation, index, peer)
+            if peer.is_kept_off and isinstance(mutation, PeerResurrect):
+                return  # without a record, because reports take one as a start
+        self._write(MutationRecord(self._now_ns, self._records, index, mutation))
+        if isinstance(mutation, PeerKill) and peer is not None:
+            if peer.dead:
+                return  # a second kill of a dead peer changes nothing (ruling E8)
+            for delivery in deliveries(peer.held):
+                self._drop_on_delivery(delivery.source, peer.id, "host_killed", delivery.sent_at_ns)
+        if isinstance(mutation, Restart):
+            for step in mutation.steps():
+                self._mutate_later(step)
+        effect = self._network.apply_mutation(mutation, self._now_ns)
+        for lost in effect.invalidated:
+            self._lost.add(lost.message_id)
+            self._drop_on_delivery(lost.source, lost.target, lost.reason, lost.sent_at_ns)
+        self._killed.update(effect.killed_messages)
+        if effect.relay_emptied is not None:
+            self._relay_bytes[effect.relay_emptied] = 0
+        self._take_notices(effect.notices, -1)
+        if isinstance(mutation, AimedMutation):
+            self._apply_to_peer(self._peers[mutation.peer], mutation, index)
+
+    def _check_aim(self, mutation: Mutation, index: int, peer: PeerState) -> None:
+        """Abort on a mutation that the scenario loader would refuse (rulings E15, M1, M3)."""
+        if kind_of(mutation) not in peer.accepts:
+            detail = f"mutation {index} aims a {kind_of(mutation)} at a peer of kind {peer.tag!r}"
+            self._abort(f"{type(mutation).__name__}OnWrongKind", detail, peer)
+        if isinstance(mutation, ClockOffset) and self._now_ns + mutation.offset_ns < 0:
+            self._abort("clock-before-zero", f"mutation {index} sets a clock to before 0", peer)
+
+    def _apply_to_peer(self, peer: PeerState, mutation: AimedMutation, index: int) -> None:  # noqa: C901, PLR0912  # one case for each kind
+        """Apply a mutation to a peer."""
+        now_ns = self._now_ns
+        match mutation:
+            case PeerKill():
+                self._record_last_events(peer, is_killed=True)
+                self._current = peer
+                peer.kill()
+            case PeerResurrect(preserve_state=preserve_state):
+                self._resurrect(peer, preserve_state=preserve_state)
+            case GraceExpired(instance=instance) if peer.halted or peer.instance != instance:
+                pass  # the process has stopped in time
+            case WorkerExit() | ProcessExit() | ProcessSignal():
+                envelope = _envelope_of(mutation)
+                peer.ended = peer.ended or not (peer.dead or isinstance(envelope, ChildKilled))
+                if isinstance(mutation, ProcessSignal) and mutation.grace_ns is not None:
+                    kill_ns = now_ns + mutation.grace_ns
+                    self._mutate_later(GraceExpired(at_ns=kill_ns, peer=peer.id, instance=peer.instance))
+                self._deliver_envelope(peer, envelope, (now_ns, 0, ENVELOPE, peer, peer.instance, envelope))
+            case PeerPause(duration_ns=duration_ns, last_sender_first=order):
+                if not (peer.dead or peer.recv_halted) and now_ns + duration_ns > max(now_ns, peer.paused_until_ns):
+                    self._pause(peer, now_ns + duration_ns, last_sender_first=bool(order))
+            case PeerSlow(factor_x100=factor_x100, duration_ns=duration_ns):
+                peer.slow(now_ns + duration_ns, factor_x100)
+                self._notify_slowdown(peer)
+                heappush(self._heap, (now_ns + duration_ns, next(self._wake_seq), WAKE, peer))
+            case Stall() | DnsFailure() | DnsDelay():
+                peer.host_faults.append(mutation)
+            case ClockOffset(offset_ns=offset_ns):
+                peer.set_clock(peer.clock.set_off(now_ns, offset_ns))
+            case ClockDrift(drift_ppm=drift_ppm):
+                peer.set_clock(peer.clock.drifting(now_ns, drift_ppm))
+            case DiskCrash() | DiskFull() | DiskSyncFailure():
+                self._disk_faults(peer).add(mutation)
+            case ConnectionReset() | ConnectionDrop():
+                self._deliver_envelope(peer, mutation, (now_ns, 0, ENVELOPE, peer, peer.instance, mutation))
+            case GiveCommand():
+                self._give_command(peer, mutation, index)
+            case _:
+                assert_never(mutation)
+
+    def _disk_faults(self, peer: PeerState) -> DiskFaults:
+        """Return the faults of a peer's disk. Without any, its disk has no checks."""
+        if peer.disk_faults is None:
+
+            def report(change: str, reason: str) -> None:
+                self._engine_event(peer.id, {"kind": "DiskFault", "change": change, "reason": reason})
+
+            peer.disk_faults = DiskFaults(lambda: self._now_ns, report)
+            peer.disk.before_change = peer.disk_faults.before_change
+        return peer.disk_faults
+
+    def _resurrect(self, peer: PeerState, *, preserve_state: bool) -> None:
+        """Restart a dead or halted peer, with exactly one chain of ticks. A live peer does not change (rulings E8, E9)."""
+        if peer.dead or peer.halted:
+            self._current = peer
+            rebuilt = peer.resurrect(self._now_ns, preserve_state=preserve_state)
+            if peer.ticked:
+                heappush(self._heap, Tick(self._now_ns + peer.period_ns, self._next_sequence(), peer).entry())
+            if rebuilt and peer.starts:
+                peer.held.insert(0, start_entry(peer, self._now_ns))
+            self._wake(peer)
+        else:
+            peer.restarts_at_halt = peer.ended  # as a service manager does, wait for a graceful shutdown (ruling M8)
+
+    def _take_snapshots(self) -> None:
+        """Record one snapshot of every peer that is not dead, in id order (ruling E12)."""
+        for peer in self._by_id:
+            if not peer.dead:
+                self._current = peer
+                state = peer.host.snapshot()
+                self._write(SnapshotRecord(self._now_ns, self._records, peer.id, peer.tag, state))

@@ -1,0 +1,116 @@
+"""The generator behind every random stream. `rng` gives streams their addresses."""
+
+from typing import Final
+
+from siphash24 import siphash24
+
+from simharness.support.units import U64_MAX
+
+_LOW_32: Final = (1 << 32) - 1
+_KEY: Final = (0x0123456789ABCDEF).to_bytes(8, "little") + (0xFEDCBA9876543210).to_bytes(8, "little")
+
+
+def siphash(message: bytes, key: bytes = _KEY) -> int:
+    """Return SipHash-2-4 of `message` as an unsigned 64-bit integer (Aumasson and Bernstein 2012)."""
+    signed: int = siphash24(message, key=key).intdigest()
+    return signed & U64_MAX
+
+
+def _upper_half(b: int) -> int:
+    """Return the upper 32 bits of the draw from the second word of the state; see `Stream._next`."""
+    return ((b * (5 * 128 * 9) + ((b * 5 >> 57) & 127) * 9) >> 32) & _LOW_32
+
+
+class Stream:
+    """An independent sequence of random integers (xoshiro256**). Draws from one stream never change another.
+
+    Get one from `HostRng.substream` or `HostRng.shared`.
+
+    Example:
+        >>> class Sampler(sim.Node):
+        ...     def on_start(self):
+        ...         stream = self.rng.shared("sampler", "batches")
+        ...         self.record("Batch", items=[stream.below(100) for _ in range(3)])
+        >>> show(Sampler)
+        0 ms, a: {'kind': 'Batch', 'items': [37, 9, 86]}
+        0 ms, b: {'kind': 'Batch', 'items': [37, 9, 86]}
+    """
+
+    __slots__ = ("_a", "_b", "_c", "_d")
+
+    def __init__(self, address: bytes) -> None:
+        self.reset(address)
+
+    def reset(self, address: bytes) -> None:
+        """Begin again, as the stream of another address.
+
+        :meta private:
+        """
+        self._a = siphash(address)
+        self._b = siphash(address + b"\x01")
+        self._c = siphash(address + b"\x02")
+        self._d = siphash(address + b"\x03")
+        if not (self._a | self._b | self._c | self._d):
+            self._a = 1  # the all-zero state is a fixed point of the generator
+
+    @property
+    def state(self) -> tuple[int, int, int, int]:
+        """The four state words, for tests.
+
+        :meta private:
+        """
+        return self._a, self._b, self._c, self._d
+
+    def _next(self) -> int:
+        """Return a number whose lowest 64 bits are the next draw."""
+        b = self._b
+        c, d = self._c ^ self._a, self._d ^ b
+        self._a ^= d
+        self._b = b ^ c
+        self._c = c ^ ((b << 17) & U64_MAX)
+        self._d = ((d << 45) | (d >> 19)) & U64_MAX
+        return b * (5 * 128 * 9) + ((b * 5 >> 57) & 127) * 9  # 9 times `5 b` rotated by 7
+
+    def u64(self) -> int:
+        """Draw 64 bits."""
+        return self._next() & U64_MAX
+
+    def u32(self) -> int:
+        """Draw the upper 32 of 64 bits."""
+        return (self._next() >> 32) & _LOW_32
+
+    def halves(self) -> tuple[int, int]:
+        """Draw 64 bits; return the upper and the lower 32."""
+        word = self._next()
+        return (word >> 32) & _LOW_32, word & _LOW_32
+
+    def triple(self, first: int = 1, third: int = 1) -> tuple[int, int, int]:
+        """Draw `u32` three times, as each send on a link needs. One call keeps sends fast.
+
+        If `first` or `third` is 0, the caller does not need that value. It is then 0, and the stream advances all the same.
+
+        :meta private:
+        """
+        a, b = self._a, self._b
+        c, d = self._c ^ a, self._d ^ b
+        draw1 = _upper_half(b) if first else 0
+        a, b, c = a ^ d, b ^ c, c ^ ((b << 17) & U64_MAX)
+        c, d = c ^ a, (((d << 45) & U64_MAX) | (d >> 19)) ^ b
+        draw2 = _upper_half(b)
+        a, b, c = a ^ d, b ^ c, c ^ ((b << 17) & U64_MAX)
+        c, d = c ^ a, (((d << 45) & U64_MAX) | (d >> 19)) ^ b
+        self._a, self._b, self._c = a ^ d, b ^ c, c ^ ((b << 17) & U64_MAX)
+        self._d = ((d << 45) & U64_MAX) | (d >> 19)
+        return draw1, draw2, _upper_half(b) if third else 0
+
+    def below(self, bound: int) -> int:
+        """Draw an unbiased integer in [0, bound), 1 <= bound <= 2**32 (Lemire 2019: multiply, reject the short tail)."""
+        assert 1 <= bound <= 1 << 32
+        product = self.u32() * bound
+        low = product & _LOW_32
+        if low < bound:
+            threshold = (1 << 32) % bound
+            while low < threshold:
+                product = self.u32() * bound
+                low = product & _LOW_32
+        return product >> 32

@@ -1,0 +1,183 @@
+"""Checks written by users: functions over the events of a run."""
+
+from collections.abc import Callable, Mapping, Sequence
+from functools import partial
+from inspect import iscoroutinefunction
+from typing import Any, Final, NamedTuple, TypeVar, overload
+
+import msgspec
+
+from simharness.simulator.scenario.fault_ends import active_after, over_ns
+from simharness.simulator.scenario.mutations import GiveCommand, Mutation
+from simharness.simulator.scenario.scenario import Scenario
+from simharness.support.run_context.checker_results import mark_read, must_be_read
+
+MARK: Final = "simharness_check"
+SAFETY_MARK: Final = "simharness_safety"
+
+
+class Event(NamedTuple):
+    """One event of a run. `number` is its line in `events.ndjson`. `host` is None if it belongs to no peer, as a `Mutation` does.
+
+    Example:
+        >>> (stored,) = sim.simulate(scenario).trace.of_kind("Stored")
+        >>> stored.host, stored.at_ns // MS, stored.event["value"]
+        ('a', 1, 7)
+    """
+
+    number: int
+    at_ns: int
+    host: str | None
+    kind: str
+    event: Mapping[str, Any]
+    """The data that the host recorded, such as `{"kind": "Elected", "term": 3}`."""
+
+
+class Trace(NamedTuple):
+    """The input to a check: a run's scenario and events.
+
+    Example:
+        >>> @sim.check
+        ... def recovers(run: sim.Trace):
+        ...     '''After the last fault, a write succeeds.'''
+        ...     late = [e for e in run.of_kind("Stored") if e.at_ns >= run.faults_end_ns]
+        ...     return sim.CheckResult(checked=1, violations=[] if late else run.events[-1:])
+        >>> recovers(sim.simulate(scenario).trace)
+        CheckResult(checked=1, violations=[])
+    """
+
+    scenario: Scenario
+    """The complete scenario, with its faults."""
+    events: Sequence[Event]
+    """Every `Event`, in chronological order."""
+
+    def of_kind(self, kind: str) -> list[Event]:
+        """Return the events with this event kind."""
+        return [event for event in self.events if event.kind == kind]
+
+    @property
+    def faults_end_ns(self) -> int:
+        """When the last fault is over: 0 without faults, and the end of the run if a fault, such as a partition, never ends."""
+        lasting: tuple[Mutation, ...] = ()
+        end_ns = 0
+        for event in self.of_kind("Mutation"):
+            mutation = msgspec.convert(event.event["mutation"], Mutation)
+            if isinstance(mutation, GiveCommand):
+                continue
+            lasting = active_after(lasting, mutation, self.scenario)
+            end_ns = max(end_ns, over_ns(mutation))
+        return self.scenario.duration_ns if lasting else end_ns
+
+
+class CheckResult(NamedTuple):
+    """The result of a check: how many cases it judged, and the events that violate its claim.
+
+    The first violation sets the failure time. The verdict is Pass with no violations, and Inconclusive with no cases.
+
+    Example:
+        >>> writes = sim.simulate(scenario).trace.of_kind("Stored")
+        >>> negative = [event for event in writes if event.event["value"] < 0]
+        >>> sim.CheckResult(checked=len(writes), violations=negative)
+        CheckResult(checked=1, violations=[])
+    """
+
+    checked: int
+    violations: Sequence[Event]
+
+    def __bool__(self) -> bool:
+        """Refuse `assert result`, which would hold for any tuple."""
+        raise TypeError(
+            "a CheckResult has no truth value. Return it from a check, or write `assert not result.violations`"
+        )
+
+
+class _TrackedResult(CheckResult):
+    """Notes each way to read the violations."""
+
+    def __getattribute__(self, name: str) -> Any:
+        if name == "violations":
+            mark_read(self)
+        return super().__getattribute__(name)
+
+    def __iter__(self) -> Any:
+        return iter((self.checked, self.violations))
+
+    def __getitem__(self, index: Any) -> Any:
+        return (*self,)[index]
+
+    def __repr__(self) -> str:
+        return repr(CheckResult._make(super().__iter__()))
+
+
+def tracked_result(checked: int, violations: Sequence[Event]) -> CheckResult:
+    """Return the result of a built-in check. An example that calls the check must read it."""
+    return must_be_read(_TrackedResult(checked, violations))
+
+
+def unique_per_key(
+    events: Sequence[Event], *, key: Callable[[Event], Any], value: Callable[[Event], Any]
+) -> CheckResult:
+    """Check that events with the same key have the same value. A violation cites the first event with its key, too.
+
+    Example:
+        >>> @sim.check(safety=True)
+        ... def written_once(run):
+        ...     '''A key never changes its value.'''
+        ...     return sim.unique_per_key(
+        ...         run.of_kind("Stored"),
+        ...         key=lambda stored: stored.event["key"],
+        ...         value=lambda stored: stored.event["value"],
+        ...     )
+        >>> written_once(sim.simulate(scenario).trace)
+        CheckResult(checked=1, violations=[])
+    """
+    first: dict[Any, Event] = {}
+    violations: list[Event] = []
+    for event in events:
+        before = first.setdefault(key(event), event)
+        if value(before) != value(event):
+            violations += [event, before]
+    return tracked_result(len(events), violations)
+
+
+Function = TypeVar("Function", bound=Callable[..., CheckResult])
+
+
+@overload
+def check(function: Function, /) -> Function: ...
+@overload
+def check(*, safety: bool) -> Callable[[Function], Function]: ...
+def check(function: Any = None, /, *, safety: bool = False) -> Any:
+    """Mark a function as a check. It takes a `Trace` and returns a `CheckResult`; its docstring is the claim.
+
+    Scenario files can name only marked functions, so an untrusted file cannot call other code.
+
+    Args:
+        function: The check.
+        safety: Declares that later events cannot undo a violation, as for "a term has at most one leader". A property then
+            calls the check between its steps too, and ends the example at the first violation. A claim that something
+            happens eventually must not declare it.
+
+    Raises:
+        TypeError: If the function is async.
+
+    Example:
+        >>> @sim.check(safety=True)
+        ... def only_servers_store(run):
+        ...     '''No client stores a value.'''
+        ...     writes = run.of_kind("Stored")
+        ...     return sim.CheckResult(len(writes), [e for e in writes if e.host != "a"])
+        >>> class ClientsAreStateless(Store):
+        ...     assertions = (only_servers_store,)
+    """
+    if function is None:
+        return partial(_mark, safety=safety)
+    return _mark(function, safety=safety)
+
+
+def _mark(function: Function, *, safety: bool) -> Function:
+    if iscoroutinefunction(function):
+        raise TypeError(f"the check {function.__name__} is async; a check is a plain function (`def`)")
+    setattr(function, MARK, True)
+    setattr(function, SAFETY_MARK, safety)
+    return function

@@ -1,0 +1,771 @@
+"""Faults and commands as values (§5.5), and the triggers that apply one after an event (ruling M9).
+
+Each mutation takes effect at the virtual time `at_ns`. One with `duration_ns` lasts that long. Scenario files and bundles
+name the classes in snake case: `PeerKill` is `peer_kill`.
+
+Example:
+    >>> kill = sim.mutations.PeerKill(at_ns=100 * MS, peer="a")
+    >>> state.inject(kill)  # in a rule: self.inject(kill)
+    >>> run = sim.simulate(replace(scenario, mutations=(kill,)))  # or in a scenario
+"""
+
+from collections.abc import Iterable, Mapping
+from typing import Any, Final, get_args
+
+import msgspec
+
+from simharness.simulator.process_formats.interactions import Site
+from simharness.simulator.scenario.links import LinkPolicy, LinkRef
+
+
+class _Mutation(msgspec.Struct, frozen=True, kw_only=True, tag_field="kind"):
+    at_ns: int
+
+
+class Partition(_Mutation, frozen=True, kw_only=True, tag="partition"):
+    """Cut the network between two groups of peers in both directions, also through relays (§5.5, rulings N13, N15).
+
+    Example:
+        >>> state.inject(mutations.Partition(at_ns=0, peers_a=("a",), peers_b=("b",)))
+        >>> state.call("b", "get", "x").ok, state.call("c", "get", "x").ok
+        (False, True)
+    """
+
+    peers_a: tuple[str, ...]
+    peers_b: tuple[str, ...]
+
+
+class Heal(_Mutation, frozen=True, kw_only=True, tag="heal"):
+    """End all partitions and one-way cuts (§5.5).
+
+    Example:
+        >>> state.inject(mutations.Partition(at_ns=0, peers_a=("a",), peers_b=("b",)))
+        >>> state.inject(mutations.Heal(at_ns=1 * S))
+        >>> state.advance(1_000)
+        >>> state.call("b", "get", "x").ok
+        True
+    """
+
+
+class LatencySpike(_Mutation, frozen=True, kw_only=True, tag="latency_spike"):
+    """Multiply the latency and the jitter of some links by `factor_x100 / 100` for `duration_ns` (§5.5).
+
+    Example:
+        >>> links = (sim.LinkRef(source="b", target="a"),)
+        >>> spike = mutations.LatencySpike(at_ns=0, links=links, factor_x100=9_000, duration_ns=S)
+        >>> state.inject(spike)
+        >>> state.call("b", "get", "x").ok, state.now_ns // MS
+        (True, 92)
+    """
+
+    links: tuple[LinkRef, ...]
+    factor_x100: int
+    duration_ns: int
+
+
+class LossBurst(_Mutation, frozen=True, kw_only=True, tag="loss_burst"):
+    """Drop each message on some links with probability `prob_ppm` for `duration_ns` (§5.5).
+
+    Example:
+        >>> replies = (sim.LinkRef(source="a", target="b"),)
+        >>> burst = mutations.LossBurst(at_ns=0, links=replies, prob_ppm=10**6, duration_ns=S)
+        >>> state.inject(burst)
+        >>> state.call("b", "put", "x", 7).outcome, state.call("c", "get", "x").result
+        ('unknown', 7)
+    """
+
+    links: tuple[LinkRef, ...]
+    prob_ppm: int
+    duration_ns: int
+
+    def changed(self, policy: LinkPolicy) -> LinkPolicy:
+        """Return the policy of a link while this mutation is active.
+
+        :meta private:
+        """
+        return msgspec.structs.replace(policy, loss_prob_ppm=self.prob_ppm)
+
+
+class BandwidthDrop(_Mutation, frozen=True, kw_only=True, tag="bandwidth_drop"):
+    """Divide the bandwidth of some links by `factor_x100 / 100` for `duration_ns`. At least one byte per second remains.
+
+    Example:
+        >>> links = (sim.LinkRef(source="b", target="a"),)
+        >>> drop = mutations.BandwidthDrop(at_ns=0, links=links, factor_x100=10**6, duration_ns=S)
+        >>> state.inject(drop)
+        >>> state.call("b", "put", "x", "large" * 1_000).ok, state.now_ns // MS
+        (True, 409)
+    """
+
+    links: tuple[LinkRef, ...]
+    factor_x100: int
+    duration_ns: int
+
+    def changed(self, policy: LinkPolicy) -> LinkPolicy:
+        """Return the policy of a link while this mutation is active.
+
+        :meta private:
+        """
+        bandwidth_bps = max(1, policy.bandwidth_bps * 100 // max(1, self.factor_x100))
+        return msgspec.structs.replace(policy, bandwidth_bps=bandwidth_bps)
+
+
+class RelayBuffer(_Mutation, frozen=True, kw_only=True, tag="relay_buffer"):
+    """Delay each message on some links by at least `floor_ns` for `duration_ns` (§5.5). The links need no relay.
+
+    Example:
+        >>> links = (sim.LinkRef(source="b", target="a"),)
+        >>> held = mutations.RelayBuffer(at_ns=0, links=links, floor_ns=300 * MS, duration_ns=S)
+        >>> state.inject(held)
+        >>> state.call("b", "get", "x").ok, state.now_ns // MS
+        (True, 302)
+    """
+
+    links: tuple[LinkRef, ...]
+    floor_ns: int
+    duration_ns: int
+
+
+class PeerKill(_Mutation, frozen=True, kw_only=True, tag="peer_kill"):
+    """Power off a peer's machine. It loses its unsynced data and the messages in flight to it (§5.5).
+
+    Example:
+        >>> state.inject(mutations.PeerKill(at_ns=0, peer="a"))
+        >>> state.call("b", "put", "x", 7).outcome
+        'unknown'
+    """
+
+    peer: str
+    keep_in_flight: bool | None = None
+    """Keep the messages in flight. Those that arrive after a restart reach the new process."""
+
+
+class PeerResurrect(_Mutation, frozen=True, kw_only=True, tag="peer_resurrect"):
+    """Restart a killed or halted peer. With `preserve_state` it keeps its memory; otherwise a new host is built (§5.5).
+
+    Example:
+        >>> state.inject(mutations.PeerKill(at_ns=0, peer="a"))
+        >>> state.inject(mutations.PeerResurrect(at_ns=100 * MS, peer="a"))
+        >>> state.advance(200)
+        >>> state.call("b", "get", "x").ok
+        True
+    """
+
+    peer: str
+    preserve_state: bool = False
+
+
+class WorkerExit(_Mutation, frozen=True, kw_only=True, tag="worker_exit"):
+    """Tell a host that its worker process exited. It receives `WorkerExited`, so its host kind must accept this (§6A.3).
+
+    Example:
+        >>> oom = mutations.WorkerExit(at_ns=2 * S, peer="a", reason="out of memory", signal=9)
+    """
+
+    peer: str
+    reason: str
+    status_code: int | None = None
+    signal: int | None = None
+
+
+class RelayKill(_Mutation, frozen=True, kw_only=True, tag="relay_kill"):
+    """Stop a relay. Messages in its queues or on their way to it are lost (§5.5, ruling R6).
+
+    Example:
+        >>> state.inject(mutations.RelayKill(at_ns=0, relay="R"))
+        >>> state.call("b", "get", "x").ok, state.call("c", "get", "x").ok
+        (True, False)
+    """
+
+    relay: str
+
+
+class RelayBoot(_Mutation, frozen=True, kw_only=True, tag="relay_boot"):
+    """Restart a relay, with a cold-start penalty. On a running relay only the penalty applies again (ruling R8).
+
+    Example:
+        >>> state.inject(mutations.RelayKill(at_ns=0, relay="R"))
+        >>> state.inject(mutations.RelayBoot(at_ns=100 * MS, relay="R"))
+        >>> state.advance(200)
+        >>> state.call("c", "get", "x").ok
+        True
+    """
+
+    relay: str
+
+
+class RelayCapacityChange(_Mutation, frozen=True, kw_only=True, tag="relay_capacity_change"):
+    """Change a relay's limits for messages sent from now on. None leaves a limit unchanged (§5.5, ruling R9).
+
+    Example:
+        >>> state.inject(mutations.RelayCapacityChange(at_ns=0, relay="R", queue_depth_bytes=200))
+        >>> state.call("c", "put", "x", "small").ok, state.call("c", "put", "x", "large" * 99).ok
+        (True, False)
+    """
+
+    relay: str
+    ingress_capacity_bps: int | None = None
+    egress_capacity_bps_per_link: int | None = None
+    queue_depth_bytes: int | None = None
+
+
+class RelayPeerConnDown(
+    _Mutation, frozen=True, kw_only=True, tag="relay_peer_conn_down", rename={"source": "from", "target": "to"}
+):
+    """Make a relay refuse the messages from `source` to `target` for `duration_ns`; 0 means permanently.
+
+    Example:
+        >>> state.inject(mutations.RelayPeerConnDown(at_ns=0, relay="R", source="a", target="c"))
+        >>> state.call("c", "put", "x", 7).outcome, state.call("b", "get", "x").result
+        ('unknown', 7)
+    """
+
+    relay: str
+    source: str
+    target: str
+    duration_ns: int = 0
+
+
+class PeerPause(_Mutation, frozen=True, kw_only=True, tag="peer_pause"):
+    """Freeze a process for `duration_ns`. It skips its ticks, and its messages wait until the pause ends (ruling K2).
+
+    Example:
+        >>> state.inject(mutations.PeerPause(at_ns=0, peer="a", duration_ns=500 * MS))
+        >>> state.call("b", "get", "x").ok, state.now_ns // MS
+        (True, 502)
+    """
+
+    peer: str
+    duration_ns: int
+    last_sender_first: bool | None = None
+    """After the pause, read the last sender's messages first. A process may read its connections in any order."""
+
+
+class PeerSlow(_Mutation, frozen=True, kw_only=True, tag="peer_slow"):
+    """Slow down a peer's local work by `factor_x100 / 100` for `duration_ns` (ruling K2).
+
+    The host receives `SlowedDown`, so its host kind must accept this.
+
+    Example:
+        >>> half_speed = mutations.PeerSlow(at_ns=S, peer="a", factor_x100=200, duration_ns=5 * S)
+    """
+
+    peer: str
+    factor_x100: int
+    duration_ns: int
+
+
+class Stall(_Mutation, frozen=True, kw_only=True, tag="stall"):
+    """Suspend a program's threads and event loops mid-execution, during `duration_ns` (ruling PG10).
+
+    At each possible stopping point, they stall with probability `prob_ppm`, for at most `delay_ns`. With `line` there is
+    only one stall, which lasts exactly `delay_ns`.
+
+    Example:
+        >>> stalls = mutations.Stall(  # at one point in ten, for up to 250 ms
+        ...     at_ns=0, peer="api", duration_ns=5 * S, delay_ns=250 * MS, prob_ppm=100_000
+        ... )
+    """
+
+    peer: str
+    duration_ns: int
+    delay_ns: int
+    prob_ppm: int | None = None
+    line: str | None = None
+    """`FILE in FUNCTION: CODE`, as in the `ProgramStalled` event. It has no line number, because a fix moves lines."""
+    nth: int | None = None
+    """Which point on that line stalls, counted from `at_ns`. None for the first."""
+    total_ns: int | None = None
+    """The maximum total stall time per process; drawn stalls are shortened to fit. None for no limit."""
+    exclusive: bool = False
+    """With `line`: points do not count while another stall of the process lasts, so all other threads run during this one."""
+
+
+class ProcessExit(_Mutation, frozen=True, kw_only=True, tag="process_exit"):
+    """Kill a peer's process while its machine keeps running (ruling M8).
+
+    Example:
+        >>> crash = mutations.ProcessExit(at_ns=2 * S, peer="worker")
+        >>> back = mutations.PeerResurrect(at_ns=3 * S, peer="worker")
+    """
+
+    peer: str
+    loses_request: bool | None = None
+    """After the site of a request: the sender dies before that request leaves, so it never arrives."""
+    only_child: bool | None = None
+    """Kill only the child process of an executable that ran last, as the OOM killer may. The peer keeps running."""
+
+
+class ProcessSignal(_Mutation, frozen=True, kw_only=True, tag="process_signal"):
+    """Send SIGTERM to a peer's process (ruling M8).
+
+    Example:
+        >>> stop = mutations.ProcessSignal(at_ns=2 * S, peer="worker")
+        >>> docker_stop = mutations.ProcessSignal(at_ns=2 * S, peer="worker", grace_ns=10 * S)
+    """
+
+    peer: str
+    grace_ns: int | None = None
+    """Send SIGKILL if the process is still running after this time. None to wait forever."""
+
+
+class ClockOffset(_Mutation, frozen=True, kw_only=True, tag="clock_offset"):
+    """Set a peer's wall clock to virtual time plus `offset_ns`, which may be negative (rulings K2, M3).
+
+    Example:
+        >>> class Watch(sim.Node):
+        ...     def do_look(self, command):
+        ...         self.record("Time", wall_ms=self.context.clock.wall_ns // MS)
+        >>> look = mutations.GiveCommand(at_ns=500 * MS, peer="a", call="look")
+        >>> show(Watch, mutations.ClockOffset(at_ns=0, peer="a", offset_ns=60 * S), look)
+        500 ms, a: {'kind': 'Time', 'wall_ms': 60500}
+    """
+
+    peer: str
+    offset_ns: int
+
+
+class ClockDrift(_Mutation, frozen=True, kw_only=True, tag="clock_drift"):
+    """Make a peer's wall clock run fast by `drift_ppm`, or slow if it is negative. 0 ends the drift (rulings K2, M3).
+
+    Example:
+        >>> class Stopwatch(sim.Node):
+        ...     def do_look(self, command):
+        ...         self.record("Time", wall_ms=self.context.clock.wall_ns // MS)
+        >>> look = mutations.GiveCommand(at_ns=500 * MS, peer="a", call="look")
+        >>> show(Stopwatch, mutations.ClockDrift(at_ns=0, peer="a", drift_ppm=100_000), look)
+        500 ms, a: {'kind': 'Time', 'wall_ms': 550}
+    """
+
+    peer: str
+    drift_ppm: int
+
+
+class DuplicateBurst(_Mutation, frozen=True, kw_only=True, tag="duplicate_burst"):
+    """Deliver each message on some links twice, with the probability `prob_ppm`, for `duration_ns` (ruling N24).
+
+    Example:
+        >>> links = (sim.LinkRef(source="b", target="a"),)
+        >>> twice = mutations.DuplicateBurst(at_ns=0, links=links, prob_ppm=10**6, duration_ns=S)
+        >>> run = sim.simulate(replace(scenario, mutations=(twice, *scenario.mutations)))
+        >>> len(run.trace.of_kind("Stored"))  # of one put
+        2
+    """
+
+    links: tuple[LinkRef, ...]
+    prob_ppm: int
+    duration_ns: int
+
+
+class OneWayCut(_Mutation, frozen=True, kw_only=True, tag="one_way_cut"):
+    """Cut the network from `peers_a` to `peers_b`, also through relays. The other direction stays open.
+
+    Example:
+        >>> state.inject(mutations.OneWayCut(at_ns=0, peers_a=("a",), peers_b=("b",)))
+        >>> state.call("b", "put", "x", 7).outcome, state.call("c", "get", "x").result
+        ('unknown', 7)
+    """
+
+    peers_a: tuple[str, ...]
+    peers_b: tuple[str, ...]
+
+
+class Restart(_Mutation, frozen=True, kw_only=True, tag="restart"):
+    """Restart peers in turn. Each loses power for `down_ns`, and the next follows `gap_ns` after it is back.
+
+    Messages in flight are kept, so those that arrive late enough reach the new process.
+
+    Example:
+        >>> state.call("b", "put", "x", 7).ok
+        True
+        >>> state.inject(mutations.Restart(at_ns=state.now_ns, peers=("a",), down_ns=100 * MS))
+        >>> state.advance(200)
+        >>> state.call("b", "get", "x").result
+        7
+    """
+
+    peers: tuple[str, ...]
+    down_ns: int
+    gap_ns: int = 0
+    loses_request: bool | None = None
+    """As in `ProcessExit`."""
+
+    @property
+    def total_ns(self) -> int:
+        """The time from the first kill until the last peer is back."""
+        return len(self.peers) * (self.down_ns + self.gap_ns) - self.gap_ns
+
+    def steps(self) -> tuple["PeerKill | PeerResurrect", ...]:
+        """Return the kills and resurrections, in order."""
+        steps: list[PeerKill | PeerResurrect] = []
+        for index, peer in enumerate(self.peers):
+            at_ns = self.at_ns + index * (self.down_ns + self.gap_ns)
+            steps += [
+                PeerKill(at_ns=at_ns, peer=peer, keep_in_flight=True),
+                PeerResurrect(at_ns=at_ns + self.down_ns, peer=peer),
+            ]
+        return tuple(steps)
+
+
+class DiskCrash(_Mutation, frozen=True, kw_only=True, tag="disk_crash"):
+    """Cut a peer's power just before its `nth` disk change within `duration_ns`. It restarts when that period ends.
+
+    `kept_ppm` is the fraction of unsynced bytes that survive, which simulates a torn write.
+
+    Example:
+        >>> state.inject(mutations.DiskCrash(at_ns=0, peer="a", nth=3, duration_ns=500 * MS))
+        >>> state.call("b", "put", "x", 7).outcome, state.call("b", "get", "x").result
+        ('unknown', None)
+    """
+
+    peer: str
+    nth: int
+    duration_ns: int
+    kept_ppm: int = 0
+
+
+class DiskFull(_Mutation, frozen=True, kw_only=True, tag="disk_full"):
+    """Refuse every write to a peer's disk for `duration_ns`, with `DiskFullError`.
+
+    A host that does not handle the error crashes, and restarts at the end of that time.
+
+    Example:
+        >>> state.inject(mutations.DiskFull(at_ns=0, peer="a", duration_ns=500 * MS))
+        >>> state.call("b", "put", "x", 7).outcome, state.call("b", "put", "x", 7).outcome
+        ('unknown', 'ok')
+    """
+
+    peer: str
+    duration_ns: int
+
+
+class DiskSyncFailure(_Mutation, frozen=True, kw_only=True, tag="disk_sync_failure"):
+    """Fail every sync on a peer's disk for `duration_ns`. As on Linux, a later sync does not save the data either.
+
+    A host that does not handle the error crashes, and restarts at the end of that time.
+
+    Example:
+        >>> state.inject(mutations.DiskSyncFailure(at_ns=0, peer="a", duration_ns=500 * MS))
+        >>> state.call("b", "put", "x", 7).outcome, state.call("b", "get", "x").result
+        ('unknown', None)
+    """
+
+    peer: str
+    duration_ns: int
+
+
+class MessageLoss(_Mutation, frozen=True, kw_only=True, tag="message_loss"):
+    """Drop every message of one kind that is sent within `duration_ns`.
+
+    Example:
+        >>> state.inject(mutations.MessageLoss(at_ns=0, message_kind="put", duration_ns=5 * S))
+        >>> state.call("b", "put", "x", 7).ok, state.call("b", "get", "x").ok
+        (False, True)
+    """
+
+    message_kind: str
+    duration_ns: int
+
+
+class MessageDelay(_Mutation, frozen=True, kw_only=True, tag="message_delay"):
+    """Add `delay_ns` to every message of one kind that is sent within `duration_ns`, so that others overtake it.
+
+    Example:
+        >>> late = mutations.MessageDelay(at_ns=0, message_kind="put", delay_ns=S, duration_ns=S)
+        >>> state.inject(late)
+        >>> put = state.submit("b", "put", "x", 7)
+        >>> state.call("c", "get", "x").result is None
+        True
+    """
+
+    message_kind: str
+    delay_ns: int
+    duration_ns: int
+
+
+class ConnectionReset(_Mutation, frozen=True, kw_only=True, tag="connection_reset"):
+    """Reset one of a program's TCP connections at both ends, as a firewall would (ruling NW3).
+
+    Example:
+        >>> second_oldest = mutations.ConnectionReset(at_ns=2 * S, peer="api", connection=1)
+    """
+
+    peer: str
+    connection: int = 0
+    """Its index among the open connections to other peers, oldest first, modulo their number."""
+    other: str | None = None
+    """Only the connections to this peer count. After a site, only the connection of that visit does."""
+    port: int | None = None
+    """Only the connections with this port at one end count."""
+    late_ns: int | None = None
+    """Only the other end sees the reset at once. Its data in flight reaches `peer` after this time, as through a proxy."""
+
+
+class ConnectionDrop(_Mutation, frozen=True, kw_only=True, tag="connection_drop"):
+    """Drop all packets on one of a program's TCP connections for `duration_ns`. The others still work (ruling NW3).
+
+    Example:
+        >>> silent = mutations.ConnectionDrop(at_ns=2 * S, peer="api", duration_ns=30 * S)
+    """
+
+    peer: str
+    duration_ns: int
+    connection: int = 0
+    """As in `ConnectionReset`, like the next two."""
+    other: str | None = None
+    port: int | None = None
+
+
+class DnsFailure(_Mutation, frozen=True, kw_only=True, tag="dns_failure"):
+    """Fail a program's DNS lookups of other peers for `duration_ns` (ruling NW3).
+
+    Example:
+        >>> while_it_starts = mutations.DnsFailure(at_ns=0, peer="api", duration_ns=3 * S)
+    """
+
+    peer: str
+    duration_ns: int
+
+
+class DnsDelay(_Mutation, frozen=True, kw_only=True, tag="dns_delay"):
+    """Make a program's DNS lookups of other peers take `delay_ns`, for `duration_ns` (ruling NW3).
+
+    Example:
+        >>> slow = mutations.DnsDelay(at_ns=0, peer="api", delay_ns=5 * S, duration_ns=60 * S)
+    """
+
+    peer: str
+    delay_ns: int
+    duration_ns: int
+
+
+ConnectionFault = ConnectionReset | ConnectionDrop
+"""A fault of one open connection. The host receives it as a message."""
+SocketFault = ConnectionFault | DnsFailure | DnsDelay
+"""A fault that the network stack of a machine applies."""
+HostFault = Stall | DnsFailure | DnsDelay
+"""A fault of a machine that its host reads from `HostContext.faults`. So it also reaches a process that starts later."""
+MachineFault = HostFault | DiskCrash | DiskFull | DiskSyncFailure
+"""A fault that lasts on a machine whether or not a process runs there. It covers the start of a program (ruling PG14)."""
+
+
+class GiveCommand(_Mutation, frozen=True, kw_only=True, tag="command"):
+    """Give a peer a `Command`, as its user would. This is workload, not a fault (ruling M12).
+
+    `key` and `argument` are JSON values without floats. TOML has no null: inside a list or a table, write `{"$null": True}`.
+
+    Example:
+        >>> put = mutations.GiveCommand(at_ns=0, peer="c", call="put", key="y", argument=[1, 2])
+        >>> run = sim.simulate(replace(scenario, mutations=(put,)))
+        >>> run.trace.of_kind("Stored")[0].event
+        {'kind': 'Stored', 'key': 'y', 'value': [1, 2]}
+    """
+
+    peer: str
+    call: str
+    key: Any = None
+    argument: Any = None
+
+    def __hash__(self) -> int:
+        return self.at_ns  # `key` and `argument` may be lists
+
+
+_NULL: Final = "$null"
+
+
+def in_file(value: Any) -> Any:
+    """Return a JSON value as TOML keeps it: with sorted keys, and with `{ "$null" = true }` for a null in an array or object."""
+
+    def inner(item: Any) -> Any:
+        return {_NULL: True} if item is None else in_file(item)
+
+    if isinstance(value, Mapping):
+        return {name: inner(value[name]) for name in sorted(value)}
+    return [inner(item) for item in value] if isinstance(value, list | tuple) else value
+
+
+def from_file(value: Any) -> Any:
+    """Return a new copy of the JSON value that `in_file` was given."""
+    if isinstance(value, dict):
+        return None if value == {_NULL: True} else {name: from_file(item) for name, item in value.items()}
+    return [from_file(item) for item in value] if isinstance(value, list) else value
+
+
+Mutation = (
+    Partition
+    | Heal
+    | LatencySpike
+    | LossBurst
+    | RelayBuffer
+    | PeerKill
+    | PeerResurrect
+    | WorkerExit
+    | RelayKill
+    | RelayBoot
+    | RelayCapacityChange
+    | RelayPeerConnDown
+    | PeerPause
+    | PeerSlow
+    | Stall
+    | ProcessExit
+    | ProcessSignal
+    | ClockOffset
+    | ClockDrift
+    | DuplicateBurst
+    | BandwidthDrop
+    | OneWayCut
+    | Restart
+    | DiskCrash
+    | DiskFull
+    | DiskSyncFailure
+    | MessageLoss
+    | MessageDelay
+    | SocketFault
+    | GiveCommand
+)
+
+MUTATION_TYPES: Final[tuple[type[Mutation], ...]] = get_args(Mutation)
+
+PolicyMutation = LossBurst | BandwidthDrop
+"""A mutation that changes the policy of its links while it is active, by its method `changed`."""
+
+LinkMutation = LatencySpike | RelayBuffer | DuplicateBurst | PolicyMutation
+"""A mutation of links that lasts for a while."""
+
+AimedMutation = (
+    PeerKill
+    | PeerResurrect
+    | WorkerExit
+    | PeerPause
+    | PeerSlow
+    | Stall
+    | ProcessExit
+    | ProcessSignal
+    | ClockOffset
+    | ClockDrift
+    | DiskCrash
+    | DiskFull
+    | DiskSyncFailure
+    | SocketFault
+    | GiveCommand
+)
+"""A mutation that is aimed at one peer."""
+
+AIMED_KINDS: Final = tuple(
+    [
+        str(cls.__struct_config__.tag)
+        for cls in get_args(AimedMutation)
+        if cls not in (Stall, ProcessExit, ProcessSignal, GiveCommand, *get_args(SocketFault))
+    ]
+)
+"""The kinds of `AimedMutation`, without those that only some host kinds accept, such as `stall` and `command`."""
+
+
+def kind_of(value: msgspec.Struct) -> str:
+    """Return the snake_case kind of a mutation or an assertion."""
+    tag = value.__struct_config__.tag
+    return tag if isinstance(tag, str) else str(value.kind)  # type: ignore[attr-defined]  # a check that a reference names
+
+
+def as_table(value: msgspec.Struct) -> dict[str, Any]:
+    """Return a mutation or an assertion as plain data: `at_ns` (if any), `kind`, then its parameters; None is omitted."""
+    table: dict[str, Any] = {key: item for key, item in msgspec.to_builtins(value).items() if item is not None}
+    head = {key: table.pop(key) for key in ("at_ns", "kind") if key in table}
+    parameters = {} if value.__struct_config__.tag else table.pop("parameters", {})  # a check has them in a table
+    return head | table | parameters
+
+
+RECORDER: Final = "@recorder"
+"""Used in place of a peer id: the peer that recorded the event."""
+OTHERS: Final = "@others"
+"""Used in place of a peer id: every other peer."""
+SAME_KIND: Final = "@same_kind"
+"""Used in place of a peer id: every other peer of the host kind that recorded the event."""
+
+
+class After(msgspec.Struct, frozen=True, kw_only=True):
+    """The trigger of a `mutations.Triggered` fault: `delay_ns` after the `nth` occurrence of `event`.
+
+    Example:
+        >>> third_write = mutations.After(event="Stored", nth=3, peers=("a",), delay_ns=1 * MS)
+    """
+
+    event: str
+    nth: int = 1
+    delay_ns: int = 0
+    peers: tuple[str, ...] | None = None
+    """Count only these peers' events. None for all peers."""
+    until_ns: int | None = None
+    """Events after this time trigger nothing. None for no limit."""
+    site: Site | None = None
+    """For a service test's `ProgramInteraction` events, count only visits to this site."""
+
+    @property
+    def counted(self) -> str | Site:
+        """The site or, without one, the event kind that `nth` counts."""
+        return self.event if self.site is None else self.site
+
+
+class Triggered(msgspec.Struct, frozen=True, kw_only=True):
+    """A mutation that is applied after an event. Its own `at_ns` is 0.
+
+    In place of a peer id it may have `"@recorder"` for the peer that recorded the event. `"@others"` means all other peers,
+    and `"@same_kind"` the other peers of the recorder's host kind.
+
+    Example:
+        >>> crash = mutations.Triggered(
+        ...     after=mutations.After(event="Stored"),
+        ...     mutation=mutations.Restart(at_ns=0, peers=("@recorder",), down_ns=100 * MS),
+        ... )
+        >>> sim.simulate(replace(scenario, triggered=(crash,))).verdicts[0].outcome
+        'Pass'
+    """
+
+    after: After
+    mutation: Mutation
+
+
+def mutation_of(fault: Mutation | Triggered) -> Mutation:
+    """Return the mutation of a fault, whether it follows an event or not."""
+    return fault.mutation if isinstance(fault, Triggered) else fault
+
+
+def resolve_targets(mutation: Mutation, at_ns: int, recorder: str, kinds: Mapping[str, str]) -> tuple[Mutation, ...]:
+    """Return the concrete mutations of a triggered one, in the order of the peers.
+
+    Args:
+        mutation: With `RECORDER`, `OTHERS` or `SAME_KIND` for peers.
+        at_ns: When they are applied.
+        recorder: The peer that recorded the event.
+        kinds: The host kind of every declared peer.
+    """
+    others = tuple([peer for peer in kinds if peer != recorder])
+    same_kind = tuple([peer for peer in others if kinds[peer] == kinds[recorder]])
+    ids = {RECORDER: (recorder,), OTHERS: others, SAME_KIND: same_kind}
+    changed: dict[str, Any] = {"at_ns": at_ns}
+    for name in mutation.__struct_fields__:
+        value = getattr(mutation, name)
+        if isinstance(value, tuple):
+            changed[name] = tuple(dict.fromkeys(target for item in value for target in _expand(item, ids)))
+    if () in changed.values():
+        return ()
+    if "peers_b" in changed and not (apart := tuple([p for p in changed["peers_b"] if p not in changed["peers_a"]])):
+        return ()
+    if "peers_b" in changed:
+        changed["peers_b"] = apart
+    if isinstance(mutation, ClockOffset):  # a clock never shows a time before 0
+        changed["offset_ns"] = max(-at_ns, mutation.offset_ns)
+    if isinstance(mutation, ConnectionFault) and mutation.other == RECORDER:
+        changed["other"] = recorder
+    peer = getattr(mutation, "peer", None)
+    if peer is None:
+        return (msgspec.structs.replace(mutation, **changed),)
+    return tuple([msgspec.structs.replace(mutation, **changed, peer=target) for target in ids.get(peer, (peer,))])
+
+
+def _expand(item: str | LinkRef, ids: dict[str, tuple[str, ...]]) -> Iterable[str | LinkRef]:
+    """Return the concrete ids or links for a peer id or link of a triggered mutation."""
+    if isinstance(item, str):
+        return ids.get(item, (item,))
+    ends = [(a, b) for a in ids.get(item.source, (item.source,)) for b in ids.get(item.target, (item.target,))]
+    return [LinkRef(source=a, target=b) for a, b in ends if a != b]

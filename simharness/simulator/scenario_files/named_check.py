@@ -1,0 +1,45 @@
+"""Reads an assertion that names a user's code as `module:name`: a function with `@check`, or a subclass of `Assertion`."""
+
+import inspect
+from typing import Any
+
+from simharness.simulator.scenario.assertions import Assertion
+from simharness.simulator.scenario.checks import MARK
+from simharness.simulator.scenario_files.error_text import quote_text
+from simharness.simulator.scenario_files.schema import Complain
+from simharness.support.code_reference import load_reference
+from simharness.support.errors import InputError
+
+
+def import_check(reference: str) -> Any:
+    """Import a check function or an assertion class.
+
+    Raises:
+        InputError: If it cannot be imported, or is neither of the two. Other code is never called.
+    """
+    code = load_reference(reference)
+    if isinstance(code, type) and issubclass(code, Assertion):
+        if code.__struct_config__.tag == reference:
+            return code
+        rule = f"the tag of this assertion is {quote_text(str(code.__struct_config__.tag))}; name it by its tag"
+    elif hasattr(code, MARK) and not isinstance(code, type):
+        return code
+    else:
+        rule = f"{quote_text(reference)} is not a check; decorate the function with simharness.check"
+    raise InputError(file=reference, field="(check)", rule=rule)
+
+
+def resolve_check_table(entry: dict[str, Any], complain: Complain) -> Any:
+    """Return the function or the class that a table names; None after reporting what is wrong."""
+    kind, parameters = entry["kind"], {key: value for key, value in entry.items() if key != "kind"}
+    try:
+        code = import_check(kind)
+        if not isinstance(code, type):  # the loader checks the fields of a class
+            inspect.signature(code).bind(None, **parameters)
+    except InputError as error:
+        complain("kind", error.problems[0].rule)
+    except TypeError as error:
+        complain("", f"{error} of the check {kind}")
+    else:
+        return code
+    return None

@@ -1,0 +1,104 @@
+"""Reads the resolved scenario of a bundle without loading any host kind. It is the inverse of `emit`."""
+
+import tomllib
+from typing import Any
+
+import msgspec
+
+from simharness.simulator.plugins.registry import assertion_class
+from simharness.simulator.process_formats.service_test import ServiceTestDecl
+from simharness.simulator.scenario.assertions import Assertion
+from simharness.simulator.scenario.links import LinkOverrides, LinkPolicy, RelayDecl
+from simharness.simulator.scenario.mutations import After, Mutation, Triggered
+from simharness.simulator.scenario.scenario import LinkDecl, MeshDecl, PeerDecl, Scenario, ShrinkLimits, SnapshotDecl
+from simharness.simulator.scenario_files.schema import by_reference
+from simharness.support.canonical_json import unwritable
+from simharness.support.errors import InputError
+from simharness.support.safe_repr import shown
+
+
+class _Tick(msgspec.Struct, frozen=True):
+    period_ns: int = 0
+
+
+class _ResolvedFile(msgspec.Struct):
+    """A resolved scenario file. Links, meshes and assertions are read in a second step."""
+
+    default_link: LinkPolicy
+    peers: tuple[PeerDecl, ...]
+    name: str = ""
+    seed: int = 0
+    duration_ns: int = 0
+    early_terminate_on_all_assertions_resolved: bool = False
+    default_tick: _Tick = _Tick()
+    relays: tuple[RelayDecl, ...] = ()
+    meshes: tuple[dict[str, Any], ...] = ()
+    links: tuple[dict[str, Any], ...] = ()
+    mutations: tuple[dict[str, Any], ...] = ()
+    snapshots: tuple[SnapshotDecl, ...] = ()
+    assertions: tuple[dict[str, Any], ...] = ()
+    test: ServiceTestDecl | None = None
+    shrink: ShrinkLimits = ShrinkLimits()
+
+
+def read_resolved(text: str) -> Scenario:
+    """Return the scenario that `emit` wrote.
+
+    Raises:
+        ValueError: If the text is not TOML or not such a scenario; one line says why.
+    """
+    try:
+        document = msgspec.convert(tomllib.loads(text), _ResolvedFile)
+    except RecursionError:
+        raise ValueError("nested too deeply") from None
+    return Scenario(
+        name=document.name,
+        seed=document.seed,
+        duration_ns=document.duration_ns,
+        early_terminate_on_all_assertions_resolved=document.early_terminate_on_all_assertions_resolved,
+        default_tick_period_ns=document.default_tick.period_ns,
+        default_link=document.default_link,
+        peers=document.peers,
+        relays=document.relays,
+        meshes=tuple([_with_overrides(MeshDecl, mesh) for mesh in document.meshes]),
+        links=tuple([_with_overrides(LinkDecl, link) for link in document.links]),
+        mutations=tuple([msgspec.convert(table, Mutation) for table in document.mutations if "after" not in table]),
+        triggered=tuple([_triggered(table) for table in document.mutations if "after" in table]),
+        snapshots=document.snapshots,
+        assertions=tuple(map(read_assertion, document.assertions)),
+        test=document.test,
+        shrink=document.shrink,
+    )
+
+
+def read_assertion(table: dict[str, Any]) -> Assertion:
+    """Return the assertion of one table. Code that it names as `module:name` is not imported.
+
+    Raises:
+        ValueError: If it is none, or has a value that a verdict cannot hold, such as a larger integer than 64 bits.
+    """
+    kind = table.get("kind")
+    try:
+        cls = assertion_class(kind) if isinstance(kind, str) else None
+    except InputError as error:
+        raise ValueError(f"assertions: {error.problem.rule}") from None
+    if cls is None:
+        raise ValueError(f"assertions: unknown kind {shown(kind)}; install the package that defines it")
+    assertion = msgspec.convert(table, cls) if cls.__struct_config__.tag else by_reference(cls, table)
+    if (reason := unwritable(table)) is not None:
+        raise ValueError(f"assertions: {reason}")
+    return assertion
+
+
+def _triggered(table: dict[str, Any]) -> Triggered:
+    """Read a mutation that waits for an event."""
+    rest = {key: value for key, value in table.items() if key != "after"} | {"at_ns": 0}
+    return Triggered(after=msgspec.convert(table["after"], After), mutation=msgspec.convert(rest, Mutation))
+
+
+def _with_overrides(cls: type[MeshDecl | LinkDecl], table: dict[str, Any]) -> Any:
+    """Read a link or a mesh, whose table also contains its overrides."""
+    names = {"from": "source", "to": "target", "via": "via", "peers": "peers", "shape": "shape"}
+    own = {names[key]: value for key, value in table.items() if key in names}
+    overrides = {key: value for key, value in table.items() if key not in names}
+    return msgspec.convert(own | {"overrides": msgspec.convert(overrides, LinkOverrides)}, cls)

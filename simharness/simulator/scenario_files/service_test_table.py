@@ -1,0 +1,83 @@
+"""Reads the table `[test]`, which makes a scenario a service test (§6.8)."""
+
+import re
+from collections.abc import Sequence
+from typing import Any, Final
+
+from simharness.simulator.process_formats.program_events import PROCESS_KINDS
+from simharness.simulator.process_formats.service_test import RUNNER, TEST_PEER, ServiceDecl, ServiceTestDecl
+from simharness.simulator.scenario.scenario import PeerDecl
+from simharness.simulator.scenario_files.error_text import key_shown, quote_text, type_word
+from simharness.simulator.scenario_files.merged_tables import Document
+from simharness.simulator.scenario_files.schema import read, spec_of
+
+_FUNCTION: Final = re.compile(r"\w+(\.\w+)*:\w+")
+_OLD_FORM: Final = (
+    f"missing: the peer `{TEST_PEER}` runs a test function, and this table names it. "
+    "An earlier version wrote this file. Run the test with pytest again, which saves a new one"
+)
+
+
+def read_test(document: Document, peers: Sequence[PeerDecl]) -> ServiceTestDecl | None:
+    """Return the table; None if the scenario has none, or after reporting its mistakes."""
+    if "test" not in document.values:
+        if "test" not in document.doubtful and any(map(_runs_a_test, peers)):
+            document.at_leaf("test", _OLD_FORM)
+        return None
+    before = len(document.problems)
+    values = _table(document, "test", document.values["test"], ServiceTestDecl)
+    if "function" in values and not _FUNCTION.fullmatch(values["function"]):
+        document.at_leaf("test.function", "must be `module:function`")
+    for name, value in values.get("arguments", {}).items():
+        if type(value) is not str:
+            document.at_leaf(f"test.arguments.{key_shown(name)}", f"must be Python in a string, not {type_word(value)}")
+    services = {
+        name: ServiceDecl(**_table(document, f"test.services.{key_shown(name)}", table, ServiceDecl))
+        for name, table in values.get("services", {}).items()
+    }
+    if len(document.problems) > before:
+        return None
+    values["services"] = services
+    test = ServiceTestDecl(**values)
+    if test.consistency is not None and (
+        len(test.consistency.requests) not in (1, 2) or 0 in test.consistency.requests
+    ):
+        document.at_leaf("test.consistency.requests", "must have one or two positions, counted from 1")
+    elif test.consistency is not None and len(test.consistency.names) not in (0, len(test.consistency.requests)):
+        document.at_leaf("test.consistency.names", "must have one name for each request")
+    if len(peers) == len(document.entries("peers")):  # else a wrong peer is reported already
+        _check_peers(document, test, peers)
+    return test
+
+
+def _table(document: Document, field: str, table: object, kind: Any) -> dict[str, Any]:
+    if not isinstance(table, dict):
+        document.at_leaf(field, f"must be a table, not {type_word(table)}")
+        return {}
+    return read(spec_of(kind), table, lambda key, rule: document.at_leaf(f"{field}.{key}", rule))[0]
+
+
+def _runs_a_test(peer: PeerDecl) -> bool:
+    """Tell whether a peer runs the test function. Only the loader asks: without the table, that peer would wait forever."""
+    config = peer.kind_config
+    is_candidate = peer.id == TEST_PEER and peer.kind in PROCESS_KINDS
+    return is_candidate and RUNNER in (config.get("entry"), *config.get("command", ()))
+
+
+def _check_peers(document: Document, test: ServiceTestDecl, peers: Sequence[PeerDecl]) -> None:
+    """Report replicas without a peer, and processes that nothing would start."""
+    if not any(map(_runs_a_test, peers)):
+        document.at_leaf("test", f"needs a peer `{TEST_PEER}` that runs the module {RUNNER}")
+    if sum(service.replicas for service in test.services.values()) > len(peers):
+        document.at_leaf("test.services", "has more replicas than the scenario has peers")
+        return
+    processes = [peer.id for peer in peers if peer.kind in PROCESS_KINDS and peer.id != TEST_PEER]
+    replicas = test.service_by_peer()
+    for peer, name in replicas.items():
+        if peer not in processes:
+            document.at_leaf(f"test.services.{key_shown(name)}", f"needs a program or an executable {quote_text(peer)}")
+    for peer in processes:
+        if peer not in replicas:
+            document.at_leaf(
+                "test.services", f"has no service with the peer {quote_text(peer)}, so it would never start"
+            )

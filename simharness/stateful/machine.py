@@ -1,0 +1,545 @@
+"""The state machine: its rules inject faults, give commands and advance time; its invariants judge the run.
+
+Rules act at the current time of the machine. The run advances step by step, and gives the same records as an uninterrupted run of
+its scenario file. Hypothesis draws the steps. `MachineExample` begins and ends each example, and `StepRunner` runs a user's code.
+"""
+
+import re
+import sys
+from collections.abc import Callable, Mapping
+from functools import cache, partial
+from pathlib import Path
+from types import MappingProxyType
+from typing import Any, ClassVar, Final, Self
+
+from hypothesis import strategies as st
+from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, precondition, rule
+from msgspec.structs import replace
+
+from simharness.search import session_options
+from simharness.search.coverage.goals import Goal, GoalKind
+from simharness.search.coverage.vacuity import add_goals, can_fail
+from simharness.search.declared_assertions import Declared
+from simharness.search.draws._hypothesis import Draws, composite, current_draws
+from simharness.search.draws.numbers import pick
+from simharness.search.example.simulation import Simulation
+from simharness.search.failures import of_verdicts
+from simharness.search.faults.allowed import Faults
+from simharness.search.faults.effects import Effects
+from simharness.search.faults.kinds import FAULTS
+from simharness.search.judge import Judge
+from simharness.search.loop import EXAMPLE_DISPATCHES, EXAMPLE_PENDING
+from simharness.search.session_options import DEFAULT_MAX_EXAMPLES
+from simharness.search.settings import DEFAULT_MAX_STEPS
+from simharness.simulator.hosts.host import Answer
+from simharness.simulator.hosts.kind import Kind
+from simharness.simulator.plugins import registry
+from simharness.simulator.run import load
+from simharness.simulator.scenario.fault_ends import LASTING
+from simharness.simulator.scenario.mutations import GiveCommand, Mutation, Triggered, in_file
+from simharness.simulator.scenario.scenario import Scenario
+from simharness.stateful import _hypothesis
+from simharness.stateful._hypothesis import Rules, rules_of
+from simharness.stateful.fault_plans.after_events import triggered
+from simharness.stateful.hypothesis_loop import Keep
+from simharness.stateful.machine_example import AssertionFailedError, MachineExample, Setup
+from simharness.stateful.machine_search import MIN_STEPS, limits_of, search_machine, test_case_of
+from simharness.stateful.read_only import Hosts
+from simharness.stateful.steps.rules_hold import RulesHold
+from simharness.stateful.steps.runner import StepRunner
+from simharness.stateful.timeline import Timeline
+from simharness.stateful.validate_property import first_error
+from simharness.support.canonical_json import unwritable
+from simharness.support.code_reference import load_reference
+from simharness.support.errors import ArgumentError, InputError, choose
+from simharness.support.safe_repr import shown
+from simharness.support.units import NS_PER_MS
+
+_UNTIL_OTHERS: Final = st.just(0)
+"""A fault that lasts until another rule ends it, or until the quiet phase."""
+
+_LASTING: Final = {str(fault.__struct_config__.tag) for fault in LASTING}
+"""The kinds of faults that last until another mutation ends them."""
+
+
+def _own(get: "Callable[[SimulationMachine], st.SearchStrategy[Any]]") -> st.SearchStrategy[Any]:
+    """Return a strategy that the running machine provides."""
+    return st.runner().flatmap(get)
+
+
+@composite
+def _at_most(draw: st.DrawFn, numbers: st.SearchStrategy[int], limit: int) -> int:
+    """Cap a drawn number. With `numbers.map`, Hypothesis would validate a new strategy at each step."""
+    return min(draw(numbers), limit)
+
+
+def peers(kind: Kind | str | None = None) -> st.SearchStrategy[str]:
+    """Return a strategy for a peer id, for use as a rule argument. The peer may be down.
+
+    With `kind`, it draws only peers of that host kind.
+
+    Example:
+        >>> class Reads(Store):
+        ...     @rule(client=sim.peers(CLIENT), key=st.sampled_from("xy"))
+        ...     def read(self, client, key):
+        ...         self.call(client, "get", key)
+    """
+    return _own(lambda machine: pick(SimulationMachine.peers(machine, kind)))
+
+
+def _fault(kind: str) -> Any:
+    """Return the rule that injects faults of one kind."""
+
+    def inject(self: "SimulationMachine", fault: Mutation, lasts_ms: int = 0) -> None:
+        self.inject(fault, lasts_ms)
+
+    inject.__name__, inject.__doc__ = kind, f"Inject a `{kind}` now (§5.5)."
+    fault = _own(lambda machine: FAULTS[kind].draws(machine.faults, machine.run.fault_state, machine.run.now_ns))
+    if kind not in _LASTING:
+        drawn: Any = rule(fault=fault)
+    else:
+        drawn = rule(fault=fault, lasts_ms=_own(lambda machine: _UNTIL_OTHERS | machine.faults.duration_ms))
+    return precondition(lambda self: self._timeline.plan.has_fault_rules and self.may(kind))(drawn(inject))
+
+
+class SimulationMachine(RuleBasedStateMachine):
+    """The base class of properties. A subclass declares scenarios, faults and checks, and pytest collects it.
+
+    Set the class attributes. You may add rules, invariants and bundles as in any Hypothesis state machine.
+
+    Example:
+        >>> class StoreIsLinearizable(sim.SimulationMachine):
+        ...     scenarios = sim.meshes({SERVER: 1, CLIENT: 2})
+        ...     faults = sim.faults(sim.PARTITION, sim.HEAL, sim.RESTART, peers=[SERVER])
+        ...     assertions = (sim.linearizable,)
+        ...
+        ...     @rule(client=sim.peers(CLIENT), value=st.integers(0, 9))
+        ...     def write(self, client, value):
+        ...         self.call(client, "put", "x", value)
+        ...
+        ...     @rule(client=sim.peers(CLIENT))
+        ...     def read(self, client):
+        ...         self.call(client, "get", "x")
+    """
+
+    scenarios: ClassVar[st.SearchStrategy[Scenario]]
+    """A strategy for the peers and links, such as `sim.meshes`. A scenario may bring its own faults, as with `sim.space`."""
+    faults: ClassVar[Faults] = Faults()
+    """The faults that may be injected; see `sim.faults`. Each example uses a subset. Defaults to no faults."""
+    assertions: ClassVar[tuple[Declared, ...]] = ()
+    """The assertions that must hold: templates, checks, or assertions as in a scenario."""
+    max_duration_ms: ClassVar[int | None] = None
+    """The latest time at which rules run, before the quiet phase. With None, the scenario sets the duration."""
+    step_ms: ClassVar[st.SearchStrategy[int]] = st.sampled_from((5_000, 50, 100, 200, 500, 1_000, 2_000))
+    """The duration of one `advance`, at most an eighth of the time for rules. The first example takes the first value."""
+    quiet_ms: ClassVar[int] = 0
+    """The length of the quiet phase at the end of an example: all faults end, then time passes. 0 for none."""
+    max_examples: ClassVar[int] = DEFAULT_MAX_EXAMPLES
+    """The number of examples, before the profile scales it."""
+    max_steps: ClassVar[int] = DEFAULT_MAX_STEPS
+    """The maximum number of rules in one example."""
+    max_dispatches: ClassVar[int] = EXAMPLE_DISPATCHES
+    """The maximum number of dispatches (ticks, deliveries, timers) in one example. An example with more fails."""
+    max_pending: ClassVar[int] = EXAMPLE_PENDING
+    """The maximum number of queued entries in one example. An example with more fails."""
+    requires: ClassVar[tuple[str, ...] | None] = None
+    """Counters that must be non-zero with `--sim-fail-unreached`. None means the named events.
+
+    If no fault is among them, each named or planned fault is required too.
+    """
+    name: ClassVar[str] = ""
+    """The property's name in reports; derived from the class name if empty."""
+
+    _timeline_or_none: Timeline | None = None
+    _example: MachineExample | None = None
+    """None outside a search: in a replay, and after `from_file`."""
+    _is_property = True
+    _is_scripted = False
+    """Whether the drawn scenario is the whole example, with its own length, faults and snapshots. Steps only check it."""
+    _own_settings: Mapping[str, Any] = MappingProxyType({})
+    """The values from `@settings`, apart from the attributes above."""
+    _judge: Judge | Keep
+    _parts = Rules([], [], [])
+    _own_code: tuple[Callable[..., Any], ...] = ()
+    """The rules, invariants and `teardown` that a user wrote."""
+    _factory: "partial[Any]"
+
+    def __init_subclass__(cls) -> None:
+        """Set the name and the Hypothesis settings of the class, and keep only the fault rules that it can use.
+
+        Raises:
+            TypeError: If an attribute is misspelt or has a wrong type (`validate_property`).
+        """
+        super().__init_subclass__()
+        slip = first_error(cls, SimulationMachine)
+        if slip is not None:
+            raise TypeError(f"{cls.__module__}.{cls.__qualname__}: {slip}")
+        if "name" not in cls.__dict__:
+            cls.name = re.sub(r"(?<!^)(?=[A-Z])", "_", cls.__name__).lower()
+        for kind in FAULTS:
+            if getattr(cls, kind, None) in (None, _RULES[kind]):
+                setattr(cls, kind, _RULES[kind] if kind in cls.faults.kinds else None)
+        if cls.after_event in (None, _AFTER_EVENT):
+            is_aimed = cls.faults.events is not None and cls.faults.kinds
+            cls.after_event = _AFTER_EVENT if is_aimed else None  # type: ignore[method-assign, assignment]  # None removes a rule
+        cls._parts = parts = rules_of(cls)
+        parts.rules.sort(key=lambda item: item.function.__name__ != "advance")  # the first example only lets time pass
+        functions = [*[item.function for items in parts for item in items], cls.teardown]
+        cls._own_code = tuple([function for function in functions if not _is_built_in(function)])
+        cls._is_scripted = cls.max_duration_ms is None and not (cls.faults.kinds or cls._own_code)
+        cls.TestCase = test_case_of(cls)  # type: ignore[assignment]  # in place of Hypothesis' descriptor
+
+    def __new__(cls, *args: Any, **kwargs: Any) -> Self:
+        """Keep the arguments: shrinking builds the machine again."""
+        machine = super().__new__(cls)
+        machine._factory = partial(cls, *args, **kwargs)
+        return machine
+
+    def __init__(self) -> None:
+        super().__init__()
+        _hypothesis.choose_rules_with(self, self._choose_rule)
+        self._session = session_options.current()
+        self._steps = StepRunner(self, self._parts, self._own_code)
+        self._last_ns, self._snapped_at_ns = 0, -1
+        self._outer_error = sys.exc_info()[1]
+
+    # --- what a user's rules and invariants call -------------------------------------------------------------------
+
+    @property
+    def run(self) -> Simulation:
+        """The running simulation. `run.base` is its `Scenario`, and `run.event_counts` counts each event kind so far.
+
+        Raises:
+            InputError: If read before the run starts, or if assigned to.
+
+        Example:
+            >>> state.run.base.host_ids
+            ('a', 'b', 'c', 'R')
+        """
+        return self._timeline.run
+
+    @run.setter
+    def run(self, _value: object) -> None:
+        raise ArgumentError(f"{self.name}.run", "is the running simulation; give your attribute another name")
+
+    @property
+    def now_ns(self) -> int:
+        """The current virtual time. Everything earlier has happened; nothing at this instant has yet."""
+        return self.run.now_ns
+
+    @property
+    def hosts(self) -> Mapping[str, Any]:
+        """Read-only views of the hosts, by peer id. Killed peers are omitted.
+
+        Example:
+            >>> class OneFilePerKey(Store):
+            ...     @invariant()
+            ...     def no_temporary_files(self):
+            ...         assert "x.tmp" not in self.hosts["a"].disk.list()
+        """
+        return Hosts(self.run.running_hosts())
+
+    def peers(self, kind: Kind | str | None = None) -> tuple[str, ...]:
+        """Return the peer ids of one host kind, or all peer ids, including peers that are down.
+
+        Raises:
+            InputError: If the example has no peer of this host kind.
+
+        Example:
+            >>> state.peers(CLIENT)
+            ('b', 'c')
+        """
+        tag, declared = kind.kind_tag if isinstance(kind, Kind) else kind, self.run.base.peers
+        ids = tuple([peer.id for peer in declared if tag in (None, peer.kind)])
+        if not ids:
+            rule = f"no peer has the kind {tag}; choose from {', '.join(dict.fromkeys(peer.kind for peer in declared))}"
+            raise ArgumentError(f"{self.name}.peers", rule)
+        return ids
+
+    def call(self, peer: str, call: str, key: Any = None, argument: Any = None, *, timeout_ms: int = 2_000) -> Answer:
+        """Give a peer a command, and advance virtual time until it answers. See `submit` and `wait`.
+
+        Example:
+            >>> state.call("b", "put", "x", 7).ok
+            True
+            >>> state.call("c", "get", "x").result
+            7
+        """
+        # Through the class: a user's rule may be called `submit` or `wait`.
+        number = SimulationMachine.submit(self, peer, call, key, argument)
+        return SimulationMachine.wait(self, number, timeout_ms=timeout_ms)
+
+    def submit(self, peer: str, call: str, key: Any = None, argument: Any = None) -> int:
+        """Give a peer a `Command` and return the command id without waiting, so that several can run concurrently.
+
+        The command and its answer form one operation in the history that `linearizable` checks. A peer that is down loses it.
+
+        Args:
+            peer: The peer id.
+            call: The operation name, such as `put`.
+            key: The object to operate on, as a JSON value without floats.
+            argument: The operation's argument, in the same form.
+
+        Raises:
+            InputError: If the peer is unknown or takes no commands, or if a value is not JSON-serialisable.
+
+        Example:
+            >>> writes = [state.submit("b", "put", "x", 1), state.submit("c", "put", "x", 2)]
+            >>> [state.wait(write).outcome for write in writes]
+            ['ok', 'ok']
+        """
+        state = self.run.fault_state
+        if peer not in state.peers:
+            rule = f"{shown(peer)} is not a peer; choose from {', '.join(state.peers)}"
+        elif not state.accepts("command", peer):
+            rule = f'the kind of {peer} takes no commands; a kind whose hosts handle `sim.Command` has "command" in `accepts`'
+        elif type(call) is not str:
+            rule = f'a command name must be a string, not {shown(call)}; write `self.call(peer, "put", key, argument)`'
+        elif (reason := unwritable({"key": key, "argument": argument})) is not None:
+            rule = (
+                f"{reason}. Draw text, booleans, integers with bounds, lists and dictionaries; write bytes as `.hex()`"
+            )
+        else:
+            command = GiveCommand(at_ns=self.now_ns, peer=peer, call=call, key=in_file(key), argument=in_file(argument))
+            self._timeline.inject(command, by_step=bool(self._steps.running))
+            return len(self.run.mutations) - 1
+        raise ArgumentError(f"{self.name}.command", rule)
+
+    def wait(self, command: int, *, timeout_ms: int = 2_000) -> Answer:
+        """Advance virtual time until the command with this id is answered, and return the answer.
+
+        After `timeout_ms`, its `outcome` is `unknown`: the command may still take effect. Faults continue during the wait.
+
+        Raises:
+            InputError: If no command has this id.
+        """
+        given = self.run.mutations[command] if command in range(len(self.run.mutations)) else None
+        if not isinstance(given, GiveCommand):
+            raise ArgumentError(f"{self.name}.wait", f"{shown(command)} is not an id returned by `submit`")
+        answer = self._timeline.wait(command, timeout_ms)
+        if self._example is not None:
+            add_goals(self._example.goals, {Goal(GoalKind.ANSWER, given.call): answer.ok})
+        return answer
+
+    def may(self, kind: str) -> bool:
+        """Return whether this example uses a fault kind and such a fault makes sense now. Override it to limit the faults.
+
+        Example:
+            >>> class CalmStart(Store):
+            ...     faults = sim.faults(sim.RESTART)
+            ...
+            ...     def may(self, kind):
+            ...         return self.now_ns >= 2 * S and super().may(kind)
+        """
+        if self._example is None:  # the pace depends on the draws of a search
+            is_allowed = kind in self.faults.kinds
+        else:  # In a replay, the faults of an instant come before its steps. So they do here.
+            is_allowed = self._example.pace.allows(kind) and not self._timeline.is_after_step
+        return is_allowed and FAULTS[kind].possible(self.run.fault_state)
+
+    def inject(self, fault: Mutation | Triggered, lasts_ms: int = 0) -> None:
+        """Inject a fault dated now or later, from a rule. A lasting fault ends after `lasts_ms`; 0 leaves its end to other rules.
+
+        Example:
+            >>> class Outages(Store):
+            ...     @rule()
+            ...     def outage(self):
+            ...         self.inject(mutations.PeerKill(at_ns=self.now_ns, peer="a"), lasts_ms=500)
+            >>> state = Outages.from_file("kv.toml")
+            >>> state.outage()
+            >>> state.call("b", "get", "x").ok, state.call("b", "get", "x").ok
+            (False, True)
+        """
+        if self._example is not None:
+            self._example.pace.count()
+        if not isinstance(fault, Triggered):
+            self._timeline.inject(fault, lasts_ms, by_step=bool(self._steps.running))
+        elif self._steps.running:
+            rule = "a rule cannot add a fault that follows an event; use `sim.after_events` in `faults`"
+            raise ArgumentError(f"{self.name}.inject", rule)
+        else:
+            self.run.inject_after(fault)
+
+    @classmethod
+    def from_file(cls, file: str | Path) -> Self:
+        """Return a machine with a scenario file's peers but not its faults. Failure reports begin with this call.
+
+        The invariants are checked after each rule and each `advance`.
+
+        Raises:
+            ScenarioError: If the file is invalid.
+
+        Example:
+            >>> state = Store.from_file("kv.toml")
+            >>> answers = state.call("b", "put", "x", 7), state.call("c", "get", "x")
+            >>> state.judge()
+        """
+        scenario, machine = load(file), cls()
+        claims = tuple([claim for claim in scenario.assertions if not isinstance(claim, RulesHold)])
+        machine._start(replace(scenario, mutations=(), triggered=()), claims)
+        for name in ("advance", *[item.function.__name__ for item in (*cls._parts.rules, *cls._parts.initializers)]):
+            if name == "advance" or any(function.__name__ == name for function in cls._own_code):
+                setattr(machine, name, partial(machine._steps.run_by_hand, name))
+        machine._steps.run_by_hand("advance", ms=0)
+        return machine
+
+    def judge(self) -> None:
+        """End a run started with `from_file`, and check the file's assertions.
+
+        Raises:
+            AssertionError: If one of them fails.
+        """
+        if self.run.abort is not None:
+            raise self.run.abort
+        run = self.run.finish(self.name)
+        failure = of_verdicts(run.verdicts, run.records, property_name=self.name, scenario=run.scenario)
+        assert failure is None, failure.headline
+
+    # --- the built-in rules ----------------------------------------------------------------------------------------
+
+    @initialize()
+    def _begin(self) -> None:
+        """Draw a scenario and a fault plan, and start the run."""
+        draws, cls = current_draws(), type(self)
+        self.teardown = self._end_example  # type: ignore[method-assign]  # so a subclass need not call `super().teardown()`
+        setup = Setup(
+            kinds=self._session.kinds,
+            limits=limits_of(self),
+            factory=self._factory,
+            claims=self._own_claims(),
+            has_own_fault_rules=any(getattr(cls, kind) not in (None, _RULES[kind]) for kind in FAULTS),
+            has_own_may=cls.may is not SimulationMachine.may,
+        )
+        self._example = example = MachineExample(self, setup, self._steps, draws)
+        self._last_ns = example.last_ns
+        example.start(self._start(example.base, self.assertions, example.observer), draws)
+
+    @precondition(lambda self: self.now_ns < self._last_ns)
+    @rule(ms=_own(lambda machine: machine._steps_of_time()))  # noqa: SLF001  # its own class
+    def advance(self, ms: int, ns: int = 0) -> None:
+        """Advance virtual time by `ms` milliseconds and `ns` nanoseconds. This is a built-in rule; your rules may call it too.
+
+        Raises:
+            InputError: If the time is negative.
+        """
+        if ms < 0 or ns < 0:
+            raise ArgumentError(f"{self.name}.advance", f"time never goes back: {ms} ms")
+        self._timeline.advance(self.now_ns + ms * NS_PER_MS + ns)
+        self._timeline.plan = self._timeline.plan.or_fallback()
+
+    @precondition(lambda self: not self._is_scripted and self._snapped_at_ns < self.now_ns < self._last_ns)
+    @rule()
+    def snapshot(self) -> None:
+        """Take a state snapshot of every live host, for checks and reports. This is a built-in rule.
+
+        Example:
+            >>> state.advance(100)
+            >>> state.snapshot()
+        """
+        self._snapped_at_ns = self.now_ns
+        self.run.snapshot(self.now_ns)
+
+    @precondition(lambda self: self.now_ns >= self._last_ns)
+    @rule()
+    def idle(self) -> None:
+        """Do nothing. Hypothesis needs a possible rule after the latest time too.
+
+        :meta private:
+        """
+
+    @precondition(lambda self: self._aimable)
+    @rule(fault=_own(lambda self: triggered(self._aimable, self.faults, self.run.fault_state, self.run)))
+    def after_event(self, fault: tuple[Triggered, ...]) -> None:
+        """Inject a fault that follows an event.
+
+        :meta private:
+        """
+        if self._example is not None:
+            self._example.pace.count(after_event=True)
+        self.run.inject_after(*fault)
+
+    @property
+    def _aimable(self) -> tuple[str, ...]:
+        """The fault kinds that an event may trigger now."""
+        return tuple([kind for kind in self._timeline.plan.kinds_after_event() if self.may(kind)])
+
+    @invariant(check_during_init=True)
+    def assertions_hold(self) -> None:
+        """End the example as soon as the records so far decide that a safety assertion or a safety check fails.
+
+        :meta private:
+        """
+        if self._example is not None and isinstance(self._judge, Judge) and self.run.newly_failed() is not None:
+            raise AssertionFailedError
+
+    def _steps_of_time(self) -> st.SearchStrategy[int]:
+        longest_ms = -(-min(self._last_ns // MIN_STEPS or 1, self._last_ns - self.now_ns) // NS_PER_MS)
+        return st.just(longest_ms) if self._is_scripted else _at_most(self.step_ms, longest_ms)
+
+    # --- the parts of an example, and the hooks of Hypothesis' loop -------------------------------------------------
+
+    def _start(self, scenario: Scenario, declared: tuple[Declared, ...], observer: Effects | None = None) -> Timeline:
+        run = Simulation(scenario, self._session.kinds, declared, observer, limits_of(self), self.faults.peers)
+        self._timeline_or_none = Timeline(run)
+        return self._timeline_or_none
+
+    @property
+    def _timeline(self) -> Timeline:
+        if self._timeline_or_none is None:
+            raise ArgumentError(f"{self.name}.__init__", "the run begins later; use a rule with `@initialize`")
+        return self._timeline_or_none
+
+    @classmethod
+    @cache
+    def _own_claims(cls) -> tuple[str, ...]:
+        """Return the names of the user's functions that can fail. A function that they call may be defined after the class."""
+        return tuple([function.__name__ for function in cls._own_code if can_fail(function, cls)])
+
+    def _choose_rule(self, draws: Draws) -> tuple[Any, dict[str, Any]]:
+        return (_BEGIN, {}) if self._example is None else self._steps.choose_rule(draws)
+
+    def check_invariants(self, *_arguments: object) -> None:
+        """Check the invariants whose preconditions hold. Hypothesis calls this after each step.
+
+        :meta private:
+        """
+        if not hasattr(self, "_session"):
+            raise ArgumentError(f"{self.name}.__init__", "must call `super().__init__()`")
+        if self._timeline_or_none is not None:
+            if self.run.abort is not None:  # a rule has caught it
+                raise self.run.abort
+            self._steps.check_invariants()
+
+    def _end_example(self) -> None:
+        """Stand in for `teardown`. Hypothesis calls that in a `finally`, so it also sees the error of a step."""
+        __tracebackhide__ = True
+        del self.teardown  # a cycle of references
+        error = sys.exc_info()[1]
+        if self._example is not None:
+            self._example.end(None if error is self._outer_error else error, self._judge)
+
+
+def _is_built_in(function: Callable[..., Any]) -> bool:
+    return function.__module__ in (__name__, RuleBasedStateMachine.__module__)
+
+
+_hypothesis.take_over_searches(SimulationMachine, search_machine)
+(_BEGIN,) = rules_of(SimulationMachine).initializers
+_AFTER_EVENT: Final = SimulationMachine.after_event
+_RULES: Final = {kind: _fault(kind) for kind in FAULTS}
+"""A rule for each fault kind. A subclass may override them."""
+
+
+def property_named(name: str) -> type[SimulationMachine]:
+    """Return the property that a system has under a name.
+
+    Raises:
+        InputError: If there is none, or if it cannot be loaded.
+    """
+    system = registry.system_with("properties", choose(name, registry.names("properties"), what="property"))
+    assert system is not None
+    machine = load_reference(system.properties[name], field=f"property {name}")
+    if not (isinstance(machine, type) and issubclass(machine, SimulationMachine)):
+        rule = "must be a subclass of SimulationMachine"
+        raise InputError(file=system.properties[name], field=f"property {name}", rule=rule)
+    return machine

@@ -1,0 +1,247 @@
+"""Strategies for links and base scenarios. They shrink towards fewer peers, round numbers and seed 0."""
+
+from collections.abc import Callable, Mapping, Sequence
+from typing import Any, Final, TypedDict, Unpack
+
+from hypothesis import strategies as st
+from msgspec.structs import replace
+
+from simharness.search.draws.numbers import Number, ints, seeds, value_of
+from simharness.search.scenario_parts import declare_peers, links, use_kind
+from simharness.simulator.hosts.kind import Kind
+from simharness.simulator.scenario.links import LinkPolicy, RelayDecl
+from simharness.simulator.scenario.scenario import LinkDecl, MeshDecl, MeshShape, PeerDecl, Scenario, SnapshotDecl
+from simharness.support.errors import ArgumentError
+from simharness.support.safe_repr import shown
+from simharness.support.units import NS_PER_MS
+
+Config = Mapping[str, Any] | st.SearchStrategy[Mapping[str, Any]]
+"""A raw `kind_config` for every peer, or a strategy of one."""
+PeerKinds = (
+    Kind | str | Mapping[Any, Number]
+)  # `Any`, because a `dict[JsonKind, int]` is not a `Mapping[Kind | str, int]`
+"""A host kind or its name; or several, each with its number of peers."""
+
+LETTERS = "abcdefghijklmnopqrstuvwxyz"
+DEFAULT_DURATION_NS: Final = 20_000 * NS_PER_MS
+"""The duration of a base scenario. `max_duration_ms` of a property replaces it."""
+
+Numbers = Mapping[str, int]
+
+
+def peer_ids(count: int) -> tuple[str, ...]:
+    """Return the ids that `sim.meshes` gives to `count` peers: letters for up to 26 peers, otherwise numbers.
+
+    Example:
+        >>> sim.peer_ids(3)
+        ('a', 'b', 'c')
+        >>> sim.peer_ids(200)[:2]
+        ('p000', 'p001')
+    """
+    if count <= len(LETTERS):
+        return tuple(LETTERS[:count])
+    digits = len(str(count - 1))
+    return tuple(f"p{index:0{digits}d}" for index in range(count))
+
+
+@st.composite
+def relays(
+    draw: st.DrawFn,
+    *,
+    relay_id: str = "R",
+    ingress_bps: Number = 1_000_000_000,
+    egress_bps: Number = 100_000_000,
+    queue_bytes: Number = 65_536,
+    cold_start_ms: Number = 0,
+) -> RelayDecl:
+    """Return a `RelayDecl` strategy for the `via` option of `sim.meshes`. Each number may be a strategy.
+
+    Args:
+        draw: Given by Hypothesis.
+        relay_id: The id of the relay.
+        ingress_bps: The bytes per second that it receives, over all links.
+        egress_bps: The bytes per second that it sends on each link.
+        queue_bytes: The size of its queue. It drops a message that does not fit.
+        cold_start_ms: The extra delay of the first message after `RELAY_BOOT`.
+
+    Example:
+        >>> small = sim.relays(queue_bytes=sim.ints(1_000, 8_000))
+        >>> class BehindSmallRelay(Store):
+        ...     scenarios = sim.meshes({SERVER: 1, CLIENT: 2}, via=small)
+    """
+    return RelayDecl(
+        id=relay_id,
+        ingress_capacity_bps=value_of(draw, ingress_bps),
+        egress_capacity_bps_per_link=value_of(draw, egress_bps),
+        queue_depth_bytes=value_of(draw, queue_bytes),
+        cold_start_penalty_ns=value_of(draw, cold_start_ms) * NS_PER_MS,
+    )
+
+
+@st.composite
+def meshes(
+    draw: st.DrawFn,
+    kind: PeerKinds = "echo",
+    *,
+    peers: Number = 3,
+    config: Config | None = None,
+    initial_state: str = "ready",
+    tick_ms: Number = 100,
+    link: st.SearchStrategy[LinkPolicy] | None = None,
+    shape: MeshShape = "full",
+    via: st.SearchStrategy[RelayDecl] | None = None,
+    snapshot_every_ms: int | None = None,
+    snapshots_until_ms: int = 60_000,
+) -> Scenario:
+    """Return a strategy for scenarios without faults, in which all links have the same policy.
+
+    The peers are named `a`, `b`, `c` and so on, in the order of their host kinds.
+
+    Args:
+        draw: Given by Hypothesis.
+        kind: A host kind, or the name of one; or several, each with its number of peers.
+        peers: The number of peers, for a single host kind.
+        config: Their raw `kind_config`, which the host kind checks and resolves.
+        initial_state: Their initial state.
+        tick_ms: Their tick period.
+        link: The link policy; `links()` if not given.
+        shape: The shape of the mesh: which peers have links.
+        via: A relay that every pair goes through, instead of direct links.
+        snapshot_every_ms: The interval between state snapshots; None disables them.
+        snapshots_until_ms: The time of the last one.
+
+    Raises:
+        ScenarioError: If the host kind refuses the configuration. The error lists every mistake.
+
+    Example:
+        >>> clusters = sim.meshes({SERVER: 1, CLIENT: sim.ints(1, 4)}, tick_ms=50)
+        >>> [(peer.id, peer.kind) for peer in find(clusters, bool).peers]  # the simplest
+        [('a', 'kv:SERVER'), ('b', 'kv:CLIENT')]
+    """
+    numbers = kind if isinstance(kind, Mapping) else {kind: peers}
+    counts = {use_kind(peer_kind): value_of(draw, number) for peer_kind, number in numbers.items()}
+    ids = peer_ids(sum(counts.values()))
+    seed = draw(seeds())
+    policy = draw(links() if link is None else link)
+    relay = None if via is None else draw(via)
+    raw = draw(config) if isinstance(config, st.SearchStrategy) else config or {}
+    tick_ns = value_of(draw, tick_ms) * NS_PER_MS
+    every = range(snapshot_every_ms, snapshots_until_ms + 1, snapshot_every_ms) if snapshot_every_ms else ()
+    return Scenario(
+        name="base",
+        seed=seed,
+        duration_ns=DEFAULT_DURATION_NS,
+        default_tick_period_ns=tick_ns,
+        default_link=policy,
+        peers=_declared(counts, ids, raw, initial_state=initial_state, tick_ns=tick_ns),
+        relays=() if relay is None else (relay,),
+        meshes=(MeshDecl(shape=shape),) if relay is None else (),
+        links=() if relay is None else _through(relay.id, ids),
+        snapshots=tuple(SnapshotDecl(at_ns=at_ms * NS_PER_MS) for at_ms in every),
+    )
+
+
+class _MeshOptions(TypedDict, total=False):
+    """The arguments of `meshes` that every shape has."""
+
+    peers: Number
+    config: Config | None
+    initial_state: str
+    tick_ms: Number
+    link: st.SearchStrategy[LinkPolicy] | None
+    via: st.SearchStrategy[RelayDecl] | None
+    snapshot_every_ms: int | None
+    snapshots_until_ms: int
+
+
+def rings(kind: PeerKinds = "echo", **options: Unpack[_MeshOptions]) -> st.SearchStrategy[Scenario]:
+    """Like `sim.meshes`, but each peer has links to its two neighbours in a ring.
+
+    Example:
+        >>> ring = sim.extension.Topology(find(sim.rings(SERVER, peers=4), bool))
+        >>> [peer for peer in "bcd" if ring.route("a", peer)]
+        ['b', 'd']
+    """
+    return meshes(kind, shape="ring", **options)
+
+
+def stars(kind: PeerKinds = "echo", **options: Unpack[_MeshOptions]) -> st.SearchStrategy[Scenario]:
+    """Like `sim.meshes`, but each peer has a link to the first peer only.
+
+    Example:
+        >>> star = sim.extension.Topology(find(sim.stars({SERVER: 1, CLIENT: 3}), bool))
+        >>> [peer for peer in "acd" if star.route("b", peer)]
+        ['a']
+    """
+    return meshes(kind, shape="star", **options)
+
+
+def chains(kind: PeerKinds = "echo", **options: Unpack[_MeshOptions]) -> st.SearchStrategy[Scenario]:
+    """Like `sim.meshes`, but each peer has links to the previous and the next peer only.
+
+    Example:
+        >>> chain = sim.extension.Topology(find(sim.chains(SERVER, peers=4), bool))
+        >>> [peer for peer in "bcd" if chain.route("a", peer)]
+        ['b']
+    """
+    return meshes(kind, shape="chain", **options)
+
+
+def relayed(kind: PeerKinds = "echo", **options: Unpack[_MeshOptions]) -> st.SearchStrategy[Scenario]:
+    """Like `sim.meshes`, but all messages pass through one relay. `via` is `sim.relays()` by default.
+
+    Example:
+        >>> class SurvivesRelayOutage(Store):
+        ...     scenarios = sim.relayed({SERVER: 1, CLIENT: 2})
+        ...     faults = sim.faults(sim.RELAY_KILL, sim.RELAY_BOOT)
+    """
+    if options.get("via") is None:
+        options["via"] = relays()
+    return meshes(kind, **options)
+
+
+def space(build: Callable[[Numbers], Scenario], /, **numbers: range | Sequence[int]) -> st.SearchStrategy[Scenario]:
+    """Return a strategy for scenarios with a fixed fault plan, in which only some numbers and the seed vary.
+
+    Args:
+        build: Builds a scenario, with its faults and its duration, from the drawn numbers.
+        numbers: The values of each number. They shrink to the first one.
+
+    Example:
+        >>> def one_outage(numbers):
+        ...     down_ns = numbers["down_ms"] * MS
+        ...     outage = mutations.Restart(at_ns=200 * MS, peers=("a",), down_ns=down_ns)
+        ...     put, get = scenario.mutations
+        ...     return replace(scenario, mutations=(put, outage, get))
+        >>> class SurvivesOutage(Store):
+        ...     scenarios = sim.space(one_outage, down_ms=range(10, 300))
+    """
+    choices = {
+        name: ints(values[0], values[-1], step=values.step) if isinstance(values, range) else st.sampled_from(values)
+        for name, values in numbers.items()
+    }
+
+    @st.composite
+    def scenarios(draw: st.DrawFn) -> Scenario:
+        seed = draw(seeds())
+        scenario: object = build({name: draw(values) for name, values in choices.items()})
+        if not isinstance(scenario, Scenario):
+            raise ArgumentError("sim.space(build)", f"returned {shown(scenario)}, not a `Scenario`")
+        return replace(scenario, seed=seed)
+
+    return scenarios()
+
+
+def _through(relay: str, ids: tuple[str, ...]) -> tuple[LinkDecl, ...]:
+    """Return the legs that join every host pair at the relay."""
+    inbound = tuple(LinkDecl(source=peer, target=relay) for peer in ids)
+    return inbound + tuple(LinkDecl(source=relay, target=peer) for peer in ids)
+
+
+def _declared(
+    counts: Mapping[Kind, int], ids: tuple[str, ...], raw: Mapping[str, Any], *, initial_state: str, tick_ns: int
+) -> tuple[PeerDecl, ...]:
+    """Return the peers of all kinds, one kind after the other."""
+    kinds = [kind for kind, count in counts.items() for _ in range(count)]
+    peers = {peer: (kind, raw) for peer, kind in zip(ids, kinds, strict=True)}
+    return declare_peers(peers, tick_ns=tick_ns, initial_state=initial_state)

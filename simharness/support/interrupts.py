@@ -1,0 +1,100 @@
+"""Tells an interrupt, which comes from the user, the test runner or the machine, from an error of the code under test (ruling C2).
+
+Each `except` that turns an exception into a verdict or a refusal must ask `is_interrupt` first.
+"""
+
+import signal
+import sys
+import threading
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from contextvars import ContextVar
+from functools import partial
+from typing import Any, Final
+
+from simharness.support.errors import OutsideError
+
+_FROM_OUTSIDE: Final = (
+    *(signal.SIGINT, signal.SIGTERM, signal.SIGHUP, signal.SIGQUIT, signal.SIGUSR1, signal.SIGUSR2),
+    *(signal.SIGALRM, signal.SIGVTALRM, signal.SIGPROF, signal.SIGXCPU),
+)
+"""The signals with which a user, a CI system or a timer of real time ends a test."""
+_MARK: Final = "_simharness_is_from_signal"
+_RUNNER_EXCEPTIONS: Final[ContextVar[tuple[type[BaseException], ...]]] = ContextVar("simharness_runner", default=())
+_IS_GUARDED: Final = ContextVar("simharness_is_guarded", default=False)
+
+
+class _HandlerRaised(KeyboardInterrupt):
+    """Carries the exception of a signal handler. As with Ctrl-C, neither Hypothesis nor an `except Exception` catches it."""
+
+    def __init__(self, error: BaseException) -> None:
+        super().__init__()
+        self.error = error
+
+
+def is_interrupt(error: BaseException) -> bool:
+    """Tell whether an exception says nothing about the code under test, and must reach the caller unchanged.
+
+    The type alone does not tell: `pytest.fail` is an error in a host, and an interrupt in the alarm of pytest-timeout.
+    """
+    return (
+        isinstance(error, (KeyboardInterrupt, OutsideError, *_RUNNER_EXCEPTIONS.get()))
+        or _MARK in error.__dict__
+        or is_quit(error)
+    )
+
+
+def is_quit(error: BaseException) -> bool:
+    """Tell whether an exception comes from `quit` in a debugger of this process, as after a `breakpoint()` in a host."""
+    bdb = sys.modules.get("bdb")  # slow to import, and a debugger has done so
+    return bdb is not None and isinstance(error, bdb.BdbQuit)
+
+
+@contextmanager
+def runner_exceptions(*types: type[BaseException]) -> Iterator[None]:
+    """Count these exceptions as interrupts in a block, such as that of `pytest.skip`. Without a test runner they are errors."""
+    token = _RUNNER_EXCEPTIONS.set(types)
+    try:
+        yield
+    finally:
+        _RUNNER_EXCEPTIONS.reset(token)
+
+
+@contextmanager
+def handlers_interrupting() -> Iterator[None]:
+    """Let the exception of a signal handler end the block as Ctrl-C would. The outermost block then raises that exception."""
+    __tracebackhide__ = True
+    if _IS_GUARDED.get() or threading.current_thread() is not threading.main_thread():  # only that one runs handlers
+        yield
+        return
+    handlers = {number: handler for number in _FROM_OUTSIDE if callable(handler := signal.getsignal(number))}
+    # asyncio and others compare the handler with Python's own, which raises KeyboardInterrupt anyway.
+    guards = {
+        number: partial(_call_handler, handler)
+        for number, handler in handlers.items()
+        if handler is not signal.default_int_handler
+    }
+    token = _IS_GUARDED.set(True)
+    try:
+        try:
+            for number, guard in guards.items():
+                signal.signal(number, guard)
+            yield
+        finally:
+            _IS_GUARDED.reset(token)
+            for number, guard in guards.items():
+                if signal.getsignal(number) is guard:  # else the block or the handler has installed another
+                    signal.signal(number, handlers[number])
+    except _HandlerRaised as raised:
+        raise raised.error.with_traceback(raised.__traceback__) from None
+
+
+def _call_handler(handler: Callable[[int, Any], object], number: int, frame: object) -> None:
+    __tracebackhide__ = True
+    try:
+        handler(number, frame)
+    except KeyboardInterrupt:
+        raise
+    except BaseException as error:  # noqa: BLE001  # the end of the block raises it again
+        setattr(error, _MARK, True)
+        raise _HandlerRaised(error) from None
