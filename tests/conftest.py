@@ -24,10 +24,11 @@ _LACKS_EXTRA = unmet_requirements(_EXTRAS["test"])
 _FINISHED = [
     ROOT / "tests" / part
     for part in (
-        "bundle",
+        "simulator/bundle",
         "live",
-        "network",
-        "shrink",
+        "simulator/network",
+        "search/shrink",
+        "search/determinism",
         "sweep",
         "systems/supervisor",
         "systems/swim",

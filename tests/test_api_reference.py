@@ -20,7 +20,7 @@ from simharness.simulator.scenario.assertions import worst_outcome
 from simharness.stateful.seeded_examples import SeededExamples
 from simharness.sweep.run_seeds import Task
 from tests.documents import block
-from tests.processes.traced.support import what_is_missing
+from tests.processes.executable.support import what_is_missing
 
 PAGE = "docs/reference/api.md"
 MAIN_CLASSES = (

@@ -71,10 +71,10 @@ def test_each_number_is_defined_once(name: str) -> None:
 @pytest.mark.parametrize(
     ("path", "text"),
     [
-        ("simharness/engine/x.py", f"(§{99}.1)"),
-        ("simharness/engine/x.py", f"ruling {'N'}99"),
-        ("simharness/engine/x.py", f"rulings N1, {'N'}99"),
-        ("simharness/engine/x.py", f"ruling {'O'}5"),
+        ("simharness/simulator/engine/x.py", f"(§{99}.1)"),
+        ("simharness/simulator/engine/x.py", f"ruling {'N'}99"),
+        ("simharness/simulator/engine/x.py", f"rulings N1, {'N'}99"),
+        ("simharness/simulator/engine/x.py", f"ruling {'O'}5"),
         ("simharness/systems/training/x.py", f"(design, section {99})"),
         ("simharness/systems/training/x.py", f"(design, sections 7, {99} and 10)"),
         ("simharness/systems/supervisor/x.py", f"§{99} of the design"),

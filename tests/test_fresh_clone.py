@@ -13,7 +13,7 @@ import pytest
 from packaging.requirements import Requirement
 
 from tests.documents import ROOT
-from tests.properties.running import project, pytest_command
+from tests.stateful.running import project, pytest_command
 
 pytestmark = pytest.mark.slow
 

@@ -23,7 +23,7 @@ def only(rule: str) -> Table:
 
 def lines_found(rule: str, text: str) -> list[int]:
     """Return the lines that `rule` flags in `text`, each once."""
-    found = findings({"simharness/model/planted.py": text}, only(rule))
+    found = findings({"simharness/simulator/scenario/planted.py": text}, only(rule))
     return sorted({finding.line for finding in found})
 
 
@@ -46,11 +46,11 @@ def test_a_fixture_holds_near_misses(rule: str) -> None:
 @pytest.mark.parametrize(
     ("rule", "file", "holds"),
     [
-        ("banned-import", "engine/queue.py", True),
+        ("banned-import", "simulator/engine/queue.py", True),
         ("banned-import", "live/peer.py", False),
         ("ambient-input", "systems/swim/commands/export.py", False),
         ("ambient-input", "systems/swim/node.py", True),
-        ("banned-import", "processes/patched/host.py", False),
+        ("banned-import", "processes/program/host.py", False),
         ("banned-import", "processes/net/stack.py", True),
         ("generator-cleanup", "systems/supervisor/store/files.py", True),
         ("generator-cleanup", "systems/swim/node.py", False),
@@ -76,10 +76,12 @@ def test_a_set_field_of_another_module_is_known() -> None:
     """A field is a set wherever it is read, as long as every declaration of that name in the tree agrees."""
     declared = "class Config:\n    bugs: frozenset[str]\n"
     reader = "def show(config):\n    return list(config.bugs)\n"
-    both = {"simharness/model/a.py": declared, "simharness/engine/b.py": reader}
+    both = {"simharness/simulator/scenario/a.py": declared, "simharness/simulator/engine/b.py": reader}
     rule = only("set-order")
-    assert [(finding.file, finding.line) for finding in findings(both, rule)] == [("simharness/engine/b.py", 2)]
-    disagreeing = {**both, "simharness/model/c.py": "class Report:\n    bugs: tuple[str, ...]\n"}
+    assert [(finding.file, finding.line) for finding in findings(both, rule)] == [
+        ("simharness/simulator/engine/b.py", 2)
+    ]
+    disagreeing = {**both, "simharness/simulator/scenario/c.py": "class Report:\n    bugs: tuple[str, ...]\n"}
     assert findings(disagreeing, rule) == []
 
 

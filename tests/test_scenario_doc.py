@@ -25,8 +25,8 @@ from simharness.simulator.scenario_files.schema import spec_of
 from simharness.systems.raft.kind import RaftConfig
 from simharness.systems.swim.kind import SwimTable
 from simharness.systems.training.kind_config import TrainingTable
-from tests.checks.registered import ASSERTION_TYPES
 from tests.documents import ROOT, block, blocks
+from tests.simulator.checks.registered import ASSERTION_TYPES
 
 SCENARIO = "docs/reference/scenario.md"
 KINDS = "docs/reference/kinds.md"

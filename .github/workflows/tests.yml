@@ -37,4 +37,4 @@ jobs:
       - uses: actions/setup-python@v6
         with:
           python-version: "3.11"
-      - run: .ci/arm64 tests/processes/traced
+      - run: .ci/arm64 tests/processes/executable

@@ -1,4 +1,4 @@
-"""The uses of the internals of Hypothesis' state machines. `draws/_hypothesis.py` has all other private names."""
+"""The uses of the internals of Hypothesis' state machines. `search/draws/_hypothesis.py` has all other private names."""
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager

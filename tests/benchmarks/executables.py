@@ -16,8 +16,8 @@ from properties.real.libraries.postgresql import postgres
 from properties.real.libraries.servers import REDIS, SENTINEL_GROUP
 from simharness.simulator.scenario.mutations import Heal, Mutation, Partition, PeerResurrect, ProcessExit
 from tests.benchmarks.searches import processor_seconds
+from tests.processes.executable.support import python, run
 from tests.processes.running import S
-from tests.processes.traced.support import python, run
 
 
 class Workload(NamedTuple):

@@ -6,7 +6,7 @@ from time import process_time
 from simharness import Model, Operation, is_linearizable
 from simharness.simulator.checks.histories.models import STRING
 from tests.benchmarks.measuring import Row, Scale
-from tests.checks.histories.generated import appended, played, with_stale_read, with_stale_reads
+from tests.simulator.checks.histories.generated import appended, played, with_stale_read, with_stale_reads
 
 _BUDGET_S = 5
 

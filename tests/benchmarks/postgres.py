@@ -13,12 +13,12 @@ from properties.real.libraries.postgresql import postgres
 from simharness.simulator.scenario.mutations import PeerKill, PeerResurrect
 from tests.benchmarks.measuring import Spread, ratio
 from tests.benchmarks.searches import processor_seconds
+from tests.processes.executable.postgres import real_directory, run_real, run_with_power_cuts
+from tests.processes.executable.support import python, run
 from tests.processes.running import S
-from tests.processes.traced.postgres import real_directory, run_real, run_with_power_cuts
-from tests.processes.traced.support import python, run
 
-_PSYCOPG = python("-m", "tests.processes.traced.postgres_psycopg")
-_PG8000 = {"entry": "tests.processes.traced.postgres_clients:first_table"}
+_PSYCOPG = python("-m", "tests.processes.executable.postgres_psycopg")
+_PG8000 = {"entry": "tests.processes.executable.postgres_clients:first_table"}
 _CUTS_PER_RUN = 10
 _EXAMPLES_PER_ROUND = 5
 """The kernel counts processor time in hundredths of a second."""

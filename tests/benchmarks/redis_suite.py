@@ -17,7 +17,7 @@ from collections.abc import Iterable, Sequence
 from pathlib import Path
 from typing import Final
 
-from tests.processes.traced.support import python, run
+from tests.processes.executable.support import python, run
 
 VERSION: Final = "8.2.1"
 FILES: Final = (

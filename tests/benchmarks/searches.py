@@ -27,7 +27,7 @@ from simharness.search.shrink.passes import faults_with_ends
 from simharness.simulator.plugins.registry import Kinds
 from simharness.simulator.scenario_files.loader import load
 from simharness.systems.raft.planted_bugs import BUGS
-from tests.properties.running import ANY_SHRINK_TIME
+from tests.stateful.running import ANY_SHRINK_TIME
 
 ROOT: Final = str(Path(__file__).parents[2])
 WITH_BUG: Final = '''

@@ -15,9 +15,9 @@ import orjson
 import pytest
 
 from simharness.simulator.checks.event_router import EventRouter
-from tests.bundle.support import tree
 from tests.cli.support import HOLDS, SWIM, Terminal
 from tests.documents import ROOT
+from tests.simulator.bundle.support import tree
 
 COMMANDS = (
     ("eval", "x"),

@@ -9,7 +9,7 @@ from simharness.sweep.planted_bugs import BugRow
 from tests.cli.support import BREAKS, HOLDS, SWIM, Terminal
 from tests.documents import block, blocks
 from tests.generated_pages import commands
-from tests.shrink.test_causes import TWO_CUTS
+from tests.search.shrink.test_causes import TWO_CUTS
 
 DOCUMENT = "docs/reference/json.md"
 

@@ -12,8 +12,8 @@ from hypothesis.stateful import rule
 import simharness as sim
 from simharness.simulator.scenario.mutations import kind_of
 from tests.cli.support import Terminal, environment
-from tests.properties.replicated_store import REPLICA
-from tests.properties.running import project, run_pytest
+from tests.stateful.replicated_store import REPLICA
+from tests.stateful.running import project, run_pytest
 
 MS = sim.NS_PER_MS
 

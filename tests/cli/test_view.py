@@ -25,7 +25,7 @@ from simharness.support.units import NS_PER_MS as MS
 from simharness.systems.echo.kind import KIND
 from tests.cli.support import BREAKS, HOLDS, Terminal
 from tests.documents import ROOT
-from tests.shrink.test_causes import TWO_CUTS
+from tests.search.shrink.test_causes import TWO_CUTS
 
 SCENARIO = ROOT / "scenarios/raft/forgotten_vote.toml"
 SVG = "{http://www.w3.org/2000/svg}"

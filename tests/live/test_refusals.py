@@ -41,7 +41,7 @@ def test_dials_that_fail(tmp_path: Path) -> None:
 
 def test_commands_and_steps(tmp_path: Path) -> None:
     """Ruling M12: both need the simulator."""
-    peer = '[[peers]]\nid = "c"\nkind = "tests.properties.replicated_store:REPLICA"\n'
+    peer = '[[peers]]\nid = "c"\nkind = "tests.stateful.replicated_store:REPLICA"\n'
     steps = '[[assertions]]\nkind = "rules_hold"\nmachine = "tests.store:Store"\nsteps = ["0: state.save()"]\n'
     problems = refusals(tmp_path, peer, MESH, mutation("command", 10, 'peer = "c"\ncall = "fetch"'), steps)
     rules = {field: rule for _, field, rule in problems}

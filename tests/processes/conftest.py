@@ -5,8 +5,8 @@ import pytest
 from simharness.processes.program.template_process import TemplateKey, warm_template
 from simharness.support.errors import UnavailableError
 from tests.processes import running
+from tests.processes.executable.support import what_is_missing
 from tests.processes.runtimes import Run, run_as_executable
-from tests.processes.traced.support import what_is_missing
 
 
 @pytest.fixture

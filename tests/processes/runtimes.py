@@ -4,8 +4,8 @@ import sys
 from collections.abc import Callable, Sequence
 from typing import Any, TypeAlias
 
+from tests.processes.executable.support import run
 from tests.processes.running import Ran
-from tests.processes.traced.support import run
 
 Run: TypeAlias = Callable[..., Ran]
 

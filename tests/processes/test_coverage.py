@@ -11,7 +11,7 @@ import pytest
 
 from simharness.support.errors import UnavailableError
 from tests.documents import ROOT
-from tests.processes.traced.support import what_is_missing
+from tests.processes.executable.support import what_is_missing
 
 NODE = """
 import asyncio, os, threading, time
@@ -58,7 +58,7 @@ def double(number):
 RUN = """
 import sys
 from simharness.simulator.scenario.mutations import Stall
-from tests.processes.traced.support import python, run
+from tests.processes.executable.support import python, run
 config = {"entry": "node"} if sys.argv[1] == "program" else python("node.py")
 stall = Stall(at_ns=10**8, peer="a", duration_ns=2 * 10**8, delay_ns=1000, prob_ppm=10**6)
 ran = run({"a": config | {"preload": ["ahead"], "env": {"SECONDS": "1e6"}}}, mutations=(stall,))
@@ -116,7 +116,7 @@ print("never")
 RUN_WRITER = """
 import sys
 from simharness.simulator.scenario.mutations import DiskCrash
-from tests.processes.traced.support import python, run
+from tests.processes.executable.support import python, run
 config = {"entry": "writer"} if sys.argv[1] == "program" else python("writer.py")
 run({"a": config}, mutations=(DiskCrash(at_ns=0, peer="a", nth=1, duration_ns=10**15),))  # no restart
 """
@@ -147,7 +147,7 @@ assert os.listdir() == ["app"]
 print("done")
 """
 RUN_PARENT = """
-from tests.processes.traced.support import python, run
+from tests.processes.executable.support import python, run
 ran = run({"a": python("app/parent.py") | {"files": {"app": "code"}}})
 assert not ran.failures() and ran.printed() == ["forked", "child", "done"]
 """
@@ -200,7 +200,7 @@ PRINT_EVENTS = """
 import os, sys
 sys.path.insert(0, ".")
 from simharness.simulator.scenario.mutations import Stall
-from tests.processes.traced.support import python, run
+from tests.processes.executable.support import python, run
 config = {"entry": "sensitive:main"} if sys.argv[1] == "program" else python("sensitive.py")
 if sys.argv[1] == "cold executable":
     config = {"command": ["env", "python", os.path.abspath("sensitive.py")]}

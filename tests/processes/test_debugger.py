@@ -15,7 +15,7 @@ import pytest
 from simharness.cli.new_scenario import scenario_text
 from simharness.support.errors import UnavailableError
 from tests.documents import ROOT
-from tests.processes.traced.support import what_is_missing
+from tests.processes.executable.support import what_is_missing
 
 pytestmark = pytest.mark.slow
 

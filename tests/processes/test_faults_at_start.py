@@ -6,7 +6,7 @@ import simharness as sim
 from simharness.search.session_options import Profile
 from simharness.simulator.scenario.mutations import DiskCrash, DiskFull, DiskSyncFailure, DnsFailure, Restart
 from tests.processes.running import MS, S, run
-from tests.properties.running import explore
+from tests.stateful.running import explore
 
 pytestmark = pytest.mark.usefixtures("monitored")
 

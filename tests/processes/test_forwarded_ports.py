@@ -4,7 +4,7 @@ import pytest
 
 from simharness.support.errors import UnavailableError
 from tests.processes.apps import forwarding
-from tests.processes.traced.support import python, run, scenario_of, what_is_missing
+from tests.processes.executable.support import python, run, scenario_of, what_is_missing
 
 PROGRAM = {"entry": forwarding.__name__}
 

@@ -28,7 +28,7 @@ from tests.services.test_runs import scenario_of
 
 
 class Error(Exception):
-    """Stand-ins for the classes of psycopg. `tests/outages/` has the real ones."""
+    """Stand-ins for the classes of psycopg. `tests/processes/outages/` has the real ones."""
 
     sqlstate = None
 

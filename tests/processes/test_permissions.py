@@ -7,8 +7,8 @@ import pytest
 from simharness.processes.containment.permissions import Need, project_directories, refusal_of
 from simharness.support.errors import UnavailableError
 from tests.processes.apps import unprivileged
+from tests.processes.executable.support import python, run, what_is_missing
 from tests.processes.running import Ran
-from tests.processes.traced.support import python, run, what_is_missing
 
 
 @pytest.fixture(params=["program", pytest.param("executable", marks=pytest.mark.slow)])

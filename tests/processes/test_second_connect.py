@@ -5,8 +5,8 @@ import pytest
 from simharness.simulator.scenario.mutations import PeerKill
 from simharness.support.errors import UnavailableError
 from tests.processes.apps import connecting
+from tests.processes.executable.support import python, run, what_is_missing
 from tests.processes.running import S
-from tests.processes.traced.support import python, run, what_is_missing
 
 
 @pytest.mark.parametrize(

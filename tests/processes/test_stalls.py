@@ -15,7 +15,7 @@ from simharness.simulator.scenario_files.loader import loads
 from simharness.stateful.fault_plans.policy import Policy
 from simharness.stateful.seeded_examples import SeededExamples
 from tests.processes.running import MS, S, run, run_scenario, scenario_of
-from tests.properties.running import explore
+from tests.stateful.running import explore
 
 OFTEN = Stall(at_ns=0, peer="a", duration_ns=3 * S, delay_ns=250 * MS, prob_ppm=200_000)
 INTEREST = "stalling.py in with_interest: def with_interest(amount):"

@@ -14,7 +14,7 @@ from simharness.simulator.plugins.registry import KINDS
 from simharness.simulator.scenario_files.loader import load
 from simharness.support.canonical_json import parse
 from simharness.support.errors import InputError
-from tests.properties.running import explore
+from tests.stateful.running import explore
 
 
 class TooMany(SimulationMachine):

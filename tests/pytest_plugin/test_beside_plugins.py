@@ -15,8 +15,8 @@ from xml.etree import ElementTree as ET
 import pytest
 
 from simharness.extension import UnavailableError
-from tests.properties.running import REPO
 from tests.pytest_plugin.test_plugin import HEADER, SCENARIO
+from tests.stateful.running import REPO
 
 pytestmark = pytest.mark.slow
 

@@ -12,8 +12,8 @@ from typing import NamedTuple
 import pytest
 
 from simharness.support.errors import UnavailableError
-from tests.processes.traced.support import what_is_missing
-from tests.properties.running import ANY_SHRINK_TIME, REPO, STREAM_PROPERTY, project, pytest_command, run_pytest
+from tests.processes.executable.support import what_is_missing
+from tests.stateful.running import ANY_SHRINK_TIME, REPO, STREAM_PROPERTY, project, pytest_command, run_pytest
 
 pytestmark = pytest.mark.slow
 

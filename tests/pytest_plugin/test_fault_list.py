@@ -15,8 +15,8 @@ from simharness.search.coverage.outcome import Outcome
 from simharness.search.failures import Failure
 from simharness.search.result import SearchResult
 from simharness.simulator.process_formats.interactions import Site
-from tests.properties.running import explore, project, run_pytest
-from tests.properties.toy import StreamKind
+from tests.stateful.running import explore, project, run_pytest
+from tests.stateful.toy import StreamKind
 
 _BANK = """
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer

@@ -10,8 +10,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.properties.running import REPO, run_pytest
 from tests.pytest_plugin import foreign_project
+from tests.stateful.running import REPO, run_pytest
 
 BESIDE = ("pytest-randomly", "pytest-cov", "pytest-asyncio", "pytest-timeout", "pytest-rerunfailures", "pytest-xdist")
 OUR_MODULES = {"simharness", *(f"simharness.pytest_plugin{name}" for name in ("", ".plugin", ".session_state"))}

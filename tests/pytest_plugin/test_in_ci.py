@@ -7,7 +7,7 @@ from xml.etree import ElementTree as ET
 
 import pytest
 
-from tests.properties.running import project, run_pytest
+from tests.stateful.running import project, run_pytest
 
 pytestmark = pytest.mark.slow
 

@@ -15,7 +15,7 @@ from simharness.search import session_options
 from simharness.search.failures import PropertyFailedError
 from simharness.search.result import SearchResult
 from simharness.support.errors import InputError
-from tests.properties.running import project, run_pytest
+from tests.stateful.running import project, run_pytest
 
 STRIKES: dict[str, Callable[[], object]] = {}
 """What happens in the host, the check and the rule."""

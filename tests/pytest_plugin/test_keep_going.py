@@ -13,7 +13,7 @@ from simharness.search.failures import Failure
 from simharness.search.session_options import Options, Session
 from simharness.simulator.process_formats.interactions import INTERACTION, Site
 from simharness.simulator.scenario.mutations import After, Triggered
-from tests.properties.running import project, run_pytest
+from tests.stateful.running import project, run_pytest
 
 _TWO_BUGS = """
 import signal

@@ -12,7 +12,7 @@ from simharness.services.scenarios import peers_of_pytest
 from simharness.simulator.process_formats.program_events import PROGRAM_KIND
 from simharness.support.errors import UnavailableError
 from tests.documents import block
-from tests.properties.running import project, run_pytest
+from tests.stateful.running import project, run_pytest
 
 env_file = sim.redis()
 cache = sim.redis()

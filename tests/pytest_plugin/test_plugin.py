@@ -22,7 +22,7 @@ from simharness.pytest_plugin import session_hooks
 from simharness.search.failures import Failure, folder, look_lines, replay_lines
 from simharness.search.session_options import Options, Session
 from simharness.support.process_state import ended_by_signals
-from tests.properties.running import REPO, STREAM_PROPERTY, project, pytest_command, run_pytest
+from tests.stateful.running import REPO, STREAM_PROPERTY, project, pytest_command, run_pytest
 
 HEADER = "# x\n#\n# reproduces: nothing\n# expected: {}\n# extends: none\n\n"
 SCENARIO = """
@@ -162,7 +162,7 @@ def test_the_file_is_a_test_of_its_own(failing):
     folder = re.search(r"scenario: (\S+)/scenario\.toml", session.stdout).group(1)
     place.joinpath("conftest.py").write_text(
         "from simharness.stateful.strategies import use_kind\n"
-        "from tests.properties.toy import StreamKind\nuse_kind(StreamKind())\n"
+        "from tests.stateful.toy import StreamKind\nuse_kind(StreamKind())\n"
     )
     done = run_pytest(place, "-q", f"{folder}/scenario.toml")
     assert done.returncode == 0, done.stdout
@@ -402,7 +402,7 @@ def test_an_interrupted_session_leaves_nothing_half_written(tmp_path, how):
 
 ABSENT = """
 from simharness import EventCount, EventRate, SimulationMachine, meshes
-from tests.properties.toy import StreamKind
+from tests.stateful.toy import StreamKind
 
 
 class Echoes(SimulationMachine):

@@ -7,7 +7,7 @@ import pytest
 
 import simharness as sim
 from simharness.cli.main import main
-from tests.properties.running import project, run_pytest
+from tests.stateful.running import project, run_pytest
 
 _CODE = """
 import logging, time

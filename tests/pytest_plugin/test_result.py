@@ -17,8 +17,8 @@ from simharness.search.result_record import FailureRecord, ResultRecord
 from simharness.search.session_options import Options
 from simharness.simulator.process_formats.program_events import PROGRAM_FILES_UNSEEN
 from simharness.sweep.target import SweepTarget, Totals
-from tests.properties.running import REPO, explore, project, record, run_pytest
-from tests.properties.toy import StreamKind
+from tests.stateful.running import REPO, explore, project, record, run_pytest
+from tests.stateful.toy import StreamKind
 
 _GOLDEN = Path(__file__).with_name("results.json")
 _VERDICTS = """

@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.properties.running import STREAM_PROPERTY, project, run_pytest
+from tests.stateful.running import STREAM_PROPERTY, project, run_pytest
 
 pytestmark = pytest.mark.slow
 

@@ -6,7 +6,7 @@ import pytest
 
 from simharness.search.coverage.goals import EFFECT, INJECTED, Goals
 from simharness.search.coverage.vacuity import missed_goals
-from tests.properties.running import project, run_pytest
+from tests.stateful.running import project, run_pytest
 
 _ENDLESS = """
 import time

@@ -9,7 +9,7 @@ from xml.etree import ElementTree as ET
 import pytest
 
 from simharness.pytest_plugin.inner_options import inner_arguments
-from tests.properties.running import project, pytest_command, run_pytest
+from tests.stateful.running import project, pytest_command, run_pytest
 
 CONFTEST = """
 import pytest

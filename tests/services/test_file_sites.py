@@ -22,11 +22,11 @@ from simharness.simulator.scenario.mutations import RECORDER, After, ProcessExit
 from simharness.simulator.scenario_files.emit import emit
 from simharness.simulator.scenario_files.resolved import read_resolved
 from simharness.support.errors import UnavailableError
-from tests.processes.traced.support import what_is_missing
-from tests.properties.running import record
+from tests.processes.executable.support import what_is_missing
 from tests.services.apps import file_store
 from tests.services.test_runs import scenario_of
 from tests.services.test_search import search_of
+from tests.stateful.running import record
 
 EXIT = ProcessExit(at_ns=0, peer=RECORDER)
 

@@ -11,7 +11,7 @@ import pytest
 from simharness.extension import UnavailableError
 from simharness.simulator.process_formats.interactions import Site
 from tests.documents import ROOT
-from tests.processes.traced.support import what_is_missing
+from tests.processes.executable.support import what_is_missing
 
 pytestmark = [pytest.mark.slow, pytest.mark.nightly]
 PROJECT = ROOT / "tests/benchmarks/deployments/protocols"

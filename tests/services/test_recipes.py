@@ -9,7 +9,7 @@ import pytest
 import simharness as sim
 from simharness.support.errors import UnavailableError
 from tests.documents import block, play
-from tests.processes.traced.support import what_is_missing
+from tests.processes.executable.support import what_is_missing
 
 PAGE = "docs/how-to/run_real_servers.md"
 

@@ -18,7 +18,7 @@ from simharness.services.example_job import ExampleJob
 from simharness.simulator.plugins.registry import KINDS
 from simharness.simulator.run import simulate
 from simharness.support.run_context.recording import Recording, from_recording
-from tests.processes.traced.support import scenario_of, shell, what_is_missing
+from tests.processes.executable.support import scenario_of, shell, what_is_missing
 from tests.services.apps import copied
 
 pytestmark = pytest.mark.slow

@@ -9,7 +9,7 @@ import pytest
 
 from simharness.services.runtime import Runtime, choose_runtime
 from simharness.support.errors import UnavailableError
-from tests.processes.traced.support import what_is_missing
+from tests.processes.executable.support import what_is_missing
 
 
 def write(root: Path, files: dict[str, str]) -> None:

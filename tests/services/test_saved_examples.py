@@ -20,8 +20,8 @@ from simharness.simulator.scenario.mutations import RECORDER, After, ConnectionR
 from simharness.simulator.scenario_files.emit import emit
 from simharness.simulator.scenario_files.loader import loads
 from simharness.support.errors import ScenarioError
-from tests.properties.running import project, run_pytest
 from tests.services.test_runs import scenario_of
+from tests.stateful.running import project, run_pytest
 
 PING = Site(service="test", type="request", other="store", summary="PING")
 RESET, CRASH = ConnectionReset(at_ns=0, peer="store", other=RECORDER), ProcessExit(at_ns=0, peer="store")

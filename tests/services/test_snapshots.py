@@ -18,8 +18,8 @@ from simharness.simulator.plugins.registry import KINDS
 from simharness.simulator.run import Run, simulate
 from simharness.support.errors import EngineAbort
 from simharness.support.run_context.snapshots import NO_SNAPSHOTS, SnapshotUse, drop_snapshots, using_snapshots
-from tests.processes.traced.support import scenario_of as executables
-from tests.processes.traced.support import shell, what_is_missing
+from tests.processes.executable.support import scenario_of as executables
+from tests.processes.executable.support import shell, what_is_missing
 from tests.services.apps import copied, prepared
 from tests.services.test_runs import scenario_of
 from tests.services.test_search import search_of

@@ -26,7 +26,7 @@ from simharness.sweep.scenario_targets import FileTarget
 from simharness.sweep.target import Totals
 from tests.cli.support import BREAKS, HOLDS, Terminal
 from tests.documents import ROOT
-from tests.shrink.test_shrinker import noisy
+from tests.search.shrink.test_shrinker import noisy
 
 SPACE = "healthy_cluster"
 """A quick one."""

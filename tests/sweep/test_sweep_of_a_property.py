@@ -19,7 +19,7 @@ from simharness.sweep.run_seeds import RunId, resumed_rows
 from simharness.sweep.scenario_targets import ExampleTarget
 from simharness.sweep.target import Row
 from tests.cli.support import Terminal
-from tests.properties.running import project, run_pytest
+from tests.stateful.running import project, run_pytest
 
 _PROPERTY = """
 from simharness import PEER_KILL, EventCount, SimulationMachine, meshes, faults

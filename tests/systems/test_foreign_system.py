@@ -14,7 +14,7 @@ from simharness.simulator.plugins import registry
 from tests.cli.support import EARLY, Terminal
 from tests.documents import ROOT, block, pattern, typed
 from tests.installed import install
-from tests.properties.running import project, run_pytest
+from tests.stateful.running import project, run_pytest
 
 PAGE = "docs/how-to/package_a_system.md"
 FOREIGN = Path(__file__).with_name("foreign")

@@ -13,7 +13,7 @@ from simharness.cli.commands import watch_command
 from simharness.support.errors import EngineAbort
 from tests.cli.support import Terminal
 from tests.documents import ROOT
-from tests.properties.running import project, run_pytest
+from tests.stateful.running import project, run_pytest
 
 _MODULE = """
 import os, time

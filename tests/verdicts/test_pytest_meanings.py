@@ -8,7 +8,7 @@ import msgspec
 import pytest
 
 from simharness.support.raised import Raised
-from tests.properties.running import project, run_pytest
+from tests.stateful.running import project, run_pytest
 
 _TESTS = """
 import threading

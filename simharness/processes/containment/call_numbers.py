@@ -1,4 +1,4 @@
-"""The number of each system call of Linux, on each processor. `tests/processes/traced/test_abi.py` checks both columns."""
+"""The number of each system call of Linux, on each processor. `tests/processes/executable/test_abi.py` checks both columns."""
 
 from typing import Final
 

@@ -1,6 +1,6 @@
 """The system calls of Linux that can have an effect outside the simulation.
 
-The seccomp filter of `python/sandbox.py` passes these calls to `call_monitor.py`, which decides about each one.
+The seccomp filter of `program/guest/sandbox.py` passes these calls to `call_monitor.py`, which decides about each one.
 """
 
 import enum

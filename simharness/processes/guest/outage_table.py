@@ -4,7 +4,7 @@ The nearest class in an error's MRO that has a row decides. So a row covers subc
 redis-py, a wrong password is a `ConnectionError`. If one class stands for both outages and bugs, its row reads the error's code.
 Rows have names instead of classes, because importing a client would change the program under test.
 
-`tests/outages/` checks that each class exists, and kills real servers under their clients.
+`tests/processes/outages/` checks that each class exists, and kills real servers under their clients.
 """
 
 import errno

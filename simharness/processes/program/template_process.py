@@ -94,7 +94,7 @@ class TemplateProcess:
     """A process with imported modules. Forked copies of it start in milliseconds."""
 
     def __init__(self, server: ForkServer, key: TemplateKey) -> None:
-        """Start the process. A module that the peers cannot share is left out, see `python/sharing.py`.
+        """Start the process. A module that the peers cannot share is left out, see `processes/guest/sharing.py`.
 
         Raises:
             ImportError: If a module of `key.preload` cannot be imported.

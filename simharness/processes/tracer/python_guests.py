@@ -1,4 +1,4 @@
-"""The tracer's side of Python commands that start warm. The other side is in `warm/`."""
+"""The tracer's side of Python commands that start warm. The other side is in `tracer/guest/`."""
 
 import hashlib
 import os
@@ -224,7 +224,7 @@ class PythonGuests:
         self._shared.arcs.append(Arc(file, module, start, end))
 
     def note_if_unmeasured(self, process: Process) -> None:
-        """Report a Python process that is past its start, and has not loaded the code of `warm/`."""
+        """Report a Python process that is past its start, and has not loaded the code of `tracer/guest/`."""
         start = self._machine.start
         is_wanted = start.template.measured_packages is not None and start.site_hook is not None  # not in a template
         if is_wanted and process.is_python and not process.is_warm:

@@ -19,7 +19,7 @@ WATCHED_AHEAD_NS: Final = 90_000
 
 
 class Statements:
-    """The statements of one machine. The other side is `warm/guest_statements.py`."""
+    """The statements of one machine. The other side is `tracer/guest/guest_statements.py`."""
 
     def __init__(self, machine: "Machine") -> None:
         self._machine = machine

@@ -10,7 +10,7 @@ from properties.real.libraries.postgresql import postgres
 from simharness.processes.protocols.connections import _connections
 from simharness.report.story.run_view import record_run
 from simharness.simulator.plugins.registry import KINDS
-from tests.processes.traced.support import python, scenario_of
+from tests.processes.executable.support import python, scenario_of
 
 RECORDED = Path(__file__).with_name("recorded.json")
 NAMES = ("psycopg", "asyncpg", "pg8000", "resp2", "resp2 publisher", "resp3", "resp3 publisher")

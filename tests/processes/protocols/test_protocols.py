@@ -14,8 +14,8 @@ from simharness.processes.protocols.sql import touched_by
 from simharness.report.story.requests import requests_of
 from simharness.simulator.engine.call_trace import read_messages
 from simharness.simulator.process_formats.interactions import Effect
+from tests.processes.executable.support import scenario_of
 from tests.processes.protocols.support import described, packet, packets
-from tests.processes.traced.support import scenario_of
 
 S = 1_000_000_000
 STREAMS = {

@@ -15,7 +15,7 @@ from simharness.systems.training.checkers.job_facts import job_of
 from simharness.systems.training.config import Strategy
 from simharness.systems.training.coverage import REQUIRED, covered, missing
 from simharness.systems.training.schedules import JobSeed, Mix, scenario_of
-from tests.scenario_files.library import finished
+from tests.scenario_library.library import finished
 from tests.systems.training.sweep_rows import row_of
 
 KINDS: Final = Kinds()

@@ -14,7 +14,7 @@ from simharness.simulator.scenario_files.loader import loads
 from simharness.stateful.machine import property_named
 from simharness.sweep.planted_bugs import Detection, with_file
 from simharness.systems.training.strategies import HUB, SIX_INVARIANTS, training_job, training_jobs, workers_named
-from tests.properties.running import explore
+from tests.stateful.running import explore
 
 
 @pytest.mark.parametrize(

@@ -13,7 +13,7 @@ from simharness.simulator.scenario_files.emit import emit
 from simharness.systems.training.assertions import TRAINING_INVARIANTS, TrainProgress, TrainUpdateMatchesReference
 from simharness.systems.training.report.first_failure import INVARIANTS
 from tests.lint.check import ROOT
-from tests.scenario_files.library import FILES, declared, finished, path_of, records, verdicts
+from tests.scenario_library.library import FILES, declared, finished, path_of, records, verdicts
 
 JOBS: Final = tuple(name for name in FILES if name.startswith("training/"))
 SERVERS: Final = tuple(name for name in JOBS if name.endswith("_ps.toml"))

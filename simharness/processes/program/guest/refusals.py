@@ -1,7 +1,7 @@
 """An audit hook (PEP 578) stops calls of Python code that would have an effect outside the simulation. It works on every system.
 
 A change of a real file, or the use of a real socket, ends the run, so the program cannot catch it. `sandbox.py` stops C code.
-A change that Linux would refuse anyway only fails (`host/permissions.py`).
+A change that Linux would refuse anyway only fails (`containment/permissions.py`).
 """
 
 import _posixshmem  # type: ignore[import-not-found]  # typeshed lacks it

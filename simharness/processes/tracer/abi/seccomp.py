@@ -1,4 +1,4 @@
-"""Filters of system calls (`seccomp(2)`). `host/confinement.py` has what both runtimes use."""
+"""Filters of system calls (`seccomp(2)`). `containment/confinement.py` has what both runtimes use."""
 
 from typing import Final
 

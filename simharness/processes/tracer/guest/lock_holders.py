@@ -1,7 +1,7 @@
 """Makes the real locks of threads record their holders, so that a deadlock can be found.
 
 The methods of the classes here replace those of the types in C. So each lock has them, however and whenever it was made.
-They have the names of the stand-ins of programs, by which `python/deadlocks.py` finds the lock in the stack of a thread.
+They have the names of the stand-ins of programs, by which `processes/guest/deadlocks.py` finds the lock in the stack of a thread.
 """
 
 import _thread

@@ -15,7 +15,7 @@ REQUEST_CALL = 1_000
 LIBC = ctypes.PyDLL(None)
 _CAPACITY = 4096
 CALL_GUEST = 63
-"""The real-time signal by which the tracer makes a Python command run code of `warm/`."""
+"""The real-time signal by which the tracer makes a Python command run code of `tracer/guest/`."""
 INTERRUPT_GUEST = 62
 """The signal for an inspection of a main thread that waits. Its handler runs also if C code repeats the call."""
 DUMP_GUEST = 61

@@ -1,4 +1,4 @@
-"""The block of `world.check_consistency`, in the test peer. The engine's side is `consistency/conductor.py`.
+"""The block of `world.check_consistency`, in the test peer. The engine's side is `services/consistency/conductor.py`.
 
 In a baseline, the block only marks the requests to record. In any other run, the engine cuts the function off at one request. The
 error of that request arrives at the end of the block, which then runs a script of recorded requests and ends the run.

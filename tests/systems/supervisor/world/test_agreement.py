@@ -15,7 +15,7 @@ from simharness.systems.supervisor.config import SupervisorBug
 from simharness.systems.supervisor.world.params import SHAPES, Shape
 from simharness.systems.supervisor.world.runner import WorldRun, run
 from simharness.systems.supervisor.world.trace import RecordingChecker
-from tests.checks.support import Judgement, Run, afterwards, live, scenario
+from tests.simulator.checks.support import Judgement, Run, afterwards, live, scenario
 from tests.systems.supervisor.world.recomputed_invariants import RecomputedInvariants
 from tests.systems.supervisor.world.scenarios import played
 from tests.systems.supervisor.world.test_invariants import DECLARED, PLANTS, Plant, commit, of, running

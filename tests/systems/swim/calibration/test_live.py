@@ -16,7 +16,7 @@ from simharness.systems.swim.calibration.live_vs_simulated import BothWays, plan
 from simharness.systems.swim.calibration.metrics import Metrics
 from tests.lint.check import ROOT
 from tests.live.support import MESH, MS, head, loaded, mutation, swim
-from tests.scenario_files.library import finished
+from tests.scenario_library.library import finished
 from tests.systems.swim.calibration.shipped import KINDS, PLACE
 
 TEXT = ROOT.joinpath("simharness/systems/swim/calibration/live_tolerances.toml").read_text("utf-8")

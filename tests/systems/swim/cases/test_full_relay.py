@@ -14,7 +14,7 @@ from simharness.simulator.network.link_network import LinkNetwork
 from simharness.simulator.run import MemorySink, Run
 from simharness.simulator.scenario.links import LinkOverrides, RelayDecl
 from simharness.simulator.scenario.scenario import LinkDecl, Scenario
-from tests.engine.scripted import MS, POLICY, ScriptedHost, ScriptedKind, disks_of, scenario
+from tests.simulator.engine.scripted import MS, POLICY, ScriptedHost, ScriptedKind, disks_of, scenario
 
 
 class Bare(ScriptedKind):

@@ -5,9 +5,9 @@ import hashlib
 import orjson
 import pytest
 
-from tests.bundle.support import tree
 from tests.cli.support import HOLDS, SWIM, Terminal, run_process
 from tests.cli.test_json import documented, shape
+from tests.simulator.bundle.support import tree
 from tests.systems.swim.production_format import fixture_run
 from tests.systems.swim.production_format.production_support import pack
 

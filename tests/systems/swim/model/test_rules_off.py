@@ -15,7 +15,7 @@ from simharness.systems.swim.model.rules import Rules
 from simharness.systems.swim.model.steps import Step
 from simharness.systems.swim.strategies import with_model
 from tests.documents import ROOT
-from tests.properties.running import project, run_pytest
+from tests.stateful.running import project, run_pytest
 from tests.systems.swim.model.test_lockstep import CLUSTER
 
 OFF, OTHER = "PING_GETS_ONE_ACK", "GOSSIP_IS_READABLE"

@@ -17,7 +17,7 @@ from simharness.simulator.run import run_to_bundle
 from simharness.simulator.scenario_files.loader import load
 from simharness.systems.swim.production_format.export import export
 from simharness.systems.swim.production_format.open_run import Capture, open_bundle, open_capture
-from tests.bundle.support import FACTS
+from tests.simulator.bundle.support import FACTS
 
 MS: Final = 10**6
 GOLDEN: Final = Path(__file__).with_name("golden")

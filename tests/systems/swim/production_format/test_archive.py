@@ -16,7 +16,7 @@ from simharness.support.errors import InputError
 from simharness.systems.swim.production_format import archive_files
 from simharness.systems.swim.production_format.export import export
 from simharness.systems.swim.production_format.open_run import open_bundle, open_capture
-from tests.bundle.support import event, snapshot
+from tests.simulator.bundle.support import event, snapshot
 from tests.systems.swim.production_format import fixture_run
 from tests.systems.swim.production_format.production_support import MS, gzipped, members, pack, unpack, write_bundle
 

@@ -20,8 +20,8 @@ from simharness.support.errors import InputError
 from simharness.systems.swim.production_format import export as export_module
 from simharness.systems.swim.production_format.export import export
 from simharness.systems.swim.production_format.open_run import open_bundle
-from tests.bundle.support import tree
 from tests.documents import ROOT
+from tests.simulator.bundle.support import tree
 from tests.systems.swim.production_format.production_support import (
     GOLDEN,
     MS,

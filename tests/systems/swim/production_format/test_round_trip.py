@@ -15,7 +15,7 @@ from simharness.simulator.engine.records import EventRecord, MutationRecord, Rec
 from simharness.simulator.scenario.mutations import PeerKill
 from simharness.support.canonical_json import compact
 from simharness.systems.swim.production_format.open_run import open_bundle, open_capture
-from tests.bundle.support import VALUES
+from tests.simulator.bundle.support import VALUES
 from tests.systems.swim.production_format.production_support import MS, exported, members, run_relayed, write_bundle
 
 NAMES: Final = st.sampled_from(("a", "stage-0", "stage-1", "r", "nobody", "", "0" * 64, "ab" * 32, ".engine"))

@@ -14,7 +14,7 @@ from simharness.systems.swim.production_format.export import export
 from simharness.systems.swim.production_format.open_run import open_bundle, open_capture
 from simharness.systems.swim.summary import write_summary
 from simharness.systems.swim.summary.write_summary import render
-from tests.bundle.support import tree
+from tests.simulator.bundle.support import tree
 from tests.systems.swim.production_format import fixture_run
 from tests.systems.swim.production_format.production_support import pack, run_relayed, write_bundle
 

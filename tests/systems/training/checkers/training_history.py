@@ -19,7 +19,7 @@ from simharness.systems.training.assertions import (
     TrainWeights,
 )
 from simharness.systems.training.reference.problem import TrainingProblem, problem_of, shards
-from tests.checks.support import InMemory, Judgement, Run, cited
+from tests.simulator.checks.support import InMemory, Judgement, Run, cited
 from tests.systems.training.checkers.floats import Numbers, batch_sum, hexed
 
 MS: Final = 1_000_000

@@ -11,7 +11,7 @@ from simharness.systems.training.config import config_from
 from simharness.systems.training.kind import resolve
 from simharness.systems.training.kind_config import group_rules
 from simharness.systems.training.messages import Message
-from tests.checks.support import Run
+from tests.simulator.checks.support import Run
 from tests.systems.training.checkers.training_history import SIX
 from tests.systems.training.jobs import TICK_NS
 from tests.systems.training.world import LATENCY_NS, World

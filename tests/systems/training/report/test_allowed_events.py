@@ -15,7 +15,7 @@ from simharness.systems.training.coverage import covered
 from simharness.systems.training.reference.ieee import decode
 from simharness.systems.training.report.first_failure import INVARIANTS
 from simharness.systems.training.schedules import JobSeed, Mix, scenario_of
-from tests.scenario_files.library import finished, records, verdicts
+from tests.scenario_library.library import finished, records, verdicts
 from tests.systems.training.sweep_rows import row_of
 
 ULPS: Final = 1 << 12

@@ -1,0 +1,161 @@
+"""`world.check_consistency` from end to end, on the application in `tests/services/consistency/bank`."""
+
+import json
+import shutil
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from tests.processes.executable.support import needs
+
+pytestmark = pytest.mark.slow
+BANK = Path(__file__).parents[2] / "services" / "consistency" / "bank"
+LOST_UPDATE = "POST /lost_update twice: accounts.balance"
+
+
+@pytest.fixture
+def bank(tmp_path: Path) -> Path:
+    return Path(shutil.copytree(BANK, tmp_path / "bank"))
+
+
+def run(bank: Path, *words: str) -> subprocess.CompletedProcess[str]:
+    return subprocess.run([sys.executable, "-m", *words], cwd=bank, capture_output=True, text=True, check=False)
+
+
+def search(bank: Path, test: str, *options: str) -> tuple[dict, str]:
+    shutil.rmtree(bank / ".simharness/known", ignore_errors=True)
+    done = run(
+        bank, "pytest", f"cases.py::{test}", "--hypothesis-seed=0", "--sim-jobs=1", "--sim-json=../out.json", *options
+    )
+    (record,) = json.loads(bank.with_name("out.json").read_text())["searches"]
+    return record, done.stdout
+
+
+def at_night(*values):
+    return pytest.param(*values, marks=pytest.mark.nightly)
+
+
+def test_a_saved_file_fails_until_the_bug_is_fixed(bank: Path) -> None:
+    (failure,) = search(bank, "test_sqlite[half_done]")[0]["failures"]
+    source = bank.joinpath("bank.py").read_text()
+
+    def replay(handler: str) -> int:
+        bank.joinpath("bank.py").write_text(source.replace("class Handler", f"half_done = {handler}\nclass Handler"))
+        return run(bank, "simharness", "run", "--no-page", f"{failure['folder']}/scenario.toml").returncode
+
+    cases = bank / "cases.py"
+    cases.write_text(cases.read_text().replace("  post(handler)", "  post('unique'), post(handler)"))
+    moved = "lambda db: db.execute('DELETE FROM entries') and lost_update(db) or outbox(db)"
+    assert replay(moved) == 1, "another position, other statements, and the same bug"
+    assert replay("nothing") != 0
+    assert replay("row_lock") == 0
+
+
+@pytest.mark.parametrize(
+    ("test", "signatures"),
+    [
+        ("test_async", [LOST_UPDATE]),
+        at_night("test_sqlite[row_lock]", []),
+        at_night("test_sqlite[process_lock]", []),
+        at_night("test_sqlite[logs_refusals]", []),
+        at_night("test_sqlite[random_balance]", []),
+        at_night("test_sqlite[stale_lock]", ["ServiceNotReadyError"]),
+        at_night("test_sqlite[waits_for_stale_lock]", ["every retry fails"]),
+        at_night("test_held_message", ["TimeoutError at bank.py"]),
+        at_night("test_random_seed_data", [LOST_UPDATE]),
+        at_night("test_background", ["twice: accounts.balance", "with POST /row_lock: accounts.balance"]),
+        at_night("test_sqlite[unhandled]", ["IntegrityError at bank.py"]),
+        at_night("test_sqlite[unhandled_after_a_write]", ["twice: extra rows in entries", "under a fault: extra rows"]),
+        at_night("test_accepts_one_of_two", ["POST /lost_update with POST /row_lock: accounts.balance"]),
+    ],
+)
+def test_each_finding_is_reported_once(bank: Path, test: str, signatures: list[str]) -> None:
+    record, text = search(bank, test)
+    assert (record["verdict"], len(record["failures"])) == ("Fail" if signatures else "Pass", len(signatures)), text
+    assert all(part in failure["signature"] for part, failure in zip(signatures, record["failures"], strict=True))
+
+
+@pytest.mark.parametrize(
+    ("test", "verdict", "message"),
+    [
+        ("test_one_thread", "Inconclusive", "web answered no other request during a write"),
+        ("test_tls", "Unfinished", "which use TLS"),
+        at_night("test_endless_retries", "Unfinished", "Limit the retries"),
+        at_night("test_ignores_too_much", "Pass", "changed by no single request: entrys."),
+        at_night("test_sqlite[nothing]", "Inconclusive", "succeeded and changed the state"),
+        at_night("test_sqlite[random_rows]", "Unfinished", "Add `ignore=['entries']`"),
+        at_night(
+            "test_accepts_too_much", "Pass", "no longer found. Remove: POST /lost_update twice: accounts.version."
+        ),
+    ],
+)
+def test_it_says_what_it_could_not_check(bank: Path, test: str, verdict: str, message: str) -> None:
+    record, text = search(bank, test)
+    assert (record["verdict"], message in text) == (verdict, True), text
+
+
+@pytest.mark.nightly
+def test_one_example_is_not_a_pass(bank: Path) -> None:
+    record, text = search(bank, "test_sqlite[row_lock]", "--sim-examples=1")
+    assert (record["verdict"], "ran no trial" in text, "1 failed" in text) == ("Inconclusive", True, True), text
+
+
+@pytest.mark.nightly
+def test_a_short_search_sends_each_request_twice(bank: Path) -> None:
+    record, text = search(bank, "test_two_requests", "--sim-examples=3")
+    assert record["fault_coverage"]["consistency"]["unfinished"] == ["POST /row_lock twice", "POST /unique twice"], text
+
+
+@pytest.mark.nightly
+def test_a_second_session_shows_all_known_findings(bank: Path) -> None:
+    search(bank, test := "test_sqlite[unhandled_after_a_write]")
+    text = run(bank, "pytest", f"cases.py::{test}").stdout
+    assert ("Not serializable" in text, "Not recovered" in text) == (True, True), text
+
+
+@needs("postgres", packages=("psycopg",))
+@pytest.mark.parametrize("handler", ["unique", *map(at_night, ("row_lock", "optimistic", "serializable", "outbox"))])
+def test_a_correct_handler_has_no_alarm(bank: Path, handler: str) -> None:
+    record, text = search(bank, f"test_postgres[{handler}]")
+    assert (record["verdict"], "Ran all" in text) == ("Pass", True), text
+
+
+@pytest.mark.nightly
+@needs("postgres", packages=("psycopg",))
+def test_a_lock_in_one_process_does_not_protect_two_replicas(bank: Path) -> None:
+    record, text = search(bank, "test_postgres[process_lock]", "-x")
+    assert [failure["signature"] for failure in record["failures"]] == ["POST /process_lock twice: accounts.balance"], (
+        text
+    )
+
+
+_COMPARES_REPORTS = """
+from unittest.mock import patch
+from msgspec.structs import replace
+from simharness.report import artefacts
+
+def write_twice(failure, session, *, with_bundle, write=artefacts.write_failure):
+    folder = artefacts.path_of(failure, session)
+    read = lambda: {path: path.read_bytes() for path in folder.rglob("*") if path.is_file()}
+    with patch("simharness.processes.executable.kind.begin_run", None):
+        history, files = write(failure, session, with_bundle=with_bundle), read()
+    if with_bundle:
+        write(replace(failure, recording=None), session)
+        session.observer.announce(f"equal to the cold report: {read() == files}")
+    return history
+
+artefacts.write_failure = write_twice
+"""
+
+
+@pytest.mark.nightly
+def test_no_process_runs_for_the_report_of_a_new_a_known_or_a_saved_finding(bank: Path) -> None:
+    bank.joinpath("conftest.py").write_text(_COMPARES_REPORTS)
+    sessions = [run(bank, "pytest", "-x", "--sim-jobs=1", "cases.py::test_sqlite[half_done]") for _ in range(2)]
+    (file,) = bank.glob(".simharness/failures/*/scenario.toml")
+    bank.joinpath("saved.toml").write_text(file.read_text().replace("fail-until-fix", "pass-now"))
+    for done in (*sessions, run(bank, "pytest", "saved.toml")):
+        text = done.stdout + done.stderr
+        assert (done.returncode, text.count("equal to the cold report: True")) == (1, 1), text

@@ -1,0 +1,30 @@
+"""Three members of etcd, with the clients and the check of `properties/real/libraries/etcd.py`."""
+
+import pytest
+
+import simharness as sim
+from properties.real.libraries.etcd import MEMBERS, member
+from properties.real.libraries.servers import client
+from simharness.simulator.scenario.mutations import Heal, Mutation, Partition, PeerKill, PeerResurrect
+from tests.processes.executable.support import needs, scenario_of
+from tests.processes.running import S
+
+pytestmark = [pytest.mark.slow, needs("etcd")]
+FAULTS: tuple[Mutation, ...] = (
+    Partition(at_ns=3 * S, peers_a=MEMBERS[:1], peers_b=MEMBERS[1:]),
+    Heal(at_ns=7 * S),
+    PeerKill(at_ns=7 * S, peer=MEMBERS[1]),
+    PeerResurrect(at_ns=8 * S, peer=MEMBERS[1]),
+)
+
+
+@pytest.mark.parametrize(("reads", "outcome"), [("linearizable", "Pass"), ("serializable", "Fail")])
+def test_only_serializable_reads_are_stale(reads: str, outcome: str) -> None:
+    """A member that is cut off still answers serializable reads. No member fails."""
+    peers = {name: member(name) for name in MEMBERS} | dict.fromkeys("wxyz", client("etcd_client", reads))
+    scenario = scenario_of(peers, seconds=10, mutations=FAULTS)
+    run = sim.simulate(scenario)
+    result = sim.linearizable(run.trace)
+    assert ("Fail" if result.violations else "Pass") == outcome
+    assert result.checked >= 20
+    assert run.trace.of_kind("ProgramFailed") == []

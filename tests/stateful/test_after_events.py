@@ -1,0 +1,112 @@
+"""Faults of a property that wait for an event: they are found, written and replayed like every other one (ruling M9)."""
+
+import pytest
+
+import simharness as sim
+from simharness import LOSS_BURST, MESSAGE_DELAY, SimulationMachine, after_events, faults, ints, meshes
+from simharness.search.session_options import FIX
+from simharness.simulator.checks.counts import EventCount
+from simharness.simulator.plugins.registry import KINDS
+from simharness.simulator.run import simulate
+from simharness.simulator.scenario_files.loader import loads
+from simharness.stateful.seeded_examples import SeededExamples
+from tests.stateful.running import explore
+from tests.stateful.toy import StreamKind
+
+
+class OnlyAimed(SimulationMachine):
+    """What is lost after a message was received leaves a gap. Only faults after events are injected."""
+
+    scenarios = meshes(StreamKind(), peers=3)
+    faults = faults(LOSS_BURST, after_events("Got"))
+    assertions = (EventCount(event_kind="Gap", max=0),)
+    max_duration_ms = 3_000
+    max_steps = 10
+    max_examples = 60
+
+    def loss_burst(self):
+        """Stand in place of the rule that injects it at any time."""
+
+
+class AfterAnything(OnlyAimed):
+    """The same without a name: the events are those that the run has seen."""
+
+    faults = faults(LOSS_BURST, after_events())
+
+
+class OneKindDelayed(OnlyAimed):
+    """Messages of one kind are late after an event, so that others overtake them."""
+
+    faults = faults(MESSAGE_DELAY, after_events("Got"), duration_ms=ints(100, 1_000))
+
+    def message_delay(self):
+        """Stand in place of the rule that injects it at any time."""
+
+
+@pytest.mark.parametrize("machine", [OnlyAimed, AfterAnything, OneKindDelayed])
+def test_an_aimed_fault_is_found_and_replayed(machine):
+    """The file names the event and gives the same events again."""
+    _, error = explore(machine, profile=FIX)
+    assert error is not None
+    failure = error.failure
+    assert failure.kind == "event_count"
+    assert failure.scenario.triggered
+    assert "[mutations.after]" in failure.toml() or "after = " in failure.toml()
+    played = simulate(loads(failure.toml(), KINDS), KINDS)
+    assert played.digest == failure.digest
+    assert [verdict.outcome for verdict in played.verdicts] == ["Fail"]
+
+
+class Boss(sim.Node):
+    def on_tick(self):
+        self.record("Beat")
+
+
+class Idle(sim.Node):
+    pass
+
+
+BOSS = sim.JsonKind("tests.stateful.test_after_events:BOSS", Boss)
+IDLE = sim.JsonKind("tests.stateful.test_after_events:IDLE", Idle)
+
+
+@pytest.mark.slow
+def test_the_file_of_a_quiet_phase_keeps_the_faults_of_its_run():
+    """A fault for `@same_kind` hits nothing at the only peer of its kind, but would last long at another peer."""
+
+    class Quiet(SimulationMachine):
+        scenarios = meshes({BOSS: 1, IDLE: 2})
+        faults = sim.faults(sim.LOSS_BURST, sim.RESTART, sim.PARTITION, sim.HEAL)
+        max_duration_ms, quiet_ms = 2_000, 500
+
+    examples = SeededExamples("quiet", Quiet)
+    runs = [examples.example(seed).ran.run for seed in range(60)]
+    assert [run.digest for run in runs] == [sim.simulate(run.scenario).digest for run in runs]
+
+
+@pytest.mark.parametrize(
+    ("event", "is_named", "is_limited"),
+    [
+        ("ProgramPrinted", False, True),
+        ("ProgramStarted", False, True),
+        ("ProgramPrinted", True, False),
+        ("Elected", False, False),
+    ],
+)
+def test_few_restarts_follow_the_events_of_a_start(event, is_named, is_limited):
+    """Each of the two aimed faults of an example restarts a server twice at most, unless the user names the event."""
+
+    class Server(sim.Node):
+        def on_start(self):
+            for _ in range(12):
+                self.record(event)
+
+    class Restarts(SimulationMachine):
+        scenarios = meshes(sim.JsonKind(f"records_{event.lower()}", Server), peers=1)
+        faults = sim.faults(sim.RESTART, after_events(*[event] * is_named))
+        max_duration_ms = 4_000
+
+    examples = SeededExamples("restarts", Restarts)
+    restarts = [examples.example(seed).scenario.triggered for seed in range(10)]
+    assert {restart.after.event for example in restarts for restart in example} == {event}
+    assert (max(map(len, restarts)) <= 4) == is_limited
