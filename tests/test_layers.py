@@ -1,11 +1,19 @@
-"""Imports point one way: a checked-in table of rooms, no cycle, and nothing loaded that a command does not need."""
+"""The import rules of the package. Deferred imports and imports for type checkers count too.
+
+1. A package imports only from lower levels. Packages on one level are independent.
+2. A folder named `guest/` runs inside a peer. Only guest code and the public modules import it.
+3. No import cycle passes through a folder.
+"""
 
 import ast
+import re
 import subprocess
 import sys
 import tomllib
 from collections.abc import Iterator, Mapping
 from graphlib import CycleError, TopologicalSorter
+from importlib.util import find_spec
+from os.path import commonprefix
 from pathlib import Path
 from typing import Final, NamedTuple
 
@@ -15,8 +23,7 @@ import simharness as sim
 from tests.lint.check import ROOT, package_files
 
 _TABLE: Final = tomllib.loads(Path(__file__).with_name("layers.toml").read_text("utf-8"))
-HARNESS: Final[Mapping[str, list[str]]] = _TABLE["harness"]
-THIRD_PARTY: Final[Mapping[str, list[str]]] = _TABLE["third_party"]
+LEVELS: Final = {package: level for level, packages in enumerate(_TABLE["levels"]) for package in packages}
 SYSTEMS: Final[Mapping[str, list[str]]] = _TABLE["systems"]
 
 
@@ -28,7 +35,12 @@ class Edge(NamedTuple):
     target: str
 
 
-TRACER = "simharness.processes.tracer."
+TRACER: Final = "simharness.processes.tracer."
+TRACER_KERNEL: Final = f"{TRACER}machine"
+SANDBOX_PROBE: Final = "simharness/cli/optional_features.py"
+"""The exception to rule 2: `simharness doctor` tries the guest's real sandbox, in a child process."""
+TRACER_CALLS: Final = f"{TRACER}calls"
+"""The exception to rule 3: as in any kernel, the handlers of system calls use the state of the kernel that calls them."""
 
 
 def edges(files: Mapping[str, str]) -> Iterator[Edge]:
@@ -47,12 +59,12 @@ def edges(files: Mapping[str, str]) -> Iterator[Edge]:
 
 
 def broken(files: Mapping[str, str]) -> list[str]:
-    """Return every import that the table does not allow, one line each."""
+    """Return every import that is not allowed, one line each."""
     return [f"{edge.file}:{edge.line}: may not import {edge.target}" for edge in edges(files) if not allowed(edge)]
 
 
 def allowed(edge: Edge) -> bool:
-    """Tell whether the table allows this import."""
+    """Tell whether an import keeps rules 1 and 2, and the rules for systems."""
     first, *target = edge.target.split(".")
     part, *inside = edge.file.removeprefix("simharness/").removesuffix(".py").split("/")
     if first in sys.stdlib_module_names:
@@ -60,8 +72,16 @@ def allowed(edge: Edge) -> bool:
     if part == "systems":
         return _allowed_in_system(first, target, system=inside[0], modules=inside[1:])
     if first != "simharness":
-        return first in THIRD_PARTY.get(part, ())
-    return bool(target) and (target[0] == part or target[0] in HARNESS.get(part, ()))
+        return True
+    imported_part = target[0] if target else None
+    is_public_module = not inside or part == "api"
+    if is_public_module:
+        return imported_part != "systems"
+    if "guest" in target and "guest" not in inside and edge.file != SANDBOX_PROBE:
+        return False
+    if part not in LEVELS or imported_part not in LEVELS:
+        return False
+    return imported_part == part or LEVELS[imported_part] < LEVELS[part]
 
 
 def _allowed_in_system(first: str, target: list[str], *, system: str, modules: list[str]) -> bool:
@@ -84,6 +104,19 @@ def module_graph(files: Mapping[str, str]) -> dict[str, list[str]]:
     return graph
 
 
+def sibling_graph(files: Mapping[str, str]) -> dict[str, set[str]]:
+    """Return the imports between the entries of each folder, where a subfolder stands for all modules in it."""
+    graph: dict[str, set[str]] = {}
+    for module, targets in module_graph(files).items():
+        importer = module.split(".")
+        for target in targets:
+            imported = target.split(".")
+            depth = len(commonprefix([importer, imported])) + 1  # noqa: RUF071  # lists of names, not paths
+            if depth <= min(len(importer), len(imported)):
+                graph.setdefault(".".join(importer[:depth]), set()).add(".".join(imported[:depth]))
+    return graph
+
+
 def loaded_by(module: str) -> list[str]:
     """Return what a fresh interpreter holds after importing `module`, sorted."""
     code = f"import sys, {module}; print('\\n'.join(sorted(sys.modules)))"
@@ -92,60 +125,65 @@ def loaded_by(module: str) -> list[str]:
     return done.stdout.split()
 
 
-def test_every_import_is_in_the_table() -> None:
+def test_every_import_is_allowed() -> None:
     """The harness imports no system; a system imports no other; an algorithm imports nothing of the harness."""
     assert broken(package_files()) == []
 
 
-def test_the_code_that_watches_python_knows_no_runtime() -> None:
-    """Both runtimes use `processes/python`, so it may not depend on either."""
-    shared = [edge for edge in edges(package_files()) if edge.file.startswith("simharness/processes/python/")]
-    assert shared
-    assert [edge for edge in shared if edge.target.startswith((TRACER, "simharness.processes.program.guest."))] == []
+@pytest.mark.parametrize(
+    ("folders", "unwanted"),
+    [
+        (["support", "simulator", "processes", "live"], ["hypothesis", "pytest", "_pytest", "rich"]),
+        (["search", "report"], ["pytest", "_pytest"]),
+        (["processes/tracer", "processes/executable"], ["simharness.processes.program"]),
+        (["simulator/engine"], ["simharness.simulator.network.link_network"]),
+    ],
+)
+def test_a_part_stays_independent(folders: list[str], unwanted: list[str]) -> None:
+    """A saved file replays without Hypothesis, a sweep runs without pytest, and the engine works with any network."""
+    prefixes = tuple(f"{name}." for name in unwanted)
+    for folder in folders:
+        files = {file: text for file, text in package_files().items() if file.startswith(f"simharness/{folder}/")}
+        assert files
+        assert [edge for edge in edges(files) if f"{edge.target}.".startswith(prefixes)] == []
 
 
-def test_the_tracer_needs_nothing_of_the_other_runtime() -> None:
-    """What both runtimes share is in `processes/host`."""
-    traced = [edge for edge in edges(package_files()) if edge.file.startswith("simharness/processes/traced/")]
-    assert traced
-    assert [edge for edge in traced if edge.target.startswith("simharness.processes.program.guest.")] == []
-
-
-def test_the_table_has_no_cycle_and_closes_over_what_it_names() -> None:
-    """The parts of the harness have an order, and both halves of the table name the same parts."""
-    order = list(TopologicalSorter(HARNESS).static_order())
-    assert sorted(order) == sorted(HARNESS) == sorted(THIRD_PARTY)
+def test_no_cycle_passes_through_a_folder() -> None:
+    harness = {file: text for file, text in package_files().items() if file.split("/")[1] in LEVELS}
+    graph = sibling_graph(harness)
+    del graph[TRACER_CALLS]
+    for entry, targets in graph.items():
+        if find_spec(entry).submodule_search_locations is None:
+            targets.discard(TRACER_KERNEL)  # a cycle between files; see the next test
+    assert list(TopologicalSorter(graph).static_order())
 
 
 def test_no_module_imports_itself_through_others() -> None:
-    """Not even within a room is there an import cycle."""
+    """Not even within a folder is there an import cycle."""
     graph = module_graph(package_files())
     # As in any kernel, a thread knows its machine and the machine its threads. The tracer's modules import that class for its
     # type only. A cycle at run time would fail the import of the tracer.
     for module, targets in graph.items():
         if module.startswith(TRACER):
-            graph[module] = [target for target in targets if target != f"{TRACER}machine"]
+            graph[module] = [target for target in targets if target != TRACER_KERNEL]
     assert list(TopologicalSorter(graph).static_order())
 
 
 @pytest.mark.parametrize(
     ("file", "line", "good"),
     [
-        ("simulator/scenario/scenario.py", "from simharness.support.units import U64_MAX", True),
-        ("simulator/scenario/scenario.py", "import orjson", True),
-        ("simulator/scenario/scenario.py", "import hypothesis", False),
-        ("simulator/scenario/scenario.py", "from simharness.simulator.scenario_files import loader", False),
-        ("simulator/hosts/host.py", "from simharness.simulator.rng.streams import HostRng", True),
-        ("simulator/hosts/host.py", "def f():\n    from simharness.simulator.engine import queue", False),
-        ("simulator/engine/queue.py", "from simharness.simulator.network.results import Drop", True),
-        ("simulator/engine/queue.py", "from simharness.simulator.network.link_network import LinkNetwork", False),
-        ("simulator/engine/queue.py", "from simharness.simulator import network", False),
-        ("simulator/engine/queue.py", "from ..network import link", False),
-        ("simulator/engine/queue.py", "from .peer_state import PeerState", True),
-        ("simulator/engine/queue.py", "import simharness", False),
-        ("simulator/engine/queue.py", "from simharness.simulator import run", False),
-        ("simulator/engine/queue.py", "from simharness.systems.swim import node", False),
-        ("simulator/engine/queue.py", "import hypothesis.strategies", False),
+        ("simulator/run.py", "from simharness.support.units import U64_MAX", True),
+        ("simulator/run.py", "from .engine import queue", True),
+        ("simulator/run.py", "from ..search import judge", False),
+        ("simulator/run.py", "def f():\n    from simharness.search import judge", False),
+        ("simulator/run.py", "from simharness import search", False),
+        ("simulator/run.py", "import simharness", False),
+        ("simulator/run.py", "from simharness.systems.swim import node", False),
+        ("search/judge.py", "from simharness.processes.host import terminal", False),
+        ("services/search.py", "from simharness.services.guest.world import World", False),
+        ("services/guest/world.py", "from simharness.processes.guest import hooks", True),
+        ("__init__.py", "from simharness.services.guest.world import World", True),
+        ("__init__.py", "from simharness.systems.swim import node", False),
         ("systems/swim/node.py", "from simharness.systems.swim.wire import encode", True),
         ("systems/swim/node.py", "from simharness.systems.swim.host import SwimHost", False),
         ("systems/swim/node.py", "from simharness.systems.raft import raft", False),
@@ -160,21 +198,36 @@ def test_no_module_imports_itself_through_others() -> None:
         ("systems/swim/node.py", "from simharness import Send", False),
         ("systems/swim/commands/swim.py", "from simharness.simulator.engine.engine import Engine", True),
         ("systems/swim/kind.py", "from simharness.systems.raft import raft", False),
-        ("simulator/scenario_files/loader.py", "from simharness.simulator.checks import checker", False),
-        ("run.py", "from simharness.simulator.engine.engine import Engine", True),
-        ("run.py", "from simharness.cli import main", False),
         ("__main__.py", "from simharness.cli import main", True),
         ("novel/x.py", "from simharness.support.units import PPM", False),
     ],
 )
 def test_the_check_sees(file: str, line: str, *, good: bool) -> None:
-    """Planted imports: each is judged as the table says, in every spelling; an unknown room may import nothing of ours."""
+    """Planted imports: each is judged by the rules, in every spelling; an unknown package may import nothing of ours."""
     assert (broken({f"simharness/{file}": line}) == []) is good
+
+
+def test_a_cycle_through_a_folder_is_seen() -> None:
+    """The two folders depend on each other, although no module is in a cycle."""
+    files = {
+        "simharness/search/left/a.py": "from simharness.search.right.b import x",
+        "simharness/search/right/c.py": "from simharness.search.left.d import x",
+    }
+    with pytest.raises(CycleError):
+        list(TopologicalSorter(sibling_graph(files)).static_order())
+
+
+def test_each_package_says_where_to_start_reading() -> None:
+    for package in [*LEVELS, "systems"]:
+        folder = ROOT / "simharness" / package
+        start = re.search(r"Start\swith\s`(.+?)`", folder.joinpath("__init__.py").read_text("utf-8"))
+        assert start, package
+        assert folder.joinpath(start[1]).exists(), package
 
 
 def test_a_cycle_is_seen() -> None:
     """Two modules that load each other are a cycle, also if one import is deferred."""
-    one, two = "simharness/model/one.py", "simharness/model/two.py"
+    one, two = "simharness/simulator/one.py", "simharness/simulator/two.py"
     pair = {one: "from simharness.simulator import two", two: "from simharness.simulator.one import x"}
     with pytest.raises(CycleError):
         list(TopologicalSorter(module_graph(pair)).static_order())
@@ -194,15 +247,18 @@ def test_a_cycle_is_seen() -> None:
                 "rich",
                 "numpy",
                 "tomli_w",
-                "simharness.simulator.engine",
-                "simharness.simulator.network",
+                "simharness.simulator.engine.engine",
+                "simharness.simulator.network.link_network",
             ],
         ),
         (
             "simharness.systems.swim.node",
-            ["hypothesis", "simharness.simulator", "simharness.simulator", "simharness.simulator.engine"],
+            ["hypothesis", "simharness.support", "simharness.simulator"],
         ),
-        ("simharness.simulator.engine.engine", ["hypothesis", "simharness.systems", "simharness.simulator.network"]),
+        (
+            "simharness.simulator.engine.engine",
+            ["hypothesis", "simharness.systems", "simharness.simulator.network.link_network"],
+        ),
         (
             "simharness.simulator.plugins.registry",
             ["simharness.systems", "simharness.systems.swim", "importlib.metadata"],
