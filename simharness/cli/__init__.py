@@ -1,1 +1,5 @@
-"""The command line. Nothing imports it."""
+"""The command line, `simharness`.
+
+Start with `main.py`, which parses the arguments and turns errors into exit codes. Each command has a module in
+`commands/`.
+"""

@@ -1,1 +1,4 @@
-"""Live runs: one operating-system process per peer, with real UDP sockets on loopback. The entry point is `run.run_live`."""
+"""Runs a scenario in real time: one operating system process per peer, with UDP sockets on loopback.
+
+Start with `run.py`.
+"""

@@ -1,1 +1,5 @@
-"""Shared parts of the HTML reports: the frame and style of a page without external files, and its figures."""
+"""Explains a failure to the user, as text and as an HTML page.
+
+Start with `artefacts.py`, which writes the folder of a failure. `story/` works out what led to the failure.
+`report_text.py` lays that out for the terminal, and `html/` for the browser.
+"""

@@ -1,4 +1,5 @@
-"""Tests of services as plain functions: `sim.system`, `sim.service`, `sim.test` and the `world`.
+"""Service tests: plain functions that test real servers and applications under faults.
 
-A system becomes a scenario, a test becomes a `SimulationMachine`, and its function runs in one more peer.
+A system of services becomes a scenario, and the test function runs in one more peer, the test peer. Start with
+`decorator.py` for `sim.test`, then read `search.py`. The `World` that a test receives is in `guest/world.py`.
 """

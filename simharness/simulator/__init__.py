@@ -1,1 +1,5 @@
-"""The shared types: scenarios, hosts, faults and records as data; identifiers, units, errors and random streams."""
+"""The deterministic simulator of the specification: it turns a scenario into events and verdicts.
+
+Start with `run.py`, which connects a `scenario/` to the `engine/`, the `network/` and the `checks/`. This package uses
+neither Hypothesis nor pytest.
+"""

@@ -1,1 +1,4 @@
-"""Runs the scenarios of many seeds on all cores."""
+"""Runs many seeds of a scenario or a property, on all cores or on a Dask cluster.
+
+Start with `run_seeds.py`. `target.py` defines what can be swept.
+"""

@@ -1,1 +1,1 @@
-"""To be described."""
+"""One module for each command. `check_command.py` is a short example."""

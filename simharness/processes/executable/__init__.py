@@ -1,1 +1,1 @@
-"""To be described."""
+"""The host kind `executable`, on the engine's side: it sends each turn to the tracer. Start with `kind.py`."""

@@ -1,1 +1,1 @@
-"""What both runtimes share on the side of the engine: the host, its files, its confinement and the loss of power."""
+"""The base classes of both runtimes, which present a real process to the engine as a host."""

@@ -1,1 +1,1 @@
-"""To be described."""
+"""Messages and utilities that both the engine and the process of a peer use. Start with `process_protocol.py`."""

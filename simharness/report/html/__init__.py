@@ -1,1 +1,1 @@
-"""To be described."""
+"""Renders runs and searches as self-contained HTML pages. Start with `run_page.py`."""

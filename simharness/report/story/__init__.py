@@ -1,1 +1,1 @@
-"""To be described."""
+"""Selects and describes the events that led to a failure. Start with `run_view.py`, then `failure_history.py`."""

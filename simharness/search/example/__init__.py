@@ -1,1 +1,1 @@
-"""To be described."""
+"""One example of a search: a run that advances step by step while faults are added. Start with `simulation.py`."""

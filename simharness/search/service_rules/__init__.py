@@ -1,1 +1,4 @@
-"""To be described."""
+"""Decides which faults a service test allows. Start with `fault_blocks.py`.
+
+These rules are not in the package `services`, because the shrinker must also apply them to a saved file.
+"""

@@ -1,1 +1,1 @@
-"""To be described."""
+"""Chooses the faults of a service test from a run without faults, the baseline. Start with `planner.py`."""

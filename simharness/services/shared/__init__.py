@@ -1,1 +1,1 @@
-"""To be described."""
+"""The messages between the test peer and the orchestrator. Start with `world_requests.py`."""

@@ -1,1 +1,1 @@
-"""To be described."""
+"""Describes the services that a test runs. Start with `definitions.py`; `presets.py` has common servers."""

@@ -1,1 +1,1 @@
-"""To be described."""
+"""Finds the host kinds, assertions and commands that systems provide. Start with `plugin.py`."""

@@ -1,1 +1,1 @@
-"""To be described."""
+"""A scenario as immutable values: peers, links, faults and assertions. Start with `scenario.py`."""

@@ -1,1 +1,1 @@
-"""TOML to `model.Scenario` and back: read, extend, validate, emit (§8)."""
+"""Reads, validates and writes scenarios as TOML (§8). Start with `loader.py`."""

@@ -1,1 +1,1 @@
-"""The kind `program`: its host, and stand-ins for the C modules that wait, read the time or use the network."""
+"""Runs inside a program, and replaces the functions that wait, read the time or use the network. Start with `program.py`."""

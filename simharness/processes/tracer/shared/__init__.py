@@ -1,1 +1,1 @@
-"""To be described."""
+"""Code that the tracer shares with the engine's process or with its guests. Start with `protocol.py`."""
