@@ -83,7 +83,12 @@ def test_every_fault_is_described() -> None:
 
 
 def test_every_assertion_and_check_is_described() -> None:
-    modules = ("properties.consistency", "systems.raft.checks", "systems.swim.checks", "systems.swim.protocol_checks")
+    modules = (
+        "simulator.checks.histories.run_checks",
+        "systems.raft.checks",
+        "systems.swim.checks",
+        "systems.swim.protocol_checks",
+    )
     sources = [Path(import_module(f"simharness.{name}").__file__).read_text("utf-8") for name in modules]
     checks = [name for source in sources for name in re.findall(r"^@check.*\ndef (\w+)", source, re.MULTILINE)]
     assert {"linearizable", "leader_stays", "healthy_cluster", "traffic_settles"} <= set(checks)

@@ -43,7 +43,8 @@ def test_our_systems_share_no_name(table: registry.Table) -> None:
 def test_checking_a_swim_file_imports_no_other_system() -> None:
     """Architecture 1: a name is no import edge, so neither numpy nor another system's room is loaded."""
     code = (
-        "import sys; from simharness.simulator.plugins.registry import Kinds; from simharness.simulator.scenario_files.loader import load;"
+        "import sys; from simharness.simulator.plugins.registry import Kinds;"
+        "from simharness.simulator.scenario_files.loader import load;"
         "load('scenarios/smoke/mesh3.toml', Kinds());"
         "print([name for name in sys.modules if name.startswith(('simharness.systems.', 'numpy'))])"
     )

@@ -1,4 +1,6 @@
-"""Records which lines a Python process runs, for `coverage run` and pytest-cov. `support/run_context/measured_coverage.py` stores them.
+"""Records which lines a Python process runs, for `coverage run` and pytest-cov.
+
+`support/run_context/measured_coverage.py` stores them.
 
 The package `coverage` cannot run in a peer. It would use the peer's random bytes, clocks, locks and disk, and so change the run.
 It also saves its data at exit, and most peers are killed. This recorder reports each arc at once, when it first occurs.

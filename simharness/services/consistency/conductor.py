@@ -1,4 +1,4 @@
-"""The engine's side of a block of `world.check_consistency` in one run. The peer's side is `services/guest/consistency/block.py`."""
+"""The engine's side of a block of `world.check_consistency` in one run. The peer's side is `guest/consistency/block.py`."""
 
 import re
 from collections import Counter

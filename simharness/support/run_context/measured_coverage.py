@@ -1,6 +1,7 @@
 """Adds the lines that peers have run to the data of `coverage run` or pytest-cov in this process.
 
-`processes/guest/line_recorder.py` records them. The project's settings, such as `source` and `omit`, are applied here, by `coverage` itself.
+`processes/guest/line_recorder.py` records them.
+The project's settings, such as `source` and `omit`, are applied here, by `coverage` itself.
 """
 
 import re

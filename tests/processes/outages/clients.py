@@ -1,6 +1,7 @@
 """Common clients of each server. Each function connects, and returns a function that sends a valid or an invalid request.
 
-`python -m tests.processes.outages.clients SERVER SIGNAL` ends the server under its clients, and prints each error that is judged wrongly.
+`python -m tests.processes.outages.clients SERVER SIGNAL` ends the server under its clients,
+and prints each error that is judged wrongly.
 That needs a process of its own, because broken clients leave threads and sockets behind.
 """
 # each server needs only its own clients

@@ -128,8 +128,9 @@ def test_effects_follow_file_order() -> None:
 def test_light_imports() -> None:
     """Checking a file imports nothing that is slow to start or belongs to a run."""
     heavy = ["hypothesis", "rich", "numpy", "tomli_w", "difflib", "asyncio"]
-    rooms = [f"simharness.{room}" for room in ("engine", "network", "bundle", "assertions", "stateful", "run")]
-    code = f"import sys, simharness.simulator.scenario_files.loader; print([name for name in {heavy + rooms} if name in sys.modules])"
+    heavy += [f"simharness.simulator.{part}" for part in ("engine.engine", "network.link_network", "bundle", "run")]
+    heavy.append("simharness.stateful")
+    code = f"import sys, simharness.simulator.scenario_files.loader; print([name for name in {heavy} if name in sys.modules])"
     done = subprocess.run([sys.executable, "-c", code], capture_output=True, check=True, text=True)
     assert done.stdout == "[]\n"
 

@@ -15,10 +15,10 @@ def install(stack: Stack) -> None:
     if KERNEL.is_installed:
         return
     KERNEL.is_installed = True
-    from simharness.processes.program.guest import (
+    from simharness.processes.program.guest import (  # noqa: PLC0415  # they see the simulated clock and files
         descriptors,
         selects,
-        sockets,  # noqa: PLC0415  # they see the simulated clock and files
+        sockets,
     )
 
     sockets.install()

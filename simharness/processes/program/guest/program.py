@@ -15,14 +15,13 @@ import traceback
 from collections.abc import Callable, Iterable
 from functools import partial
 from types import FrameType
-from typing import Any, Final, NoReturn
+from typing import TYPE_CHECKING, Any, Final, NoReturn
 
 import msgspec
 
 import simharness.processes.guest.peer_pdb  # noqa: F401  # a later import would take locks, which draws the next thread
 from simharness.processes.guest import (
     deadlocks,
-    line_recorder,
     object_hashes,
     output,
     randomness,
@@ -50,6 +49,9 @@ from simharness.processes.shared.process_protocol import Channel, DisconnectedEr
 from simharness.processes.shared.stall_faults import StallFaults
 from simharness.simulator.process_formats.program_events import PROGRAM_WAITING, Symptom
 
+if TYPE_CHECKING:
+    from simharness.support.run_context.coverage_arc import Arc
+
 _SIGNAL_STATUS: Final = 128
 """By convention, a program that ends because of signal N exits with this status plus N."""
 _STATUS_MASK: Final = 0xFF
@@ -71,7 +73,7 @@ class Program:
         self._scheduler, self._machine, self._signals = scheduler, virtual_machine, system_signals
         self._signals.end = self._end_by_signal
         self.log = EventLog(heaps=(id(self), id(type(self))))  # Python keeps small and large objects apart
-        self.arcs: list[line_recorder.Arc] = []
+        self.arcs: list[Arc] = []
         """The recorded lines that the engine has not got yet."""
         self._end_is_explained = False
         """Whether the program has raised an error, or exits in its handler of a signal of the scenario."""

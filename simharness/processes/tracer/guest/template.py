@@ -1,6 +1,7 @@
 """The template of a Python command. It imports the modules that peers can share, and each copy runs the command in place.
 
-The rule of `processes/guest/sharing.py` applies, with one more way to use a peer: a system call whose result may differ between machines.
+The rule of `processes/guest/sharing.py` applies, with one more way to use a peer: a system call whose result may differ
+between machines.
 """
 
 import gc

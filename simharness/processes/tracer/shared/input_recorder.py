@@ -2,8 +2,8 @@
 
 A step depends on each path that it names, even a missing one, and on each directory that it lists. But Python lists the project's
 root for its imports, so any new file there would repeat the step. Ignoring files by suffix would miss a new `.md` that a script
-loads. So Python explains its own listings, and reports the names that it looks for (`tracer/guest/guest_listings.py`). If all listings of a
-directory are explained, only those names count. One listing without an explanation makes all names count.
+loads. So Python explains its own listings, and reports the names that it looks for (`tracer/guest/guest_listings.py`).
+If all listings of a directory are explained, only those names count. One listing without an explanation makes all names count.
 """
 
 import os

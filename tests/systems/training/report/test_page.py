@@ -249,7 +249,7 @@ def test_a_second_rendering_is_the_same(tmp_path: Path) -> None:
     assert page(again) == text()
     tmp_path.joinpath("report.json").write_bytes(data)
     code = (
-        "import hashlib, sys; from simharness.systems.training.report import page; from simharness.systems.training.report import report; "
+        "import hashlib, sys; from simharness.systems.training.report import page, report; "
         "made = report.decode(open(sys.argv[1], 'rb').read(), 'x'); "
         "print(hashlib.sha256(page.page(made).encode()).hexdigest())"
     )
