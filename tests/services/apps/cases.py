@@ -188,7 +188,7 @@ def adds_twice(world, paths):
 @settings(max_examples=40)
 def has_faults_only_in_blocks(world, number):
     assume(number != 2)
-    for kinds in ((), sim.services.world.FAULTS[len(sim.services.world.DEFAULT_FAULTS) : -3]):
+    for kinds in ((), sim.services.guest.world.FAULTS[len(sim.services.world.DEFAULT_FAULTS) : -3]):
         with world.faults(*kinds):
             for host in ("api", "stub", "api"):
                 world.retry(get, host=host)
