@@ -74,45 +74,13 @@ if TYPE_CHECKING:
     from simharness.simulator.run import Run as Run
     from simharness.simulator.run import load as load
     from simharness.simulator.run import simulate as simulate
-    from simharness.simulator.scenario import mutations as mutations
+    from simharness.api import fault as fault
     from simharness.simulator.scenario.assertions import Verdict as Verdict
     from simharness.simulator.scenario.checks import CheckResult as CheckResult
     from simharness.simulator.scenario.checks import Event as Event
     from simharness.simulator.scenario.checks import Trace as Trace
     from simharness.simulator.scenario.checks import check as check
     from simharness.simulator.scenario.checks import unique_per_key as unique_per_key
-    from simharness.simulator.scenario.fault_names import BANDWIDTH_DROP as BANDWIDTH_DROP
-    from simharness.simulator.scenario.fault_names import CLOCK_DRIFT as CLOCK_DRIFT
-    from simharness.simulator.scenario.fault_names import CLOCK_OFFSET as CLOCK_OFFSET
-    from simharness.simulator.scenario.fault_names import CONNECTION_DROP as CONNECTION_DROP
-    from simharness.simulator.scenario.fault_names import CONNECTION_RESET as CONNECTION_RESET
-    from simharness.simulator.scenario.fault_names import DISK_CRASH as DISK_CRASH
-    from simharness.simulator.scenario.fault_names import DISK_FULL as DISK_FULL
-    from simharness.simulator.scenario.fault_names import DISK_SYNC_FAILURE as DISK_SYNC_FAILURE
-    from simharness.simulator.scenario.fault_names import DNS_DELAY as DNS_DELAY
-    from simharness.simulator.scenario.fault_names import DNS_FAILURE as DNS_FAILURE
-    from simharness.simulator.scenario.fault_names import DUPLICATE_BURST as DUPLICATE_BURST
-    from simharness.simulator.scenario.fault_names import HEAL as HEAL
-    from simharness.simulator.scenario.fault_names import LATENCY_SPIKE as LATENCY_SPIKE
-    from simharness.simulator.scenario.fault_names import LOSS_BURST as LOSS_BURST
-    from simharness.simulator.scenario.fault_names import MESSAGE_DELAY as MESSAGE_DELAY
-    from simharness.simulator.scenario.fault_names import MESSAGE_LOSS as MESSAGE_LOSS
-    from simharness.simulator.scenario.fault_names import ONE_WAY_CUT as ONE_WAY_CUT
-    from simharness.simulator.scenario.fault_names import PARTITION as PARTITION
-    from simharness.simulator.scenario.fault_names import PEER_KILL as PEER_KILL
-    from simharness.simulator.scenario.fault_names import PEER_PAUSE as PEER_PAUSE
-    from simharness.simulator.scenario.fault_names import PEER_RESURRECT as PEER_RESURRECT
-    from simharness.simulator.scenario.fault_names import PEER_SLOW as PEER_SLOW
-    from simharness.simulator.scenario.fault_names import PROCESS_EXIT as PROCESS_EXIT
-    from simharness.simulator.scenario.fault_names import PROCESS_SIGNAL as PROCESS_SIGNAL
-    from simharness.simulator.scenario.fault_names import RELAY_BOOT as RELAY_BOOT
-    from simharness.simulator.scenario.fault_names import RELAY_BUFFER as RELAY_BUFFER
-    from simharness.simulator.scenario.fault_names import RELAY_CAPACITY_CHANGE as RELAY_CAPACITY_CHANGE
-    from simharness.simulator.scenario.fault_names import RELAY_KILL as RELAY_KILL
-    from simharness.simulator.scenario.fault_names import RELAY_PEER_CONN_DOWN as RELAY_PEER_CONN_DOWN
-    from simharness.simulator.scenario.fault_names import RESTART as RESTART
-    from simharness.simulator.scenario.fault_names import STALL as STALL
-    from simharness.simulator.scenario.fault_names import WORKER_EXIT as WORKER_EXIT
     from simharness.simulator.scenario.links import LinkPolicy as LinkPolicy
     from simharness.simulator.scenario.links import LinkRef as LinkRef
     from simharness.simulator.scenario.links import RelayDecl as RelayDecl

@@ -276,7 +276,7 @@ def _with_earlier_faults(candidate: Candidate) -> Iterator[Candidate]:
 
 
 def _timing(base: Scenario) -> tuple[int, ...]:
-    return base.duration_ns, *map(over_ns, base.mutations)
+    return base.duration_ns, *[mutation.over_ns() for mutation in base.mutations]
 
 
 def _without_idle_ends(scenario: Scenario, kept: Collection[Mutation | Triggered]) -> Scenario:

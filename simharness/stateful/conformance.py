@@ -141,7 +141,7 @@ class HostKindConformance:
             st.builds(TimerFired, st.integers(0, 7)),
             st.builds(SendFailed, st.sampled_from(self.peer_ids[1:]), st.just("lossy")),
         )
-        if "peer_slow" in accepted_mutations(self.kind):
+        if PeerSlow.kind in accepted_mutations(self.kind):
             arriving = st.one_of(arriving, st.builds(SlowedDown, st.sampled_from((100, 50, 300, 2_000))))
         return st.lists(st.tuples(st.sampled_from((0, 1, self.tick_period_ns)), arriving), max_size=12)
 

@@ -58,7 +58,6 @@ from simharness.support.units import NS_PER_MS
 _UNTIL_OTHERS: Final = st.just(0)
 """A fault that lasts until another rule ends it, or until the quiet phase."""
 
-_LASTING: Final = {str(fault.__struct_config__.tag) for fault in LASTING}
 """The kinds of faults that last until another mutation ends them."""
 
 
@@ -95,11 +94,11 @@ def _fault(kind: str) -> Any:
 
     inject.__name__, inject.__doc__ = kind, f"Inject a `{kind}` now (§5.5)."
     fault = _own(lambda machine: FAULTS[kind].draws(machine.faults, machine.run.fault_state, machine.run.now_ns))
-    if kind not in _LASTING:
+    if not issubclass(FAULT_TYPES[kind], LastingFault):
         drawn: Any = rule(fault=fault)
     else:
         drawn = rule(fault=fault, lasts_ms=_own(lambda machine: _UNTIL_OTHERS | machine.faults.duration_ms))
-    return precondition(lambda self: self._timeline.plan.has_fault_rules and self.may(kind))(drawn(inject))
+    return precondition(lambda self: self._timeline.plan.has_fault_rules and self.may(FAULT_TYPES[kind]))(drawn(inject))
 
 
 class SimulationMachine(RuleBasedStateMachine):
@@ -145,6 +144,7 @@ class SimulationMachine(RuleBasedStateMachine):
     requires: ClassVar[tuple[str, ...] | None] = None
     """Counters that must be non-zero with `--sim-fail-unreached`. None means the named events.
 
+    The counter of a fault is its kind, such as `sim.fault.Restart.kind`.
     If no fault is among them, each named or planned fault is required too.
     """
     name: ClassVar[str] = ""
@@ -291,8 +291,8 @@ class SimulationMachine(RuleBasedStateMachine):
         state = self.run.fault_state
         if peer not in state.peers:
             rule = f"{shown(peer)} is not a peer; choose from {', '.join(state.peers)}"
-        elif not state.accepts("command", peer):
-            rule = f'the kind of {peer} takes no commands; a kind whose hosts handle `sim.Command` has "command" in `accepts`'
+        elif not state.accepts(GiveCommand.kind, peer):
+            rule = f'the kind of {peer} takes no commands; a kind whose hosts handle `sim.Command` has `sim.fault.GiveCommand` in `accepts`'
         elif type(call) is not str:
             rule = f'a command name must be a string, not {shown(call)}; write `self.call(peer, "put", key, argument)`'
         elif (reason := unwritable({"key": key, "argument": argument})) is not None:
@@ -321,16 +321,17 @@ class SimulationMachine(RuleBasedStateMachine):
             add_goals(self._example.goals, {Goal(GoalKind.ANSWER, given.call): answer.ok})
         return answer
 
-    def may(self, kind: str) -> bool:
+    def may(self, fault_class: type[Mutation]) -> bool:
         """Return whether this example uses a fault kind and such a fault makes sense now. Override it to limit the faults.
 
         Example:
             >>> class CalmStart(Store):
             ...     faults = sim.faults(sim.RESTART)
             ...
-            ...     def may(self, kind):
-            ...         return self.now_ns >= 2 * S and super().may(kind)
+            ...     def may(self, fault_class):
+            ...         return self.now_ns >= 2 * S and super().may(fault_class)
         """
+        kind = fault_class.kind
         if self._example is None:  # the pace depends on the draws of a search
             is_allowed = kind in self.faults.kinds
         else:  # In a replay, the faults of an instant come before its steps. So they do here.
@@ -461,7 +462,7 @@ class SimulationMachine(RuleBasedStateMachine):
     @property
     def _aimable(self) -> tuple[str, ...]:
         """The fault kinds that an event may trigger now."""
-        return tuple([kind for kind in self._timeline.plan.kinds_after_event() if self.may(kind)])
+        return tuple([kind for kind in self._timeline.plan.kinds_after_event() if self.may(FAULT_TYPES[kind])])
 
     @invariant(check_during_init=True)
     def assertions_hold(self) -> None:

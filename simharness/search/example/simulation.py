@@ -254,7 +254,7 @@ class Simulation:
         }
 
     def _longest_ns(self, entry: Triggered) -> int:
-        return max(map(over_ns, self._possible_faults(entry)), default=0)
+        return max([fault.over_ns() for fault in self._possible_faults(entry)], default=0)
 
     def _ends_of_triggered(self) -> Iterator[Mutation]:
         """Yield the ends of faults that follow an event and have no end of their own.

@@ -16,7 +16,7 @@ from simharness.support.units import PPM
 
 _MANY: Final = 4
 """With more kinds, half of the examples have only a few of them."""
-ENDS: Final = {HEAL, PEER_RESURRECT, RELAY_BOOT}
+ENDS: Final = frozenset(kinds_in(Recovery))
 """Mutations that only end others."""
 
 Ints = st.SearchStrategy[int]

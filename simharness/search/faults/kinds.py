@@ -103,7 +103,7 @@ from simharness.simulator.scenario.mutations import (
 )
 from simharness.support.errors import ArgumentError
 
-MACHINE_FAULTS: Final = tuple([str(of.__struct_config__.tag) for of in get_args(MachineFault)])
+MACHINE_FAULTS: Final = kinds_in(*get_args(MachineFault))
 
 
 class AfterEvents(NamedTuple):
@@ -147,12 +147,12 @@ class _FaultOptions(TypedDict, total=False):
     events: tuple[str, ...] | None
 
 
-def faults(*kinds: str | AfterEvents, peers: Iterable[str | Kind] = (), **numbers: Unpack[_FaultOptions]) -> Faults:
+def faults(*kinds: type[Mutation] | AfterEvents, peers: Iterable[str | Kind] = (), **numbers: Unpack[_FaultOptions]) -> Faults:
     """Return the faults that a property may inject. Each example uses a random subset of them.
 
     Args:
-        kinds: Fault kinds such as `PARTITION`, and the result of `sim.after_events`. With no fault kind, each example uses the
-            default faults that apply to its peers and links.
+        kinds: Fault classes such as `sim.fault.Partition`, and the result of `sim.after_events`. With no fault class,
+            each example uses the default faults that apply to its peers and links.
         peers: The peers that faults may hit, as ids or host kinds. Defaults to all peers.
         numbers: Any of the options below. Each number is an integer or a strategy.
 
@@ -186,14 +186,8 @@ def faults(*kinds: str | AfterEvents, peers: Iterable[str | Kind] = (), **number
     numbers.setdefault(
         "events", tuple([event for aim in kinds if isinstance(aim, AfterEvents) for event in aim.events])
     )
-    names = tuple([kind for kind in kinds if not isinstance(kind, AfterEvents)])
-    for kind in names:
-        if not issubclass(type(kind), str):
-            rule = f"{kind!r} is not a fault kind; give each kind as an argument, as in `faults(STALL, RESTART)`"
-            raise ArgumentError("sim.faults(kinds)", rule)
-        if kind not in FAULTS:
-            rule = f"unknown fault kind {kind!r}; choose from {', '.join(FAULTS)}"
-            raise ArgumentError("sim.faults(kinds)", rule)
+    classes = [kind for kind in kinds if not isinstance(kind, AfterEvents)]
+    names = checked_kinds(classes, offered=FAULTS, where="sim.faults(kinds)")
     return Faults(
         kinds=names or tuple([name for name, kind in FAULTS.items() if kind.is_default]),
         is_default=not names,
@@ -257,7 +251,7 @@ def _has_links(now: FaultState) -> bool:
 
 
 def _has_target(of: type[Mutation]) -> Callable[[FaultState], bool]:
-    return lambda now: any(now.takes(tag_of(of), peer) for peer in now.peers)
+    return lambda now: any(now.takes(of.kind, peer) for peer in now.peers)
 
 
 def _relay_up(now: FaultState) -> bool:
@@ -296,7 +290,7 @@ def _records_since_fault(fault: ProcessSignal, seen: Effects) -> int:
     return sum(at_ns >= fault.at_ns for at_ns in seen.acted(fault.peer))
 
 
-def _misread(fault: ClockOffset | ClockDrift, seen: Effects) -> int:
+def _misread(fault: ClockFault, seen: Effects) -> int:
     return sum(peer == fault.peer and at_ns >= fault.at_ns for peer, at_ns in seen.skewed_calls)
 
 
@@ -305,10 +299,10 @@ def _held(fault: PeerPause, seen: Effects) -> int:
     return sum(peer == fault.peer and fault.at_ns <= at_ns < end_ns for peer, at_ns in seen.held_calls)
 
 
-def _socket_fault(of: type[SocketFault], *, is_default: bool = False, **fields: str) -> FaultKind:
+def _socket_fault(of: type[Mutation], *, is_default: bool = False, **fields: str) -> FaultKind:
     """Return the entry of a fault that needs a program with a link. The program records each connection or lookup that it hits."""
 
-    def hits(fault: SocketFault, seen: Effects) -> int:
+    def hits(fault: PeerMutation, seen: Effects) -> int:
         since = (
             item.event for item in seen.events if item.host_id == fault.peer and item.virtual_time_ns >= fault.at_ns
         )
@@ -322,14 +316,14 @@ def _socket_fault(of: type[SocketFault], *, is_default: bool = False, **fields: 
     )
 
 
-FAULTS: Final[Mapping[str, FaultKind]] = {
-    PARTITION: FaultKind(
+_ENTRIES: Final[Mapping[type[Mutation], FaultKind]] = {
+    Partition: FaultKind(
         is_default=True,
         draws=cuts(Partition),
         possible=lambda now: len(now.senders) > 1,
         effect=_cut_off,
     ),
-    HEAL: FaultKind(
+    Heal: FaultKind(
         is_default=True,
         draws=heals,
         possible=lambda now: now.is_cut,
@@ -337,46 +331,46 @@ FAULTS: Final[Mapping[str, FaultKind]] = {
         effect=lambda fault, seen: seen.healed(fault.at_ns),
         in_delays=True,
     ),
-    LATENCY_SPIKE: FaultKind(
+    LatencySpike: FaultKind(
         is_default=True,
         draws=on_links(LatencySpike, factor_x100="factor_x100", duration_ns="duration_ms"),
         possible=_has_links,
         effect=lambda fault, seen: seen.delayed(fault, "latency_spike"),
         in_delays=True,
     ),
-    LOSS_BURST: FaultKind(
+    LossBurst: FaultKind(
         is_default=True,
         draws=on_links(LossBurst, prob_ppm="loss_ppm", duration_ns="duration_ms"),
         possible=_has_links,
         effect=_lost_on_links,
     ),
-    RELAY_BUFFER: FaultKind(
+    RelayBuffer: FaultKind(
         draws=on_links(RelayBuffer, floor_ns="floor_ms", duration_ns="duration_ms"),
         possible=_has_links,
         effect=lambda fault, seen: seen.delayed(fault, "relay_buffer"),
         in_delays=True,
     ),
-    PEER_KILL: FaultKind(
+    PeerKill: FaultKind(
         draws=at_peer(PeerKill),
         possible=lambda now: (
             sum(map(now.is_up, now.peers)) > 1 and _has_target(PeerKill)(now)
         ),  # one must remain to detect it
         effect=_loses_memory,
     ),
-    PEER_RESURRECT: FaultKind(
+    PeerResurrect: FaultKind(
         draws=at_peer(PeerResurrect, preserve_state="preserve_state"),
         possible=_has_target(PeerResurrect),
         effect=lambda fault, seen: seen.called(fault.peer, fault.at_ns),
         in_delays=True,
     ),
-    WORKER_EXIT: FaultKind(draws=worker_exits, possible=_has_target(WorkerExit), effect=_records_at_fault),
-    RELAY_KILL: FaultKind(
+    WorkerExit: FaultKind(draws=worker_exits, possible=_has_target(WorkerExit), effect=_records_at_fault),
+    RelayKill: FaultKind(
         is_default=True,
         draws=at_relay(RelayKill, up=True),
         possible=_relay_up,
         effect=lambda fault, seen: len(seen.lost(fault, "relay_down")),
     ),
-    RELAY_BOOT: FaultKind(
+    RelayBoot: FaultKind(
         is_default=True,
         draws=at_relay(RelayBoot, up=False),
         possible=lambda now: not all(map(now.relay_is_up, now.relays)),
@@ -384,7 +378,7 @@ FAULTS: Final[Mapping[str, FaultKind]] = {
         effect=lambda fault, seen: seen.delayed(fault, "relay_cold_start"),
         in_delays=True,
     ),
-    RELAY_CAPACITY_CHANGE: FaultKind(
+    RelayCapacityChange: FaultKind(
         draws=capacity_changes,
         possible=_relay_up,
         effect=lambda fault, seen: (
@@ -392,56 +386,56 @@ FAULTS: Final[Mapping[str, FaultKind]] = {
         ),
         in_delays=True,
     ),
-    RELAY_PEER_CONN_DOWN: FaultKind(
+    RelayPeerConnDown: FaultKind(
         is_default=True,
         draws=refused_pairs,
         possible=lambda now: any(now.through(relay, peer) for relay in now.relays for peer in now.exposed),
         effect=lambda fault, seen: seen.lost(fault, "relay_peer_conn_down").count((fault.source, fault.target)),
     ),
-    PEER_PAUSE: FaultKind(
+    PeerPause: FaultKind(
         is_default=True,
         draws=at_peer(PeerPause, duration_ns="duration_ms", last_sender_first="last_sender_first"),
         possible=_has_target(PeerPause),
         effect=_held,
         in_delays=True,
     ),
-    PEER_SLOW: FaultKind(
+    PeerSlow: FaultKind(
         is_default=True,
         draws=at_peer(PeerSlow, factor_x100="factor_x100", duration_ns="duration_ms"),
         possible=_has_target(PeerSlow),
         effect=lambda fault, seen: _records_at_fault(fault, seen) + seen.late_receipts(fault),
         in_delays=True,
     ),
-    STALL: FaultKind(
+    Stall: FaultKind(
         is_default=True,
         draws=at_peer(Stall, duration_ns="duration_ms", delay_ns="stall_ms", prob_ppm="stall_ppm"),
         possible=_has_target(Stall),
         effect=lambda fault, seen: seen.stalled(fault),
     ),
-    PROCESS_EXIT: FaultKind(draws=at_peer(ProcessExit), possible=_has_target(ProcessExit), effect=_records_at_fault),
-    PROCESS_SIGNAL: FaultKind(
+    ProcessExit: FaultKind(draws=at_peer(ProcessExit), possible=_has_target(ProcessExit), effect=_records_at_fault),
+    ProcessSignal: FaultKind(
         draws=at_peer(ProcessSignal), possible=_has_target(ProcessSignal), effect=_records_since_fault
     ),
-    CLOCK_OFFSET: FaultKind(
+    ClockOffset: FaultKind(
         draws=clock_offsets,
         possible=_has_target(ClockOffset),
         effect=_misread,
         in_delays=True,
     ),
-    CLOCK_DRIFT: FaultKind(
+    ClockDrift: FaultKind(
         draws=at_peer(ClockDrift, drift_ppm="drift_ppm"),
         possible=_has_target(ClockDrift),
         effect=_misread,
         in_delays=True,
     ),
-    DUPLICATE_BURST: FaultKind(
+    DuplicateBurst: FaultKind(
         is_default=True,
         draws=on_links(DuplicateBurst, prob_ppm="duplicate_ppm", duration_ns="duration_ms"),
         possible=_has_links,
         effect=lambda fault, seen: sum(at_ns >= fault.at_ns for at_ns in seen.copied_at),
         in_delays=True,
     ),
-    BANDWIDTH_DROP: FaultKind(
+    BandwidthDrop: FaultKind(
         draws=on_links(BandwidthDrop, factor_x100="factor_x100", duration_ns="duration_ms"),
         possible=_has_links,
         effect=lambda fault, seen: sum(
@@ -450,36 +444,36 @@ FAULTS: Final[Mapping[str, FaultKind]] = {
         ),
         in_delays=True,
     ),
-    ONE_WAY_CUT: FaultKind(
+    OneWayCut: FaultKind(
         is_default=True,
         draws=cuts(OneWayCut),
         possible=lambda now: len(now.senders) > 1,
         effect=_cut_off,
     ),
-    RESTART: FaultKind(
+    Restart: FaultKind(
         is_default=True,
         draws=restarts,
         possible=_has_target(Restart),
         effect=_loses_memory,
         in_delays=True,  # rounds of restarts read the deliveries
     ),
-    DISK_CRASH: FaultKind(
+    DiskCrash: FaultKind(
         is_default=True,
         draws=at_peer(DiskCrash, nth="change", duration_ns="duration_ms", kept_ppm="kept_ppm"),
         possible=_has_target(DiskCrash),
         effect=lambda fault, seen: seen.disk_refused(fault, "power_lost"),
     ),
-    DISK_FULL: FaultKind(
+    DiskFull: FaultKind(
         draws=at_peer(DiskFull, duration_ns="duration_ms"),
         possible=_has_target(DiskFull),
         effect=lambda fault, seen: seen.disk_refused(fault, "full"),
     ),
-    DISK_SYNC_FAILURE: FaultKind(
+    DiskSyncFailure: FaultKind(
         draws=at_peer(DiskSyncFailure, duration_ns="duration_ms"),
         possible=_has_target(DiskSyncFailure),
         effect=lambda fault, seen: seen.disk_refused(fault, "sync_failed"),
     ),
-    MESSAGE_LOSS: FaultKind(
+    MessageLoss: FaultKind(
         is_default=True,
         draws=on_messages(MessageLoss, duration_ns="duration_ms"),
         possible=lambda now: bool(now.message_kinds),
@@ -487,7 +481,7 @@ FAULTS: Final[Mapping[str, FaultKind]] = {
         effect=lambda fault, seen: len(seen.lost(fault, "message_loss")),
         in_delays=True,
     ),
-    MESSAGE_DELAY: FaultKind(
+    MessageDelay: FaultKind(
         is_default=True,
         draws=on_messages(MessageDelay, delay_ns="duration_ms", duration_ns="duration_ms"),
         possible=lambda now: bool(now.message_kinds),
@@ -499,12 +493,14 @@ FAULTS: Final[Mapping[str, FaultKind]] = {
         ),
         in_delays=True,
     ),
-    CONNECTION_RESET: _socket_fault(ConnectionReset, connection="connection"),
-    CONNECTION_DROP: _socket_fault(ConnectionDrop, is_default=True, duration_ns="duration_ms", connection="connection"),
-    DNS_FAILURE: _socket_fault(DnsFailure, duration_ns="duration_ms"),
-    DNS_DELAY: _socket_fault(DnsDelay, delay_ns="duration_ms", duration_ns="duration_ms"),
+    ConnectionReset: _socket_fault(ConnectionReset, connection="connection"),
+    ConnectionDrop: _socket_fault(ConnectionDrop, is_default=True, duration_ns="duration_ms", connection="connection"),
+    DnsFailure: _socket_fault(DnsFailure, duration_ns="duration_ms"),
+    DnsDelay: _socket_fault(DnsDelay, delay_ns="duration_ms", duration_ns="duration_ms"),
 }
-"""All fault kinds, in the order of `model.mutations`."""
+
+FAULTS: Final[Mapping[str, FaultKind]] = {kind: _ENTRIES[cls] for kind, cls in FAULT_TYPES.items()}
+"""The entry of each fault kind. A `KeyError` here means that a new fault class has no entry yet."""
 
 
 @composite

@@ -19,7 +19,6 @@ from simharness.simulator.scenario.scenario import Scenario
 from simharness.simulator.scenario.topology import RelayedRoute, Topology
 from simharness.support.errors import ArgumentError
 
-_DOWN = (PeerKill, WorkerExit, ProcessExit, ProcessSignal)
 
 
 class FaultState:
@@ -84,11 +83,11 @@ class FaultState:
     @property
     def is_cut(self) -> bool:
         """Whether a partition or a one-way cut is active."""
-        return any(isinstance(fault, Partition | OneWayCut) for fault in self.in_force)
+        return any(isinstance(fault, Cut) for fault in self.in_force)
 
     def is_up(self, peer: str) -> bool:
         """Tell whether a peer is neither killed nor exited."""
-        return not any(isinstance(fault, _DOWN) and fault.peer == peer for fault in self.in_force)
+        return not any(isinstance(fault, PeerStop) and fault.peer == peer for fault in self.in_force)
 
     def relay_is_up(self, relay: str) -> bool:
         """Tell whether a relay is not killed."""
@@ -105,7 +104,7 @@ class FaultState:
     def takes(self, kind: str, peer: str) -> bool:
         """Tell whether a fault of this kind may be aimed at a peer now: its host kind accepts it, and the peer is up."""
         accepts = peer in self.exposed and kind in self._accepted[peer]
-        return accepts and self.is_up(peer) is not (kind == "peer_resurrect")
+        return accepts and self.is_up(peer) is not (kind == PeerResurrect.kind)
 
     def follow(self, mutation: Mutation) -> None:
         """Add a mutation to the active faults, and remove the faults that it ends."""

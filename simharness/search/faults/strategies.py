@@ -101,7 +101,7 @@ def at_peer(of: type[Mutation], **fields: str) -> Strategy:
 
     @composite
     def draws(draw: st.DrawFn, allowed: Faults, fault_state: FaultState, at_ns: int) -> Mutation:
-        peer = draw(pick(fault_state.peers).filter(partial(fault_state.takes, tag_of(of))))
+        peer = draw(pick(fault_state.peers).filter(partial(fault_state.takes, of.kind)))
         return make(at_ns=at_ns, peer=peer, **draw_numbers(draw, allowed, fields))
 
     return draws
@@ -126,11 +126,6 @@ def on_messages(of: Callable[..., Mutation], **fields: str) -> Strategy:
         return of(at_ns=at_ns, message_kind=kind, **draw_numbers(draw, allowed, fields))
 
     return draws
-
-
-def tag_of(of: type[Mutation]) -> str:
-    """Return the kind of a class of mutations."""
-    return str(of.__struct_config__.tag)
 
 
 def at_relay(of: Callable[..., Mutation], *, up: bool) -> Strategy:

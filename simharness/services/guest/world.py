@@ -269,7 +269,7 @@ class World:
     # --- faults ----------------------------------------------------------------------------------------------------
 
     def faults(
-        self, *kinds: str, services: str | Sequence[str] = (), linger_seconds: float = 2, outage_seconds: float = 70
+        self, *kinds: type[Mutation], services: str | Sequence[str] = (), linger_seconds: float = 2, outage_seconds: float = 70
     ) -> "FaultBlock":
         """Return a `with` or `async with` block in which random faults hit the services.
 
@@ -277,7 +277,7 @@ class World:
         Only an `AssertionError` propagates immediately, so do not catch one outside the block.
 
         Args:
-            kinds: Fault kinds, such as `sim.RESTART`. Defaults to restarts, crashes, pauses, partitions, delays,
+            kinds: Fault classes, such as `sim.RESTART`. Defaults to restarts, crashes, pauses, partitions, delays,
                 connection resets and drops, stalls, and SIGTERM.
             services: The services that faults may hit. Defaults to all except those with `faults=False`. `test` names the
                 test peer. Listed with services, it only stalls, for half a second in total. Listed alone, it stalls and pauses
@@ -299,9 +299,7 @@ class World:
             raise ArgumentError("world.faults", "all examples share `prepare`; move the block to the test function")
         if self._check:
             raise ArgumentError("world.faults", _ONE_CHECK)
-        for kind in kinds:
-            if kind not in FAULTS:
-                raise ArgumentError(f"world.faults({kind!r})", f"choose from {', '.join(FAULTS)}")
+        kind_names = checked_kinds(kinds, offered=FAULTS, where="world.faults(kinds)")
         shortest = MAX_SHORT_NS // NS_PER_S
         if type(outage_seconds) not in (int, float) or not shortest <= outage_seconds <= _MAX_OUTAGE_SECONDS:
             rule = f"must be a number from {shortest} to {_MAX_OUTAGE_SECONDS}, not {outage_seconds!r}"
@@ -312,11 +310,12 @@ class World:
             )
         everyone = {**self._system.by_peer, TEST_PEER: self._system.test}
         peers = self._peers(services) if services else [peer for peer, service in everyone.items() if service.faults]
-        if peers == [TEST_PEER] and not (services and set(kinds).issubset(_OWN_FAULTS)):
-            rule = f"name a service that faults may hit. `{TEST_PEER}` alone takes only {' and '.join(_OWN_FAULTS)}"
+        if peers == [TEST_PEER] and not (services and set(kind_names).issubset(_OWN_FAULTS)):
+            own_classes = " and ".join(FAULT_TYPES[kind].__name__ for kind in _OWN_FAULTS)
+            rule = f"name a service that faults may hit. `{TEST_PEER}` alone takes only {own_classes}"
             raise ArgumentError("world.faults(services)", rule)
         self._blocks.append(
-            FaultBlock(self, kinds or DEFAULT_FAULTS, peers, linger_seconds, round(outage_seconds * NS_PER_S))
+            FaultBlock(self, kind_names or DEFAULT_FAULTS, peers, linger_seconds, round(outage_seconds * NS_PER_S))
         )
         return self._blocks[-1]
 

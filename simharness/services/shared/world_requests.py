@@ -191,20 +191,8 @@ class Status(msgspec.Struct, frozen=True):
     is_computing: bool
 
 
-DEFAULT_FAULTS: Final = (
-    RESTART,
-    PROCESS_EXIT,
-    PEER_PAUSE,
-    PARTITION,
-    LATENCY_SPIKE,
-    CONNECTION_RESET,
-    CONNECTION_DROP,
-    STALL,
-    PROCESS_SIGNAL,
-)
-FAULTS: Final = (
-    *DEFAULT_FAULTS,
-    *(PEER_SLOW, ONE_WAY_CUT, LOSS_BURST, DNS_FAILURE, DNS_DELAY),
-    *(CLOCK_OFFSET, CLOCK_DRIFT, DISK_CRASH, DISK_FULL, DISK_SYNC_FAILURE),
-)
+_DEFAULT_CLASSES: Final = (Restart, ProcessExit, PeerPause, Partition, LatencySpike, ConnectionReset, ConnectionDrop, Stall, ProcessSignal)
+DEFAULT_FAULTS: Final = kinds_in(*_DEFAULT_CLASSES)
+"""The kinds that every correct system must survive, in the order in which a search draws them."""
+FAULTS: Final = kinds_in(*_DEFAULT_CLASSES, PeerSlow, Cut, LossBurst, HostFault, ClockFault, DiskFault)
 """The kinds that `World.faults` can inject."""

@@ -530,8 +530,9 @@ class Engine(HostRuntime):
         if isinstance(mutation, ClockOffset) and self._now_ns + mutation.offset_ns < 0:
             self._abort("clock-before-zero", f"mutation {index} sets a clock to before 0", peer)
 
-    def _apply_to_peer(self, peer: PeerState, mutation: AimedMutation, index: int) -> None:  # noqa: C901, PLR0912  # one case for each kind
+    def _apply_to_peer(self, peer: PeerState, mutation: Mutation, index: int) -> None:  # noqa: C901, PLR0912  # one case for each kind
         """Apply a mutation to a peer."""
+        assert isinstance(mutation, PeerMutation), "this lets the type checker find a missing case"
         now_ns = self._now_ns
         match mutation:
             case PeerKill():
@@ -556,7 +557,7 @@ class Engine(HostRuntime):
                 peer.slow(now_ns + duration_ns, factor_x100)
                 self._notify_slowdown(peer)
                 heappush(self._heap, (now_ns + duration_ns, next(self._wake_seq), WAKE, peer))
-            case Stall() | DnsFailure() | DnsDelay():
+            case HostFault():
                 peer.host_faults.append(mutation)
             case ClockOffset(offset_ns=offset_ns):
                 peer.set_clock(peer.clock.set_off(now_ns, offset_ns))

@@ -135,7 +135,7 @@ class PeerState:
         self._root = root
         self.disk = disk
         self.disk_faults: DiskFaults | None = None
-        self.host_faults: list[HostFault] = []
+        self.host_faults: list[Mutation] = []
         self.host = self.bare_host = self._build(0)
         self.idle_ticks = _idle_ticks_of(self.host)
         self.may_skip = False  # whether the host had a tick since the last pause, restart or change of its clock

@@ -470,5 +470,5 @@ class HostContext(msgspec.Struct, frozen=True, kw_only=True):
     """The machine's clocks. By default they always show 0, which is enough for tests that build a context by hand."""
     wanted_events: frozenset[str] | None = None
     """The event kinds that this run reads, or None for all. A host need not build the others (ruling H7)."""
-    faults: Sequence[HostFault] = ()
+    faults: Sequence[Mutation] = ()
     """The machine's stalls and DNS faults so far, including those before this instance. The engine appends to it."""

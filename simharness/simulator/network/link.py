@@ -73,7 +73,7 @@ class Link:
         self._skipped = 0
         self._borrowed: tuple[int, int, int] | None = None
         self._skipped_before = 0
-        self.effects: tuple[tuple[int, LinkMutation], ...] = ()
+        self.effects: tuple[tuple[int, Mutation], ...] = ()
         """The mutations that change messages which enter the leg, each with the time at which it ends."""
         self._last_send_ns = self._last_arrive_ns = self._wire_free_ns = 0
         self._since_ns = 0  # the time of the last dial

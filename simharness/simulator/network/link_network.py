@@ -368,20 +368,15 @@ class LinkNetwork:
                 return self._change_relay(mutation, at_ns)
             case MessageLoss() | MessageDelay():
                 self._message_faults.append(mutation)
-            case (
-                PeerResurrect() | WorkerExit() | PeerPause() | PeerSlow() | ProcessExit() | ProcessSignal() | Restart()
-            ):
-                pass  # handled by the engine only
-            case Stall() | ClockOffset() | ClockDrift() | DiskCrash() | DiskFull() | DiskSyncFailure() | GiveCommand():
-                pass  # handled by the engine only
-            case ConnectionReset() | ConnectionDrop() | DnsFailure() | DnsDelay():
-                pass  # handled by the host only
+            case PeerMutation() | Restart():
+                pass  # the engine applies these
             case _:
                 assert_never(mutation)
         return _NOTHING
 
-    def _add_effect(self, mutation: LinkMutation, at_ns: int) -> None:
+    def _add_effect(self, mutation: Mutation, at_ns: int) -> None:
         """Add a mutation to every leg that it names. Messages in flight keep their arrival times."""
+        assert isinstance(mutation, LinkMutation), "only these name legs"
         end_ns = at_ns + mutation.duration_ns
         for leg in self._named(mutation):
             leg.effects = (*leg.effects, (end_ns, mutation))

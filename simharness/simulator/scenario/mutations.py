@@ -3,26 +3,73 @@
 Each mutation takes effect at the virtual time `at_ns`. One with `duration_ns` lasts that long. Scenario files and bundles
 name the classes in snake case: `PeerKill` is `peer_kill`.
 
-Example:
-    >>> kill = sim.mutations.PeerKill(at_ns=100 * MS, peer="a")
-    >>> state.inject(kill)  # in a rule: self.inject(kill)
-    >>> run = sim.simulate(replace(scenario, mutations=(kill,)))  # or in a scenario
+The base classes of a mutation say what it hits and how it ends; see `mutation_families.py`. Users know these classes as
+`sim.fault`. To add one, follow "Add a fault" in `docs/internals/extending.md`.
 """
 
 from collections.abc import Iterable, Mapping
-from typing import Any, Final, get_args
+from typing import TYPE_CHECKING, Any, Final, Self, get_args
 
 import msgspec
 
 from simharness.simulator.process_formats.interactions import Site
 from simharness.simulator.scenario.links import LinkPolicy, LinkRef
+from simharness.simulator.scenario.mutation_families import BaseMutation, DiskFault, HostFault, LastingFault, LinkMutation, NetworkMutation, PeerMutation, PolicyMutation, Recovery, TimedFault
+
+if TYPE_CHECKING:
+    from simharness.simulator.scenario.scenario import Scenario
 
 
-class _Mutation(msgspec.Struct, frozen=True, kw_only=True, tag_field="kind"):
-    at_ns: int
+class Cut(LastingFault, frozen=True, kw_only=True):
+    """The family of faults that separate two groups of peers."""
+
+    if TYPE_CHECKING:
+        peers_a: tuple[str, ...]
+        peers_b: tuple[str, ...]
+
+    def peers_hit(self) -> tuple[str, ...]:
+        """Return the peers on both sides."""
+        return (*self.peers_a, *self.peers_b)
+
+    def _with_target(self, _peer: str, cut: LinkRef, _links: tuple[LinkRef, ...], /) -> Self:
+        return msgspec.structs.replace(self, peers_a=(cut.source,), peers_b=(cut.target,))
+
+    def end(self, at_ns: int, _scenario: "Scenario", /) -> tuple["Mutation", ...]:
+        """Return a heal, which ends all other cuts too."""
+        return (Heal(at_ns=at_ns),)
 
 
-class Partition(_Mutation, frozen=True, kw_only=True, tag="partition"):
+class PeerStop(PeerMutation, LastingFault, frozen=True, kw_only=True):
+    """The family of faults that take a peer down."""
+
+    def end(self, at_ns: int, _scenario: "Scenario", /) -> tuple["Mutation", ...]:
+        """Return the restart of the peer."""
+        return (PeerResurrect(at_ns=at_ns, peer=self.peer),)
+
+
+class ClockFault(PeerMutation, LastingFault, frozen=True, kw_only=True):
+    """The family of faults that make a peer's wall clock wrong."""
+
+    def end(self, at_ns: int, _scenario: "Scenario", /) -> tuple["Mutation", ...]:
+        """Return the mutations that correct both the rate and the time of the clock."""
+        correct_rate = ClockDrift(at_ns=at_ns, peer=self.peer, drift_ppm=0)
+        correct_time = ClockOffset(at_ns=at_ns, peer=self.peer, offset_ns=0)
+        return (correct_rate, correct_time)
+
+
+class _OnConnection(PeerMutation, frozen=True, kw_only=True):
+    """The family of faults that hit one connection of a peer, and may name its other end."""
+
+    if TYPE_CHECKING:
+        other: str | None = None
+
+    def peers_hit(self) -> tuple[str, ...]:
+        if self.other is None:
+            return (self.peer,)
+        return (self.peer, self.other)
+
+
+class Partition(Cut, frozen=True, kw_only=True, tag="partition"):
     """Cut the network between two groups of peers in both directions, also through relays (§5.5, rulings N13, N15).
 
     Example:
@@ -35,8 +82,8 @@ class Partition(_Mutation, frozen=True, kw_only=True, tag="partition"):
     peers_b: tuple[str, ...]
 
 
-class Heal(_Mutation, frozen=True, kw_only=True, tag="heal"):
-    """End all partitions and one-way cuts (§5.5).
+class Heal(NetworkMutation, Recovery, frozen=True, kw_only=True, tag="heal"):
+    """End all partitions and one-way cuts (§5.5). In a property without it, a cut lasts until the quiet phase.
 
     Example:
         >>> state.inject(mutations.Partition(at_ns=0, peers_a=("a",), peers_b=("b",)))
@@ -47,7 +94,7 @@ class Heal(_Mutation, frozen=True, kw_only=True, tag="heal"):
     """
 
 
-class LatencySpike(_Mutation, frozen=True, kw_only=True, tag="latency_spike"):
+class LatencySpike(LinkMutation, TimedFault, frozen=True, kw_only=True, tag="latency_spike"):
     """Multiply the latency and the jitter of some links by `factor_x100 / 100` for `duration_ns` (§5.5).
 
     Example:
@@ -63,7 +110,7 @@ class LatencySpike(_Mutation, frozen=True, kw_only=True, tag="latency_spike"):
     duration_ns: int
 
 
-class LossBurst(_Mutation, frozen=True, kw_only=True, tag="loss_burst"):
+class LossBurst(PolicyMutation, frozen=True, kw_only=True, tag="loss_burst"):
     """Drop each message on some links with probability `prob_ppm` for `duration_ns` (§5.5).
 
     Example:
@@ -86,7 +133,7 @@ class LossBurst(_Mutation, frozen=True, kw_only=True, tag="loss_burst"):
         return msgspec.structs.replace(policy, loss_prob_ppm=self.prob_ppm)
 
 
-class BandwidthDrop(_Mutation, frozen=True, kw_only=True, tag="bandwidth_drop"):
+class BandwidthDrop(PolicyMutation, frozen=True, kw_only=True, tag="bandwidth_drop"):
     """Divide the bandwidth of some links by `factor_x100 / 100` for `duration_ns`. At least one byte per second remains.
 
     Example:
@@ -110,7 +157,7 @@ class BandwidthDrop(_Mutation, frozen=True, kw_only=True, tag="bandwidth_drop"):
         return msgspec.structs.replace(policy, bandwidth_bps=bandwidth_bps)
 
 
-class RelayBuffer(_Mutation, frozen=True, kw_only=True, tag="relay_buffer"):
+class RelayBuffer(LinkMutation, TimedFault, frozen=True, kw_only=True, tag="relay_buffer"):
     """Delay each message on some links by at least `floor_ns` for `duration_ns` (§5.5). The links need no relay.
 
     Example:
@@ -126,7 +173,7 @@ class RelayBuffer(_Mutation, frozen=True, kw_only=True, tag="relay_buffer"):
     duration_ns: int
 
 
-class PeerKill(_Mutation, frozen=True, kw_only=True, tag="peer_kill"):
+class PeerKill(PeerStop, frozen=True, kw_only=True, tag="peer_kill"):
     """Power off a peer's machine. It loses its unsynced data and the messages in flight to it (§5.5).
 
     Example:
@@ -140,7 +187,7 @@ class PeerKill(_Mutation, frozen=True, kw_only=True, tag="peer_kill"):
     """Keep the messages in flight. Those that arrive after a restart reach the new process."""
 
 
-class PeerResurrect(_Mutation, frozen=True, kw_only=True, tag="peer_resurrect"):
+class PeerResurrect(PeerMutation, Recovery, frozen=True, kw_only=True, tag="peer_resurrect"):
     """Restart a killed or halted peer. With `preserve_state` it keeps its memory; otherwise a new host is built (§5.5).
 
     Example:
@@ -155,7 +202,7 @@ class PeerResurrect(_Mutation, frozen=True, kw_only=True, tag="peer_resurrect"):
     preserve_state: bool = False
 
 
-class WorkerExit(_Mutation, frozen=True, kw_only=True, tag="worker_exit"):
+class WorkerExit(PeerStop, frozen=True, kw_only=True, tag="worker_exit"):
     """Tell a host that its worker process exited. It receives `WorkerExited`, so its host kind must accept this (§6A.3).
 
     Example:
@@ -168,7 +215,7 @@ class WorkerExit(_Mutation, frozen=True, kw_only=True, tag="worker_exit"):
     signal: int | None = None
 
 
-class RelayKill(_Mutation, frozen=True, kw_only=True, tag="relay_kill"):
+class RelayKill(NetworkMutation, LastingFault, frozen=True, kw_only=True, tag="relay_kill"):
     """Stop a relay. Messages in its queues or on their way to it are lost (§5.5, ruling R6).
 
     Example:
@@ -179,8 +226,12 @@ class RelayKill(_Mutation, frozen=True, kw_only=True, tag="relay_kill"):
 
     relay: str
 
+    def end(self, at_ns: int, _scenario: "Scenario", /) -> tuple["Mutation", ...]:
+        """Return the restart of the relay."""
+        return (RelayBoot(at_ns=at_ns, relay=self.relay),)
 
-class RelayBoot(_Mutation, frozen=True, kw_only=True, tag="relay_boot"):
+
+class RelayBoot(NetworkMutation, Recovery, frozen=True, kw_only=True, tag="relay_boot"):
     """Restart a relay, with a cold-start penalty. On a running relay only the penalty applies again (ruling R8).
 
     Example:
@@ -194,7 +245,7 @@ class RelayBoot(_Mutation, frozen=True, kw_only=True, tag="relay_boot"):
     relay: str
 
 
-class RelayCapacityChange(_Mutation, frozen=True, kw_only=True, tag="relay_capacity_change"):
+class RelayCapacityChange(NetworkMutation, LastingFault, frozen=True, kw_only=True, tag="relay_capacity_change"):
     """Change a relay's limits for messages sent from now on. None leaves a limit unchanged (§5.5, ruling R9).
 
     Example:
@@ -208,9 +259,26 @@ class RelayCapacityChange(_Mutation, frozen=True, kw_only=True, tag="relay_capac
     egress_capacity_bps_per_link: int | None = None
     queue_depth_bytes: int | None = None
 
+    def end(self, at_ns: int, scenario: "Scenario", /) -> tuple["Mutation", ...]:
+        """Return the change back to the limits that the scenario declares."""
+        (declared,) = [relay for relay in scenario.relays if relay.id == self.relay]
+        change_back = RelayCapacityChange(
+            at_ns=at_ns,
+            relay=declared.id,
+            ingress_capacity_bps=declared.ingress_capacity_bps,
+            egress_capacity_bps_per_link=declared.egress_capacity_bps_per_link,
+            queue_depth_bytes=declared.queue_depth_bytes,
+        )
+        return (change_back,)
+
+    def is_end(self, scenario: "Scenario", /) -> bool:
+        """Tell whether each limit that this change sets is the declared one."""
+        (change_back,) = self.end(self.at_ns, scenario)
+        return all(getattr(self, field) in (None, getattr(change_back, field)) for field in self.__struct_fields__)
+
 
 class RelayPeerConnDown(
-    _Mutation, frozen=True, kw_only=True, tag="relay_peer_conn_down", rename={"source": "from", "target": "to"}
+    TimedFault, frozen=True, kw_only=True, tag="relay_peer_conn_down", rename={"source": "from", "target": "to"}
 ):
     """Make a relay refuse the messages from `source` to `target` for `duration_ns`; 0 means permanently.
 
@@ -225,8 +293,15 @@ class RelayPeerConnDown(
     target: str
     duration_ns: int = 0
 
+    def peers_hit(self) -> tuple[str, ...]:
+        """Return the sender and the receiver."""
+        return (self.source, self.target)
 
-class PeerPause(_Mutation, frozen=True, kw_only=True, tag="peer_pause"):
+    def _with_target(self, _peer: str, cut: LinkRef, _links: tuple[LinkRef, ...], /) -> Self:
+        return msgspec.structs.replace(self, source=cut.source, target=cut.target)
+
+
+class PeerPause(PeerMutation, TimedFault, frozen=True, kw_only=True, tag="peer_pause"):
     """Freeze a process for `duration_ns`. It skips its ticks, and its messages wait until the pause ends (ruling K2).
 
     Example:
@@ -241,7 +316,7 @@ class PeerPause(_Mutation, frozen=True, kw_only=True, tag="peer_pause"):
     """After the pause, read the last sender's messages first. A process may read its connections in any order."""
 
 
-class PeerSlow(_Mutation, frozen=True, kw_only=True, tag="peer_slow"):
+class PeerSlow(PeerMutation, TimedFault, frozen=True, kw_only=True, tag="peer_slow"):
     """Slow down a peer's local work by `factor_x100 / 100` for `duration_ns` (ruling K2).
 
     The host receives `SlowedDown`, so its host kind must accept this.
@@ -255,7 +330,7 @@ class PeerSlow(_Mutation, frozen=True, kw_only=True, tag="peer_slow"):
     duration_ns: int
 
 
-class Stall(_Mutation, frozen=True, kw_only=True, tag="stall"):
+class Stall(HostFault, frozen=True, kw_only=True, tag="stall"):
     """Suspend a program's threads and event loops mid-execution, during `duration_ns` (ruling PG10).
 
     At each possible stopping point, they stall with probability `prob_ppm`, for at most `delay_ns`. With `line` there is
@@ -281,7 +356,7 @@ class Stall(_Mutation, frozen=True, kw_only=True, tag="stall"):
     """With `line`: points do not count while another stall of the process lasts, so all other threads run during this one."""
 
 
-class ProcessExit(_Mutation, frozen=True, kw_only=True, tag="process_exit"):
+class ProcessExit(PeerStop, frozen=True, kw_only=True, tag="process_exit"):
     """Kill a peer's process while its machine keeps running (ruling M8).
 
     Example:
@@ -295,8 +370,18 @@ class ProcessExit(_Mutation, frozen=True, kw_only=True, tag="process_exit"):
     only_child: bool | None = None
     """Kill only the child process of an executable that ran last, as the OOM killer may. The peer keeps running."""
 
+    def is_lasting(self) -> bool:
+        """Tell whether the peer stays down. It keeps running if only a child dies."""
+        return not self.only_child
 
-class ProcessSignal(_Mutation, frozen=True, kw_only=True, tag="process_signal"):
+    def end(self, at_ns: int, scenario: "Scenario", /) -> tuple["Mutation", ...]:
+        """Return the restart of the peer, unless only a child dies."""
+        if self.only_child:
+            return ()
+        return super().end(at_ns, scenario)
+
+
+class ProcessSignal(PeerStop, frozen=True, kw_only=True, tag="process_signal"):
     """Send SIGTERM to a peer's process (ruling M8).
 
     Example:
@@ -309,7 +394,7 @@ class ProcessSignal(_Mutation, frozen=True, kw_only=True, tag="process_signal"):
     """Send SIGKILL if the process is still running after this time. None to wait forever."""
 
 
-class ClockOffset(_Mutation, frozen=True, kw_only=True, tag="clock_offset"):
+class ClockOffset(ClockFault, frozen=True, kw_only=True, tag="clock_offset"):
     """Set a peer's wall clock to virtual time plus `offset_ns`, which may be negative (rulings K2, M3).
 
     Example:
@@ -325,7 +410,7 @@ class ClockOffset(_Mutation, frozen=True, kw_only=True, tag="clock_offset"):
     offset_ns: int
 
 
-class ClockDrift(_Mutation, frozen=True, kw_only=True, tag="clock_drift"):
+class ClockDrift(ClockFault, frozen=True, kw_only=True, tag="clock_drift"):
     """Make a peer's wall clock run fast by `drift_ppm`, or slow if it is negative. 0 ends the drift (rulings K2, M3).
 
     Example:
@@ -341,7 +426,7 @@ class ClockDrift(_Mutation, frozen=True, kw_only=True, tag="clock_drift"):
     drift_ppm: int
 
 
-class DuplicateBurst(_Mutation, frozen=True, kw_only=True, tag="duplicate_burst"):
+class DuplicateBurst(LinkMutation, TimedFault, frozen=True, kw_only=True, tag="duplicate_burst"):
     """Deliver each message on some links twice, with the probability `prob_ppm`, for `duration_ns` (ruling N24).
 
     Example:
@@ -357,7 +442,7 @@ class DuplicateBurst(_Mutation, frozen=True, kw_only=True, tag="duplicate_burst"
     duration_ns: int
 
 
-class OneWayCut(_Mutation, frozen=True, kw_only=True, tag="one_way_cut"):
+class OneWayCut(Cut, frozen=True, kw_only=True, tag="one_way_cut"):
     """Cut the network from `peers_a` to `peers_b`, also through relays. The other direction stays open.
 
     Example:
@@ -370,7 +455,7 @@ class OneWayCut(_Mutation, frozen=True, kw_only=True, tag="one_way_cut"):
     peers_b: tuple[str, ...]
 
 
-class Restart(_Mutation, frozen=True, kw_only=True, tag="restart"):
+class Restart(BaseMutation, frozen=True, kw_only=True, tag="restart"):
     """Restart peers in turn. Each loses power for `down_ns`, and the next follows `gap_ns` after it is back.
 
     Messages in flight are kept, so those that arrive late enough reach the new process.
@@ -406,8 +491,19 @@ class Restart(_Mutation, frozen=True, kw_only=True, tag="restart"):
             ]
         return tuple(steps)
 
+    def peers_hit(self) -> tuple[str, ...]:
+        """Return the peers that restart."""
+        return self.peers
 
-class DiskCrash(_Mutation, frozen=True, kw_only=True, tag="disk_crash"):
+    def _with_target(self, peer: str, _cut: LinkRef, _links: tuple[LinkRef, ...], /) -> Self:
+        return msgspec.structs.replace(self, peers=(peer,), gap_ns=0)
+
+    def over_ns(self) -> int:
+        """Return when the last peer is back."""
+        return self.at_ns + self.total_ns
+
+
+class DiskCrash(DiskFault, frozen=True, kw_only=True, tag="disk_crash"):
     """Cut a peer's power just before its `nth` disk change within `duration_ns`. It restarts when that period ends.
 
     `kept_ppm` is the fraction of unsynced bytes that survive, which simulates a torn write.
@@ -424,7 +520,7 @@ class DiskCrash(_Mutation, frozen=True, kw_only=True, tag="disk_crash"):
     kept_ppm: int = 0
 
 
-class DiskFull(_Mutation, frozen=True, kw_only=True, tag="disk_full"):
+class DiskFull(DiskFault, frozen=True, kw_only=True, tag="disk_full"):
     """Refuse every write to a peer's disk for `duration_ns`, with `DiskFullError`.
 
     A host that does not handle the error crashes, and restarts at the end of that time.
@@ -439,7 +535,7 @@ class DiskFull(_Mutation, frozen=True, kw_only=True, tag="disk_full"):
     duration_ns: int
 
 
-class DiskSyncFailure(_Mutation, frozen=True, kw_only=True, tag="disk_sync_failure"):
+class DiskSyncFailure(DiskFault, frozen=True, kw_only=True, tag="disk_sync_failure"):
     """Fail every sync on a peer's disk for `duration_ns`. As on Linux, a later sync does not save the data either.
 
     A host that does not handle the error crashes, and restarts at the end of that time.
@@ -454,7 +550,7 @@ class DiskSyncFailure(_Mutation, frozen=True, kw_only=True, tag="disk_sync_failu
     duration_ns: int
 
 
-class MessageLoss(_Mutation, frozen=True, kw_only=True, tag="message_loss"):
+class MessageLoss(NetworkMutation, TimedFault, frozen=True, kw_only=True, tag="message_loss"):
     """Drop every message of one kind that is sent within `duration_ns`.
 
     Example:
@@ -467,7 +563,7 @@ class MessageLoss(_Mutation, frozen=True, kw_only=True, tag="message_loss"):
     duration_ns: int
 
 
-class MessageDelay(_Mutation, frozen=True, kw_only=True, tag="message_delay"):
+class MessageDelay(NetworkMutation, TimedFault, frozen=True, kw_only=True, tag="message_delay"):
     """Add `delay_ns` to every message of one kind that is sent within `duration_ns`, so that others overtake it.
 
     Example:
@@ -483,7 +579,7 @@ class MessageDelay(_Mutation, frozen=True, kw_only=True, tag="message_delay"):
     duration_ns: int
 
 
-class ConnectionReset(_Mutation, frozen=True, kw_only=True, tag="connection_reset"):
+class ConnectionReset(_OnConnection, frozen=True, kw_only=True, tag="connection_reset"):
     """Reset one of a program's TCP connections at both ends, as a firewall would (ruling NW3).
 
     Example:
@@ -500,8 +596,12 @@ class ConnectionReset(_Mutation, frozen=True, kw_only=True, tag="connection_rese
     late_ns: int | None = None
     """Only the other end sees the reset at once. Its data in flight reaches `peer` after this time, as through a proxy."""
 
+    def over_ns(self) -> int:
+        """Return when both ends have seen the reset."""
+        return self.at_ns + (self.late_ns or 0)
 
-class ConnectionDrop(_Mutation, frozen=True, kw_only=True, tag="connection_drop"):
+
+class ConnectionDrop(_OnConnection, TimedFault, frozen=True, kw_only=True, tag="connection_drop"):
     """Drop all packets on one of a program's TCP connections for `duration_ns`. The others still work (ruling NW3).
 
     Example:
@@ -516,7 +616,7 @@ class ConnectionDrop(_Mutation, frozen=True, kw_only=True, tag="connection_drop"
     port: int | None = None
 
 
-class DnsFailure(_Mutation, frozen=True, kw_only=True, tag="dns_failure"):
+class DnsFailure(HostFault, frozen=True, kw_only=True, tag="dns_failure"):
     """Fail a program's DNS lookups of other peers for `duration_ns` (ruling NW3).
 
     Example:
@@ -527,7 +627,7 @@ class DnsFailure(_Mutation, frozen=True, kw_only=True, tag="dns_failure"):
     duration_ns: int
 
 
-class DnsDelay(_Mutation, frozen=True, kw_only=True, tag="dns_delay"):
+class DnsDelay(HostFault, frozen=True, kw_only=True, tag="dns_delay"):
     """Make a program's DNS lookups of other peers take `delay_ns`, for `duration_ns` (ruling NW3).
 
     Example:
@@ -541,15 +641,9 @@ class DnsDelay(_Mutation, frozen=True, kw_only=True, tag="dns_delay"):
 
 ConnectionFault = ConnectionReset | ConnectionDrop
 """A fault of one open connection. The host receives it as a message."""
-SocketFault = ConnectionFault | DnsFailure | DnsDelay
-"""A fault that the network stack of a machine applies."""
-HostFault = Stall | DnsFailure | DnsDelay
-"""A fault of a machine that its host reads from `HostContext.faults`. So it also reaches a process that starts later."""
-MachineFault = HostFault | DiskCrash | DiskFull | DiskSyncFailure
-"""A fault that lasts on a machine whether or not a process runs there. It covers the start of a program (ruling PG14)."""
 
 
-class GiveCommand(_Mutation, frozen=True, kw_only=True, tag="command"):
+class GiveCommand(PeerMutation, frozen=True, kw_only=True, tag="command"):
     """Give a peer a `Command`, as its user would. This is workload, not a fault (ruling M12).
 
     `key` and `argument` are JSON values without floats. TOML has no null: inside a list or a table, write `{"$null": True}`.
@@ -568,6 +662,10 @@ class GiveCommand(_Mutation, frozen=True, kw_only=True, tag="command"):
 
     def __hash__(self) -> int:
         return self.at_ns  # `key` and `argument` may be lists
+
+    def over_ns(self) -> int:
+        """Return `at_ns`, because giving a command takes no time."""
+        return self.at_ns
 
 
 _NULL: Final = "$null"
@@ -620,45 +718,33 @@ Mutation = (
     | DiskSyncFailure
     | MessageLoss
     | MessageDelay
-    | SocketFault
+    | ConnectionReset
+    | ConnectionDrop
+    | DnsFailure
+    | DnsDelay
     | GiveCommand
 )
+"""Any fault or command.
+
+Example:
+    >>> script: list[sim.fault.Mutation] = [sim.fault.PeerKill(at_ns=0, peer="a")]
+"""
 
 MUTATION_TYPES: Final[tuple[type[Mutation], ...]] = get_args(Mutation)
 
-PolicyMutation = LossBurst | BandwidthDrop
-"""A mutation that changes the policy of its links while it is active, by its method `changed`."""
+FAULT_TYPES: Final[Mapping[str, type[Mutation]]] = {cls.kind: cls for cls in MUTATION_TYPES if cls is not GiveCommand}
+"""The class of each fault kind. Searches draw kinds in this order, so reordering `Mutation` changes what a seed finds."""
 
-LinkMutation = LatencySpike | RelayBuffer | DuplicateBurst | PolicyMutation
-"""A mutation of links that lasts for a while."""
 
-AimedMutation = (
-    PeerKill
-    | PeerResurrect
-    | WorkerExit
-    | PeerPause
-    | PeerSlow
-    | Stall
-    | ProcessExit
-    | ProcessSignal
-    | ClockOffset
-    | ClockDrift
-    | DiskCrash
-    | DiskFull
-    | DiskSyncFailure
-    | SocketFault
-    | GiveCommand
-)
-"""A mutation that is aimed at one peer."""
+def kinds_in(*families: type[BaseMutation]) -> tuple[str, ...]:
+    """Return the kinds of some classes or whole families, in the given order and without duplicates."""
+    kinds = [cls.kind for family in families for cls in MUTATION_TYPES if issubclass(cls, family)]
+    return tuple(dict.fromkeys(kinds))
 
-AIMED_KINDS: Final = tuple(
-    [
-        str(cls.__struct_config__.tag)
-        for cls in get_args(AimedMutation)
-        if cls not in (Stall, ProcessExit, ProcessSignal, GiveCommand, *get_args(SocketFault))
-    ]
-)
-"""The kinds of `AimedMutation`, without those that only some host kinds accept, such as `stall` and `command`."""
+
+def kills_child(fault: Mutation) -> bool:
+    """Tell whether a fault kills one child process, and leaves its peer running."""
+    return isinstance(fault, ProcessExit) and bool(fault.only_child)
 
 
 def kind_of(value: msgspec.Struct) -> str:

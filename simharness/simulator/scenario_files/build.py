@@ -69,7 +69,7 @@ _TICK_NS: Final = 100_000_000
 _Entry = TypeVar("_Entry", bound=msgspec.Struct)
 
 
-_MUTATIONS: Final[Mapping[str, type[Mutation]]] = {str(cls.__struct_config__.tag): cls for cls in MUTATION_TYPES}
+_MUTATIONS: Final[Mapping[str, type[Mutation]]] = {cls.kind: cls for cls in MUTATION_TYPES}
 
 
 class _Head(NamedTuple):
@@ -347,7 +347,7 @@ def _mutations(
             values = _with_peers(cls, values, _sample(values, kind_of, peers_by_kind) | named, named, complain)
         _check_instant(values, duration_ns, complain)
         declared = names.check_references(values, complain)
-        _check_aim(str(cls.__struct_config__.tag), values, kind_of, complain)
+        _check_aim(cls.kind, values, kind_of, complain)
         if cls is ClockOffset and after is None:
             _check_clock(values, complain)
         elif cls in (Stall, RelayCapacityChange) and valid:

@@ -221,7 +221,7 @@ SHRINK: Final = Spec(
     {
         "faults": Field(
             "faults",
-            array(choice([str(cls.__struct_config__.tag) for cls in MUTATION_TYPES], {}), may_be_empty=True),
+            array(choice([cls.kind for cls in MUTATION_TYPES], {}), may_be_empty=True),
             tuple,
         ),
         "min_peers": Field("min_peers", integer(1, U64_MAX)),

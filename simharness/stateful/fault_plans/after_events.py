@@ -58,13 +58,11 @@ def aimable(kind: str, now: FaultState) -> bool:
         return now.all_accept(kind)
     if kind in (MESSAGE_LOSS, MESSAGE_DELAY):
         return bool(now.message_kinds)
-    return kind in (PARTITION, ONE_WAY_CUT, LATENCY_SPIKE, LOSS_BURST, BANDWIDTH_DROP)
+    return kind in _AIMABLE_AT_LINKS
 
 
-_AIMABLE_AT_PEERS: Final = (
-    *(PEER_KILL, PEER_PAUSE, PEER_SLOW, PROCESS_EXIT, CLOCK_OFFSET, CLOCK_DRIFT, RESTART),
-    *(DISK_CRASH, DISK_FULL, DISK_SYNC_FAILURE),
-)
+_AIMABLE_AT_PEERS: Final = kinds_in(PeerKill, PeerPause, PeerSlow, ProcessExit, Restart, ClockFault, DiskFault)
+_AIMABLE_AT_LINKS: Final = kinds_in(Cut, LatencySpike, PolicyMutation)
 
 
 class AfterEventsPlan(FaultPlan):
@@ -132,7 +130,7 @@ def triggered(
     for kind in draw(st.lists(pick(kinds), min_size=min(2, len(kinds)), max_size=2, unique=True)):
         drawn = draw(FAULTS[kind].draws(allowed, now, run.now_ns))
         fault = _redirected(drawn, peer, others, direction)
-        if hasattr(fault, "duration_ns"):
+        if isinstance(fault, TimedFault):
             fault = msgspec.structs.replace(fault, duration_ns=length_ns)
         later_ns = length_ns * draw(_PERCENT_LATER) // 100 if steps else 0
         steps.append((fault, later_ns))

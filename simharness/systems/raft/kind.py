@@ -12,6 +12,7 @@ from simharness.systems.raft.bugs import Bug, with_bugs
 from simharness.systems.raft.messages import Message, Reply, Request
 from simharness.systems.raft.raft import Outgoing, Timing
 from simharness.systems.raft.store import Store
+from simharness import fault
 
 SERVER: Final = "raft"
 CLIENT: Final = "raft_client"

@@ -132,7 +132,7 @@ class SupervisorKind(Kind):
     initial_state = "fresh"
     initial_states = ("fresh",)
     codec = NoMessages()
-    accepts: tuple[str, ...] = ()
+    accepts = ()
 
     def validate(self, config: Mapping[str, Any], facts: PeerFacts) -> Validated:
         """Check a `kind_config`; what is absent stays absent, for the seed to draw."""

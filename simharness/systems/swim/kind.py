@@ -18,6 +18,7 @@ from simharness.systems.swim.config import (
     Lifeguard,
     json_text_bytes,
 )
+from simharness import fault
 
 if TYPE_CHECKING:
     from simharness import Host

@@ -8,6 +8,7 @@ from simharness import HostContext, PeerDecl
 from simharness.extension import ConfigError, Kind, PeerFacts, UnavailableError, Validated, resolve_config
 from simharness.systems.training.config import HUB_KIND, MAX_WORKERS, WORKER_KIND
 from simharness.systems.training.kind_config import TrainingTable, bug_errors, errors_in, group_rules, with_defaults
+from simharness import fault
 
 if TYPE_CHECKING:
     from simharness import Host
@@ -30,8 +31,11 @@ class TrainKind(Kind):
     )
     evidence_tags = ("READY", "PUSH", "CHUNK", "VIEW")
 
-    def __init__(self, kind_tag: str, accepts: tuple[str, ...]) -> None:
-        self.kind_tag, self.accepts = kind_tag, accepts
+    def __init__(self, kind_tag: str, *, computes: bool) -> None:
+        self.kind_tag = kind_tag
+        self.accepts = (*Kind.accepts, fault.ProcessSignal)
+        if computes:
+            self.accepts += (fault.PeerSlow,)
 
     @cached_property
     def codec(self) -> "Codec":  # type: ignore[override]  # a cached property can be set
@@ -93,8 +97,8 @@ def require_numpy() -> None:
         ) from None
 
 
-KIND_WORKER: Final = TrainKind(WORKER_KIND, (*Kind.accepts, "peer_slow", "process_signal"))
-KIND_HUB: Final = TrainKind(HUB_KIND, (*Kind.accepts, "process_signal"))  # it computes nothing
+KIND_WORKER: Final = TrainKind(WORKER_KIND, computes=True)
+KIND_HUB: Final = TrainKind(HUB_KIND, computes=False)
 
 
 def resolve(raw: Mapping[str, Any], *, tick_period_ns: int, workers: int) -> Validated:

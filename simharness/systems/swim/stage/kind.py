@@ -54,7 +54,7 @@ class StageKind(Kind):
     initial_state = "cold"
     initial_states = ("cold",)
     uses_wall_clock = True
-    accepts = mutations.AIMED_KINDS
+    accepts = (*Kind.accepts, fault.PeerSlow, fault.WorkerExit)
     event_kinds = (
         *("SubprocessExited", "SubprocessSpawned", "register_name", "stage_lifecycle", "worker_exited", "worker_ready"),
         *EVENT_KINDS,

@@ -1,0 +1,1 @@
+"""The public namespaces, such as `sim.fault`."""

@@ -1,0 +1,25 @@
+"""Checks the fault classes that a user passes to `sim.faults` or `world.faults`."""
+
+from collections.abc import Iterable
+
+from simharness.simulator.scenario.mutations import FAULT_TYPES
+from simharness.support.errors import ArgumentError
+
+
+def checked_kinds(arguments: Iterable[object], *, offered: Iterable[str], where: str) -> tuple[str, ...]:
+    """Return the kind of each fault class in `arguments`.
+
+    Raises:
+        ArgumentError: If an argument is not the class of an offered kind. The error begins with `where`.
+    """
+    kind_by_class: dict[type, str] = {FAULT_TYPES[kind]: kind for kind in offered}
+    choices = "choose from `sim.fault`: " + ", ".join(cls.__name__ for cls in kind_by_class)
+    kinds = []
+    for argument in arguments:
+        if not isinstance(argument, type):
+            advice = "give each kind as an argument, as in `faults(sim.fault.Stall, sim.fault.Restart)`"
+            raise ArgumentError(where, f"{argument!r} is not a fault class; {advice}, and {choices}")
+        if argument not in kind_by_class:
+            raise ArgumentError(where, f"cannot inject {argument.__name__}; {choices}")
+        kinds.append(kind_by_class[argument])
+    return tuple(kinds)
