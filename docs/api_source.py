@@ -90,7 +90,7 @@ def top_level(module: str) -> dict[str, Definition]:
 
 def find(listed: str) -> Definition:
     """Return the definition of a name in the overview."""
-    submodules = {"mutations": sim.mutations.__name__, "extension": sim.extension.__name__}
+    submodules = {"mutations": sim.fault.__name__, "extension": sim.extension.__name__}
     if module := submodules.get(listed):
         return Definition(listed, _tree(module), ast.get_docstring(_tree(module)), module)
     prefix, _, name = listed.rpartition(".")

@@ -8,6 +8,7 @@ that needs only `sim.Send`, start without Hypothesis.
 TYPE_CHECKING = False  # as in `typing`, which is slow to import
 if TYPE_CHECKING:
     from simharness import extension as extension
+    from simharness.api import fault as fault
     from simharness.search.draws.numbers import ints as ints
     from simharness.search.draws.numbers import seeds as seeds
     from simharness.search.faults.kinds import after_events as after_events
@@ -74,7 +75,6 @@ if TYPE_CHECKING:
     from simharness.simulator.run import Run as Run
     from simharness.simulator.run import load as load
     from simharness.simulator.run import simulate as simulate
-    from simharness.api import fault as fault
     from simharness.simulator.scenario.assertions import Verdict as Verdict
     from simharness.simulator.scenario.checks import CheckResult as CheckResult
     from simharness.simulator.scenario.checks import Event as Event

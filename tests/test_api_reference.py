@@ -52,7 +52,7 @@ IN_A_SERVICE_TEST = [name for name in DOCSTRINGS if name.startswith("World.")]
 def test_the_page_lists_each_public_name_once() -> None:
     classes = [
         name
-        for name, item in top_level(sim.mutations.__name__).items()
+        for name, item in top_level(sim.fault.__name__).items()
         if item.is_public and type(item.node) is ast.ClassDef
     ]
     in_submodules = [f"mutations.{name}" for name in classes] + [f"extension.{name}" for name in dir(sim.extension)]

@@ -34,7 +34,7 @@ JSON = sim.JsonKind("json", Host)
 class Mine(sim.extension.Kind):
     kind_tag = "mine"
     codec = JSON.codec
-    accepts = (*sim.extension.Kind.accepts, sim.PEER_SLOW)
+    accepts = (*sim.extension.Kind.accepts, sim.fault.PeerSlow)
     class Config(msgspec.Struct):
         quorum: int = 2
     def new(self, context: sim.HostContext) -> sim.Host:
@@ -43,11 +43,11 @@ class Mine(sim.extension.Kind):
 class Wrong(sim.extension.Kind):
     ticks = "no"  # assignment
 
-sim.faults(sim.RESTART, peers=[JSON], duration_ms=sim.ints(1, 2))
+sim.faults(sim.fault.Restart, peers=[JSON], duration_ms=sim.ints(1, 2))
 sim.rings({JSON: 2, Mine(): sim.ints(1, 2)}, link=sim.links(latency_ms=3))
 Wrong()  # abstract
 sim.RESTRAT  # attr-defined
-sim.faults(sim.RESTART, duration=sim.ints(1, 2))  # call-arg
+sim.faults(sim.fault.Restart, duration=sim.ints(1, 2))  # call-arg
 sim.meshes(JSON, peer=3)  # call-arg
 sim.rings(JSON, peer=3)  # call-arg
 sim.relayed(JSON, tick_ms="3")  # arg-type

@@ -17,9 +17,9 @@ class RaftUnderFaults(sim.SimulationMachine):
 
     scenarios = clusters(LINK)  # three servers and two clients, on links with jitter and reordering
     faults = sim.faults(
-        sim.LOSS_BURST,
-        sim.RESTART,
-        sim.PEER_PAUSE,
+        sim.fault.LossBurst,
+        sim.fault.Restart,
+        sim.fault.PeerPause,
         sim.after_events("BecameLeader"),
         duration_ms=st.sampled_from((1_000, 2_000, 3_000)),
         loss_ppm=st.just(PPM),  # a burst loses every message, which isolates a peer

@@ -142,8 +142,22 @@ class ClusterOperation(SwimProperty):
 
     scenarios = sim.space(_cluster, **_SETTINGS)
     faults = sim.faults(
-        *(sim.PARTITION, sim.ONE_WAY_CUT, sim.HEAL, sim.LOSS_BURST, sim.LATENCY_SPIKE, sim.DUPLICATE_BURST),
-        *(sim.MESSAGE_LOSS, sim.MESSAGE_DELAY, sim.PEER_KILL, sim.PEER_RESURRECT, sim.PEER_PAUSE, sim.PEER_SLOW),
+        *(
+            sim.fault.Partition,
+            sim.fault.OneWayCut,
+            sim.fault.Heal,
+            sim.fault.LossBurst,
+            sim.fault.LatencySpike,
+            sim.fault.DuplicateBurst,
+        ),
+        *(
+            sim.fault.MessageLoss,
+            sim.fault.MessageDelay,
+            sim.fault.PeerKill,
+            sim.fault.PeerResurrect,
+            sim.fault.PeerPause,
+            sim.fault.PeerSlow,
+        ),
         duration_ms=st.sampled_from((2_000, 100, 300, 600, 1_000, 4_000)),
         factor_x100=st.sampled_from((1_000, 300, 2_000)),
         preserve_state=st.just(value=False),  # else the process of a peer that has left could go on for ever

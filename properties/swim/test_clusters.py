@@ -53,7 +53,13 @@ class MeshUnderFaults(SwimProperty):
 
     scenarios = swim_meshes(peers=sim.ints(3, 6), latency_ms=sim.ints(10, 150), loss_ppm=sim.ints(0, 30_000))
     faults = sim.faults(
-        sim.PARTITION, sim.HEAL, sim.LOSS_BURST, sim.LATENCY_SPIKE, sim.PEER_KILL, sim.PEER_RESURRECT, events=None
+        sim.fault.Partition,
+        sim.fault.Heal,
+        sim.fault.LossBurst,
+        sim.fault.LatencySpike,
+        sim.fault.PeerKill,
+        sim.fault.PeerResurrect,
+        events=None,
     )
     assertions = (
         NoFlapWhileProbesOk.each_peer(),
@@ -75,7 +81,11 @@ class MeshUnderShortFaults(SwimProperty):
         peers=sim.ints(3, 6), latency_ms=sim.ints(10, 100), loss_ppm=sim.ints(0, 20_000), suspicion_timeout_ms=5_000
     )
     faults = sim.faults(
-        sim.LOSS_BURST, sim.LATENCY_SPIKE, duration_ms=sim.ints(100, 1_500), factor_x100=sim.ints(150, 600), events=None
+        sim.fault.LossBurst,
+        sim.fault.LatencySpike,
+        duration_ms=sim.ints(100, 1_500),
+        factor_x100=sim.ints(150, 600),
+        events=None,
     )
     assertions = (
         NoFlapWhileProbesOk.each_peer(),

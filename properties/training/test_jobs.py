@@ -17,15 +17,22 @@ STEP_MS: Final = st.sampled_from((1, 5, 20, 60, 150, 400))
 """Short steps place faults inside a reduction. Long steps let leases expire."""
 
 FAULTS: Final[Faults] = sim.faults(
-    *(sim.PARTITION, sim.HEAL, sim.LOSS_BURST, sim.DUPLICATE_BURST, sim.LATENCY_SPIKE),
-    *(sim.PEER_KILL, sim.PEER_RESURRECT, sim.PEER_PAUSE, sim.PEER_SLOW, sim.CLOCK_OFFSET, sim.CLOCK_DRIFT),
+    *(sim.fault.Partition, sim.fault.Heal, sim.fault.LossBurst, sim.fault.DuplicateBurst, sim.fault.LatencySpike),
+    *(
+        sim.fault.PeerKill,
+        sim.fault.PeerResurrect,
+        sim.fault.PeerPause,
+        sim.fault.PeerSlow,
+        sim.fault.ClockOffset,
+        sim.fault.ClockDrift,
+    ),
     duration_ms=sim.ints(10, 500),
     factor_x100=sim.ints(200, 3_000),
     offset_ms=st.sampled_from((100, -100, 400, -400)),
     drift_ppm=st.sampled_from((1_000, -1_000, 50_000, -50_000)),
     events=None,
 )
-_REQUIRED: Final = tuple([kind for kind in FAULTS.kinds if kind != sim.PEER_SLOW])
+_REQUIRED: Final = tuple([kind for kind in FAULTS.kinds if kind != sim.fault.PeerSlow])
 """`peer_slow` is not required here, since its effect shows only in computing times. The sweep counts it (`computation slowed`)."""
 
 QUIET_MS: Final = 1_300

@@ -29,7 +29,6 @@ from simharness.simulator.checks.templates import Facts
 from simharness.simulator.plugins.registry import KINDS
 from simharness.simulator.run import kinds_of
 from simharness.simulator.scenario.assertions import Assertion
-from simharness.simulator.scenario.fault_ends import is_end, over_ns
 from simharness.simulator.scenario.mutations import (
     DuplicateBurst,
     Mutation,
@@ -239,7 +238,7 @@ class DrawnOrigin(Origin):
                 yield passes.after_events(scenario, {nth: earlier})
 
     def _milder(self, fault: Any) -> Iterator[Mutation]:
-        if kind_of(fault) not in self.faults.kinds or is_end(fault, self.base):
+        if kind_of(fault) not in self.faults.kinds or fault.is_end(self.base):
             return
         exposed = FaultState(self.base, kinds_of(self.base, KINDS), self.faults.peers).exposed
         for link in getattr(fault, "links", ()):
@@ -283,5 +282,5 @@ def _without_idle_ends(scenario: Scenario, kept: Collection[Mutation | Triggered
     """Remove the ends whose fault has gone with its peer."""
     injected = faults_of(scenario)
     firsts = [(injected[fault[0]], fault) for fault in passes.faults_with_ends(scenario)]
-    idle = [fault for first, fault in firsts if first not in kept and is_end(mutation_of(first), scenario)]
+    idle = [fault for first, fault in firsts if first not in kept and mutation_of(first).is_end(scenario)]
     return passes.without(scenario, idle)

@@ -41,7 +41,7 @@ def test(system: Any = None, /, **strategies: SearchStrategy[Any]) -> Callable[.
         >>> web = sim.system(api=sim.service("python -m http.server 8000", ready=8000))
         >>> @sim.test(web, requests=st.integers(1, 3))
         ... def test_requests_succeed_despite_faults(world, requests):
-        ...     with world.faults(sim.RESTART):
+        ...     with world.faults(sim.fault.Restart):
         ...         for _ in range(requests):
         ...             assert world.retry(urlopen, "http://api:8000").status == 200
         >>> from queue import Queue

@@ -34,6 +34,7 @@ from simharness.simulator.hosts.kind import (
     describe_invalid_kind,
 )
 from simharness.simulator.rng.streams import Root
+from simharness.simulator.scenario.mutations import PeerSlow
 from simharness.simulator.scenario.scenario import PeerDecl
 from simharness.simulator.scenario_files.kind_config import resolve_config
 from simharness.support import canonical_json

@@ -35,8 +35,8 @@ from simharness.simulator.hosts.host import Answer
 from simharness.simulator.hosts.kind import Kind
 from simharness.simulator.plugins import registry
 from simharness.simulator.run import load
-from simharness.simulator.scenario.fault_ends import LASTING
-from simharness.simulator.scenario.mutations import GiveCommand, Mutation, Triggered, in_file
+from simharness.simulator.scenario.mutation_families import LastingFault
+from simharness.simulator.scenario.mutations import FAULT_TYPES, GiveCommand, Mutation, Triggered, in_file
 from simharness.simulator.scenario.scenario import Scenario
 from simharness.stateful import _hypothesis
 from simharness.stateful._hypothesis import Rules, rules_of
@@ -109,7 +109,7 @@ class SimulationMachine(RuleBasedStateMachine):
     Example:
         >>> class StoreIsLinearizable(sim.SimulationMachine):
         ...     scenarios = sim.meshes({SERVER: 1, CLIENT: 2})
-        ...     faults = sim.faults(sim.PARTITION, sim.HEAL, sim.RESTART, peers=[SERVER])
+        ...     faults = sim.faults(sim.fault.Partition, sim.fault.Heal, sim.fault.Restart, peers=[SERVER])
         ...     assertions = (sim.linearizable,)
         ...
         ...     @rule(client=sim.peers(CLIENT), value=st.integers(0, 9))
@@ -292,7 +292,7 @@ class SimulationMachine(RuleBasedStateMachine):
         if peer not in state.peers:
             rule = f"{shown(peer)} is not a peer; choose from {', '.join(state.peers)}"
         elif not state.accepts(GiveCommand.kind, peer):
-            rule = f'the kind of {peer} takes no commands; a kind whose hosts handle `sim.Command` has `sim.fault.GiveCommand` in `accepts`'
+            rule = f"the kind of {peer} takes no commands; a kind whose hosts handle `sim.Command` has `sim.fault.GiveCommand` in `accepts`"
         elif type(call) is not str:
             rule = f'a command name must be a string, not {shown(call)}; write `self.call(peer, "put", key, argument)`'
         elif (reason := unwritable({"key": key, "argument": argument})) is not None:
@@ -326,7 +326,7 @@ class SimulationMachine(RuleBasedStateMachine):
 
         Example:
             >>> class CalmStart(Store):
-            ...     faults = sim.faults(sim.RESTART)
+            ...     faults = sim.faults(sim.fault.Restart)
             ...
             ...     def may(self, fault_class):
             ...         return self.now_ns >= 2 * S and super().may(fault_class)
@@ -345,7 +345,7 @@ class SimulationMachine(RuleBasedStateMachine):
             >>> class Outages(Store):
             ...     @rule()
             ...     def outage(self):
-            ...         self.inject(mutations.PeerKill(at_ns=self.now_ns, peer="a"), lasts_ms=500)
+            ...         self.inject(sim.fault.PeerKill(at_ns=self.now_ns, peer="a"), lasts_ms=500)
             >>> state = Outages.from_file("kv.toml")
             >>> state.outage()
             >>> state.call("b", "get", "x").ok, state.call("b", "get", "x").ok

@@ -13,7 +13,6 @@ from simharness.search.example.step import CHECK, TEARDOWN, Replayed, Step, with
 from simharness.search.shrink import passes
 from simharness.search.shrink.origin import Candidate, Choices, Provenance, fingerprint
 from simharness.simulator.scenario.assertions import Assertion
-from simharness.simulator.scenario.fault_ends import over_ns
 from simharness.simulator.scenario.mutations import (
     kind_of,
 )
@@ -99,7 +98,7 @@ class MachineOrigin(DrawnOrigin):
         for index in movable:
             free_ns = self.steps[index - 1].end_ns if index else 0
             halfway_ns = (free_ns + self.steps[index].at_ns) // 2 // NS_PER_MS * NS_PER_MS
-            times = {free_ns, halfway_ns, *[over_ns(mutation) + NS_PER_MS for mutation in scenario.mutations]}
+            times = {free_ns, halfway_ns, *[mutation.over_ns() + NS_PER_MS for mutation in scenario.mutations]}
             moves += [{index: at_ns} for at_ns in sorted(times) if free_ns <= at_ns < self.steps[index].at_ns]
         for move in moves if len(moves) > 1 else ():
             steps = [step._replace(at_ns=move.get(index, step.at_ns)) for index, step in enumerate(self.steps)]

@@ -15,8 +15,6 @@ from simharness.simulator.checks.counts import EventCount
 from simharness.simulator.checks.named_check import NamedCheck
 from simharness.simulator.checks.templates import Facts
 from simharness.simulator.scenario.assertions import Assertion
-from simharness.simulator.scenario.fault_ends import is_end
-from simharness.simulator.scenario.fault_targets import peers_hit
 from simharness.simulator.scenario.mutations import Mutation, Restart, Triggered, kind_of, mutation_of
 from simharness.simulator.scenario.scenario import Scenario, faults_of
 from simharness.simulator.scenario_files.emit import emit
@@ -67,16 +65,16 @@ def _is_decided_at_end(claim: Assertion) -> bool:
 def _is_ruled_out(entry: Mutation | Triggered, machine: Property, base: Scenario, then: Provenance) -> bool:
     """Tell whether the built-in rules have injected a fault whose kind or target the property no longer allows."""
     fault, allowed = mutation_of(entry), machine.faults
-    if kind_of(fault) not in then.fault_kinds or is_end(fault, base):
+    if kind_of(fault) not in then.fault_kinds or fault.is_end(base):
         return False
     if kind_of(fault) not in allowed.kinds:
         return True
-    if allowed.peers in ((), then.fault_peers) or not peers_hit(fault):
+    if allowed.peers in ((), then.fault_peers) or not fault.peers_hit():
         return False
     exposed = [peer.id for peer in base.peers if peer.id in allowed.peers or peer.kind in allowed.peers]
     if isinstance(entry, Triggered):  # the event may be that of any of these peers
         return not set(entry.after.peers or [peer.id for peer in base.peers]).issubset(exposed)
-    return not (all if isinstance(fault, Restart) else any)(peer in exposed for peer in peers_hit(fault))
+    return not (all if isinstance(fault, Restart) else any)(peer in exposed for peer in fault.peers_hit())
 
 
 def _successors(old: Assertion, claims: Sequence[Assertion], base: Scenario) -> Iterator[Assertion]:

@@ -62,7 +62,7 @@ def relays(
         ingress_bps: The bytes per second that it receives, over all links.
         egress_bps: The bytes per second that it sends on each link.
         queue_bytes: The size of its queue. It drops a message that does not fit.
-        cold_start_ms: The extra delay of the first message after `RELAY_BOOT`.
+        cold_start_ms: The extra delay of the first message after `RelayBoot`.
 
     Example:
         >>> small = sim.relays(queue_bytes=sim.ints(1_000, 8_000))
@@ -193,7 +193,7 @@ def relayed(kind: PeerKinds = "echo", **options: Unpack[_MeshOptions]) -> st.Sea
     Example:
         >>> class SurvivesRelayOutage(Store):
         ...     scenarios = sim.relayed({SERVER: 1, CLIENT: 2})
-        ...     faults = sim.faults(sim.RELAY_KILL, sim.RELAY_BOOT)
+        ...     faults = sim.faults(sim.fault.RelayKill, sim.fault.RelayBoot)
     """
     if options.get("via") is None:
         options["via"] = relays()
@@ -210,7 +210,7 @@ def space(build: Callable[[Numbers], Scenario], /, **numbers: range | Sequence[i
     Example:
         >>> def one_outage(numbers):
         ...     down_ns = numbers["down_ms"] * MS
-        ...     outage = mutations.Restart(at_ns=200 * MS, peers=("a",), down_ns=down_ns)
+        ...     outage = sim.fault.Restart(at_ns=200 * MS, peers=("a",), down_ns=down_ns)
         ...     put, get = scenario.mutations
         ...     return replace(scenario, mutations=(put, outage, get))
         >>> class SurvivesOutage(Store):

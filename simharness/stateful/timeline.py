@@ -5,7 +5,6 @@ from operator import itemgetter
 from simharness.search.example.fault_plan import FaultPlan, ScriptedPlan
 from simharness.search.example.simulation import Simulation
 from simharness.simulator.hosts.host import Answer
-from simharness.simulator.scenario.fault_ends import end_of
 from simharness.simulator.scenario.mutations import Mutation, kind_of
 from simharness.support.units import NS_PER_MS
 
@@ -43,7 +42,7 @@ class Timeline:
             self.plan.advance(at_ns)
             if fault in self.run.fault_state.in_force:  # else another rule has ended it
                 by_step = fault in self.of_steps
-                for end in end_of(fault, at_ns, self.run.base):
+                for end in fault.end(at_ns, self.run.base):
                     if by_step or self.allowed_ends is None or kind_of(end) in self.allowed_ends:
                         self.inject(end, by_step=by_step)
         self.plan.advance(max(self.run.now_ns, to_ns))

@@ -112,7 +112,10 @@ def _are_names(value: Any) -> bool:
 
 _FORMS: Final[Mapping[str, tuple[Callable[[Any], bool], str]]] = {
     "scenarios": (_is_strategy, "a strategy of scenarios, such as `meshes(KIND, peers=3)`"),
-    "faults": (lambda value: isinstance(value, Faults), "a set of faults, such as `sim.faults(sim.PARTITION, sim.HEAL)`"),
+    "faults": (
+        lambda value: isinstance(value, Faults),
+        "a set of faults, such as `sim.faults(sim.fault.Partition, sim.fault.Heal)`",
+    ),
     "max_duration_ms": (_at_least(0), "an integer of at least 0"),
     "step_ms": (_is_strategy, "a strategy of integers, such as `ints(50, 1_000)`"),
     "quiet_ms": (_at_least(0), "an integer of at least 0"),

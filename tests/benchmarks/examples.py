@@ -19,7 +19,7 @@ def program_examples(scale: Scale) -> list[Row]:
     @seed(1)
     class Echo(sim.SimulationMachine):
         scenarios = sim.meshes("program", peers=2, config={"entry": _ENTRY})
-        faults = sim.faults(sim.PARTITION, sim.HEAL, sim.PEER_PAUSE)
+        faults = sim.faults(sim.fault.Partition, sim.fault.Heal, sim.fault.PeerPause)
         max_duration_ms = _SECONDS * 1_000
         max_examples = count
 

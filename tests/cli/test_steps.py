@@ -30,7 +30,7 @@ class Store(sim.SimulationMachine):
 
     @rule()
     def pause_c(self):
-        self.inject(sim.mutations.PeerPause(at_ns=self.now_ns, peer="c", duration_ns=MS))
+        self.inject(sim.fault.PeerPause(at_ns=self.now_ns, peer="c", duration_ns=MS))
 
     @rule()
     def fetch(self):

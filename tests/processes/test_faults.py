@@ -7,23 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from simharness import (
-    CLOCK_OFFSET,
-    HEAL,
-    LOSS_BURST,
-    PARTITION,
-    PEER_KILL,
-    PEER_PAUSE,
-    PEER_RESURRECT,
-    PROCESS_EXIT,
-    PROCESS_SIGNAL,
-    EventCount,
-    SimulationMachine,
-    faults,
-    ints,
-    links,
-    meshes,
-)
+from simharness import EventCount, SimulationMachine, fault, faults, ints, links, meshes
 from simharness.simulator.scenario.mutations import Heal, Partition, PeerKill, PeerResurrect
 from tests.processes.running import S, run
 
@@ -71,15 +55,15 @@ class TalkingUnderFaults(SimulationMachine):
     )
     faults = faults(
         *(
-            PARTITION,
-            HEAL,
-            LOSS_BURST,
-            PEER_KILL,
-            PEER_RESURRECT,
-            PEER_PAUSE,
-            PROCESS_EXIT,
-            PROCESS_SIGNAL,
-            CLOCK_OFFSET,
+            fault.Partition,
+            fault.Heal,
+            fault.LossBurst,
+            fault.PeerKill,
+            fault.PeerResurrect,
+            fault.PeerPause,
+            fault.ProcessExit,
+            fault.ProcessSignal,
+            fault.ClockOffset,
         )
     )
     assertions = (EventCount(event_kind="ProgramFailed", max=0),)

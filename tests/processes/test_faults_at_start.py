@@ -32,7 +32,7 @@ def test_the_power_fails_in_the_first_turn():
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("kind", "error"), [(sim.DISK_FULL, "OSError"), (sim.DNS_FAILURE, "gaierror")])
+@pytest.mark.parametrize(("kind", "error"), [(sim.fault.DiskFull, "OSError"), (sim.fault.DnsFailure, "gaierror")])
 def test_a_property_draws_a_fault_at_the_start(kind, error):
     class Start(sim.SimulationMachine):
         scenarios = sim.meshes(

@@ -26,7 +26,7 @@ def machine(entry: str, *args: str, **attributes: Any) -> type[sim.SimulationMac
     config = {"entry": f"tests.processes.apps.stalling:{entry}", "args": list(args)}
     defaults = {
         "scenarios": sim.meshes("program", peers=1, config=config),
-        "faults": sim.faults(sim.STALL),
+        "faults": sim.faults(sim.fault.Stall),
         "assertions": (sim.EventCount(event_kind="ProgramFailed", max=0),),
         "max_duration_ms": 2_000,
         "quiet_ms": 3_000,
@@ -144,7 +144,7 @@ def test_a_property_shrinks_a_race_to_one_stall(args: tuple[str, ...]) -> None:
 def test_faults_hit_one_program_while_it_works() -> None:
     """PG18: it works for 10 ms of 20 s, and its hang shows only after the end of the scenario."""
     plain = {"assertions": (), "max_duration_ms": None, "quiet_ms": 0, "max_examples": 40}
-    _, error = explore(machine("hangs_after_a_pause", faults=sim.faults(sim.PEER_PAUSE), **plain))
+    _, error = explore(machine("hangs_after_a_pause", faults=sim.faults(sim.fault.PeerPause), **plain))
     assert error is not None
     assert "TimeoutError" in str(error)
     assert sim.simulate(error.failure.scenario).verdicts[0].outcome == "Fail"
@@ -153,7 +153,7 @@ def test_faults_hit_one_program_while_it_works() -> None:
 @pytest.mark.slow
 def test_an_example_without_rules_keeps_its_stalls(monkeypatch: pytest.MonkeyPatch) -> None:
     """PG18: no rule can add a stall later, so it must come from the start."""
-    kinds = (sim.STALL, sim.PEER_PAUSE)
+    kinds = (sim.fault.Stall, sim.fault.PeerPause)
     monkeypatch.setattr(
         Policy, "draw", lambda _, allowed, *__, **___: Policy(allowed, kinds, False, False, 2, kinds[1:])
     )

@@ -14,7 +14,6 @@ from simharness.simulator.scenario.mutations import (
     DnsFailure,
     PeerKill,
     PeerResurrect,
-    SocketFault,
     kind_of,
 )
 from tests.processes.running import LINK, MS, S, run, scenario_of

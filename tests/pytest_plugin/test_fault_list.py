@@ -110,7 +110,7 @@ def test_last(): pass
 @pytest.mark.slow
 def test_a_refused_teardown_withdraws_an_earlier_pass(tmp_path: Path) -> None:
     """SV8."""
-    test = _TEST.format(settings="", faults="sim.CONNECTION_RESET", paths=["pay"]) + _CHECKS_AT_TEARDOWN
+    test = _TEST.format(settings="", faults="sim.fault.ConnectionReset", paths=["pay"]) + _CHECKS_AT_TEARDOWN
     project(tmp_path, bank=_BANK.format(is_broken=False), test_bank=test)
     text = run_pytest(tmp_path, "-q", "--sim-examples=2", "--sim-json=out.json").stdout
     (search,) = json.loads(tmp_path.joinpath("out.json").read_bytes())["searches"]
@@ -163,7 +163,7 @@ def test_a_correct_service_passes_the_whole_list_alike_on_one_core_and_on_all(tm
 @pytest.mark.slow
 @pytest.mark.nightly
 def test_one_bug_at_two_sites_is_one_failure_with_two_links(tmp_path: Path) -> None:
-    test = _TEST.format(settings=_AT_LEAST.format(12), faults="sim.CONNECTION_RESET", paths=["pay", "refund"])
+    test = _TEST.format(settings=_AT_LEAST.format(12), faults="sim.fault.ConnectionReset", paths=["pay", "refund"])
     project(tmp_path, bank=_BANK.format(is_broken=True), test_bank=test)
     options = "--sim-all-faults", "--sim-keep-going", "--hypothesis-seed=1"
     text = run_pytest(tmp_path, "-v", *options, env={"PYTHONHASHSEED": "0"}).stdout

@@ -18,7 +18,7 @@ import simharness as sim
 
 @settings(phases=[Phase.reuse, Phase.generate])
 class Steps(sim.SimulationMachine):
-    scenarios, faults = sim.meshes("echo", peers=2), sim.faults(sim.RESTART)
+    scenarios, faults = sim.meshes("echo", peers=2), sim.faults(sim.fault.Restart)
     max_duration_ms = 500
 
     @rule()

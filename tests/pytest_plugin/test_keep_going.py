@@ -30,7 +30,7 @@ class Host:
 KIND = sim.JsonKind("test_two:KIND", Host)
 
 class TwoBugs(sim.SimulationMachine):
-    scenarios, faults = sim.meshes(KIND, peers=1), sim.faults(sim.RESTART)
+    scenarios, faults = sim.meshes(KIND, peers=1), sim.faults(sim.fault.Restart)
     max_duration_ms, max_examples = 100, 15
 
     @initialize(number=st.integers(0, 2))
@@ -115,7 +115,7 @@ def test_a_failure_with_further_faults_is_a_repeat() -> None:
 
     def failure(number: int, label: str, *summaries: str) -> Failure:
         sites = [Site(service="api", type="request", other="db", summary=summary) for summary in summaries]
-        heal = sim.mutations.Heal(at_ns=0)
+        heal = sim.fault.Heal(at_ns=0)
         faults = tuple(Triggered(after=After(event=INTERACTION, site=site), mutation=heal) for site in sites)
         scenario = replace(base, triggered=faults)
         return Failure(property_name="x", kind="k", headline="", label=label, scenario=scenario, number=number)

@@ -11,7 +11,7 @@ from _pytest._io import TerminalWriter
 from hypothesis import find
 from msgspec.structs import replace
 
-from simharness import meshes, mutations
+from simharness import fault, meshes
 from simharness.pytest_plugin import status_line
 from simharness.pytest_plugin.progress import TerminalObserver
 from simharness.search.failures import Failure, folder
@@ -44,7 +44,7 @@ def test_progress_is_shown(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, is_t
     stats.counters.update({"event:Voted": 5, "event:BecameLeader": 2, "event:CacheStateChange": 1, "partition": 1})
     scenario = find(meshes("echo", peers=2), lambda _: True)
     peer = scenario.peers[0].id
-    crash = mutations.PeerKill(at_ns=1, peer=peer), mutations.PeerResurrect(at_ns=2, peer=peer, preserve_state=False)
+    crash = fault.PeerKill(at_ns=1, peer=peer), fault.PeerResurrect(at_ns=2, peer=peer, preserve_state=False)
     scenario = replace(scenario, mutations=crash)
     failure = Failure(property_name="p", kind="event_count", headline="it failed", scenario=scenario, test_id="t.py::T")
 

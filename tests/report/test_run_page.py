@@ -62,7 +62,7 @@ def test_the_diagram_opens_on_the_span_from_the_fault_to_the_failure(
     visit: Visit, tmp_path: Path, seconds: int
 ) -> None:
     """Also if the span has too many messages to draw."""
-    crash = sim.mutations.Restart(at_ns=NS_PER_S, peers=("a",), down_ns=NS_PER_S // 10)
+    crash = sim.fault.Restart(at_ns=NS_PER_S, peers=("a",), down_ns=NS_PER_S // 10)
     scenario = sim.load(ROOT / "scenarios/raft/healthy.toml")
     run, _ = record_run(replace(scenario, duration_ns=(seconds + 9) * NS_PER_S, mutations=(crash,)), Kinds(), "")
     run = run._replace(failures=[FailedCheck("late", "", seconds * NS_PER_S, [])])

@@ -276,7 +276,7 @@ class Vacuous(SimulationMachine):
     """Carries an assertion whose precondition never fires: nobody sends such a message."""
 
     scenarios = meshes(peers=1, config={"targets": [], "records": False})
-    faults = faults("peer_kill", "loss_burst")
+    faults = faults(PeerKill, LossBurst)
     assertions = (MessageSizeBounded(message_kind="Ping", max_bytes=1),)
     step_ms = ints(100, 200)
     max_duration_ms = 500
@@ -322,7 +322,7 @@ class LosesPower(SimulationMachine):
     """A loss of power kills the peer, and it comes back."""
 
     scenarios = meshes(StoringKind(), peers=2)
-    faults = faults("disk_crash")
+    faults = faults(DiskCrash)
     max_duration_ms = 2_000
     quiet_ms = 500
     max_examples = 10

@@ -66,7 +66,7 @@ def test_every_mutation_kind_has_a_rule():
 def test_a_machine_has_only_the_rules_of_its_faults():
     """Other kinds cost nothing; a subclass with other faults gets its own rules back."""
     calm = type("Calm", (SimulationMachine,), {})
-    cut = type("Cut", (calm,), {"faults": faults("partition")})
+    cut = type("Cut", (calm,), {"faults": faults(Partition)})
     names = {machine: _rules_of(machine) for machine in (calm, cut)}
     assert sorted(names[calm]) == ["advance", "idle", "snapshot"]
     assert sorted(names[cut]) == ["advance", "after_event", "idle", "partition", "snapshot"]
@@ -75,7 +75,7 @@ def test_a_machine_has_only_the_rules_of_its_faults():
 def test_an_unknown_fault_names_the_choices():
     """Bad input: one error, with every kind in it."""
     with pytest.raises(InputError, match="unknown fault kind 'partitoin'; choose from partition, heal, latency_spike"):
-        faults("partition", "partitoin")
+        faults(Partition, "partitoin")
 
 
 @pytest.mark.parametrize(
@@ -158,7 +158,7 @@ def test_no_kind_without_a_target(space, never):
 @pytest.mark.parametrize(("peers", "chosen"), [(["b"], {"b"}), ([StoringKind()], {"d", "e"})])
 def test_faults_hit_only_chosen_peers(peers, chosen):
     """They are named by id or by kind. A fault on links has one of them at an end. The same holds for faults after events."""
-    allowed = faults("restart", "peer_pause", "partition", "loss_burst", peers=peers)
+    allowed = faults(Restart, PeerPause, Partition, LossBurst, peers=peers)
     machine = type("Chosen", (SimulationMachine,), {"faults": allowed, "max_duration_ms": 1_000})
     machine.scenarios = meshes({StreamKind(): 3, StoringKind(): 2})
     examples = SeededExamples("chosen", machine)
@@ -253,7 +253,7 @@ def test_what_is_drawn_has_the_types_of_the_contract(kind):
         assert msgspec.convert(msgspec.to_builtins(fault), type(fault), strict=True) == fault
 
 
-@given(whole_scenarios(meshes(peers=3), faults=faults("peer_kill", "peer_resurrect"), max_duration_ms=2_000))
+@given(whole_scenarios(meshes(peers=3), faults=faults(PeerKill, PeerResurrect), max_duration_ms=2_000))
 def test_a_drawn_restart_can_be_written_and_read(whole):
     """`preserve_state` is a boolean in the file."""
     assert loads(emit(whole), KINDS).mutations == whole.mutations

@@ -32,7 +32,7 @@ class Host:
 KIND = sim.JsonKind("test_lost:KIND", Host, event_kinds=["Lost", "Other"])
 
 class NothingLost(sim.SimulationMachine):
-    scenarios, faults = sim.meshes(KIND, peers=1, config=dict(bug=True)), sim.faults(sim.RESTART)
+    scenarios, faults = sim.meshes(KIND, peers=1, config=dict(bug=True)), sim.faults(sim.fault.Restart)
     assertions = (sim.EventCount(event_kind="Lost", max=0),)
     max_duration_ms, max_examples = 2_000, 20
     {change}
@@ -102,7 +102,7 @@ def test_the_file_of_a_property_follows_its_edits(tmp_path: Path) -> None:
     for change, expected in (
         (wider, "found earlier"),
         ("max_duration_ms = 3_000", "found earlier"),
-        ("faults = sim.faults(sim.PEER_PAUSE)", "does not fail in the current test"),
+        ("faults = sim.faults(sim.fault.PeerPause)", "does not fail in the current test"),
         ('assertions = (sim.EventCount(event_kind="Lost", max=1),)', "does not fail in the current test"),
     ):
         assert expected in session(tmp_path, change, "--sim-examples=1")[1], change

@@ -6,7 +6,7 @@ import pytest
 from hypothesis import seed as with_seed
 from hypothesis import strategies as st
 
-from simharness import LOSS_BURST, SimulationMachine, faults, meshes
+from simharness import SimulationMachine, fault, faults, meshes
 from simharness.search import judge, judge_run, session_options, shrinking
 from simharness.search.failures import Failure, PropertyFailedError, folder_name
 from simharness.search.session_options import Observer, Options
@@ -19,7 +19,7 @@ class Lossy(SimulationMachine):
     """A lost message leaves a gap."""
 
     scenarios = meshes(StreamKind(), peers=st.sampled_from((4, 4, 4, 4, 4, 2)))
-    faults = faults(LOSS_BURST)
+    faults = faults(fault.LossBurst)
     assertions = (EventCount(event_kind="Gap", max=0),)
     max_duration_ms = 3_000
     max_steps = 20

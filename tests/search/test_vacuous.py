@@ -81,8 +81,11 @@ def missed(**attributes):
                 sim.EventCount(event_kind="Started", peer="a", max=1),
             )
         },
-        {"faults": sim.faults(sim.RESTART, sim.PARTITION, sim.HEAL, sim.MESSAGE_LOSS), "max_examples": 20},
-        {"faults": sim.faults(sim.PEER_KILL, peers=["b"])},
+        {
+            "faults": sim.faults(sim.fault.Restart, sim.fault.Partition, sim.fault.Heal, sim.fault.MessageLoss),
+            "max_examples": 20,
+        },
+        {"faults": sim.faults(sim.fault.PeerKill, peers=["b"])},
     ],
 )
 def test_no_false_alarm(attributes):
@@ -107,10 +110,13 @@ def test_no_false_alarm(attributes):
             {"assertions": (NEVER_LOST, ConvergenceAfter.in_quiet_phase(within_ms=1))},
             "ConvergenceAfter.in_quiet_phase (assertions[1]) gave no assertion",
         ),
-        ({"faults": sim.faults(sim.PARTITION, sim.HEAL)}, "no fault had an effect"),
-        ({"faults": sim.faults(sim.HEAL)}, "no fault had an effect"),
-        ({"faults": sim.faults(sim.RESTART, sim.RELAY_KILL), "max_examples": 20}, "the fault relay_kill cannot apply"),
-        ({"faults": sim.faults(sim.RESTART, peers=["a", "serevr"])}, "faults are limited to serevr"),
+        ({"faults": sim.faults(sim.fault.Partition, sim.fault.Heal)}, "no fault had an effect"),
+        ({"faults": sim.faults(sim.fault.Heal)}, "no fault had an effect"),
+        (
+            {"faults": sim.faults(sim.fault.Restart, sim.fault.RelayKill), "max_examples": 20},
+            "the fault relay_kill cannot apply",
+        ),
+        ({"faults": sim.faults(sim.fault.Restart, peers=["a", "serevr"])}, "faults are limited to serevr"),
     ],
 )
 def test_what_was_not_tested_is_named(attributes, reason):

@@ -114,7 +114,7 @@ def test_a_block_limits_the_outcomes() -> None:
     def outcomes(visit: Interaction, kinds: tuple[str, ...], exposed: str) -> set[Outcome]:
         return set(outcomes_at(visit, {"faults": kinds, "peers": [exposed], "outage_ns": 0}, scenario))
 
-    kinds = sim.PROCESS_EXIT, sim.CONNECTION_RESET
+    kinds = sim.fault.ProcessExit, sim.fault.ConnectionReset
     assert outcomes(request("COMMIT"), kinds, "db") == {
         Outcome.REQUEST_LOST,
         Outcome.TAKES_EFFECT_LATE,
@@ -125,7 +125,7 @@ def test_a_block_limits_the_outcomes() -> None:
         Outcome.TAKES_EFFECT_LATE,
         Outcome.DIES_BEFORE,
     }
-    assert outcomes(request("COMMIT"), (sim.PROCESS_EXIT,), "api") == {Outcome.DIES_BEFORE}
+    assert outcomes(request("COMMIT"), (sim.fault.ProcessExit,), "api") == {Outcome.DIES_BEFORE}
     assert outcomes(request("datagram", tcp_port=None), kinds, "api") == {Outcome.DIES_AFTER}
     assert outcomes(request("COMMIT"), kinds, "worker") == set()
 
@@ -157,7 +157,7 @@ def test_one_visit_of_a_site_does_not_count_for_the_others() -> None:
 
 @sim.test(planned.SHOP)
 def leaves_out_a_service(world):
-    with world.faults(sim.RESTART, outage_seconds=10):
+    with world.faults(sim.fault.Restart, outage_seconds=10):
         world.retry(planned.ask, "store", "READ")
 
 
@@ -176,7 +176,7 @@ def works_in_the_wrong_block(world):
     world.pause("store", 20)
     planned.ask("store", "READ")
     for exposed in ("api", "store"):
-        with world.faults(sim.CONNECTION_RESET, sim.CLOCK_OFFSET, services=exposed):
+        with world.faults(sim.fault.ConnectionReset, sim.fault.ClockOffset, services=exposed):
             for host in ("api", "store") if exposed == "store" else ():
                 planned.ask(host, "READ")
 

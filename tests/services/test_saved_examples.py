@@ -29,7 +29,7 @@ RESET, CRASH = ConnectionReset(at_ns=0, peer="store", other=RECORDER), ProcessEx
 
 @sim.test(sim.system(store=sim.service("python -m tests.services.apps.terse", ready=80)))
 def has_two_blocks(world):
-    for kind in (sim.PROCESS_EXIT, sim.CONNECTION_RESET):
+    for kind in (sim.fault.ProcessExit, sim.fault.ConnectionReset):
         with world.faults(kind), socket.create_connection(("store", 80)) as connection:
             connection.sendall(b"PING")
             connection.recv(100)
@@ -124,7 +124,7 @@ def send(word, host="store"):
 @sim.test(sim.system(store=sim.service("python store.py", ready=80, faults=not FIXED), other=store))
 def test_exempt(world):
     send(b"ADD")
-    with world.faults(sim.RESTART):
+    with world.faults(sim.fault.Restart):
         world.retry(send, b"GET")
         world.retry(send, b"GET", "other")
     assert send(b"GET")
@@ -132,7 +132,7 @@ def test_exempt(world):
 @sim.test(sim.system(store=store))
 def test_kinds(world):
     send(b"ADD")
-    with world.faults(sim.PARTITION if FIXED else sim.RESTART):
+    with world.faults(sim.fault.Partition if FIXED else sim.fault.Restart):
         world.retry(send, b"GET")
     assert send(b"GET")
 
@@ -146,7 +146,7 @@ def test_strategy(world, count):
 
 @sim.test(sim.system(store=store, sender=sim.service("python sender.py")))
 def test_crash(world):
-    with world.faults(sim.PROCESS_EXIT, services="sender"):
+    with world.faults(sim.fault.ProcessExit, services="sender"):
         pass
     assert send(b"GET")
 """

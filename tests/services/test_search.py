@@ -18,7 +18,6 @@ from simharness.search.failures import PropertyFailedError
 from simharness.search.settings import SettingError
 from simharness.services.faults.trials import Trial
 from simharness.simulator.engine.execution import Limits
-from simharness.simulator.scenario.fault_ends import over_ns
 from simharness.support.errors import RefusedError
 from simharness.sweep.run_seeds import Task
 from tests.documents import ROOT, block, play
@@ -48,7 +47,7 @@ def test_arguments_shrink_with_the_faults() -> None:
             [
                 fault
                 for fault in scenario.triggered
-                if not isinstance(fault.mutation, sim.mutations.Heal | sim.mutations.PeerResurrect)
+                if not isinstance(fault.mutation, sim.fault.Heal | sim.fault.PeerResurrect)
             ]
         )
         == 1
@@ -68,10 +67,10 @@ def test_faults_stay_in_their_blocks() -> None:
         ready = [event.at_ns for event in run.trace.of_kind("ServiceReady") if event.event["service"] == "stub"]
         blocks = list(zip([event.at_ns for event in run.trace.of_kind("FaultsBegan")], ready[1:], strict=True))
         for mutation in [record.mutation for record in run.records if hasattr(record, "mutation")]:
-            if isinstance(mutation, sim.mutations.Stall) and mutation.peer == "test":
+            if isinstance(mutation, sim.fault.Stall) and mutation.peer == "test":
                 continue  # it lasts to the end of the run, and only blocks let the function stall
             faults += 1
-            assert any(began <= mutation.at_ns <= over_ns(mutation) <= ended for began, ended in blocks)
+            assert any(began <= mutation.at_ns <= mutation.over_ns() <= ended for began, ended in blocks)
     assert faults > 10
 
 

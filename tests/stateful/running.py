@@ -72,13 +72,13 @@ def project(path: Path, **files: str) -> Path:
 
 STREAM_PROPERTY = """
 from simharness.simulator.checks.counts import EventCount
-from simharness import LOSS_BURST, SimulationMachine, ints, meshes, faults
+from simharness import SimulationMachine, ints, meshes, faults, fault
 from tests.stateful.toy import StreamKind
 
 
 class NoGap(SimulationMachine):
     scenarios = meshes(kind=StreamKind(), peers=ints(2, 3))
-    faults = faults(LOSS_BURST)
+    faults = faults(fault.LossBurst)
     assertions = (EventCount(event_kind="Gap", max=0),)
     max_duration_ms = 1_000
     max_steps = 6

@@ -3,7 +3,7 @@
 import pytest
 
 import simharness as sim
-from simharness import LOSS_BURST, MESSAGE_DELAY, SimulationMachine, after_events, faults, ints, meshes
+from simharness import SimulationMachine, after_events, fault, faults, ints, meshes
 from simharness.search.session_options import FIX
 from simharness.simulator.checks.counts import EventCount
 from simharness.simulator.plugins.registry import KINDS
@@ -18,7 +18,7 @@ class OnlyAimed(SimulationMachine):
     """What is lost after a message was received leaves a gap. Only faults after events are injected."""
 
     scenarios = meshes(StreamKind(), peers=3)
-    faults = faults(LOSS_BURST, after_events("Got"))
+    faults = faults(fault.LossBurst, after_events("Got"))
     assertions = (EventCount(event_kind="Gap", max=0),)
     max_duration_ms = 3_000
     max_steps = 10
@@ -31,13 +31,13 @@ class OnlyAimed(SimulationMachine):
 class AfterAnything(OnlyAimed):
     """The same without a name: the events are those that the run has seen."""
 
-    faults = faults(LOSS_BURST, after_events())
+    faults = faults(fault.LossBurst, after_events())
 
 
 class OneKindDelayed(OnlyAimed):
     """Messages of one kind are late after an event, so that others overtake them."""
 
-    faults = faults(MESSAGE_DELAY, after_events("Got"), duration_ms=ints(100, 1_000))
+    faults = faults(fault.MessageDelay, after_events("Got"), duration_ms=ints(100, 1_000))
 
     def message_delay(self):
         """Stand in place of the rule that injects it at any time."""
@@ -76,7 +76,7 @@ def test_the_file_of_a_quiet_phase_keeps_the_faults_of_its_run():
 
     class Quiet(SimulationMachine):
         scenarios = meshes({BOSS: 1, IDLE: 2})
-        faults = sim.faults(sim.LOSS_BURST, sim.RESTART, sim.PARTITION, sim.HEAL)
+        faults = sim.faults(sim.fault.LossBurst, sim.fault.Restart, sim.fault.Partition, sim.fault.Heal)
         max_duration_ms, quiet_ms = 2_000, 500
 
     examples = SeededExamples("quiet", Quiet)
@@ -103,7 +103,7 @@ def test_few_restarts_follow_the_events_of_a_start(event, is_named, is_limited):
 
     class Restarts(SimulationMachine):
         scenarios = meshes(sim.JsonKind(f"records_{event.lower()}", Server), peers=1)
-        faults = sim.faults(sim.RESTART, after_events(*[event] * is_named))
+        faults = sim.faults(sim.fault.Restart, after_events(*[event] * is_named))
         max_duration_ms = 4_000
 
     examples = SeededExamples("restarts", Restarts)

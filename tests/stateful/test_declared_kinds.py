@@ -29,7 +29,7 @@ def test_a_fault_that_is_injected_by_hand_ends() -> None:
 
     state = NoFaults.from_file(Path(ROOT, "scenarios/smoke/mesh3.toml"))
     peer = state.peers()[0]
-    state.inject(sim.mutations.PeerKill(at_ns=state.now_ns, peer=peer), lasts_ms=100)
+    state.inject(sim.fault.PeerKill(at_ns=state.now_ns, peer=peer), lasts_ms=100)
     state.advance(ms=50)
     assert peer not in state.hosts
     state.advance(ms=100)

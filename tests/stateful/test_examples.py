@@ -5,7 +5,7 @@ from unittest.mock import patch
 import pytest
 from hypothesis import find
 
-from simharness import HEAL, PARTITION, PEER_KILL, PEER_RESURRECT, SimulationMachine, faults, meshes
+from simharness import SimulationMachine, fault, faults, meshes
 from simharness.search import session_options
 from simharness.search.judge import Judge
 from simharness.search.session_options import Options
@@ -21,7 +21,7 @@ class Streams(SimulationMachine):
     """Nothing can fail."""
 
     scenarios = meshes(StreamKind(), peers=3)
-    faults = faults(PARTITION, HEAL, PEER_KILL, PEER_RESURRECT)
+    faults = faults(fault.Partition, fault.Heal, fault.PeerKill, fault.PeerResurrect)
     assertions = (EventCount(event_kind="Got", min=0),)
     max_duration_ms = 4_000
     max_examples = 30

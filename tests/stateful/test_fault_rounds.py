@@ -50,7 +50,7 @@ class InRounds(sim.SimulationMachine):
     """The servers are a, b and c."""
 
     scenarios = sim.meshes({SERVER: 3, CLIENT: 2}, link=sim.links(reorder_ppm=0))
-    faults = sim.faults(sim.PARTITION, sim.HEAL, sim.RESTART, sim.LOSS_BURST, peers=[SERVER])
+    faults = sim.faults(sim.fault.Partition, sim.fault.Heal, sim.fault.Restart, sim.fault.LossBurst, peers=[SERVER])
     max_duration_ms = 1_000
 
 
@@ -59,7 +59,7 @@ ROUND = Round(
     rank=0,
     message=0,
     at_hub=None,
-    at_spoke=sim.RESTART,
+    at_spoke=sim.fault.Restart,
     cuts_hub=True,
     far=1,
     has_bridge=False,
@@ -109,7 +109,7 @@ def test_many_examples_have_rounds_unless_the_property_has_its_own_may():
     """Also with one host kind."""
     steps = {
         "scenarios": sim.meshes({SERVER: 3}),
-        "faults": sim.faults(sim.PARTITION, sim.HEAL, duration_ms=st.just(100)),
+        "faults": sim.faults(sim.fault.Partition, sim.fault.Heal, duration_ms=st.just(100)),
     }
     machine = type("OneKind", (InRounds,), steps)
     assert _with_rounds(machine) >= 4
@@ -119,9 +119,9 @@ def test_many_examples_have_rounds_unless_the_property_has_its_own_may():
 @pytest.mark.parametrize(
     "faults",
     [
-        sim.faults(sim.PARTITION, sim.HEAL, events=None),
-        sim.faults(sim.PARTITION, sim.HEAL, sim.after_events("Elected")),
-        sim.faults(sim.PARTITION, sim.RESTART),
+        sim.faults(sim.fault.Partition, sim.fault.Heal, events=None),
+        sim.faults(sim.fault.Partition, sim.fault.Heal, sim.after_events("Elected")),
+        sim.faults(sim.fault.Partition, sim.fault.Restart),
     ],
 )
 def test_a_property_that_limits_its_faults_has_no_rounds(faults):

@@ -25,7 +25,7 @@ class Sender:
 
 SERVER = sim.JsonKind("tests.stateful.test_few_peers:SERVER", Sender, event_kinds=["Sent"])
 CLIENT = sim.JsonKind("tests.stateful.test_few_peers:CLIENT", Sender, event_kinds=["Sent"])
-FAULTS = (sim.RESTART, sim.PEER_PAUSE, sim.PARTITION, sim.LOSS_BURST)
+FAULTS = (sim.fault.Restart, sim.fault.PeerPause, sim.fault.Partition, sim.fault.LossBurst)
 
 
 class Few(sim.SimulationMachine):

@@ -38,7 +38,7 @@ def no_gap(run):
 
 def machine_of(kind, examples=20):
     class NoGap(sim.SimulationMachine):
-        scenarios, faults, assertions = sim.meshes(kind, peers=1), sim.faults(sim.DISK_CRASH), (no_gap,)
+        scenarios, faults, assertions = sim.meshes(kind, peers=1), sim.faults(sim.fault.DiskCrash), (no_gap,)
         max_duration_ms, max_examples = 1_000, examples
 
     return NoGap

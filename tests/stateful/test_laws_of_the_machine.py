@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 from hypothesis import strategies as st
 
-from simharness import LOSS_BURST, SimulationMachine, chains, faults, ints, links, meshes, relayed, rings, stars
+from simharness import SimulationMachine, chains, fault, faults, ints, links, meshes, relayed, rings, stars
 from simharness.search.faults.kinds import FAULTS
 from simharness.search.session_options import FIX
 from simharness.simulator.checks.counts import EventCount
@@ -96,7 +96,7 @@ def test_law_1_sees_a_difference(monkeypatch):
 
 class NoGap(SimulationMachine):
     scenarios = meshes(kind=StreamKind(), peers=ints(2, 3))
-    faults = faults(LOSS_BURST)
+    faults = faults(fault.LossBurst)
     assertions = (EventCount(event_kind="Gap", max=0),)
     max_duration_ms = 2_000
     max_steps = 6

@@ -5,18 +5,7 @@ import re
 import msgspec
 import pytest
 
-from simharness import (
-    LATENCY_SPIKE,
-    LOSS_BURST,
-    PARTITION,
-    PEER_KILL,
-    PEER_RESURRECT,
-    SimulationMachine,
-    faults,
-    ints,
-    links,
-    meshes,
-)
+from simharness import SimulationMachine, fault, faults, ints, links, meshes
 from simharness.search.failures import describe, folder_name, replay_lines
 from simharness.search.session_options import CI, FIX, NIGHTLY, Options, Session
 from simharness.simulator.checks.counts import EventCount
@@ -36,7 +25,7 @@ from tests.stateful.toy import StreamHost, StreamKind
 
 class NoGap(SimulationMachine):
     scenarios = meshes(kind=StreamKind(), peers=ints(2, 4))
-    faults = faults(LOSS_BURST, LATENCY_SPIKE)
+    faults = faults(fault.LossBurst, fault.LatencySpike)
     assertions = (EventCount(event_kind="Gap", max=0),)
     max_duration_ms = 3_000
     max_steps = 8
@@ -82,7 +71,7 @@ def found():
 
 class HealthyStream(SimulationMachine):
     scenarios = NoGap.scenarios
-    faults = faults(LATENCY_SPIKE)
+    faults = faults(fault.LatencySpike)
     assertions = NoGap.assertions
     max_duration_ms = 3_000
     max_steps = 12
@@ -140,7 +129,7 @@ def test_the_text_of_a_failure_is_enough_to_replay_it(found):
     assert f"scenario: .simharness/failures/{folder_name(failure)}/scenario.toml" in text
     assert f"replay:   simharness run .simharness/failures/{folder_name(failure)}/scenario.toml" in text
     assert "scenario.toml  # once stream is a host kind of a packaged system in simharness.systems" in text
-    assert "state.inject(sim.mutations.LossBurst(" in text
+    assert "state.inject(sim.fault.LossBurst(" in text
     named = msgspec.structs.replace(failure, test_id="properties/test_x.py::TestNoGap::runTest")
     assert replay_lines(named, session)[1] == (
         "pytest properties/test_x.py::TestNoGap::runTest --hypothesis-seed=0 --sim-profile=dev --bug=REFUTE_STALE_CLAIM"
@@ -159,7 +148,7 @@ def test_tests_never_share_a_folder(found):
 
 class SwimHeals(SimulationMachine):
     scenarios = swim_meshes(peers=ints(3, 4), latency_ms=ints(5, 60))
-    faults = faults(PARTITION, PEER_KILL, PEER_RESURRECT)
+    faults = faults(fault.Partition, fault.PeerKill, fault.PeerResurrect)
     assertions = (ConvergenceAfter.in_quiet_phase(within_ms=30_000), SelfIncarnationBounded.each_peer(max_value=1_000))
     max_duration_ms = 8_000
     max_steps = 15
@@ -311,7 +300,7 @@ def test_two_machines_at_once_do_not_meet():
 
     class Quitters(SimulationMachine):
         scenarios = meshes(kind=QuitsKind(), peers=3)
-        faults = faults(PEER_KILL)
+        faults = faults(fault.PeerKill)
         assertions = (EventCount(event_kind="Gap", max=0),)
 
     from hypothesis import find

@@ -87,7 +87,7 @@ class Calm(sim.SimulationMachine):
     """Campaigns end."""
 
     scenarios = sim.meshes(VOTER, peers=2)
-    faults = sim.faults(sim.PARTITION, sim.HEAL)
+    faults = sim.faults(sim.fault.Partition, sim.fault.Heal)
     assertions = (calm,)
     max_duration_ms = 5_000
     quiet_ms = 5_000
@@ -112,7 +112,7 @@ class OddRings(sim.SimulationMachine):
     """A lost message leaves a gap."""
 
     scenarios = odd_rings().filter(lambda base: base.seed != 0)
-    faults = sim.faults(sim.LOSS_BURST, duration_ms=st.sampled_from((900, 700, 300)), loss_ppm=st.just(10**6))
+    faults = sim.faults(sim.fault.LossBurst, duration_ms=st.sampled_from((900, 700, 300)), loss_ppm=st.just(10**6))
     assertions = NO_GAP
     max_duration_ms = 4_000
 
@@ -181,7 +181,7 @@ def test_faults_of_own_code_stay() -> None:
     pause = PeerPause(at_ns=0, peer="a", duration_ns=1)
 
     class Paused(OddRings):
-        faults = sim.faults(sim.LOSS_BURST, sim.PEER_PAUSE, events=None)
+        faults = sim.faults(sim.fault.LossBurst, sim.fault.PeerPause, events=None)
 
         @initialize()
         def pause(self) -> None:
@@ -198,7 +198,7 @@ def test_a_fault_stays_if_an_assertion_is_made_from_it() -> None:
             yield sim.EventCount(event_kind="Resumed", min=1)
 
     class Resumes(OddRings):
-        faults = sim.faults(sim.PEER_PAUSE, events=None)
+        faults = sim.faults(sim.fault.PeerPause, events=None)
         assertions = (Template(after_a_pause),)
 
     assert [type(mutation) for mutation in shrunk_again(file_of(Resumes)).mutations] == [PeerPause]
@@ -217,7 +217,7 @@ def test_no_event_triggers_a_fault_in_the_quiet_phase(monkeypatch: pytest.Monkey
     """In changed code the event of a fault may come later, or at another peer (ruling M9)."""
 
     class Killed(Calm):
-        faults = sim.faults(sim.PEER_KILL, sim.after_events("Campaign"))
+        faults = sim.faults(sim.fault.PeerKill, sim.after_events("Campaign"))
         assertions = (no_kill_after_a_campaign,)
         max_duration_ms = 3_000
 

@@ -23,7 +23,7 @@ class Database(sim.SimulationMachine):
     """The example of Hypothesis' documentation: a store of sets agrees with a model. Here the store is replicated."""
 
     scenarios = sim.meshes(REPLICA, peers=sim.ints(2, 4), link=sim.links(latency_ms=sim.ints(1, 20)))
-    faults = sim.faults(sim.PARTITION, sim.HEAL, sim.LOSS_BURST)
+    faults = sim.faults(sim.fault.Partition, sim.fault.Heal, sim.fault.LossBurst)
     max_duration_ms = 5_000
     keys, values = Bundle("keys"), Bundle("values")
 
@@ -242,7 +242,7 @@ def test_a_file_whose_steps_no_longer_fit_is_inconclusive(monkeypatch):
 
 def test_teardown_runs_after_the_quiet_phase_and_may_give_commands():
     class Final(_Small):
-        faults = sim.faults(sim.PEER_PAUSE, events=None)
+        faults = sim.faults(sim.fault.PeerPause, events=None)
         quiet_ms = 100
 
         def teardown(self):

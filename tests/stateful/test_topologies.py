@@ -4,20 +4,7 @@ import pytest
 from hypothesis import find, given, settings
 from hypothesis import strategies as st
 
-from simharness import (
-    HEAL,
-    PARTITION,
-    PEER_KILL,
-    chains,
-    faults,
-    ints,
-    links,
-    meshes,
-    relayed,
-    relays,
-    rings,
-    stars,
-)
+from simharness import chains, fault, faults, ints, links, meshes, relayed, relays, rings, stars
 from simharness.search import session_options
 from simharness.search.faults.kinds import FAULTS
 from simharness.search.session_options import Options
@@ -105,7 +92,7 @@ def test_a_whole_scenario_passes_the_loader(whole):
 @pytest.mark.slow
 def test_a_whole_scenario_shrinks_to_one_fault():
     """Asked for a kill, the simplest timeline is that kill of the first peer."""
-    allowed = faults(PARTITION, HEAL, PEER_KILL, events=None)
+    allowed = faults(fault.Partition, fault.Heal, fault.PeerKill, events=None)
     space = whole_scenarios(meshes(peers=ints(3, 6)), faults=allowed, max_duration_ms=1_000, max_steps=6)
     least = find(space, lambda drawn: any(isinstance(mutation, PeerKill) for mutation in drawn.mutations))
     assert [(type(fault), fault.peer) for fault in least.mutations] == [(PeerKill, "a")]

@@ -79,7 +79,14 @@ class OneHolder(sim.SimulationMachine):
     """Whatever fails, one worker at most holds the lock."""
 
     scenarios = sim.meshes(KIND, peers=sim.ints(3, 4), link=sim.links(latency_ms=sim.ints(5, 50), occupancy="wire"))
-    faults = sim.faults(sim.PARTITION, sim.HEAL, sim.RESTART, sim.PEER_PAUSE, sim.MESSAGE_DELAY, sim.MESSAGE_LOSS)
+    faults = sim.faults(
+        sim.fault.Partition,
+        sim.fault.Heal,
+        sim.fault.Restart,
+        sim.fault.PeerPause,
+        sim.fault.MessageDelay,
+        sim.fault.MessageLoss,
+    )
     assertions = (one_holder,)
     max_duration_ms = 10_000
 

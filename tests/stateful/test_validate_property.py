@@ -5,7 +5,7 @@ from typing import Any, ClassVar
 import pytest
 from hypothesis.stateful import Bundle, rule
 
-from simharness import PARTITION, EventCount, SimulationMachine, faults, ints, meshes
+from simharness import EventCount, SimulationMachine, fault, faults, ints, meshes
 from simharness.systems.swim.assertions import AllAliveThroughout, NoFlapWhileProbesOk
 from tests.stateful.running import project, run_pytest
 
@@ -105,7 +105,7 @@ def test_valid_attributes_are_accepted() -> None:
             (COUNT, AllAliveThroughout),
             r"`assertions\[1\]` is <class .*AllAliveThroughout'>; it must be",
         ),
-        ("faults", (PARTITION,), r"`faults` is \('partition',\); it must be a set of faults"),
+        ("faults", (fault.Partition,), r"`faults` is \('partition',\); it must be a set of faults"),
         ("scenarios", meshes, r"`scenarios` is <function>; it must be a strategy of scenarios"),
         ("step_ms", 50, r"`step_ms` is 50; it must be a strategy of integers"),
         ("max_examples", 0, r"`max_examples` is 0; it must be an integer of at least 1"),
@@ -125,7 +125,7 @@ def test_a_value_of_another_form_is_refused(name: str, value: object, text: str)
 
 def test_values_of_the_right_form_are_taken() -> None:
     """Lists as well as tuples, None for what may be absent, and what a property of the class computes."""
-    defined(assertions=[COUNT], requires=None, faults=faults(PARTITION), step_ms=ints(1, 2), quiet_ms=0)
+    defined(assertions=[COUNT], requires=None, faults=faults(fault.Partition), step_ms=ints(1, 2), quiet_ms=0)
     defined(scenarios=property(lambda self: meshes("echo")), assertions=property(lambda self: (COUNT,)))
 
 

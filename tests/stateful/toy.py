@@ -10,6 +10,7 @@ from simharness.simulator.hosts.host import (
     Wire,
 )
 from simharness.simulator.hosts.kind import Kind
+from simharness.simulator.scenario.mutations import PeerSlow, ProcessExit, ProcessSignal
 
 
 class StreamCodec:
@@ -54,7 +55,7 @@ class StreamHost:
 class StreamKind(Kind):
     kind_tag = "stream"
     codec = StreamCodec()
-    accepts = (*Kind.accepts, "peer_slow", "process_exit", "process_signal")
+    accepts = (*Kind.accepts, PeerSlow, ProcessExit, ProcessSignal)
     uses_wall_clock = True
 
     def new(self, context):

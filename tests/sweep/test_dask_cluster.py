@@ -45,7 +45,7 @@ import simharness as sim
 
 class Asking(sim.SimulationMachine):
     scenarios = sim.meshes("program", peers=2, config={"entry": "asking:main"})
-    faults = sim.faults(sim.PEER_PAUSE)
+    faults = sim.faults(sim.fault.PeerPause)
     assertions = (sim.EventCount(event_kind="ProgramFailed", max=0),)
     max_duration_ms = 4_000
 

@@ -9,7 +9,7 @@ from typing import ClassVar
 import pytest
 from hypothesis import strategies as st
 
-from simharness import PEER_KILL, EventCount, SimulationMachine, faults, meshes
+from simharness import EventCount, SimulationMachine, fault, faults, meshes
 from simharness.simulator.scenario.checks import CheckResult, Trace, check, unique_per_key
 from simharness.simulator.scenario_files.emit import emit
 from simharness.stateful.seeded_examples import SeededExamples
@@ -22,11 +22,11 @@ from tests.cli.support import Terminal
 from tests.stateful.running import project, run_pytest
 
 _PROPERTY = """
-from simharness import PEER_KILL, EventCount, SimulationMachine, meshes, faults
+from simharness import EventCount, SimulationMachine, meshes, faults, fault
 
 class Busy(SimulationMachine):
     scenarios = meshes(peers=2)
-    faults = faults(PEER_KILL)
+    faults = faults(fault.PeerKill)
     assertions = (EventCount(event_kind="EchoReceived", max={most}),)
     max_duration_ms = 2_000
     max_dispatches = 10_000
@@ -247,7 +247,7 @@ class Idle(SimulationMachine):
     """Counts how often an example begins."""
 
     scenarios = meshes(peers=2)
-    faults = faults(PEER_KILL)
+    faults = faults(fault.PeerKill)
     assertions = (EventCount(event_kind="EchoReceived", max=9_999),)
     max_duration_ms, max_steps = 500, 5
     _begun: ClassVar[list[int]] = []
@@ -283,8 +283,8 @@ def test_an_error_in_a_strategy_names_its_seed() -> None:
 @pytest.mark.parametrize(("is_default", "code"), [(True, 0), (False, 3)])
 def test_only_a_named_fault_must_have_an_effect(simharness: Terminal, is_default: bool, code: int) -> None:
     """These hosts never write to their disks. pytest passes the default faults too."""
-    chosen = f'replace(faults(PEER_KILL, "disk_crash"), is_default={is_default})'
-    text = _PROPERTY.format(most=9_999).replace("faults(PEER_KILL)", chosen)
+    chosen = f'replace(faults(fault.PeerKill, "disk_crash"), is_default={is_default})'
+    text = _PROPERTY.format(most=9_999).replace("faults(fault.PeerKill)", chosen)
     name = f"test_unused_disk_{code}.py"
     simharness.directory.joinpath(name).write_text(f"from msgspec.structs import replace\n{text}")
     said = simharness("sweep", f"{name}::Busy", "--seeds", "0..20", "--jobs", "1")

@@ -46,7 +46,7 @@ if "PEER" not in os.environ:
 """
 _CASES = {
     "sound": ("", 0, 0, None),
-    "host_raises": ("faults = sim.faults(sim.RESTART)", 1, 4, 4),
+    "host_raises": ("faults = sim.faults(sim.fault.Restart)", 1, 4, 4),
     "program_dies": (
         "scenarios = sim.meshes('program', peers=1, config=dict(entry='test_program_dies:dies'))",
         1,

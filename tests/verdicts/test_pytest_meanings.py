@@ -92,7 +92,7 @@ class Host:
 KIND = sim.JsonKind("test_all:KIND", Host)
 
 class Base(sim.SimulationMachine):
-    scenarios, faults, max_duration_ms = sim.meshes(KIND, peers=1), sim.faults(sim.RESTART), 100
+    scenarios, faults, max_duration_ms = sim.meshes(KIND, peers=1), sim.faults(sim.fault.Restart), 100
 
 class Dropped(Base):
     @invariant()

@@ -65,7 +65,7 @@ def test_a_date_job_runs_once_across_shutdowns(world):
         post(f"once/{name}")
         time.sleep(0.1)
     # A job starts before it is removed from the store, so a kill or an outage may repeat it.
-    with world.faults(sim.PROCESS_SIGNAL, services="app", linger_seconds=0):
+    with world.faults(sim.fault.ProcessSignal, services="app", linger_seconds=0):
         time.sleep(1.2)
     time.sleep(5)
     assert sim.total_queue(names, runs(world), exactly_once=True), "a job is lost or repeated"

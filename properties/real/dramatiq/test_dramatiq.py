@@ -101,7 +101,7 @@ def test_a_graceful_shutdown_returns_all_messages(world):
     """
     sent = [f"m{number}" for number in range(20)]
     # After a kill or a lost reply, messages may wait for the heartbeat timeout.
-    with world.faults(sim.PROCESS_SIGNAL, sim.LATENCY_SPIKE, services="worker"):
+    with world.faults(sim.fault.ProcessSignal, sim.fault.LatencySpike, services="worker"):
         for name in sent:
             work.send(name)
 

@@ -36,7 +36,9 @@ def test_a_rate_limit_holds(world):
     https://huey.readthedocs.io/en/latest/guide.html#rate-limiting
     """
     # A pause or a late reply after the check would move an admitted call into the next window.
-    with world.faults(sim.CONNECTION_DROP, sim.CONNECTION_RESET, sim.PROCESS_EXIT, sim.RESTART, linger_seconds=0):
+    with world.faults(
+        sim.fault.ConnectionDrop, sim.fault.ConnectionReset, sim.fault.ProcessExit, sim.fault.Restart, linger_seconds=0
+    ):
         for _ in range(6):
             world.retry(limited)
         time.sleep(6)
@@ -70,7 +72,7 @@ def test_a_semaphore_is_renewed_while_its_task_runs(world):
     """
     exclusive("long", 16)
     world.eventually(lambda: world.events("Held"))
-    with world.faults(sim.CONNECTION_RESET, linger_seconds=0):  # a longer outage may outlast the slot
+    with world.faults(sim.fault.ConnectionReset, linger_seconds=0):  # a longer outage may outlast the slot
         time.sleep(5)
     exclusive("short", 1)
 
@@ -80,7 +82,7 @@ def test_a_semaphore_is_renewed_while_its_task_runs(world):
 
 def check_shutdown(world):
     # huey delivers at most once, so a kill or a lost reply may lose a task.
-    with world.faults(sim.PROCESS_SIGNAL, services="consumer"):
+    with world.faults(sim.fault.ProcessSignal, services="consumer"):
         work.schedule(("delayed",), delay=2)
         work("retried", fails_once=True)
         huey.enqueue(chord([work.s("short"), work.s("long", 4)], collect.s()))

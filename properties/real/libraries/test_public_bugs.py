@@ -173,7 +173,7 @@ class ArqStatus(sim.SimulationMachine):
     """A job that exists is never "not found"."""
 
     scenarios = with_redis("arq_status", "worker", "client")
-    faults = sim.faults(sim.LATENCY_SPIKE)
+    faults = sim.faults(sim.fault.LatencySpike)
     assertions = (sim.EventCount(event_kind="ProgramFailed", max=0),)
     max_duration_ms = 2_000
     quiet_ms = 2_000
@@ -184,7 +184,7 @@ class ArqRetry(sim.SimulationMachine):
     """A job that asks for a retry in two seconds does not run earlier."""
 
     scenarios = with_redis("arq_retry", "a", "b")
-    faults = sim.faults(sim.PEER_PAUSE, sim.LATENCY_SPIKE, peers=["a", "b"])
+    faults = sim.faults(sim.fault.PeerPause, sim.fault.LatencySpike, peers=["a", "b"])
     assertions = (retries_wait,)
     max_duration_ms = 4_000
     quiet_ms = 1_000
@@ -195,7 +195,7 @@ class ApschedulerWakeup(sim.SimulationMachine):
     """Jobs run again when the job store is back."""
 
     scenarios = with_redis("apscheduler_wakeup", "scheduler")
-    faults = sim.faults(sim.PARTITION, sim.HEAL)
+    faults = sim.faults(sim.fault.Partition, sim.fault.Heal)
     assertions = (work_goes_on,)
     max_duration_ms = 5_000
     quiet_ms = 10_000
@@ -206,7 +206,7 @@ class RqCommands(sim.SimulationMachine):
     """The thread of a worker that listens for commands survives a restart of Redis."""
 
     scenarios = with_redis("rq_commands", "worker")
-    faults = sim.faults(sim.PROCESS_EXIT, sim.PEER_RESURRECT, peers=["redis"])
+    faults = sim.faults(sim.fault.ProcessExit, sim.fault.PeerResurrect, peers=["redis"])
     assertions = (sim.EventCount(event_kind="ProgramFailed", max=0),)
     max_duration_ms = 4_000
     quiet_ms = 3_000
@@ -220,7 +220,7 @@ class CeleryReconnect(sim.SimulationMachine):
     scenarios = with_redis(
         "celery_reconnect", "worker", "client", tolerate=["AttributeError at transport/redis.py:1141"]
     )
-    faults = sim.faults(sim.PROCESS_EXIT, sim.PEER_RESURRECT, peers=["redis"])
+    faults = sim.faults(sim.fault.ProcessExit, sim.fault.PeerResurrect, peers=["redis"])
     assertions = (work_goes_on,)
     max_duration_ms = 4_000
     quiet_ms = 12_000
@@ -233,7 +233,7 @@ class PostgresCommits(sim.SimulationMachine):
     scenarios = cluster(
         db=postgres("synchronous_commit=off", power_loss=True), client=client("public.postgres_commits")
     )
-    faults = sim.faults(sim.RESTART, sim.DISK_CRASH, peers=["db"])
+    faults = sim.faults(sim.fault.Restart, sim.fault.DiskCrash, peers=["db"])
     assertions = (sim.EventCount(event_kind="Verified", min=1),)
     max_duration_ms = 1_500
     quiet_ms = 1_000
@@ -242,7 +242,7 @@ class PostgresCommits(sim.SimulationMachine):
 class _ReturnsConnections(_Finishes):
     """No fault here breaks a connection. The server would keep its end of a broken one, which looks like a leak."""
 
-    faults = sim.faults(sim.LATENCY_SPIKE, sim.PEER_PAUSE)
+    faults = sim.faults(sim.fault.LatencySpike, sim.fault.PeerPause)
     quiet_ms = 30_000
 
 

@@ -7,23 +7,7 @@ from hypothesis import strategies as st
 from properties.real.libraries.checks import acknowledged_numbers_are_kept, each_number_once, one_entry_per_place
 from properties.real.libraries.known_bugs import known_bug, needs
 from properties.real.libraries.servers import REDIS, SENTINEL_GROUP, client, cluster
-from simharness import (
-    HEAL,
-    LATENCY_SPIKE,
-    PARTITION,
-    PEER_KILL,
-    PEER_PAUSE,
-    PEER_RESURRECT,
-    PROCESS_EXIT,
-    RESTART,
-    EventCount,
-    SimulationMachine,
-    after_events,
-    faults,
-    ints,
-    links,
-    meshes,
-)
+from simharness import EventCount, SimulationMachine, after_events, faults, ints, links, meshes, fault
 from simharness.simulator.scenario.scenario import Scenario
 
 
@@ -43,7 +27,7 @@ class PysyncobjKeepsEntries(SimulationMachine):
     """PySyncObj: all members apply the same entries in the same order, whatever restarts, pauses or is cut off."""
 
     scenarios = programs("ledger", "1", link=_SLOW_LINKS)
-    faults = faults(PARTITION, HEAL, PEER_PAUSE, RESTART, after_events("Acknowledged"))
+    faults = faults(fault.Partition, fault.Heal, fault.PeerPause, fault.Restart, after_events("Acknowledged"))
     assertions = (one_entry_per_place,)
     max_duration_ms = 8_000
 
@@ -67,7 +51,7 @@ class KademliaFindsItsNetwork(SimulationMachine):
     """kademlia: a node can publish again within 40 s of the last fault."""
 
     scenarios = programs("directory")
-    faults = faults(PARTITION, HEAL, PEER_PAUSE)
+    faults = faults(fault.Partition, fault.Heal, fault.PeerPause)
     assertions = (EventCount(event_kind="Stranded", max=0),)
     max_duration_ms = 15_000
     quiet_ms = 60_000
@@ -79,7 +63,7 @@ class KademliaSetDoesNotRaise(SimulationMachine):
     """kademlia: `set` returns whether it has stored the value, under all network faults."""
 
     scenarios = programs("directory")
-    faults = faults(PARTITION, HEAL, PEER_PAUSE)
+    faults = faults(fault.Partition, fault.Heal, fault.PeerPause)
     assertions = (EventCount(event_kind="SetRaised", max=0),)
     quiet_ms = 10_000
 
@@ -90,7 +74,7 @@ class AmqttDeliversQos1(SimulationMachine):
     """amqtt: a subscriber with a lasting session misses no message of QoS 1 when connections break."""
 
     scenarios = programs("news")
-    faults = faults(PARTITION, HEAL, LATENCY_SPIKE)
+    faults = faults(fault.Partition, fault.Heal, fault.LatencySpike)
     assertions = (EventCount(event_kind="MessageLost", max=0),)
     quiet_ms = 10_000
 
@@ -101,7 +85,7 @@ class RedisLockIsExclusive(SimulationMachine):
     """redis-py: no other client changes the register while one holds the lock."""
 
     scenarios = cluster(redis=REDIS, a=client("locking"), b=client("locking"))
-    faults = faults(PARTITION, HEAL, PEER_PAUSE)
+    faults = faults(fault.Partition, fault.Heal, fault.PeerPause)
     assertions = (EventCount(event_kind="LostUpdate", max=0),)
 
 
@@ -111,7 +95,7 @@ class SentinelKeepsWrites(SimulationMachine):
     """Redis Sentinel: a write that the master has acknowledged survives a failover."""
 
     scenarios = cluster(**SENTINEL_GROUP, client=client("failover"))
-    faults = faults(PARTITION, HEAL)
+    faults = faults(fault.Partition, fault.Heal)
     assertions = (acknowledged_numbers_are_kept,)
     max_duration_ms = 8_000
     quiet_ms = 4_000
@@ -123,7 +107,7 @@ class RaftosNumbersAreUnique(SimulationMachine):
     """raftos: a cluster of four members hands out each number once."""
 
     scenarios = programs("tickets", peers=4)
-    faults = faults(PARTITION, HEAL, PEER_PAUSE, LATENCY_SPIKE)
+    faults = faults(fault.Partition, fault.Heal, fault.PeerPause, fault.LatencySpike)
     assertions = (each_number_once,)
 
 
@@ -132,7 +116,15 @@ class AiohttpAnswersTheRequest(SimulationMachine):
     """aiohttp: an answer belongs to its request, also after timeouts and on reused connections."""
 
     scenarios = programs("counting")
-    faults = faults(PARTITION, HEAL, PEER_KILL, PEER_RESURRECT, PEER_PAUSE, PROCESS_EXIT, LATENCY_SPIKE)
+    faults = faults(
+        fault.Partition,
+        fault.Heal,
+        fault.PeerKill,
+        fault.PeerResurrect,
+        fault.PeerPause,
+        fault.ProcessExit,
+        fault.LatencySpike,
+    )
     assertions = (EventCount(event_kind="WrongAnswer", max=0),)
     max_examples = 20
 
@@ -142,6 +134,6 @@ class WebsocketsKeepOrder(SimulationMachine):
     """websockets: what one client sends reaches another in order and once, across reconnects."""
 
     scenarios = programs("chat")
-    faults = faults(PARTITION, HEAL, PEER_PAUSE, LATENCY_SPIKE)
+    faults = faults(fault.Partition, fault.Heal, fault.PeerPause, fault.LatencySpike)
     assertions = (EventCount(event_kind="OutOfOrder", max=0),)
     max_examples = 20

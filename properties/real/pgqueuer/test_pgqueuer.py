@@ -96,7 +96,7 @@ def test_the_concurrency_limit_holds(world):
     https://janbjorge.github.io/pgqueuer/guides/concurrency-control/
     """
     # A worker that is paused or cut off cannot be told from a dead one, so the limit cannot hold then.
-    with world.faults(sim.PROCESS_SIGNAL, sim.PROCESS_EXIT, sim.CONNECTION_RESET):
+    with world.faults(sim.fault.ProcessSignal, sim.fault.ProcessExit, sim.fault.ConnectionReset):
         jobs = world.retry(enqueue, ["update_account"] * 3)
     wait_until_done(world, jobs)
     runs = [run for run, _ in groupby(event["run"] for event in world.events("Step"))]

@@ -26,7 +26,7 @@ def test_a_lock_excludes(world):
     """
     with app.open():
         # A worker that is paused or cut off cannot be told from a dead one, so the lock cannot hold then.
-        with world.faults(sim.PROCESS_SIGNAL, sim.PROCESS_EXIT, services="worker"):
+        with world.faults(sim.fault.ProcessSignal, sim.fault.ProcessExit, services="worker"):
             jobs = [update_account.defer(seconds=seconds) for seconds in (15, 1)]
             time.sleep(1)
         world.eventually(lambda: app.job_manager.get_job_status(jobs[-1]) == Status.SUCCEEDED, seconds=90)

@@ -143,7 +143,7 @@ def test_a_worker_stops_promptly(world):
     worker.subscribe()
     time.sleep(1)
     # The test measures its own time, so a pause or an outage would exceed the limit.
-    with world.faults(sim.STALL, services=["test"]):
+    with world.faults(sim.fault.Stall, services=["test"]):
         start = time.monotonic()
         worker.unsubscribe()
         assert time.monotonic() - start < 10, "a worker takes long to stop"

@@ -74,7 +74,7 @@ async def test_a_scheduled_job_runs_once_after_a_redeployment(world):
     """
     queue = Queue.from_url(URL)
     # After a kill or an outage, a job that has ended may run again.
-    async with world.faults(sim.PROCESS_SIGNAL, services=["worker"]):
+    async with world.faults(sim.fault.ProcessSignal, services=["worker"]):
         await queue.enqueue("work", key="a", seconds=3, timeout=4, retries=9, scheduled=int(time.time()) + 1)
         await asyncio.sleep(3)
     status = await wait_for_end(queue, "a")
@@ -124,7 +124,7 @@ async def test_only_stuck_jobs_are_swept(world):
     """
     queue = Queue.from_url(URL)
     # A kill or a reset may leave the job stuck, and the sweeper is then right to abort it.
-    async with world.faults(sim.CONNECTION_DROP, sim.LATENCY_SPIKE, services=["worker"]):
+    async with world.faults(sim.fault.ConnectionDrop, sim.fault.LatencySpike, services=["worker"]):
         await asyncio.sleep(3.8)  # the next sweep is due soon
         await queue.enqueue("work", key="a", seconds=0.5, timeout=600)  # longer than any outage
     assert await wait_for_end(queue, "a") == "complete", "a healthy job is aborted"

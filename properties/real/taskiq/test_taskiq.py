@@ -101,7 +101,9 @@ async def test_an_hourly_task_waits_for_an_hour(world):
     https://taskiq-python.github.io/guide/scheduling-tasks.html#dynamic-scheduling
     """
     # A scheduler that restarts may send the task again.
-    async with world.faults(sim.CONNECTION_RESET, sim.CONNECTION_DROP, sim.PARTITION, sim.LATENCY_SPIKE):
+    async with world.faults(
+        sim.fault.ConnectionReset, sim.fault.ConnectionDrop, sim.fault.Partition, sim.fault.LatencySpike
+    ):
         await asyncio.sleep(2)
 
     await asyncio.sleep(8)

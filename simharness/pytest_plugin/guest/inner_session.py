@@ -39,7 +39,7 @@ from simharness.simulator.process_formats.service_test import (
     PytestDecl,
     Rejection,
 )
-from simharness.simulator.scenario.fault_names import STALL
+from simharness.simulator.scenario.mutations import Stall
 from simharness.support.units import NS_PER_S
 
 _RUNNERS: Final = ("pytest", "_pytest", "pluggy", "hypothesis")
@@ -156,7 +156,7 @@ class _Session:
             reason = self.error or "Its name may depend on the time, on random numbers or on a variable of your shell"
             self.reject(Rejection.NOT_RUN, f"pytest collects {len(items)} tests of this name in the peer. {reason}")
         record(TEST_BEGAN, function=name, arguments={}, is_existing=True)
-        self._world._open_block([STALL], [TEST_PEER])  # noqa: SLF001  # as above
+        self._world._open_block([Stall.kind], [TEST_PEER])  # noqa: SLF001  # as above
         session.config.hook.pytest_runtest_protocol(item=items[0], nextitem=None)
         self._note_outcome()
         return True

@@ -21,9 +21,8 @@ from simharness.simulator.process_formats.program_events import PROCESS_KINDS, p
 from simharness.simulator.run import simulate
 from simharness.simulator.scenario.assertions import Evidence, Verdict
 from simharness.simulator.scenario.checks import Event, Trace
-from simharness.simulator.scenario.fault_ends import ends, is_lasting
-from simharness.simulator.scenario.fault_names import PEER_KILL, PROCESS_EXIT
-from simharness.simulator.scenario.mutations import Mutation, PeerKill, PeerResurrect, ProcessSignal
+from simharness.simulator.scenario.fault_ends import ends
+from simharness.simulator.scenario.mutations import Mutation, PeerKill, PeerResurrect, ProcessExit, ProcessSignal
 from simharness.simulator.scenario.scenario import Scenario
 from simharness.support.canonical_json import readable
 from simharness.support.safe_repr import shown
@@ -145,7 +144,7 @@ def faults_of(trace: Trace, end_ns: int) -> list[FaultSpan]:
     faults = []
     for index, mutation in enumerate(applied):
         duration_ns = getattr(mutation, "duration_ns", None)
-        if is_lasting(mutation):
+        if mutation.is_lasting():
             end_times = (other.at_ns for other in applied[index + 1 :] if ends(other, mutation, trace.scenario))
             fault_end_ns = next(end_times, end_ns)
         elif duration_ns is None:
@@ -193,7 +192,7 @@ def fault_label(mutation: Mapping[str, Any]) -> str:
     return f"{label}: {mutation['relay']}" if "relay" in mutation else label
 
 
-CRASH_LABELS: Final = (fault_label({"kind": PROCESS_EXIT}), fault_label({"kind": PEER_KILL}))
+CRASH_LABELS: Final = (fault_label({"kind": ProcessExit.kind}), fault_label({"kind": PeerKill.kind}))
 
 
 def _list_names(names: Sequence[str]) -> str:

@@ -17,7 +17,7 @@ from simharness.report.story.run_view import FaultSpan, seconds
 from simharness.simulator.engine.call_trace import Request
 from simharness.simulator.process_formats.interactions import Effect, interaction_of
 from simharness.simulator.scenario.checks import Event
-from simharness.simulator.scenario.fault_names import STALL
+from simharness.simulator.scenario.mutations import Stall
 from simharness.support.units import NS_PER_MS
 
 _CONTROL: Final = re.compile(
@@ -53,7 +53,7 @@ def sqlite_calls(events: Sequence[Event], crashes: Sequence[FaultSpan]) -> list[
     is_open: dict[tuple[str, int], bool] = {}
     deaths = [(fault.peer, fault.start_ns) for fault in crashes]
     faults = [(event.at_ns, event.event["mutation"]) for event in events if event.kind == "Mutation"]
-    holds = {(fault["peer"], at_ns): fault["delay_ns"] for at_ns, fault in faults if fault["kind"] == STALL}
+    holds = {(fault["peer"], at_ns): fault["delay_ns"] for at_ns, fault in faults if fault["kind"] == Stall.kind}
     for event in events:
         if (visit := interaction_of(event.event)) is None or visit.site.type != "statement":
             continue

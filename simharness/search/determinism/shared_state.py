@@ -189,7 +189,9 @@ def _with_restart(scenario: Scenario, kinds: dict[str, Kind]) -> tuple[Scenario,
     """Return the scenario with a late restart of each peer, which it may lack, and words that say so. It has no assertions."""
     at_ns = scenario.duration_ns * 3 // 4
     peers = tuple(
-        peer.id for peer in scenario.peers if peer.kind in kinds and Restart.kind in accepted_mutations(kinds[peer.kind])
+        peer.id
+        for peer in scenario.peers
+        if peer.kind in kinds and Restart.kind in accepted_mutations(kinds[peer.kind])
     )
     restart = (Restart(at_ns=at_ns, peers=peers, down_ns=1),) if peers else ()
     changed = replace(

@@ -24,7 +24,7 @@ from simharness.simulator.process_formats.interactions import Site
 from simharness.simulator.process_formats.program_events import PROGRAM_STALLED
 from simharness.simulator.run import MemorySink, Run, engine_for, kinds_of
 from simharness.simulator.scenario.assertions import Assertion
-from simharness.simulator.scenario.fault_ends import end_of, ends, is_end, over_ns
+from simharness.simulator.scenario.fault_ends import ends
 from simharness.simulator.scenario.mutations import Mutation, Triggered, resolve_targets
 from simharness.simulator.scenario.scenario import Scenario, SnapshotDecl
 from simharness.support.errors import EngineAbort
@@ -261,11 +261,11 @@ class Simulation:
 
         The file must also hold for changed code. There another peer may record the event, so these are the ends for all peers.
         """
-        own = [entry.mutation for entry in self.triggered if is_end(entry.mutation, self._base)]
+        own = [entry.mutation for entry in self.triggered if entry.mutation.is_end(self._base)]
         for entry in self.triggered:
             if entry.mutation not in own and not any(ends(end, entry.mutation, self._base) for end in own):
                 for fault in self._possible_faults(entry):
-                    yield from end_of(fault, self.now_ns, self._base)
+                    yield from fault.end(self.now_ns, self._base)
 
     def _keep_triggered_before(self, ended_ns: int, quiet_from_ns: int) -> None:
         """Limit how late each event may trigger its faults. In changed code it may come in the quiet phase."""

@@ -16,12 +16,11 @@ from simharness.search.example.simulation import Simulation
 from simharness.search.faults.allowed import Faults
 from simharness.search.faults.kinds import FAULTS
 from simharness.simulator.process_formats.program_events import PROCESS_KINDS
-from simharness.simulator.scenario.fault_names import PEER_PAUSE, PEER_SLOW, RESTART
-from simharness.simulator.scenario.mutations import kind_of
+from simharness.simulator.scenario.mutations import PeerPause, PeerSlow, Restart, kind_of
 from simharness.simulator.scenario.scenario import Scenario
 from simharness.support.units import NS_PER_MS, NS_PER_S
 
-_KINDS: Final = (PEER_PAUSE, PEER_SLOW, RESTART)
+_KINDS: Final = (PeerPause.kind, PeerSlow.kind, Restart.kind)
 """The kinds that end by themselves, and miss a program that is idle. Stalls and faults of the disk wait for its work."""
 _MAX_FAULTS: Final = 3
 _DOUBLINGS: Final = 14

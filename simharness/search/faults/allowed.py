@@ -7,11 +7,8 @@ import msgspec
 from hypothesis import strategies as st
 
 from simharness.search.draws.numbers import favouring, ints, logarithmic, pick, pool
-from simharness.simulator.scenario.fault_names import (
-    HEAL,
-    PEER_RESURRECT,
-    RELAY_BOOT,
-)
+from simharness.simulator.scenario.mutation_families import Recovery
+from simharness.simulator.scenario.mutations import kinds_in
 from simharness.support.units import PPM
 
 _MANY: Final = 4

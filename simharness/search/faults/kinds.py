@@ -27,48 +27,17 @@ from simharness.search.faults.strategies import (
     on_messages,
     refused_pairs,
     restarts,
-    tag_of,
     worker_exits,
 )
 from simharness.simulator.hosts.kind import Kind
 from simharness.simulator.process_formats.program_events import PROCESS_KINDS, PROGRAM_SOCKET_FAULT
-from simharness.simulator.scenario.fault_names import (
-    BANDWIDTH_DROP,
-    CLOCK_DRIFT,
-    CLOCK_OFFSET,
-    CONNECTION_DROP,
-    CONNECTION_RESET,
-    DISK_CRASH,
-    DISK_FULL,
-    DISK_SYNC_FAILURE,
-    DNS_DELAY,
-    DNS_FAILURE,
-    DUPLICATE_BURST,
-    HEAL,
-    LATENCY_SPIKE,
-    LOSS_BURST,
-    MESSAGE_DELAY,
-    MESSAGE_LOSS,
-    ONE_WAY_CUT,
-    PARTITION,
-    PEER_KILL,
-    PEER_PAUSE,
-    PEER_RESURRECT,
-    PEER_SLOW,
-    PROCESS_EXIT,
-    PROCESS_SIGNAL,
-    RELAY_BOOT,
-    RELAY_BUFFER,
-    RELAY_CAPACITY_CHANGE,
-    RELAY_KILL,
-    RELAY_PEER_CONN_DOWN,
-    RESTART,
-    STALL,
-    WORKER_EXIT,
-)
+from simharness.simulator.scenario.fault_arguments import checked_kinds
+from simharness.simulator.scenario.mutation_families import MachineFault, PeerMutation
 from simharness.simulator.scenario.mutations import (
+    FAULT_TYPES,
     BandwidthDrop,
     ClockDrift,
+    ClockFault,
     ClockOffset,
     ConnectionDrop,
     ConnectionReset,
@@ -78,9 +47,9 @@ from simharness.simulator.scenario.mutations import (
     DnsDelay,
     DnsFailure,
     DuplicateBurst,
+    Heal,
     LatencySpike,
     LossBurst,
-    MachineFault,
     MessageDelay,
     MessageLoss,
     Mutation,
@@ -94,12 +63,14 @@ from simharness.simulator.scenario.mutations import (
     ProcessSignal,
     RelayBoot,
     RelayBuffer,
+    RelayCapacityChange,
     RelayKill,
+    RelayPeerConnDown,
     Restart,
-    SocketFault,
     Stall,
     WorkerExit,
     kind_of,
+    kinds_in,
 )
 from simharness.support.errors import ArgumentError
 
@@ -119,7 +90,7 @@ def after_events(*events: str) -> AfterEvents:
 
     Example:
         >>> class SurvivesCrashAfterWrite(Store):
-        ...     faults = sim.faults(sim.RESTART, sim.after_events("Stored"))
+        ...     faults = sim.faults(sim.fault.Restart, sim.after_events("Stored"))
     """
     return AfterEvents(events)
 
@@ -147,7 +118,9 @@ class _FaultOptions(TypedDict, total=False):
     events: tuple[str, ...] | None
 
 
-def faults(*kinds: type[Mutation] | AfterEvents, peers: Iterable[str | Kind] = (), **numbers: Unpack[_FaultOptions]) -> Faults:
+def faults(
+    *kinds: type[Mutation] | AfterEvents, peers: Iterable[str | Kind] = (), **numbers: Unpack[_FaultOptions]
+) -> Faults:
     """Return the faults that a property may inject. Each example uses a random subset of them.
 
     Args:
@@ -169,7 +142,7 @@ def faults(*kinds: type[Mutation] | AfterEvents, peers: Iterable[str | Kind] = (
         stall_ms: The longest stall: 250 to 2,000.
         stall_ppm: The probability of a stall at each point of a program: 0.1 % to 20 %.
         connection: The index of the connection that is reset or dropped: 0 to 7.
-        floor_ms: The minimum delay of `RELAY_BUFFER`: 10 to 2,000.
+        floor_ms: The minimum delay of `RelayBuffer`: 10 to 2,000.
         capacity_bps: The new capacity of a relay: 1,000 to 1,000,000.
         queue_bytes: The new queue size of a relay: 1,000 to 100,000.
         preserve_state: A strategy for whether a resurrected peer keeps its memory.
@@ -181,7 +154,7 @@ def faults(*kinds: type[Mutation] | AfterEvents, peers: Iterable[str | Kind] = (
 
     Example:
         >>> class SurvivesShortOutages(Store):
-        ...     faults = sim.faults(sim.RESTART, peers=[SERVER], down_ms=sim.ints(10, 500))
+        ...     faults = sim.faults(sim.fault.Restart, peers=[SERVER], down_ms=sim.ints(10, 500))
     """
     numbers.setdefault(
         "events", tuple([event for aim in kinds if isinstance(aim, AfterEvents) for event in aim.events])
@@ -513,10 +486,10 @@ def faults_from_start(
     With `is_certain`, the faults come whenever they are possible.
     """
     peers = [peer.id for peer in start.scenario.peers if peer.kind in PROCESS_KINDS and start.takes(kind, peer.id)]
-    chances = (False, True, True) if kind == STALL else (False, True)
+    chances = (False, True, True) if kind == Stall.kind else (False, True)
     if not (peers and FAULTS[kind].possible(start) and (is_certain or draw(st.sampled_from(chances)))):
         return ()
-    if kind != STALL:
+    if kind != Stall.kind:
         return (msgspec.structs.replace(draw(FAULTS[kind].draws(allowed, start, 0)), peer=draw(pick(peers))),)
     numbers = draw_numbers(
         draw, allowed, {"duration_ns": "duration_ms", "delay_ns": "stall_ms", "prob_ppm": "stall_ppm"}

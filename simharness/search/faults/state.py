@@ -4,21 +4,17 @@ from collections.abc import Collection, Mapping
 from functools import cached_property
 
 from simharness.simulator.hosts.kind import Kind, accepted_mutations
-from simharness.simulator.scenario.fault_ends import active_after, end_of, over_ns
+from simharness.simulator.scenario.fault_ends import active_after
 from simharness.simulator.scenario.mutations import (
+    Cut,
     Mutation,
-    OneWayCut,
-    Partition,
-    PeerKill,
-    ProcessExit,
-    ProcessSignal,
+    PeerResurrect,
+    PeerStop,
     RelayKill,
-    WorkerExit,
 )
 from simharness.simulator.scenario.scenario import Scenario
 from simharness.simulator.scenario.topology import RelayedRoute, Topology
 from simharness.support.errors import ArgumentError
-
 
 
 class FaultState:
@@ -109,8 +105,8 @@ class FaultState:
     def follow(self, mutation: Mutation) -> None:
         """Add a mutation to the active faults, and remove the faults that it ends."""
         self.in_force = active_after(self.in_force, mutation, self.scenario)
-        self.busy_until_ns = max(self.busy_until_ns, over_ns(mutation))
+        self.busy_until_ns = max(self.busy_until_ns, mutation.over_ns())
 
     def ends_of_all(self, at_ns: int) -> tuple[Mutation, ...]:
         """Return the mutations that end all active faults at `at_ns`."""
-        return tuple(dict.fromkeys(end for fault in self.in_force for end in end_of(fault, at_ns, self.scenario)))
+        return tuple(dict.fromkeys(end for fault in self.in_force for end in fault.end(at_ns, self.scenario)))

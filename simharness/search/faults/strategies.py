@@ -16,7 +16,6 @@ from simharness.search.draws._hypothesis import composite
 from simharness.search.draws.numbers import pick
 from simharness.search.faults.allowed import Faults
 from simharness.search.faults.state import FaultState
-from simharness.simulator.scenario.fault_names import RESTART, WORKER_EXIT
 from simharness.simulator.scenario.links import LinkRef
 from simharness.simulator.scenario.mutations import (
     ClockOffset,
@@ -110,7 +109,7 @@ def at_peer(of: type[Mutation], **fields: str) -> Strategy:
 @composite
 def restarts(draw: st.DrawFn, allowed: Faults, fault_state: FaultState, at_ns: int) -> Mutation:
     """One peer, or all in turn."""
-    able = tuple(peer for peer in fault_state.peers if fault_state.takes(RESTART, peer))
+    able = tuple(peer for peer in fault_state.peers if fault_state.takes(Restart.kind, peer))
     peers = draw(st.one_of(pick(able).map(lambda peer: (peer,)), st.just(able)))
     numbers = draw_numbers(draw, allowed, {"down_ns": "down_ms"} | ({"gap_ns": "down_ms"} if len(peers) > 1 else {}))
     return Restart(at_ns=at_ns, peers=peers, **numbers)
@@ -143,7 +142,7 @@ def at_relay(of: Callable[..., Mutation], *, up: bool) -> Strategy:
 def worker_exits(draw: st.DrawFn, allowed: Faults, fault_state: FaultState, at_ns: int) -> Mutation:
     """Draw the exit of a worker process, with its status."""
     del allowed
-    peer = draw(pick(fault_state.peers).filter(partial(fault_state.takes, WORKER_EXIT)))
+    peer = draw(pick(fault_state.peers).filter(partial(fault_state.takes, WorkerExit.kind)))
     status = draw(st.sampled_from((1, 0, 137)))
     return WorkerExit(at_ns=at_ns, peer=peer, reason="worker process ended", status_code=status)
 

@@ -12,9 +12,6 @@ from simharness.search.service_rules.long_faults import long_faults
 from simharness.simulator.engine.records import EventRecord, Record
 from simharness.simulator.process_formats.interactions import INTERACTION, Site, interaction_of
 from simharness.simulator.process_formats.service_test import FAULTS_BEGAN, FAULTS_ENDED, TEST_PEER
-from simharness.simulator.scenario.fault_ends import is_end
-from simharness.simulator.scenario.fault_names import PROCESS_EXIT, STALL
-from simharness.simulator.scenario.fault_targets import peers_hit
 from simharness.simulator.scenario.mutations import (
     RECORDER,
     ConnectionReset,
@@ -56,10 +53,10 @@ def forbidden_faults(scenario: Scenario, records: Iterable[Record], end_ns: int)
     lengths_ns = long_faults(scenario.triggered, scenario)
     for entry in scenario.triggered:
         after, fault = entry.after, entry.mutation
-        if after.nth > len(visits[after.counted]) or is_end(fault, scenario) or _is_part_of_crash(entry, scenario):
+        if after.nth > len(visits[after.counted]) or fault.is_end(scenario) or _is_part_of_crash(entry, scenario):
             continue
         recorder, block = visits[after.counted][after.nth - 1]
-        targets = [recorder if peer == RECORDER else peer for peer in peers_hit(fault)]
+        targets = [recorder if peer == RECORDER else peer for peer in fault.peers_hit()]
         # A network fault has two ends, and the block needs to allow only one.
         is_allowed = _has_allowed_kind(fault, block) and any(peer in block["peers"] for peer in targets)
         if not is_allowed or (entry in lengths_ns and lengths_ns[entry] > block["outage_ns"]):
@@ -68,13 +65,13 @@ def forbidden_faults(scenario: Scenario, records: Iterable[Record], end_ns: int)
 
 def _has_allowed_kind(fault: Mutation, block: Mapping[str, Any]) -> bool:
     may_kill = isinstance(fault, ProcessSignal) and fault.grace_ns is not None
-    return kind_of(fault) in block["faults"] and (not may_kill or PROCESS_EXIT in block["faults"])
+    return kind_of(fault) in block["faults"] and (not may_kill or ProcessExit.kind in block["faults"])
 
 
 def _may_hit_function(fault: Mutation, edges: Sequence[EventRecord]) -> bool:
     """Tell whether a fault at a fixed time is allowed. A search aims those only at the test function."""
     if isinstance(fault, Stall):  # it spans all blocks, and the peer ignores it in those without stalls
-        alone = [edge.event["is_alone"] for edge in edges if STALL in edge.event.get("own_faults", ())]
+        alone = [edge.event["is_alone"] for edge in edges if Stall.kind in edge.event.get("own_faults", ())]
         return not alone or any(alone) or fault.delay_ns <= STALL_AS_CLIENT_NS
     earlier = [edge.event for edge in edges if edge.virtual_time_ns < fault.at_ns]
     return bool(earlier) and kind_of(fault) in earlier[-1].get("own_faults", ())

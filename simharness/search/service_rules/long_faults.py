@@ -12,7 +12,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from simharness.simulator.process_formats.consistency import TIMEOUT_FACTOR
-from simharness.simulator.scenario.fault_ends import ends, over_ns
+from simharness.simulator.scenario.fault_ends import ends
 from simharness.simulator.scenario.mutations import PeerPause, ProcessSignal, Restart, Triggered
 from simharness.simulator.scenario.scenario import Scenario
 from simharness.support.units import NS_PER_S
@@ -27,7 +27,7 @@ def long_faults(entries: Sequence[Triggered], scenario: Scenario) -> dict[Trigge
 
     def length_ns(entry: Triggered) -> int:
         if isinstance(entry.mutation, PeerPause | Restart):
-            return over_ns(entry.mutation)
+            return entry.mutation.over_ns()
         delays_ns = [
             other.after.delay_ns - entry.after.delay_ns
             for other in entries

@@ -16,7 +16,6 @@ from simharness.simulator.engine.execution import Termination
 from simharness.simulator.hosts.kind import KindRegistry
 from simharness.simulator.rng.streams import RedrawnRoot
 from simharness.simulator.scenario.assertions import ReplayingAssertion
-from simharness.simulator.scenario.fault_ends import is_end
 from simharness.simulator.scenario.mutations import GiveCommand, Mutation, Triggered, mutation_of
 from simharness.simulator.scenario.scenario import Scenario, faults_of
 from simharness.support.units import NS_PER_MS
@@ -196,7 +195,7 @@ def causes_of(scenario: Scenario) -> Iterator[Cause]:
 
 def is_cause(entry: Mutation | Triggered, scenario: Scenario) -> bool:
     """Tell whether a mutation is a fault, rather than a command or the end of a fault."""
-    return not (isinstance(entry, GiveCommand) or is_end(mutation_of(entry), scenario))
+    return not (isinstance(entry, GiveCommand) or mutation_of(entry).is_end(scenario))
 
 
 def with_only(scenario: Scenario, causes: frozenset[Cause]) -> Scenario:

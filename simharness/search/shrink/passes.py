@@ -11,7 +11,7 @@ from simharness.simulator.checks.counts import EventCount
 from simharness.simulator.checks.evaluation import StreamingEvaluator
 from simharness.simulator.rng.streams import Stream
 from simharness.simulator.scenario.assertions import Assertion, ReplayingAssertion
-from simharness.simulator.scenario.fault_ends import end_of, is_end, target_of
+from simharness.simulator.scenario.fault_ends import target_of
 from simharness.simulator.scenario.mutations import (
     Mutation,
     ProcessSignal,
@@ -39,7 +39,7 @@ _MAX_ALIKE: Final = 4
 def faults_with_ends(scenario: Scenario) -> tuple[FaultIndices, ...]:
     """Return each fault with its ends. A mutation that could end a fault but ends none counts as a fault."""
     injected = faults_of(scenario)
-    starts = [index for index, entry in enumerate(injected) if not is_end(mutation_of(entry), scenario)]
+    starts = [index for index, entry in enumerate(injected) if not mutation_of(entry).is_end(scenario)]
     faults = [(index, *_ends_of(index, injected, scenario)) for index in starts]
     used = {index for fault in faults for index in fault}
     return tuple(sorted([*faults, *[(index,) for index in range(len(injected)) if index not in used]]))
@@ -49,7 +49,7 @@ def _ends_of(start: int, injected: Sequence[Mutation | Triggered], scenario: Sce
     """Yield the first mutation that is sure to end a fault. If there is none, yield all that may end it."""
     fault = mutation_of(injected[start])
     clock, start_ns = _timing(injected[start])
-    for end in end_of(fault, 0, scenario):
+    for end in fault.end(0, scenario):
         possible, sure = list[int](), list[tuple[int, int]]()
         for index, entry in enumerate(injected):
             mutation = mutation_of(entry)
@@ -62,7 +62,7 @@ def _ends_of(start: int, injected: Sequence[Mutation | Triggered], scenario: Sce
             elif target_of(mutation) == target_of(end) and (at_ns, index) > (start_ns, start):
                 possible.append(index)
                 # A process may still run after a signal. Then the restart has no effect, and a later one ends the fault.
-                sure += [(at_ns, index)] if is_end(mutation, scenario) and type(fault) is not ProcessSignal else []
+                sure += [(at_ns, index)] if mutation.is_end(scenario) and type(fault) is not ProcessSignal else []
         yield from [min(sure)[1]] if sure else possible
 
 

@@ -13,7 +13,7 @@ from simharness.simulator.engine.records import EventRecord, MutationRecord
 from simharness.simulator.process_formats.interactions import INTERACTION, Site, interaction_of
 from simharness.simulator.process_formats.service_test import FAULTS_BEGAN, FAULTS_ENDED, TEST_PEER, TEST_RETURNED
 from simharness.simulator.run import Run
-from simharness.simulator.scenario.fault_ends import ends, over_ns
+from simharness.simulator.scenario.fault_ends import ends
 from simharness.simulator.scenario.mutations import LatencySpike, Mutation, Restart, kind_of, resolve_targets
 
 
@@ -102,4 +102,4 @@ def _outages_ns(applied: list[Mutation], run: Run) -> Iterator[int]:
         )
         if is_triggered and kind_of(fault) in LISTED_KINDS and not isinstance(fault, LatencySpike):
             ended = (later.at_ns for later in applied[index + 1 :] if ends(later, fault, run.scenario))
-            yield min(next(ended, over_ns(fault)), run.termination.at_ns) - fault.at_ns
+            yield min(next(ended, fault.over_ns()), run.termination.at_ns) - fault.at_ns

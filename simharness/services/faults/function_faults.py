@@ -22,7 +22,6 @@ from simharness.simulator.process_formats.service_test import (
     TEST_PEER,
     VisitedLine,
 )
-from simharness.simulator.scenario.fault_names import PEER_PAUSE, STALL
 from simharness.simulator.scenario.mutations import PeerPause, Stall
 from simharness.support.units import NS_PER_MS, PPM
 
@@ -32,9 +31,9 @@ _TOTAL_AS_CLIENT_MS: Final = 500
 """The same beside services. Another thread can finish several requests in it, and a timeout of a second does not expire."""
 _PAUSES_MS: Final = st.sampled_from((100, 300, 600, 1_100, 2_100, 3_100))
 """Each is a little more than a common period or timeout."""
-_KINDS_ALONE: Final = st.sampled_from((None, *[STALL] * 11, *[PEER_PAUSE] * 4))
+_KINDS_ALONE: Final = st.sampled_from((None, *[Stall.kind] * 11, *[PeerPause.kind] * 4))
 """An example has one kind, so that the kinds need not share the total."""
-_KINDS_AS_CLIENT: Final = st.sampled_from((None, STALL, STALL, STALL))
+_KINDS_AS_CLIENT: Final = st.sampled_from((None, Stall.kind, Stall.kind, Stall.kind))
 """Only examples with random faults draw this. They are few, so most of them stall."""
 _STALLS_MS: Final = Faults().stall_ms
 _STALL_PPM: Final = st.sampled_from((300_000, 100_000, 30_000, 200_000, 300_000, 100_000, 30_000, 10_000, 3_000, 1_000))
@@ -97,11 +96,11 @@ class FunctionFaults(FaultPlan):
         kind = self._draws(_KINDS_ALONE if is_alone else _KINDS_AS_CLIENT)
         if kind is not None and kind not in allowed:
             kind = allowed[0]
-        if kind == STALL and is_alone:
+        if kind == Stall.kind and is_alone:
             self._stall(self._draws(_STALLS_MS) * NS_PER_MS, _TOTAL_ALONE_MS)
-        elif kind == STALL:
+        elif kind == Stall.kind:
             self._stall(STALL_AS_CLIENT_NS, _TOTAL_AS_CLIENT_MS)
-        elif kind == PEER_PAUSE:
+        elif kind == PeerPause.kind:
             self._pauses = WorkSchedule(self._draws)
 
     def _stall(self, longest_ns: int, total_ms: int) -> None:
@@ -133,7 +132,9 @@ class StallsAtLines(FaultPlan):
         while not (self._has_begun or run.has_ended) and run.next_ns < to_ns:
             run.advance(run.next_ns + 1)
             events, self._seen = _events_of_test(run.records[self._seen :]), len(run.records)
-            self._has_begun = any(event["kind"] == FAULTS_BEGAN and STALL in event["own_faults"] for event in events)
+            self._has_begun = any(
+                event["kind"] == FAULTS_BEGAN and Stall.kind in event["own_faults"] for event in events
+            )
             if self._has_begun and not run.has_ended:
                 self._inject()
         run.advance(to_ns)

@@ -14,9 +14,6 @@ from msgspec.structs import replace
 from simharness.search.coverage.outcome import Outcome
 from simharness.search.service_rules.long_faults import MAX_SHORT_NS
 from simharness.simulator.process_formats.interactions import AT_STATEMENT, INTERACTION, Interaction
-from simharness.simulator.scenario.fault_ends import end_of, kills_child
-from simharness.simulator.scenario.fault_names import PROCESS_EXIT
-from simharness.simulator.scenario.fault_targets import aimed_at, peers_hit
 from simharness.simulator.scenario.links import LinkRef
 from simharness.simulator.scenario.mutations import (
     RECORDER,
@@ -34,6 +31,7 @@ from simharness.simulator.scenario.mutations import (
     Restart,
     Stall,
     Triggered,
+    kills_child,
     kind_of,
 )
 from simharness.simulator.scenario.scenario import Scenario
@@ -201,11 +199,11 @@ def faults_for(
         fault = replace(fault, delay_ns=duration_ns)
     # Without a delay, a process dies in the middle of its turn, right at the change of the file.
     delay_ns = 0 if visit.site.is_file or visit.site.type == "statement" else IN_FLIGHT_NS
-    if (isinstance(fault, ProcessSignal) or kills_child(fault)) and RECORDER not in peers_hit(fault):
+    if (isinstance(fault, ProcessSignal) or kills_child(fault)) and RECORDER not in fault.peers_hit():
         delay_ns = _AT_WORK_NS
     after = After(event=INTERACTION, site=visit.site, nth=nth, delay_ns=delay_ns)
     later = replace(after, delay_ns=after.delay_ns + duration_ns)
-    ends = [Triggered(after=later, mutation=end) for end in end_of(fault, 0, scenario)]
+    ends = [Triggered(after=later, mutation=end) for end in fault.end(0, scenario)]
     return (Triggered(after=after, mutation=fault), *ends)
 
 
@@ -214,7 +212,7 @@ def with_grace(fault: Mutation, recorder: str, block: Mapping[str, Any], scenari
 
     There is no default period, because the kill would hide a deadlock in the shutdown. `recorder` is the peer for `RECORDER`.
     """
-    if not (isinstance(fault, ProcessSignal) and PROCESS_EXIT in block["faults"] and scenario.test):
+    if not (isinstance(fault, ProcessSignal) and ProcessExit.kind in block["faults"] and scenario.test):
         return fault
     name = scenario.test.service_by_peer()[recorder if fault.peer == RECORDER else fault.peer]
     return replace(fault, grace_ns=scenario.test.services[name].stop_grace_ns)
@@ -239,7 +237,7 @@ def _first_allowed(
         return None
     caller = visit.other_peer if visit.site.type == "reply" else visit.peer
     if outcome is Outcome.CALLER_LOSES_POWER and not (
-        PROCESS_EXIT in block["faults"] and caller in peers_with_power_loss(scenario)
+        ProcessExit.kind in block["faults"] and caller in peers_with_power_loss(scenario)
     ):
         return None  # it would repeat `DIES_BEFORE` and `DIES_AFTER`
     is_datagram = visit.site.type == "request" and visit.tcp_port is None
@@ -252,7 +250,7 @@ def _first_allowed(
         fault = _aimed(cause, visit)
         needs_tcp = isinstance(fault, ConnectionFault) or getattr(fault, "loses_request", None)
         # A network fault has two ends, and the block needs to allow only one.
-        is_exposed = any((visit.peer if peer == RECORDER else peer) in block["peers"] for peer in peers_hit(fault))
+        is_exposed = any((visit.peer if peer == RECORDER else peer) in block["peers"] for peer in fault.peers_hit())
         if is_exposed and (visit.tcp_port is not None or not needs_tcp):
             return fault
     return None
@@ -262,5 +260,5 @@ def _aimed(cause: _Cause, visit: Interaction) -> Mutation:
     # `RECORDER` is whichever replica sends the message, so the fault stays in place while the arguments shrink.
     peer, other = (RECORDER, visit.other_peer) if cause.end is _SENDER else (visit.other_peer, RECORDER)
     outward, inward = LinkRef(source=peer, target=other), LinkRef(source=other, target=peer)
-    fault = aimed_at(cause.fault, peer=peer, cut=outward, links=(outward, inward))
+    fault = cause.fault.aimed_at(peer=peer, cut=outward, links=(outward, inward))
     return replace(fault, other=other) if isinstance(fault, ConnectionFault) else fault

@@ -24,8 +24,6 @@ from simharness.simulator.hosts.kind import KindRegistry
 from simharness.simulator.process_formats.interactions import INTERACTION, Interaction, Site, interaction_of
 from simharness.simulator.process_formats.service_test import FAULTS_BEGAN, TEST_PEER
 from simharness.simulator.run import kinds_of
-from simharness.simulator.scenario.fault_ends import end_of
-from simharness.simulator.scenario.fault_targets import aimed_at
 from simharness.simulator.scenario.links import LinkRef
 from simharness.simulator.scenario.mutations import (
     RECORDER,
@@ -148,7 +146,7 @@ class RandomFaults(FaultPlan):
         peer, other = (RECORDER, receiver) if hits_sender else (receiver, RECORDER)
         drawn = draws(FAULTS[kind].draws(SERVICE_FAULTS, self._state(), self._run.now_ns))
         outward, inward = LinkRef(source=peer, target=other), LinkRef(source=other, target=peer)
-        fault = aimed_at(drawn, peer=peer, cut=outward, links=(outward, inward))
+        fault = drawn.aimed_at(peer=peer, cut=outward, links=(outward, inward))
         fault = with_grace(fault, visit.peer if visit else TEST_PEER, self._block, self._run.base)
         self._inject(fault, self._after(visit, draws(_DELAYS_NS)), draws(SERVICE_FAULTS.duration_ms) * NS_PER_MS)
 
@@ -166,5 +164,5 @@ class RandomFaults(FaultPlan):
         """Inject a fault, and its ends if it needs any."""
         later = replace(after, delay_ns=after.delay_ns + duration_ns)
         entries = [Triggered(after=after, mutation=fault)]
-        entries += [Triggered(after=later, mutation=end) for end in end_of(fault, 0, self._run.base)]
+        entries += [Triggered(after=later, mutation=end) for end in fault.end(0, self._run.base)]
         self._run.inject_after(*entries)

@@ -53,11 +53,17 @@ from simharness.simulator.process_formats.service_test import (
     SERVICE_READY,
     TEST_PEER,
 )
-from simharness.simulator.scenario.fault_names import (
-    PEER_PAUSE,
-    STALL,
+from simharness.simulator.scenario.fault_arguments import checked_kinds
+from simharness.simulator.scenario.mutations import (
+    FAULT_TYPES,
+    Heal,
+    Mutation,
+    Partition,
+    PeerKill,
+    PeerPause,
+    PeerResurrect,
+    Stall,
 )
-from simharness.simulator.scenario.mutations import Heal, Partition, PeerKill, PeerPause, PeerResurrect
 from simharness.support.errors import ArgumentError
 from simharness.support.units import NS_PER_S
 
@@ -67,7 +73,7 @@ if TYPE_CHECKING:
 _T = TypeVar("_T")
 _P = ParamSpec("_P")
 
-_OWN_FAULTS: Final = (STALL, PEER_PAUSE)
+_OWN_FAULTS: Final = (Stall.kind, PeerPause.kind)
 """The kinds that may hit the peer of the test. Any other would end the function, or needs a link."""
 _RETRY_SECONDS: Final = 90
 """Longer than the short faults of a block, with the time that TCP then needs to resend."""
@@ -269,7 +275,11 @@ class World:
     # --- faults ----------------------------------------------------------------------------------------------------
 
     def faults(
-        self, *kinds: type[Mutation], services: str | Sequence[str] = (), linger_seconds: float = 2, outage_seconds: float = 70
+        self,
+        *kinds: type[Mutation],
+        services: str | Sequence[str] = (),
+        linger_seconds: float = 2,
+        outage_seconds: float = 70,
     ) -> "FaultBlock":
         """Return a `with` or `async with` block in which random faults hit the services.
 
@@ -277,7 +287,7 @@ class World:
         Only an `AssertionError` propagates immediately, so do not catch one outside the block.
 
         Args:
-            kinds: Fault classes, such as `sim.RESTART`. Defaults to restarts, crashes, pauses, partitions, delays,
+            kinds: Fault classes, such as `sim.fault.Restart`. Defaults to restarts, crashes, pauses, partitions, delays,
                 connection resets and drops, stalls, and SIGTERM.
             services: The services that faults may hit. Defaults to all except those with `faults=False`. `test` names the
                 test peer. Listed with services, it only stalls, for half a second in total. Listed alone, it stalls and pauses
@@ -292,7 +302,7 @@ class World:
                 or if called in `prepare`.
 
         Example:
-            >>> with world.faults(sim.RESTART, sim.PARTITION, services=["api"]):
+            >>> with world.faults(sim.fault.Restart, sim.fault.Partition, services=["api"]):
             ...     world.retry(urlopen, "http://api:8000", timeout=2)
         """
         if not self._has_begun:
@@ -541,13 +551,13 @@ class World:
         services = [peer for peer in peers if peer not in (*self._killed, TEST_PEER)]
         # Beside services the test function is their client, and a pause would only make its own timeouts expire.
         is_alone = list(peers) == [TEST_PEER]
-        own = [kind for kind in kinds if TEST_PEER in peers and kind in (_OWN_FAULTS if is_alone else (STALL,))]
+        own = [kind for kind in kinds if TEST_PEER in peers and kind in (_OWN_FAULTS if is_alone else (Stall.kind,))]
         faults = own if is_alone else kinds
         extra = {"statements": True} if statements else {}
         record(
             FAULTS_BEGAN, faults=faults, peers=services, own_faults=own, is_alone=is_alone, outage_ns=outage_ns, **extra
         )
-        STALL_GATE.is_open = STALL in own
+        STALL_GATE.is_open = Stall.kind in own
         if own:
             call(GetFaultTimeLeft())  # a process learns of a fault only when it waits for the engine
 

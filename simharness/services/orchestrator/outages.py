@@ -14,8 +14,7 @@ from typing import Any, Final, assert_never
 from simharness.search.service_rules.long_faults import short_shutdown_end_ns
 from simharness.simulator.process_formats.program_events import PROGRAM_ERROR_TOLERATED, Excuse, Symptom
 from simharness.simulator.process_formats.service_test import TEST_PEER
-from simharness.simulator.scenario.fault_ends import ends, is_end, is_lasting, kills_child, over_ns
-from simharness.simulator.scenario.fault_targets import peers_hit
+from simharness.simulator.scenario.fault_ends import ends
 from simharness.simulator.scenario.mutations import (
     BandwidthDrop,
     ClockDrift,
@@ -51,6 +50,7 @@ from simharness.simulator.scenario.mutations import (
     Restart,
     Stall,
     WorkerExit,
+    kills_child,
     kind_of,
 )
 from simharness.simulator.scenario.scenario import Scenario
@@ -79,7 +79,7 @@ class Outages:
         self, peer: str, failure: Mapping[str, Any], mutations: Sequence[Mutation], now_ns: int
     ) -> dict[str, Any]:
         """Return a `ProgramFailed` event as a tolerated one if an outage explains it. Else it says why none does."""
-        faults = [fault for fault in mutations if fault.at_ns <= now_ns and not is_end(fault, self._scenario)]
+        faults = [fault for fault in mutations if fault.at_ns <= now_ns and not fault.is_end(self._scenario)]
         if not faults:
             return dict(failure)
         symptom = Symptom(failure["symptom"]) if failure.get("symptom") in list(Symptom) else None
@@ -97,7 +97,7 @@ class Outages:
         if symptom is None:
             return "it is no lost connection, timeout or other error of an outage"
         contacts = self._contacts_of(peer)
-        near = [fault for fault in faults if any(target in contacts for target in peers_hit(fault))]
+        near = [fault for fault in faults if any(target in contacts for target in fault.peers_hit())]
         if not near:
             return f"no fault has hit {peer} or a service that it talks to"
         kinds = ", ".join(dict.fromkeys(map(kind_of, near)))
@@ -121,8 +121,8 @@ class Outages:
         return found
 
     def _is_recent(self, fault: Mutation, mutations: Sequence[Mutation], now_ns: int) -> bool:
-        end_ns = over_ns(fault)
-        if is_lasting(fault):
+        end_ns = fault.over_ns()
+        if fault.is_lasting():
             later = [other for other in mutations if other is not fault and ends(other, fault, self._scenario)]
             end_ns = min([now_ns, *[other.at_ns for other in later]])
         if isinstance(fault, ProcessSignal):  # its restart waits for the shutdown
@@ -132,7 +132,7 @@ class Outages:
 
 def _is_crash_of(peer: str, fault: Mutation) -> bool:
     """Tell whether a fault has killed a whole service. One that only loses a child may exit, to be restarted."""
-    return isinstance(fault, _CRASHES) and not kills_child(fault) and peers_hit(fault) == (peer,)
+    return isinstance(fault, _CRASHES) and not kills_child(fault) and fault.peers_hit() == (peer,)
 
 
 def as_lost_worker(failure: Mapping[str, Any]) -> dict[str, Any]:

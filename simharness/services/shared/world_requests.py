@@ -7,28 +7,24 @@ import msgspec
 
 from simharness.services.shared.consistency_script import Answer, CheckOptions
 from simharness.simulator.process_formats.consistency import Inconsistency
-from simharness.simulator.scenario.fault_names import (
-    CLOCK_DRIFT,
-    CLOCK_OFFSET,
-    CONNECTION_DROP,
-    CONNECTION_RESET,
-    DISK_CRASH,
-    DISK_FULL,
-    DISK_SYNC_FAILURE,
-    DNS_DELAY,
-    DNS_FAILURE,
-    LATENCY_SPIKE,
-    LOSS_BURST,
-    ONE_WAY_CUT,
-    PARTITION,
-    PEER_PAUSE,
-    PEER_SLOW,
-    PROCESS_EXIT,
-    PROCESS_SIGNAL,
-    RESTART,
-    STALL,
+from simharness.simulator.scenario.mutation_families import DiskFault, HostFault
+from simharness.simulator.scenario.mutations import (
+    ClockFault,
+    ConnectionDrop,
+    ConnectionReset,
+    Cut,
+    LatencySpike,
+    LossBurst,
+    Mutation,
+    Partition,
+    PeerPause,
+    PeerSlow,
+    ProcessExit,
+    ProcessSignal,
+    Restart,
+    Stall,
+    kinds_in,
 )
-from simharness.simulator.scenario.mutations import Mutation
 
 REQUEST: Final = "WorldRequest"
 """The kind of the log record that carries a request. Both runtimes pass log records to the engine. This one is not recorded."""
@@ -191,7 +187,17 @@ class Status(msgspec.Struct, frozen=True):
     is_computing: bool
 
 
-_DEFAULT_CLASSES: Final = (Restart, ProcessExit, PeerPause, Partition, LatencySpike, ConnectionReset, ConnectionDrop, Stall, ProcessSignal)
+_DEFAULT_CLASSES: Final = (
+    Restart,
+    ProcessExit,
+    PeerPause,
+    Partition,
+    LatencySpike,
+    ConnectionReset,
+    ConnectionDrop,
+    Stall,
+    ProcessSignal,
+)
 DEFAULT_FAULTS: Final = kinds_in(*_DEFAULT_CLASSES)
 """The kinds that every correct system must survive, in the order in which a search draws them."""
 FAULTS: Final = kinds_in(*_DEFAULT_CLASSES, PeerSlow, Cut, LossBurst, HostFault, ClockFault, DiskFault)

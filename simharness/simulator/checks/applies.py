@@ -8,7 +8,6 @@ from simharness.simulator.checks.checker import Checker, Payload, Subscription
 from simharness.simulator.process_formats.interactions import interaction_of
 from simharness.simulator.process_formats.service_test import TEST_PEER, TEST_REJECTED, Rejection
 from simharness.simulator.scenario.assertions import SafetyAssertion
-from simharness.simulator.scenario.fault_ends import is_end
 from simharness.simulator.scenario.mutations import After, Triggered
 from simharness.simulator.scenario.scenario import Scenario
 
@@ -39,7 +38,7 @@ class Applies(SafetyAssertion, frozen=True, kw_only=True, tag="test_applies"):
 
 def faults_after_events(scenario: Scenario) -> list[Triggered]:
     """Return the faults that follow an event, without their ends. A run may fail before a fault ends."""
-    return [fault for fault in scenario.triggered if not is_end(fault.mutation, scenario)]
+    return [fault for fault in scenario.triggered if not fault.mutation.is_end(scenario)]
 
 
 class _AppliesChecker(Checker):

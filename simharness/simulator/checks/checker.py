@@ -269,7 +269,7 @@ def recorded_mutation(event: Payload) -> Payload:
     """Return the mutation in a `Mutation` event; empty for any other event.
 
     Example:
-        >>> kill = mutations.PeerKill(at_ns=0, peer="a")
+        >>> kill = sim.fault.PeerKill(at_ns=0, peer="a")
         >>> (fault,) = sim.simulate(replace(scenario, mutations=(kill,))).trace.of_kind("Mutation")
         >>> sim.extension.recorded_mutation(fault.event)
         {'at_ns': 0, 'kind': 'peer_kill', 'peer': 'a'}

@@ -36,7 +36,7 @@ class NameTakenError(DiskError, FileExistsError):
 
 
 class DiskFullError(DiskError):
-    """A write failed because the disk is full (`DISK_FULL`). It is an `OSError` with `ENOSPC`.
+    """A write failed because the disk is full (`DiskFull`). It is an `OSError` with `ENOSPC`.
 
     Example:
         >>> class Logger(sim.Node):
@@ -45,7 +45,7 @@ class DiskFullError(DiskError):
         ...             self.disk.write("log", b"started")
         ...         except sim.DiskFullError:
         ...             self.record("ReadOnly")
-        >>> show(Logger, mutations.DiskFull(at_ns=0, peer="a", duration_ns=S))
+        >>> show(Logger, sim.fault.DiskFull(at_ns=0, peer="a", duration_ns=S))
     """
 
     def __init__(self) -> None:
@@ -53,7 +53,7 @@ class DiskFullError(DiskError):
 
 
 class SyncFailedError(DiskError):
-    """A sync failed (`DISK_SYNC_FAILURE`). It is an `OSError` with `EIO`.
+    """A sync failed (`DiskSyncFailure`). It is an `OSError` with `EIO`.
 
     The unsynced data stays readable, but only a new write can make it durable.
 
@@ -65,7 +65,7 @@ class SyncFailedError(DiskError):
         ...             self.disk.sync("log")
         ...         except sim.SyncFailedError:
         ...             self.record("NotDurable")
-        >>> show(Journal, mutations.DiskSyncFailure(at_ns=0, peer="a", duration_ns=S))
+        >>> show(Journal, sim.fault.DiskSyncFailure(at_ns=0, peer="a", duration_ns=S))
     """
 
     def __init__(self) -> None:
@@ -115,7 +115,7 @@ class Disk(Protocol):
         ...             self.disk.write("unsynced", b"2")
         ...             self.disk.sync("synced")
         ...             self.disk.sync_dir()
-        >>> show(Saver, mutations.Restart(at_ns=100 * MS, peers=("a",), down_ns=100 * MS))
+        >>> show(Saver, sim.fault.Restart(at_ns=100 * MS, peers=("a",), down_ns=100 * MS))
         200 ms, a: {'kind': 'Recovered', 'files': {'synced': '1', 'unsynced': ''}}
     """
 
@@ -203,7 +203,7 @@ def write_atomically(disk: Disk, name: str, data: bytes) -> None:
         ...         term = int(self.disk.read("term")) + 1 if self.disk.list() else 1
         ...         sim.write_atomically(self.disk, "term", b"%d" % term)
         ...         self.record("Started", term=term)
-        >>> show(Term, mutations.Restart(at_ns=100 * MS, peers=("a",), down_ns=100 * MS))
+        >>> show(Term, sim.fault.Restart(at_ns=100 * MS, peers=("a",), down_ns=100 * MS))
         0 ms, a: {'kind': 'Started', 'term': 1}
         0 ms, b: {'kind': 'Started', 'term': 1}
         200 ms, a: {'kind': 'Started', 'term': 2}
@@ -227,7 +227,7 @@ def append(disk: Disk, name: str, data: bytes) -> None:
         ...         self.disk.sync("wal")
         ...         self.disk.sync_dir()
         ...         self.answer(command)  # only now is the entry durable
-        >>> show(WriteAheadLog, mutations.GiveCommand(at_ns=0, peer="a", call="put", argument=7))
+        >>> show(WriteAheadLog, sim.fault.GiveCommand(at_ns=0, peer="a", call="put", argument=7))
         0 ms, a: {'kind': 'Operation', 'type': 'ok', 'id': 'command 0', 'result': None}
     """
     disk.write(name, data, append=True)

@@ -49,8 +49,8 @@ from simharness.simulator.hosts.host import (
 from simharness.simulator.hosts.kind import Kind
 from simharness.simulator.process_formats.program_events import PROCESS_KINDS
 from simharness.simulator.rng.streams import Root
+from simharness.simulator.scenario.mutation_families import HostFault, MachineFault, PeerMutation
 from simharness.simulator.scenario.mutations import (
-    AimedMutation,
     ClockDrift,
     ClockOffset,
     ConnectionDrop,
@@ -58,10 +58,7 @@ from simharness.simulator.scenario.mutations import (
     DiskCrash,
     DiskFull,
     DiskSyncFailure,
-    DnsDelay,
-    DnsFailure,
     GiveCommand,
-    MachineFault,
     Mutation,
     PeerKill,
     PeerPause,
@@ -70,7 +67,6 @@ from simharness.simulator.scenario.mutations import (
     ProcessExit,
     ProcessSignal,
     Restart,
-    Stall,
     Triggered,
     WorkerExit,
     kind_of,
@@ -224,7 +220,7 @@ class Engine(HostRuntime):
         if isinstance(item, SnapshotDecl):
             heappush(self._heap, (item.at_ns, next(self._snapshot_seq), SNAPSHOT))
             return
-        if isinstance(item, AimedMutation) and item.peer not in self._peers:
+        if isinstance(item, PeerMutation) and item.peer not in self._peers:
             raise EngineAbort(rule="unknown-peer", detail=f"mutation names {item.peer!r}", at_ns=self._now_ns)
         is_first = isinstance(item, MachineFault) and self._peers[item.peer].tag in PROCESS_KINDS
         sequence = next(self._machine_fault_seq if is_first else self._mutation_seq)
@@ -497,7 +493,7 @@ class Engine(HostRuntime):
         if isinstance(mutation, RequestLoss | GraceExpired):  # the fault that it is part of has the record
             self._apply_to_peer(self._peers[mutation.peer], mutation, index)
             return
-        peer = self._peers[mutation.peer] if isinstance(mutation, AimedMutation) else None
+        peer = self._peers[mutation.peer] if isinstance(mutation, PeerMutation) else None
         if peer is not None:
             self._check_aim(mutation, index, peer)
             if peer.is_kept_off and isinstance(mutation, PeerResurrect):
@@ -519,7 +515,7 @@ class Engine(HostRuntime):
         if effect.relay_emptied is not None:
             self._relay_bytes[effect.relay_emptied] = 0
         self._take_notices(effect.notices, -1)
-        if isinstance(mutation, AimedMutation):
+        if isinstance(mutation, PeerMutation):
             self._apply_to_peer(self._peers[mutation.peer], mutation, index)
 
     def _check_aim(self, mutation: Mutation, index: int, peer: PeerState) -> None:

@@ -11,7 +11,7 @@ from simharness.simulator.hosts.host import Clock, Host, HostContext
 from simharness.simulator.hosts.idle_ticks import IdleTicks
 from simharness.simulator.hosts.kind import Kind, accepted_mutations, describe_invalid_host
 from simharness.simulator.rng.streams import Root
-from simharness.simulator.scenario.mutations import DiskCrash, DiskFull, DiskSyncFailure, HostFault
+from simharness.simulator.scenario.mutations import DiskCrash, DiskFull, DiskSyncFailure, Mutation
 from simharness.simulator.scenario.scenario import PeerDecl, Scenario
 from simharness.support.errors import EngineAbort
 

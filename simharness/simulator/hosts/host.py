@@ -7,7 +7,7 @@ import msgspec
 
 from simharness.simulator.disk.interface import Disk
 from simharness.simulator.rng.streams import HostRng
-from simharness.simulator.scenario.mutations import ConnectionFault, ConnectionReset, HostFault, ProcessExit
+from simharness.simulator.scenario.mutations import ConnectionFault, ConnectionReset, Mutation, ProcessExit
 from simharness.simulator.scenario.scenario import PeerDecl
 
 # --- what reaches `recv` -------------------------------------------------------------------------------------------
@@ -52,8 +52,8 @@ class SendFailed(msgspec.Struct, frozen=True, gc=False):
         ...
         ...     def handle_notice(self, notice: sim.SendFailed):
         ...         self.record("NotSent", to=notice.to, reason=notice.reason)
-        >>> cut = mutations.OneWayCut(at_ns=0, peers_a=("a",), peers_b=("b",))
-        >>> show(Sender, cut, mutations.GiveCommand(at_ns=100 * MS, peer="a", call="send"))
+        >>> cut = sim.fault.OneWayCut(at_ns=0, peers_a=("a",), peers_b=("b",))
+        >>> show(Sender, cut, sim.fault.GiveCommand(at_ns=100 * MS, peer="a", call="send"))
         100 ms, a: {'kind': 'DropOnSend', 'from': 'a', 'to': 'b', 'reason': 'partitioned'}
         100 ms, a: {'kind': 'NotSent', 'to': 'b', 'reason': 'partitioned'}
     """
@@ -63,15 +63,15 @@ class SendFailed(msgspec.Struct, frozen=True, gc=False):
 
 
 class WorkerExited(msgspec.Struct, frozen=True, gc=False):
-    """This host's worker process exited (§6A.3). Only host kinds that accept `WORKER_EXIT` receive it.
+    """This host's worker process exited (§6A.3). Only host kinds that accept `WorkerExit` receive it.
 
     Example:
         >>> class Agent(sim.Node):
         ...     def handle_notice(self, notice: sim.WorkerExited):
         ...         self.record("JobFailed", reason=notice.reason)
         >>> AGENT = sim.JsonKind("example:AGENT", Agent)
-        >>> AGENT.accepts += (sim.WORKER_EXIT,)
-        >>> show(AGENT, mutations.WorkerExit(at_ns=100 * MS, peer="a", reason="out of memory"))
+        >>> AGENT.accepts += (sim.fault.WorkerExit,)
+        >>> show(AGENT, sim.fault.WorkerExit(at_ns=100 * MS, peer="a", reason="out of memory"))
         100 ms, a: {'kind': 'JobFailed', 'reason': 'out of memory'}
     """
 
@@ -81,15 +81,15 @@ class WorkerExited(msgspec.Struct, frozen=True, gc=False):
 
 
 class SlowedDown(msgspec.Struct, frozen=True, gc=False):
-    """Local work now takes `factor_x100 / 100` times as long (ruling K2). Only host kinds that accept `PEER_SLOW` receive it.
+    """Local work now takes `factor_x100 / 100` times as long (ruling K2). Only host kinds that accept `PeerSlow` receive it.
 
     Example:
         >>> class Worker(sim.Node):
         ...     def handle_notice(self, notice):
         ...         self.record("JobTime", ms=20 * notice.factor_x100 // 100)
         >>> WORKER = sim.JsonKind("example:WORKER", Worker)
-        >>> WORKER.accepts += (sim.PEER_SLOW,)
-        >>> show(WORKER, mutations.PeerSlow(at_ns=S // 2, peer="a", factor_x100=300, duration_ns=MS))
+        >>> WORKER.accepts += (sim.fault.PeerSlow,)
+        >>> show(WORKER, sim.fault.PeerSlow(at_ns=S // 2, peer="a", factor_x100=300, duration_ns=MS))
         500 ms, a: {'kind': 'JobTime', 'ms': 60}
         501 ms, a: {'kind': 'JobTime', 'ms': 20}
     """
@@ -112,7 +112,7 @@ class ChildKilled(msgspec.Struct, frozen=True, gc=False):
 
 
 class ProcessExited(msgspec.Struct, frozen=True, gc=False):
-    """This host's process died, but its machine is up (ruling M8). Only host kinds that accept `PROCESS_EXIT` receive it.
+    """This host's process died, but its machine is up (ruling M8). Only host kinds that accept `ProcessExit` receive it.
 
     Example:
         >>> class Daemon(sim.Node):
@@ -120,14 +120,14 @@ class ProcessExited(msgspec.Struct, frozen=True, gc=False):
         ...         self.record("Crashed")
         ...         self.perform(sim.Halt())
         >>> DAEMON = sim.JsonKind("example:DAEMON", Daemon)
-        >>> DAEMON.accepts += (sim.PROCESS_EXIT,)
-        >>> show(DAEMON, mutations.ProcessExit(at_ns=100 * MS, peer="a"))
+        >>> DAEMON.accepts += (sim.fault.ProcessExit,)
+        >>> show(DAEMON, sim.fault.ProcessExit(at_ns=100 * MS, peer="a"))
         100 ms, a: {'kind': 'Crashed'}
     """
 
 
 class TerminationRequested(msgspec.Struct, frozen=True, gc=False):
-    """This host's process received SIGTERM (ruling M8). Only host kinds that accept `PROCESS_SIGNAL` receive it.
+    """This host's process received SIGTERM (ruling M8). Only host kinds that accept `ProcessSignal` receive it.
 
     Example:
         >>> class Member(sim.Node):
@@ -138,8 +138,8 @@ class TerminationRequested(msgspec.Struct, frozen=True, gc=False):
         ...     def on_leave(self, sender):
         ...         self.record("Left", peer=sender)
         >>> MEMBER = sim.JsonKind("example:MEMBER", Member)
-        >>> MEMBER.accepts += (sim.PROCESS_SIGNAL,)
-        >>> show(MEMBER, mutations.ProcessSignal(at_ns=100 * MS, peer="a"))
+        >>> MEMBER.accepts += (sim.fault.ProcessSignal,)
+        >>> show(MEMBER, sim.fault.ProcessSignal(at_ns=100 * MS, peer="a"))
         101 ms, b: {'kind': 'Left', 'peer': 'a'}
     """
 
@@ -151,7 +151,7 @@ class Command(msgspec.Struct, frozen=True):
         >>> class Cache(sim.Node):
         ...     def do_get(self, command):
         ...         self.answer(command, {"x": 7}.get(command.key))
-        >>> show(Cache, mutations.GiveCommand(at_ns=0, peer="a", call="get", key="x"))
+        >>> show(Cache, sim.fault.GiveCommand(at_ns=0, peer="a", call="get", key="x"))
         0 ms, a: {'kind': 'Operation', 'type': 'ok', 'id': 'command 0', 'result': 7}
     """
 
@@ -266,7 +266,7 @@ class ScheduleTimer(msgspec.Struct, frozen=True, gc=False):
 
 
 class Halt(msgspec.Struct, frozen=True, gc=False):
-    """Stop the host, until a `mutations.PeerResurrect` starts it again (ruling E5).
+    """Stop the host, until a `sim.fault.PeerResurrect` starts it again (ruling E5).
 
     If `tick` returns it, ticks stop but `recv` is still called: the process has ended, and its machine still runs. If `recv`
     returns it, `recv` stops too.
@@ -416,8 +416,8 @@ class Clock:
         ...     def do_stamp(self, command):
         ...         clock = self.context.clock
         ...         self.record("Stamp", steady_ms=clock.now_ns // MS, wall_ms=clock.wall_ns // MS)
-        >>> back = mutations.ClockOffset(at_ns=400 * MS, peer="a", offset_ns=-300 * MS)
-        >>> show(Stamper, back, mutations.GiveCommand(at_ns=500 * MS, peer="a", call="stamp"))
+        >>> back = sim.fault.ClockOffset(at_ns=400 * MS, peer="a", offset_ns=-300 * MS)
+        >>> show(Stamper, back, sim.fault.GiveCommand(at_ns=500 * MS, peer="a", call="stamp"))
         500 ms, a: {'kind': 'Stamp', 'steady_ms': 500, 'wall_ms': 200}
     """
 
@@ -431,7 +431,7 @@ class Clock:
 
     @property
     def wall_ns(self) -> int:
-        """Wall time. `CLOCK_OFFSET` sets it, and `CLOCK_DRIFT` changes its rate."""
+        """Wall time. `ClockOffset` sets it, and `ClockDrift` changes its rate."""
         return self._wall()
 
 
@@ -444,7 +444,7 @@ class HostContext(msgspec.Struct, frozen=True, kw_only=True):
         ...         super().__init__(context)
         ...         others = [peer.id for peer in context.peers if peer.id != context.host_id]
         ...         self.record("Built", others=others, instance=context.instance)
-        >>> show(Peer, mutations.Restart(at_ns=100 * MS, peers=("a",), down_ns=100 * MS))
+        >>> show(Peer, sim.fault.Restart(at_ns=100 * MS, peers=("a",), down_ns=100 * MS))
         0 ms, a: {'kind': 'Built', 'others': ['b'], 'instance': 0}
         0 ms, b: {'kind': 'Built', 'others': ['a'], 'instance': 0}
         200 ms, a: {'kind': 'Built', 'others': ['b'], 'instance': 1}

@@ -22,38 +22,21 @@ from simharness.simulator.network.results import (
 )
 from simharness.simulator.rng.streams import Root, Stream
 from simharness.simulator.scenario.links import NO_DELAY, Delay, LinkPolicy
+from simharness.simulator.scenario.mutation_families import LinkMutation, PeerMutation
 from simharness.simulator.scenario.mutations import (
-    ClockDrift,
-    ClockOffset,
-    ConnectionDrop,
-    ConnectionReset,
-    DiskCrash,
-    DiskFull,
-    DiskSyncFailure,
-    DnsDelay,
-    DnsFailure,
     DuplicateBurst,
-    GiveCommand,
     Heal,
-    LinkMutation,
     MessageDelay,
     MessageLoss,
     Mutation,
     OneWayCut,
     Partition,
     PeerKill,
-    PeerPause,
-    PeerResurrect,
-    PeerSlow,
-    ProcessExit,
-    ProcessSignal,
     RelayBoot,
     RelayCapacityChange,
     RelayKill,
     RelayPeerConnDown,
     Restart,
-    Stall,
-    WorkerExit,
 )
 from simharness.simulator.scenario.scenario import Scenario
 from simharness.simulator.scenario.topology import DirectRoute, Topology

@@ -7,7 +7,7 @@ from typing import Any, Final, NamedTuple, TypeVar, overload
 
 import msgspec
 
-from simharness.simulator.scenario.fault_ends import active_after, over_ns
+from simharness.simulator.scenario.fault_ends import active_after
 from simharness.simulator.scenario.mutations import GiveCommand, Mutation
 from simharness.simulator.scenario.scenario import Scenario
 from simharness.support.run_context.checker_results import mark_read, must_be_read
@@ -65,7 +65,7 @@ class Trace(NamedTuple):
             if isinstance(mutation, GiveCommand):
                 continue
             lasting = active_after(lasting, mutation, self.scenario)
-            end_ns = max(end_ns, over_ns(mutation))
+            end_ns = max(end_ns, mutation.over_ns())
         return self.scenario.duration_ns if lasting else end_ns
 
 

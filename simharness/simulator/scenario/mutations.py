@@ -14,7 +14,18 @@ import msgspec
 
 from simharness.simulator.process_formats.interactions import Site
 from simharness.simulator.scenario.links import LinkPolicy, LinkRef
-from simharness.simulator.scenario.mutation_families import BaseMutation, DiskFault, HostFault, LastingFault, LinkMutation, NetworkMutation, PeerMutation, PolicyMutation, Recovery, TimedFault
+from simharness.simulator.scenario.mutation_families import (
+    BaseMutation,
+    DiskFault,
+    HostFault,
+    LastingFault,
+    LinkMutation,
+    NetworkMutation,
+    PeerMutation,
+    PolicyMutation,
+    Recovery,
+    TimedFault,
+)
 
 if TYPE_CHECKING:
     from simharness.simulator.scenario.scenario import Scenario
@@ -73,7 +84,7 @@ class Partition(Cut, frozen=True, kw_only=True, tag="partition"):
     """Cut the network between two groups of peers in both directions, also through relays (§5.5, rulings N13, N15).
 
     Example:
-        >>> state.inject(mutations.Partition(at_ns=0, peers_a=("a",), peers_b=("b",)))
+        >>> state.inject(sim.fault.Partition(at_ns=0, peers_a=("a",), peers_b=("b",)))
         >>> state.call("b", "get", "x").ok, state.call("c", "get", "x").ok
         (False, True)
     """
@@ -86,8 +97,8 @@ class Heal(NetworkMutation, Recovery, frozen=True, kw_only=True, tag="heal"):
     """End all partitions and one-way cuts (§5.5). In a property without it, a cut lasts until the quiet phase.
 
     Example:
-        >>> state.inject(mutations.Partition(at_ns=0, peers_a=("a",), peers_b=("b",)))
-        >>> state.inject(mutations.Heal(at_ns=1 * S))
+        >>> state.inject(sim.fault.Partition(at_ns=0, peers_a=("a",), peers_b=("b",)))
+        >>> state.inject(sim.fault.Heal(at_ns=1 * S))
         >>> state.advance(1_000)
         >>> state.call("b", "get", "x").ok
         True
@@ -99,7 +110,7 @@ class LatencySpike(LinkMutation, TimedFault, frozen=True, kw_only=True, tag="lat
 
     Example:
         >>> links = (sim.LinkRef(source="b", target="a"),)
-        >>> spike = mutations.LatencySpike(at_ns=0, links=links, factor_x100=9_000, duration_ns=S)
+        >>> spike = sim.fault.LatencySpike(at_ns=0, links=links, factor_x100=9_000, duration_ns=S)
         >>> state.inject(spike)
         >>> state.call("b", "get", "x").ok, state.now_ns // MS
         (True, 92)
@@ -115,7 +126,7 @@ class LossBurst(PolicyMutation, frozen=True, kw_only=True, tag="loss_burst"):
 
     Example:
         >>> replies = (sim.LinkRef(source="a", target="b"),)
-        >>> burst = mutations.LossBurst(at_ns=0, links=replies, prob_ppm=10**6, duration_ns=S)
+        >>> burst = sim.fault.LossBurst(at_ns=0, links=replies, prob_ppm=10**6, duration_ns=S)
         >>> state.inject(burst)
         >>> state.call("b", "put", "x", 7).outcome, state.call("c", "get", "x").result
         ('unknown', 7)
@@ -138,7 +149,7 @@ class BandwidthDrop(PolicyMutation, frozen=True, kw_only=True, tag="bandwidth_dr
 
     Example:
         >>> links = (sim.LinkRef(source="b", target="a"),)
-        >>> drop = mutations.BandwidthDrop(at_ns=0, links=links, factor_x100=10**6, duration_ns=S)
+        >>> drop = sim.fault.BandwidthDrop(at_ns=0, links=links, factor_x100=10**6, duration_ns=S)
         >>> state.inject(drop)
         >>> state.call("b", "put", "x", "large" * 1_000).ok, state.now_ns // MS
         (True, 409)
@@ -162,7 +173,7 @@ class RelayBuffer(LinkMutation, TimedFault, frozen=True, kw_only=True, tag="rela
 
     Example:
         >>> links = (sim.LinkRef(source="b", target="a"),)
-        >>> held = mutations.RelayBuffer(at_ns=0, links=links, floor_ns=300 * MS, duration_ns=S)
+        >>> held = sim.fault.RelayBuffer(at_ns=0, links=links, floor_ns=300 * MS, duration_ns=S)
         >>> state.inject(held)
         >>> state.call("b", "get", "x").ok, state.now_ns // MS
         (True, 302)
@@ -177,7 +188,7 @@ class PeerKill(PeerStop, frozen=True, kw_only=True, tag="peer_kill"):
     """Power off a peer's machine. It loses its unsynced data and the messages in flight to it (§5.5).
 
     Example:
-        >>> state.inject(mutations.PeerKill(at_ns=0, peer="a"))
+        >>> state.inject(sim.fault.PeerKill(at_ns=0, peer="a"))
         >>> state.call("b", "put", "x", 7).outcome
         'unknown'
     """
@@ -191,8 +202,8 @@ class PeerResurrect(PeerMutation, Recovery, frozen=True, kw_only=True, tag="peer
     """Restart a killed or halted peer. With `preserve_state` it keeps its memory; otherwise a new host is built (§5.5).
 
     Example:
-        >>> state.inject(mutations.PeerKill(at_ns=0, peer="a"))
-        >>> state.inject(mutations.PeerResurrect(at_ns=100 * MS, peer="a"))
+        >>> state.inject(sim.fault.PeerKill(at_ns=0, peer="a"))
+        >>> state.inject(sim.fault.PeerResurrect(at_ns=100 * MS, peer="a"))
         >>> state.advance(200)
         >>> state.call("b", "get", "x").ok
         True
@@ -206,7 +217,7 @@ class WorkerExit(PeerStop, frozen=True, kw_only=True, tag="worker_exit"):
     """Tell a host that its worker process exited. It receives `WorkerExited`, so its host kind must accept this (§6A.3).
 
     Example:
-        >>> oom = mutations.WorkerExit(at_ns=2 * S, peer="a", reason="out of memory", signal=9)
+        >>> oom = sim.fault.WorkerExit(at_ns=2 * S, peer="a", reason="out of memory", signal=9)
     """
 
     peer: str
@@ -219,7 +230,7 @@ class RelayKill(NetworkMutation, LastingFault, frozen=True, kw_only=True, tag="r
     """Stop a relay. Messages in its queues or on their way to it are lost (§5.5, ruling R6).
 
     Example:
-        >>> state.inject(mutations.RelayKill(at_ns=0, relay="R"))
+        >>> state.inject(sim.fault.RelayKill(at_ns=0, relay="R"))
         >>> state.call("b", "get", "x").ok, state.call("c", "get", "x").ok
         (True, False)
     """
@@ -235,8 +246,8 @@ class RelayBoot(NetworkMutation, Recovery, frozen=True, kw_only=True, tag="relay
     """Restart a relay, with a cold-start penalty. On a running relay only the penalty applies again (ruling R8).
 
     Example:
-        >>> state.inject(mutations.RelayKill(at_ns=0, relay="R"))
-        >>> state.inject(mutations.RelayBoot(at_ns=100 * MS, relay="R"))
+        >>> state.inject(sim.fault.RelayKill(at_ns=0, relay="R"))
+        >>> state.inject(sim.fault.RelayBoot(at_ns=100 * MS, relay="R"))
         >>> state.advance(200)
         >>> state.call("c", "get", "x").ok
         True
@@ -249,7 +260,7 @@ class RelayCapacityChange(NetworkMutation, LastingFault, frozen=True, kw_only=Tr
     """Change a relay's limits for messages sent from now on. None leaves a limit unchanged (§5.5, ruling R9).
 
     Example:
-        >>> state.inject(mutations.RelayCapacityChange(at_ns=0, relay="R", queue_depth_bytes=200))
+        >>> state.inject(sim.fault.RelayCapacityChange(at_ns=0, relay="R", queue_depth_bytes=200))
         >>> state.call("c", "put", "x", "small").ok, state.call("c", "put", "x", "large" * 99).ok
         (True, False)
     """
@@ -283,7 +294,7 @@ class RelayPeerConnDown(
     """Make a relay refuse the messages from `source` to `target` for `duration_ns`; 0 means permanently.
 
     Example:
-        >>> state.inject(mutations.RelayPeerConnDown(at_ns=0, relay="R", source="a", target="c"))
+        >>> state.inject(sim.fault.RelayPeerConnDown(at_ns=0, relay="R", source="a", target="c"))
         >>> state.call("c", "put", "x", 7).outcome, state.call("b", "get", "x").result
         ('unknown', 7)
     """
@@ -305,7 +316,7 @@ class PeerPause(PeerMutation, TimedFault, frozen=True, kw_only=True, tag="peer_p
     """Freeze a process for `duration_ns`. It skips its ticks, and its messages wait until the pause ends (ruling K2).
 
     Example:
-        >>> state.inject(mutations.PeerPause(at_ns=0, peer="a", duration_ns=500 * MS))
+        >>> state.inject(sim.fault.PeerPause(at_ns=0, peer="a", duration_ns=500 * MS))
         >>> state.call("b", "get", "x").ok, state.now_ns // MS
         (True, 502)
     """
@@ -322,7 +333,7 @@ class PeerSlow(PeerMutation, TimedFault, frozen=True, kw_only=True, tag="peer_sl
     The host receives `SlowedDown`, so its host kind must accept this.
 
     Example:
-        >>> half_speed = mutations.PeerSlow(at_ns=S, peer="a", factor_x100=200, duration_ns=5 * S)
+        >>> half_speed = sim.fault.PeerSlow(at_ns=S, peer="a", factor_x100=200, duration_ns=5 * S)
     """
 
     peer: str
@@ -337,7 +348,7 @@ class Stall(HostFault, frozen=True, kw_only=True, tag="stall"):
     only one stall, which lasts exactly `delay_ns`.
 
     Example:
-        >>> stalls = mutations.Stall(  # at one point in ten, for up to 250 ms
+        >>> stalls = sim.fault.Stall(  # at one point in ten, for up to 250 ms
         ...     at_ns=0, peer="api", duration_ns=5 * S, delay_ns=250 * MS, prob_ppm=100_000
         ... )
     """
@@ -360,8 +371,8 @@ class ProcessExit(PeerStop, frozen=True, kw_only=True, tag="process_exit"):
     """Kill a peer's process while its machine keeps running (ruling M8).
 
     Example:
-        >>> crash = mutations.ProcessExit(at_ns=2 * S, peer="worker")
-        >>> back = mutations.PeerResurrect(at_ns=3 * S, peer="worker")
+        >>> crash = sim.fault.ProcessExit(at_ns=2 * S, peer="worker")
+        >>> back = sim.fault.PeerResurrect(at_ns=3 * S, peer="worker")
     """
 
     peer: str
@@ -385,8 +396,8 @@ class ProcessSignal(PeerStop, frozen=True, kw_only=True, tag="process_signal"):
     """Send SIGTERM to a peer's process (ruling M8).
 
     Example:
-        >>> stop = mutations.ProcessSignal(at_ns=2 * S, peer="worker")
-        >>> docker_stop = mutations.ProcessSignal(at_ns=2 * S, peer="worker", grace_ns=10 * S)
+        >>> stop = sim.fault.ProcessSignal(at_ns=2 * S, peer="worker")
+        >>> docker_stop = sim.fault.ProcessSignal(at_ns=2 * S, peer="worker", grace_ns=10 * S)
     """
 
     peer: str
@@ -401,8 +412,8 @@ class ClockOffset(ClockFault, frozen=True, kw_only=True, tag="clock_offset"):
         >>> class Watch(sim.Node):
         ...     def do_look(self, command):
         ...         self.record("Time", wall_ms=self.context.clock.wall_ns // MS)
-        >>> look = mutations.GiveCommand(at_ns=500 * MS, peer="a", call="look")
-        >>> show(Watch, mutations.ClockOffset(at_ns=0, peer="a", offset_ns=60 * S), look)
+        >>> look = sim.fault.GiveCommand(at_ns=500 * MS, peer="a", call="look")
+        >>> show(Watch, sim.fault.ClockOffset(at_ns=0, peer="a", offset_ns=60 * S), look)
         500 ms, a: {'kind': 'Time', 'wall_ms': 60500}
     """
 
@@ -417,8 +428,8 @@ class ClockDrift(ClockFault, frozen=True, kw_only=True, tag="clock_drift"):
         >>> class Stopwatch(sim.Node):
         ...     def do_look(self, command):
         ...         self.record("Time", wall_ms=self.context.clock.wall_ns // MS)
-        >>> look = mutations.GiveCommand(at_ns=500 * MS, peer="a", call="look")
-        >>> show(Stopwatch, mutations.ClockDrift(at_ns=0, peer="a", drift_ppm=100_000), look)
+        >>> look = sim.fault.GiveCommand(at_ns=500 * MS, peer="a", call="look")
+        >>> show(Stopwatch, sim.fault.ClockDrift(at_ns=0, peer="a", drift_ppm=100_000), look)
         500 ms, a: {'kind': 'Time', 'wall_ms': 550}
     """
 
@@ -431,7 +442,7 @@ class DuplicateBurst(LinkMutation, TimedFault, frozen=True, kw_only=True, tag="d
 
     Example:
         >>> links = (sim.LinkRef(source="b", target="a"),)
-        >>> twice = mutations.DuplicateBurst(at_ns=0, links=links, prob_ppm=10**6, duration_ns=S)
+        >>> twice = sim.fault.DuplicateBurst(at_ns=0, links=links, prob_ppm=10**6, duration_ns=S)
         >>> run = sim.simulate(replace(scenario, mutations=(twice, *scenario.mutations)))
         >>> len(run.trace.of_kind("Stored"))  # of one put
         2
@@ -446,7 +457,7 @@ class OneWayCut(Cut, frozen=True, kw_only=True, tag="one_way_cut"):
     """Cut the network from `peers_a` to `peers_b`, also through relays. The other direction stays open.
 
     Example:
-        >>> state.inject(mutations.OneWayCut(at_ns=0, peers_a=("a",), peers_b=("b",)))
+        >>> state.inject(sim.fault.OneWayCut(at_ns=0, peers_a=("a",), peers_b=("b",)))
         >>> state.call("b", "put", "x", 7).outcome, state.call("c", "get", "x").result
         ('unknown', 7)
     """
@@ -463,7 +474,7 @@ class Restart(BaseMutation, frozen=True, kw_only=True, tag="restart"):
     Example:
         >>> state.call("b", "put", "x", 7).ok
         True
-        >>> state.inject(mutations.Restart(at_ns=state.now_ns, peers=("a",), down_ns=100 * MS))
+        >>> state.inject(sim.fault.Restart(at_ns=state.now_ns, peers=("a",), down_ns=100 * MS))
         >>> state.advance(200)
         >>> state.call("b", "get", "x").result
         7
@@ -509,7 +520,7 @@ class DiskCrash(DiskFault, frozen=True, kw_only=True, tag="disk_crash"):
     `kept_ppm` is the fraction of unsynced bytes that survive, which simulates a torn write.
 
     Example:
-        >>> state.inject(mutations.DiskCrash(at_ns=0, peer="a", nth=3, duration_ns=500 * MS))
+        >>> state.inject(sim.fault.DiskCrash(at_ns=0, peer="a", nth=3, duration_ns=500 * MS))
         >>> state.call("b", "put", "x", 7).outcome, state.call("b", "get", "x").result
         ('unknown', None)
     """
@@ -526,7 +537,7 @@ class DiskFull(DiskFault, frozen=True, kw_only=True, tag="disk_full"):
     A host that does not handle the error crashes, and restarts at the end of that time.
 
     Example:
-        >>> state.inject(mutations.DiskFull(at_ns=0, peer="a", duration_ns=500 * MS))
+        >>> state.inject(sim.fault.DiskFull(at_ns=0, peer="a", duration_ns=500 * MS))
         >>> state.call("b", "put", "x", 7).outcome, state.call("b", "put", "x", 7).outcome
         ('unknown', 'ok')
     """
@@ -541,7 +552,7 @@ class DiskSyncFailure(DiskFault, frozen=True, kw_only=True, tag="disk_sync_failu
     A host that does not handle the error crashes, and restarts at the end of that time.
 
     Example:
-        >>> state.inject(mutations.DiskSyncFailure(at_ns=0, peer="a", duration_ns=500 * MS))
+        >>> state.inject(sim.fault.DiskSyncFailure(at_ns=0, peer="a", duration_ns=500 * MS))
         >>> state.call("b", "put", "x", 7).outcome, state.call("b", "get", "x").result
         ('unknown', None)
     """
@@ -554,7 +565,7 @@ class MessageLoss(NetworkMutation, TimedFault, frozen=True, kw_only=True, tag="m
     """Drop every message of one kind that is sent within `duration_ns`.
 
     Example:
-        >>> state.inject(mutations.MessageLoss(at_ns=0, message_kind="put", duration_ns=5 * S))
+        >>> state.inject(sim.fault.MessageLoss(at_ns=0, message_kind="put", duration_ns=5 * S))
         >>> state.call("b", "put", "x", 7).ok, state.call("b", "get", "x").ok
         (False, True)
     """
@@ -567,7 +578,7 @@ class MessageDelay(NetworkMutation, TimedFault, frozen=True, kw_only=True, tag="
     """Add `delay_ns` to every message of one kind that is sent within `duration_ns`, so that others overtake it.
 
     Example:
-        >>> late = mutations.MessageDelay(at_ns=0, message_kind="put", delay_ns=S, duration_ns=S)
+        >>> late = sim.fault.MessageDelay(at_ns=0, message_kind="put", delay_ns=S, duration_ns=S)
         >>> state.inject(late)
         >>> put = state.submit("b", "put", "x", 7)
         >>> state.call("c", "get", "x").result is None
@@ -583,7 +594,7 @@ class ConnectionReset(_OnConnection, frozen=True, kw_only=True, tag="connection_
     """Reset one of a program's TCP connections at both ends, as a firewall would (ruling NW3).
 
     Example:
-        >>> second_oldest = mutations.ConnectionReset(at_ns=2 * S, peer="api", connection=1)
+        >>> second_oldest = sim.fault.ConnectionReset(at_ns=2 * S, peer="api", connection=1)
     """
 
     peer: str
@@ -605,7 +616,7 @@ class ConnectionDrop(_OnConnection, TimedFault, frozen=True, kw_only=True, tag="
     """Drop all packets on one of a program's TCP connections for `duration_ns`. The others still work (ruling NW3).
 
     Example:
-        >>> silent = mutations.ConnectionDrop(at_ns=2 * S, peer="api", duration_ns=30 * S)
+        >>> silent = sim.fault.ConnectionDrop(at_ns=2 * S, peer="api", duration_ns=30 * S)
     """
 
     peer: str
@@ -620,7 +631,7 @@ class DnsFailure(HostFault, frozen=True, kw_only=True, tag="dns_failure"):
     """Fail a program's DNS lookups of other peers for `duration_ns` (ruling NW3).
 
     Example:
-        >>> while_it_starts = mutations.DnsFailure(at_ns=0, peer="api", duration_ns=3 * S)
+        >>> while_it_starts = sim.fault.DnsFailure(at_ns=0, peer="api", duration_ns=3 * S)
     """
 
     peer: str
@@ -631,7 +642,7 @@ class DnsDelay(HostFault, frozen=True, kw_only=True, tag="dns_delay"):
     """Make a program's DNS lookups of other peers take `delay_ns`, for `duration_ns` (ruling NW3).
 
     Example:
-        >>> slow = mutations.DnsDelay(at_ns=0, peer="api", delay_ns=5 * S, duration_ns=60 * S)
+        >>> slow = sim.fault.DnsDelay(at_ns=0, peer="api", delay_ns=5 * S, duration_ns=60 * S)
     """
 
     peer: str
@@ -649,7 +660,7 @@ class GiveCommand(PeerMutation, frozen=True, kw_only=True, tag="command"):
     `key` and `argument` are JSON values without floats. TOML has no null: inside a list or a table, write `{"$null": True}`.
 
     Example:
-        >>> put = mutations.GiveCommand(at_ns=0, peer="c", call="put", key="y", argument=[1, 2])
+        >>> put = sim.fault.GiveCommand(at_ns=0, peer="c", call="put", key="y", argument=[1, 2])
         >>> run = sim.simulate(replace(scenario, mutations=(put,)))
         >>> run.trace.of_kind("Stored")[0].event
         {'kind': 'Stored', 'key': 'y', 'value': [1, 2]}
@@ -770,10 +781,10 @@ SAME_KIND: Final = "@same_kind"
 
 
 class After(msgspec.Struct, frozen=True, kw_only=True):
-    """The trigger of a `mutations.Triggered` fault: `delay_ns` after the `nth` occurrence of `event`.
+    """The trigger of a `sim.fault.Triggered` fault: `delay_ns` after the `nth` occurrence of `event`.
 
     Example:
-        >>> third_write = mutations.After(event="Stored", nth=3, peers=("a",), delay_ns=1 * MS)
+        >>> third_write = sim.fault.After(event="Stored", nth=3, peers=("a",), delay_ns=1 * MS)
     """
 
     event: str
@@ -799,9 +810,9 @@ class Triggered(msgspec.Struct, frozen=True, kw_only=True):
     and `"@same_kind"` the other peers of the recorder's host kind.
 
     Example:
-        >>> crash = mutations.Triggered(
-        ...     after=mutations.After(event="Stored"),
-        ...     mutation=mutations.Restart(at_ns=0, peers=("@recorder",), down_ns=100 * MS),
+        >>> crash = sim.fault.Triggered(
+        ...     after=sim.fault.After(event="Stored"),
+        ...     mutation=sim.fault.Restart(at_ns=0, peers=("@recorder",), down_ns=100 * MS),
         ... )
         >>> sim.simulate(replace(scenario, triggered=(crash,))).verdicts[0].outcome
         'Pass'

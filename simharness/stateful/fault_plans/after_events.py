@@ -14,39 +14,29 @@ from simharness.search.faults.allowed import Faults
 from simharness.search.faults.kinds import FAULTS
 from simharness.search.faults.state import FaultState
 from simharness.simulator.process_formats.program_events import PROGRAM_PRINTED, PROGRAM_STARTED
-from simharness.simulator.scenario.fault_ends import end_of
-from simharness.simulator.scenario.fault_names import (
-    BANDWIDTH_DROP,
-    CLOCK_DRIFT,
-    CLOCK_OFFSET,
-    DISK_CRASH,
-    DISK_FULL,
-    DISK_SYNC_FAILURE,
-    LATENCY_SPIKE,
-    LOSS_BURST,
-    MESSAGE_DELAY,
-    MESSAGE_LOSS,
-    ONE_WAY_CUT,
-    PARTITION,
-    PEER_KILL,
-    PEER_PAUSE,
-    PEER_SLOW,
-    PROCESS_EXIT,
-    RESTART,
-)
-from simharness.simulator.scenario.fault_targets import aimed_at
 from simharness.simulator.scenario.links import LinkRef
+from simharness.simulator.scenario.mutation_families import DiskFault, PolicyMutation, TimedFault
 from simharness.simulator.scenario.mutations import (
     OTHERS,
     RECORDER,
     SAME_KIND,
     After,
+    ClockFault,
+    Cut,
     DiskCrash,
+    LatencySpike,
+    MessageDelay,
+    MessageLoss,
     Mutation,
+    PeerKill,
+    PeerPause,
     PeerResurrect,
+    PeerSlow,
+    ProcessExit,
     Restart,
     Triggered,
     kind_of,
+    kinds_in,
 )
 from simharness.stateful.fault_plans.drawn_times import DrawnTimesPlan, Pace
 from simharness.support.units import NS_PER_MS
@@ -56,7 +46,7 @@ def aimable(kind: str, now: FaultState) -> bool:
     """Tell whether a fault of this kind can be aimed at the peer that records an event, whichever it is."""
     if kind in _AIMABLE_AT_PEERS:
         return now.all_accept(kind)
-    if kind in (MESSAGE_LOSS, MESSAGE_DELAY):
+    if kind in (MessageLoss.kind, MessageDelay.kind):
         return bool(now.message_kinds)
     return kind in _AIMABLE_AT_LINKS
 
@@ -134,9 +124,7 @@ def triggered(
             fault = msgspec.structs.replace(fault, duration_ns=length_ns)
         later_ns = length_ns * draw(_PERCENT_LATER) // 100 if steps else 0
         steps.append((fault, later_ns))
-        steps += [
-            (end, later_ns + length_ns) for end in end_of(fault, 0, now.scenario) if kind_of(end) in allowed.kinds
-        ]
+        steps += [(end, later_ns + length_ns) for end in fault.end(0, now.scenario) if kind_of(end) in allowed.kinds]
     first, faults = max(1, counts.get(event, 0)), []
     step = draw(_STEPS)
     restarts = any(isinstance(mutation, Restart | PeerResurrect | DiskCrash) for mutation, _ in steps)
@@ -172,4 +160,4 @@ def _redirected(fault: Mutation, peer: str, others: str, direction: str) -> Muta
     """Return a fault that hits `peer`, or the links between the peer that records the event and `others`."""
     outward, inward = LinkRef(source=RECORDER, target=others), LinkRef(source=others, target=RECORDER)
     links = {"both": (outward, inward), "from": (outward,), "to": (inward,)}[direction]
-    return aimed_at(fault, peer=peer, cut=outward, links=links)
+    return fault.aimed_at(peer=peer, cut=outward, links=links)

@@ -16,7 +16,6 @@ from simharness.search.example.fault_plan import FaultPlan
 from simharness.search.example.simulation import Simulation
 from simharness.search.faults.allowed import Faults
 from simharness.search.faults.effects import Delivery
-from simharness.simulator.scenario.fault_names import HEAL, PARTITION, PEER_PAUSE, RESTART
 from simharness.simulator.scenario.mutations import Heal, Partition, PeerPause, Restart
 from simharness.simulator.scenario.scenario import Scenario
 from simharness.support.units import NS_PER_MS
@@ -71,7 +70,9 @@ def has_rounds(allowed: Faults, scenario: Scenario) -> bool:
 
     A property that names events, or wants none, has chosen its own moments. Two peers have only one cut.
     """
-    return allowed.events == () and {PARTITION, HEAL} <= set(allowed.kinds) and len(scenario.peers) >= _MIN_PEERS
+    return (
+        allowed.events == () and {Partition.kind, Heal.kind} <= set(allowed.kinds) and len(scenario.peers) >= _MIN_PEERS
+    )
 
 
 @st.composite
@@ -84,7 +85,7 @@ def schedules(draw: st.DrawFn, allowed: Faults, last_ns: int) -> Schedule:
     def part(strategy: st.SearchStrategy[Any]) -> list[Any]:
         return changing(strategy) if draw(_CHANGES) else [draw(strategy)] * _VALUES
 
-    kinds = st.sampled_from((None, *[kind for kind in (RESTART, PEER_PAUSE) if kind in allowed.kinds]))
+    kinds = st.sampled_from((None, *[kind for kind in (Restart.kind, PeerPause.kind) if kind in allowed.kinds]))
     parts = {
         "rank": part(st.sampled_from((0, 0, 0, 1, 1, 1, 2, 3))),
         "message": changing(_INDEX),
@@ -172,9 +173,9 @@ class RoundsPlan(FaultPlan):
             return
         length_ms = schedule.length_ms
         for peer, kind in zip(ends, (this.at_hub, this.at_spoke), strict=True):
-            if kind == RESTART and state.takes(kind, peer):
+            if kind == Restart.kind and state.takes(kind, peer):
                 run.inject(Restart(at_ns=run.now_ns, peers=(peer,), down_ns=schedule.down_ms * NS_PER_MS))
-            elif kind == PEER_PAUSE and state.takes(kind, peer):
+            elif kind == PeerPause.kind and state.takes(kind, peer):
                 run.inject(PeerPause(at_ns=run.now_ns, peer=peer, duration_ns=schedule.pause_ms * NS_PER_MS))
                 length_ms = max(
                     length_ms, schedule.pause_ms + schedule.length_ms // 2

@@ -6,13 +6,12 @@ from typing import Annotated, Any, Final
 import msgspec
 import orjson
 
-from simharness import NS_PER_MS, Client, HostContext, Node, PeerDecl, Send
+from simharness import NS_PER_MS, Client, HostContext, Node, PeerDecl, Send, fault
 from simharness.extension import ConfigError, Kind, Wire
 from simharness.systems.raft.bugs import Bug, with_bugs
 from simharness.systems.raft.messages import Message, Reply, Request
 from simharness.systems.raft.raft import Outgoing, Timing
 from simharness.systems.raft.store import Store
-from simharness import fault
 
 SERVER: Final = "raft"
 CLIENT: Final = "raft_client"
@@ -140,7 +139,7 @@ class RaftKind(Kind):
 
     def __init__(self, kind_tag: str, event_kinds: tuple[str, ...]) -> None:
         self.kind_tag, self.event_kinds = kind_tag, event_kinds
-        self.accepts = (*Kind.accepts, "command") if kind_tag == CLIENT else Kind.accepts
+        self.accepts = (*Kind.accepts, fault.GiveCommand) if kind_tag == CLIENT else Kind.accepts
 
     def validate_group(self, peers: Sequence[PeerDecl], *, disturbed: bool) -> Sequence[tuple[str, ConfigError]]:
         """Refuse clients without a server."""

@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Annotated, Any, Final, Literal
 
 import msgspec
 
-from simharness import HostContext
+from simharness import HostContext, fault
 from simharness.extension import Kind, PeerFacts, Validated
 from simharness.systems.swim.config import (
     MAX_INCARNATION,
@@ -18,7 +18,6 @@ from simharness.systems.swim.config import (
     Lifeguard,
     json_text_bytes,
 )
-from simharness import fault
 
 if TYPE_CHECKING:
     from simharness import Host
@@ -86,7 +85,7 @@ class SwimKind(Kind):
     initial_state = "alive"
     initial_states = ("alive", "joining")
     uses_wall_clock = True
-    accepts = (*Kind.accepts, "peer_slow", "command")
+    accepts = (*Kind.accepts, fault.PeerSlow, fault.GiveCommand)
     event_kinds = EVENT_KINDS
 
     @cached_property

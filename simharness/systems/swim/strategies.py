@@ -16,9 +16,9 @@ from simharness import (
     Scenario,
     SnapshotDecl,
     declare_peers,
+    fault,
     links,
     meshes,
-    mutations,
     peer_ids,
 )
 from simharness.extension import MeshShape, Number, Occupancy, value_of
@@ -104,7 +104,7 @@ def swim_cluster(
     config: Mapping[str, Any] | None = None,
     own: Callable[[str], Mapping[str, Any]] | None = None,
     joining: bool = False,
-    script: tuple[mutations.Mutation, ...] = (),
+    script: tuple[fault.Mutation, ...] = (),
     snapshots_ms: tuple[int, ...] = (),
 ) -> Scenario:
     """Return a full mesh of SWIM peers that all know each other, under the session's SWIM options.
@@ -178,18 +178,18 @@ FAULT_KINDS: Final = ("outage", "inbound", "outbound", "pause", "restart")
 
 def short_fault(
     kind: str, at_ms: int, length_ms: int, victims: tuple[str, ...], others: tuple[str, ...]
-) -> list[mutations.Mutation]:
+) -> list[fault.Mutation]:
     """Return one fault of some peers: a pause, a restart, or an outage of their links in one direction or both."""
     at_ns, duration_ns = at_ms * NS_PER_MS, length_ms * NS_PER_MS
     if kind == "pause":
-        return [mutations.PeerPause(at_ns=at_ns, peer=peer, duration_ns=duration_ns) for peer in victims]
+        return [fault.PeerPause(at_ns=at_ns, peer=peer, duration_ns=duration_ns) for peer in victims]
     if kind == "restart":
-        kills: list[mutations.Mutation] = [mutations.PeerKill(at_ns=at_ns, peer=peer) for peer in victims]
-        return kills + [mutations.PeerResurrect(at_ns=at_ns + duration_ns, peer=peer) for peer in victims]
+        kills: list[fault.Mutation] = [fault.PeerKill(at_ns=at_ns, peer=peer) for peer in victims]
+        return kills + [fault.PeerResurrect(at_ns=at_ns + duration_ns, peer=peer) for peer in victims]
     pairs = [(victim, other) for victim in victims for other in others]
     links = [LinkRef(source=victim, target=other) for victim, other in pairs if kind != "inbound"]
     links += [LinkRef(source=other, target=victim) for victim, other in pairs if kind != "outbound"]
-    return [mutations.LossBurst(at_ns=at_ns, links=tuple(links), prob_ppm=1_000_000, duration_ns=duration_ns)]
+    return [fault.LossBurst(at_ns=at_ns, links=tuple(links), prob_ppm=1_000_000, duration_ns=duration_ns)]
 
 
 def dead_everywhere_ms(peers: int, interval_ms: int = 500, timeout_ms: int = 600, suspicion_ms: int = 2_000) -> int:

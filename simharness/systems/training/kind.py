@@ -4,11 +4,10 @@ from collections.abc import Mapping, Sequence
 from functools import cached_property
 from typing import TYPE_CHECKING, Any, Final
 
-from simharness import HostContext, PeerDecl
+from simharness import HostContext, PeerDecl, fault
 from simharness.extension import ConfigError, Kind, PeerFacts, UnavailableError, Validated, resolve_config
 from simharness.systems.training.config import HUB_KIND, MAX_WORKERS, WORKER_KIND
 from simharness.systems.training.kind_config import TrainingTable, bug_errors, errors_in, group_rules, with_defaults
-from simharness import fault
 
 if TYPE_CHECKING:
     from simharness import Host

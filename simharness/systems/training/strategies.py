@@ -6,7 +6,7 @@ from typing import Any, Final
 import msgspec
 from hypothesis import strategies as st
 
-from simharness import NS_PER_MS, NS_PER_S, LinkPolicy, MeshDecl, Scenario, declare_peers, ints, mutations, seeds
+from simharness import NS_PER_MS, NS_PER_S, LinkPolicy, MeshDecl, Scenario, declare_peers, fault, ints, seeds
 from simharness.extension import Assertion, Number, value_of
 from simharness.systems.training.assertions import (
     TRAINING_INVARIANTS,
@@ -132,36 +132,36 @@ class _Victim:
         """Draw all other workers, or one."""
         return self.draw(st.sampled_from([self.others, *[(other,) for other in self.others]]))
 
-    def crash_loop(self) -> list[mutations.Mutation]:
+    def crash_loop(self) -> list[fault.Mutation]:
         times = self.times()
         down_ns = times.step // self.draw(st.sampled_from((3, 10)))
-        return [mutations.Restart(at_ns=at_ns, peers=(self.peer,), down_ns=down_ns) for at_ns in times]
+        return [fault.Restart(at_ns=at_ns, peers=(self.peer,), down_ns=down_ns) for at_ns in times]
 
-    def stop_loop(self) -> list[mutations.Mutation]:
-        faults: list[mutations.Mutation] = []
+    def stop_loop(self) -> list[fault.Mutation]:
+        faults: list[fault.Mutation] = []
         for at_ns in self.times():
-            faults.append(mutations.ProcessSignal(at_ns=at_ns, peer=self.peer))
-            faults.append(mutations.PeerResurrect(at_ns=at_ns + NS_PER_MS, peer=self.peer))
+            faults.append(fault.ProcessSignal(at_ns=at_ns, peer=self.peer))
+            faults.append(fault.PeerResurrect(at_ns=at_ns + NS_PER_MS, peer=self.peer))
         return faults
 
-    def pause_loop(self) -> list[mutations.Mutation]:
+    def pause_loop(self) -> list[fault.Mutation]:
         times = self.times()
-        return [mutations.PeerPause(at_ns=at_ns, peer=self.peer, duration_ns=times.step * 2 // 3) for at_ns in times]
+        return [fault.PeerPause(at_ns=at_ns, peer=self.peer, duration_ns=times.step * 2 // 3) for at_ns in times]
 
-    def hang(self) -> list[mutations.Mutation]:
+    def hang(self) -> list[fault.Mutation]:
         factor_x100, duration_ns = self.draw(st.sampled_from((100_000_000, 10_000))), self.end_ns - self.at_ns
-        return [mutations.PeerSlow(at_ns=self.at_ns, peer=self.peer, factor_x100=factor_x100, duration_ns=duration_ns)]
+        return [fault.PeerSlow(at_ns=self.at_ns, peer=self.peer, factor_x100=factor_x100, duration_ns=duration_ns)]
 
-    def partition(self) -> list[mutations.Mutation]:
-        return [mutations.Partition(at_ns=self.at_ns, peers_a=(self.peer,), peers_b=self.some_workers())]
+    def partition(self) -> list[fault.Mutation]:
+        return [fault.Partition(at_ns=self.at_ns, peers_a=(self.peer,), peers_b=self.some_workers())]
 
-    def one_way_cut(self) -> list[mutations.Mutation]:
+    def one_way_cut(self) -> list[fault.Mutation]:
         sides = [(self.peer,), (HUB,) if self.draw(st.booleans()) else self.some_workers()]
         source, target = self.draw(st.permutations(sides))
-        return [mutations.OneWayCut(at_ns=self.at_ns, peers_a=source, peers_b=target)]
+        return [fault.OneWayCut(at_ns=self.at_ns, peers_a=source, peers_b=target)]
 
 
-_LASTING: Final[tuple[Callable[[_Victim], list[mutations.Mutation]], ...]] = (
+_LASTING: Final[tuple[Callable[[_Victim], list[fault.Mutation]], ...]] = (
     *(_Victim.crash_loop, _Victim.hang, _Victim.partition),
     *(_Victim.one_way_cut, _Victim.pause_loop, _Victim.stop_loop),
 )
@@ -192,11 +192,11 @@ def stopped_jobs(draw: st.DrawFn, *, strategy: str) -> Scenario:
     job = draw(training_jobs(strategy=strategy, workers=ints(1, 4), config=config))
     peers = [peer.id for peer in job.peers]
     stopped = [] if steps else [peer for peer in peers if peer != HUB or draw(st.booleans())]
-    faults: list[mutations.Mutation] = [
-        mutations.ProcessSignal(at_ns=draw(ints(60, 140)) * NS_PER_MS, peer=peer) for peer in stopped
+    faults: list[fault.Mutation] = [
+        fault.ProcessSignal(at_ns=draw(ints(60, 140)) * NS_PER_MS, peer=peer) for peer in stopped
     ]
     faults.sort(key=lambda fault: fault.at_ns)
-    faults += [mutations.PeerKill(at_ns=300 * NS_PER_MS, peer=peer) for peer in peers]
-    faults += [mutations.PeerResurrect(at_ns=350 * NS_PER_MS, peer=peer) for peer in peers]
+    faults += [fault.PeerKill(at_ns=300 * NS_PER_MS, peer=peer) for peer in peers]
+    faults += [fault.PeerResurrect(at_ns=350 * NS_PER_MS, peer=peer) for peer in peers]
     # A ring rolls back only after `recover_wait_ns`, so the run must last longer.
     return msgspec.structs.replace(job, duration_ns=750 * NS_PER_MS, mutations=tuple(faults))

@@ -90,7 +90,7 @@ def test_a_property_shrinks_a_race_to_one_stall() -> None:
 
     class Counts(sim.SimulationMachine):
         scenarios = sim.meshes("executable", peers=1, config=shell(RACE))
-        faults = sim.faults(sim.STALL)
+        faults = sim.faults(sim.fault.Stall)
         assertions = (sim.EventCount(event_kind="ProgramFailed", max=0),)
         max_duration_ms = 500
         quiet_ms = 3_000

@@ -4,7 +4,6 @@ import pytest
 from msgspec.structs import replace
 
 from simharness.search.shrink.passes import faults_with_ends, with_mutations, without
-from simharness.simulator.scenario.fault_ends import LASTING
 from simharness.simulator.scenario.links import RelayDecl
 from simharness.simulator.scenario.mutations import (
     RECORDER,

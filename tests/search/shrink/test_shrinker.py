@@ -131,7 +131,15 @@ def test_a_fault_that_also_ends_another() -> None:
 
 _TOO_FEW = EventCount(event_kind="Mutation", min=1)
 _LASTING = sim.faults(
-    *(sim.CLOCK_OFFSET, sim.CLOCK_DRIFT, sim.PARTITION, sim.HEAL, sim.PEER_KILL, sim.PEER_RESURRECT, sim.LOSS_BURST),
+    *(
+        sim.fault.ClockOffset,
+        sim.fault.ClockDrift,
+        sim.fault.Partition,
+        sim.fault.Heal,
+        sim.fault.PeerKill,
+        sim.fault.PeerResurrect,
+        sim.fault.LossBurst,
+    ),
     events=None,
 )
 

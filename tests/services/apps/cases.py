@@ -98,7 +98,7 @@ async def passes_async(world):
     async def add(path):
         return await world.retry(asyncio.to_thread, get, path)
 
-    async with world.faults(sim.PEER_PAUSE):
+    async with world.faults(sim.fault.PeerPause):
         assert len(await world.concurrently(add, ["add", "add"])) == 2
     await world.eventually(lambda: asyncio.to_thread(get))
     assert await world.concurrently(lambda path: add(path), []) == world.retry(world.concurrently, get, []) == []
@@ -340,14 +340,14 @@ def catches_an_error_of_a_block(world):
 
 @sim.test(sim.system(api=counter(ready="listening", env={"DRAIN_SECONDS": 5})))
 def outlasts_a_shutdown(world):
-    with world.faults(sim.PROCESS_SIGNAL):
+    with world.faults(sim.fault.ProcessSignal):
         pass
     assert world.logs("api").count("listening") == 2
 
 
 @sim.test(ONE)
 def restarts_by_hand(world):
-    with world.faults(sim.DNS_FAILURE):
+    with world.faults(sim.fault.DnsFailure):
         world.restart("api")
 
 

@@ -25,14 +25,14 @@ SYSTEM = sim.system(
 def counts_from_the_start(world, requests):
     assert count() == world.prepared + 1
     for _ in range(requests):
-        with world.faults(sim.PROCESS_EXIT, linger_seconds=0), suppress(OSError, ValueError):
+        with world.faults(sim.fault.ProcessExit, linger_seconds=0), suppress(OSError, ValueError):
             count()
 
 
 @sim.test(SYSTEM)
 def expects_no_lost_reply(world):
     replies = []
-    with world.faults(sim.PROCESS_EXIT, linger_seconds=0), suppress(OSError, ValueError):
+    with world.faults(sim.fault.ProcessExit, linger_seconds=0), suppress(OSError, ValueError):
         replies.append(count())
     assert replies
 

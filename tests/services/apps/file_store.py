@@ -88,7 +88,7 @@ def executable(world):
 
 
 def keeps_a_state(world, how):
-    with world.faults(sim.PROCESS_EXIT), suppress(OSError):
+    with world.faults(sim.fault.ProcessExit), suppress(OSError):
         call("PUT", how)
     assert call("GET").partition(",")[0] in ("old", "new")
 

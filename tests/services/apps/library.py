@@ -45,7 +45,7 @@ async def is_late_by_at_most_four_seconds(rounds):
 @sim.test(cases.ONE)
 def races_as_a_client(world):
     world.concurrently(lambda _: outside(), range(20))
-    with world.faults(sim.STALL, linger_seconds=0):
+    with world.faults(sim.fault.Stall, linger_seconds=0):
         began = time.monotonic()
         for _ in range(10):
             race(world)

@@ -33,7 +33,7 @@ def sells_two_seats(world):
         time.sleep(delay_seconds)
         world.retry(ask, "api", "SELL")
 
-    with world.faults(sim.CONNECTION_DROP, services="store"):
+    with world.faults(sim.fault.ConnectionDrop, services="store"):
         world.concurrently(buy, [0, 0.2])
     assert ask("store", "READ") == 2
 
@@ -42,7 +42,7 @@ def sells_two_seats(world):
 @settings(max_examples=20, print_blob=True)
 @sim.test(STORE)
 def recovers_only_once(world):
-    with world.faults(sim.CONNECTION_RESET):
+    with world.faults(sim.fault.ConnectionReset):
         try:
             ask("store", "READ")
         except OSError:
@@ -53,7 +53,7 @@ def recovers_only_once(world):
 @settings(max_examples=60)
 @sim.test(STORE, orders=st.integers(1, 6))
 def counts_in_two_threads(world, orders):
-    with world.faults(sim.STALL):
+    with world.faults(sim.fault.Stall):
         for _ in range(orders):
             world.concurrently(ask, [("store", "COUNT")] * 2)
     assert ask("store", "READ") == 2 * orders
@@ -66,7 +66,7 @@ _SLOW_TO_STOP = sim.service("python -m tests.services.apps.slow_to_stop", ready=
 @settings(max_examples=9)
 @sim.test(sim.system(store=_SERVER, worker=_SLOW_TO_STOP, test=_NO_STALLS))
 def stops_gracefully(world):
-    with world.faults(sim.PROCESS_SIGNAL, services="worker"):
+    with world.faults(sim.fault.ProcessSignal, services="worker"):
         time.sleep(0.3)
 
 
@@ -74,7 +74,7 @@ def stops_gracefully(world):
 @settings(max_examples=8)
 @sim.test(STORE)
 def repeats_only_its_last_write(world):
-    with world.faults(sim.CONNECTION_RESET):
+    with world.faults(sim.fault.ConnectionReset):
         for _ in range(11):
             with suppress(OSError):
                 ask("store", "COUNT")
@@ -86,7 +86,7 @@ def repeats_only_its_last_write(world):
 @settings(max_examples=30, phases=[Phase.generate])
 @sim.test(STORE)
 def has_two_bugs(world):
-    with world.faults(sim.CONNECTION_RESET):
+    with world.faults(sim.fault.ConnectionReset):
         assert world.retry(ask, "store", "COUNT") == 1
         ask("store", "READ")
 

@@ -20,7 +20,7 @@ from simharness.simulator.hosts.host import (
 from simharness.simulator.hosts.kind import Kind
 from simharness.simulator.network.results import Arrive, Drop, InvalidatedDelivery, MutationEffect, Notice
 from simharness.simulator.scenario.links import LinkPolicy
-from simharness.simulator.scenario.mutations import Mutation, Partition, PeerKill
+from simharness.simulator.scenario.mutations import Mutation, Partition, PeerKill, PeerSlow, WorkerExit
 from simharness.simulator.scenario.scenario import PeerDecl, Scenario
 
 MS = 1_000_000
@@ -84,12 +84,12 @@ class ScriptedKind(Kind):
     """Messages are bytes."""
 
     kind_tag = "scripted"
-    accepts = (*Kind.accepts, "peer_slow")
+    accepts = (*Kind.accepts, PeerSlow)
 
     def __init__(self, tick: Behaviour, recv: Receive = heard, *, accepts_worker_exit: bool = False) -> None:
         self._tick, self._recv = tick, recv
         if accepts_worker_exit:
-            self.accepts = (*self.accepts, "worker_exit")
+            self.accepts = (*self.accepts, WorkerExit)
         self.codec = self
 
     def encode(self, message: bytes) -> Wire:

@@ -368,7 +368,7 @@ def test_a_process_that_was_told_to_end_is_built_anew(killed: bool) -> None:
         return () if killed else (Halt(),)
 
     kind = ScriptedKind(ticking, recv)
-    kind.accepts = (*ScriptedKind.accepts, "process_signal")
+    kind.accepts = (*ScriptedKind.accepts, ProcessSignal)
     mutations = (
         ProcessSignal(at_ns=30 * MS, peer="a"),
         *([PeerKill(at_ns=31 * MS, peer="a")] if killed else []),

@@ -77,7 +77,7 @@ class ServerKind(ScriptedKind):
     """Hosts without ticks."""
 
     ticks = False
-    accepts = (*ScriptedKind.accepts, "process_exit", "process_signal")
+    accepts = (*ScriptedKind.accepts, ProcessExit, ProcessSignal)
 
     def __init__(self, wrong: str = "") -> None:
         super().__init__(lambda *_: ())

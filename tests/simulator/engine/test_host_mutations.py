@@ -342,7 +342,7 @@ def test_a_dead_host_is_told_nothing() -> None:
 def test_slow_on_a_kind_that_does_not_accept_it_aborts() -> None:
     """M1: past the loader, as with a worker exit: before the record, naming kind and index."""
     kind = ScriptedKind(chatter)
-    kind.accepts = ("peer_kill", "worker_exit")
+    kind.accepts = (PeerKill, WorkerExit)
     log = Log()
     script = scenario("a", "b", mutations=(PeerKill(at_ns=1, peer="a"), slow(2, 300, 5)))
     engine = Engine(script, network=ConstantNetwork(), kinds={"scripted": kind}, disks=disks_of(script), sink=log)

@@ -6,14 +6,7 @@ import msgspec
 from hypothesis import strategies as st
 
 from simharness.simulator.scenario.links import LinkOverrides, LinkPolicy, LinkRef, RelayDecl
-from simharness.simulator.scenario.mutations import (
-    MUTATION_TYPES,
-    ClockOffset,
-    RelayCapacityChange,
-    SocketFault,
-    Stall,
-    in_file,
-)
+from simharness.simulator.scenario.mutations import MUTATION_TYPES, ClockOffset, RelayCapacityChange, Stall, in_file
 from simharness.simulator.scenario.scenario import LinkDecl, MeshDecl, PeerDecl, Scenario, SnapshotDecl
 from simharness.support.units import PPM, U64_MAX
 from tests.simulator.checks.registered import ASSERTION_TYPES

@@ -24,6 +24,7 @@ from simharness.simulator.hosts.host import (
 )
 from simharness.simulator.hosts.kind import PeerFacts
 from simharness.simulator.rng.streams import Root
+from simharness.simulator.scenario.mutations import WorkerExit
 from simharness.simulator.scenario.scenario import PeerDecl
 from simharness.simulator.scenario_files.kind_config import resolve_config
 from simharness.stateful.conformance import HostKindConformance
@@ -220,7 +221,7 @@ def test_timers_are_ignored_and_failed_sends_reported() -> None:
 @pytest.mark.spec("§6A.6", "`WorkerExit` against SWIM aborts")
 def test_a_worker_exit_is_not_for_swim() -> None:
     """The kind refuses it, and so does the host if it came through."""
-    assert "worker_exit" not in KIND.accepts
+    assert WorkerExit not in KIND.accepts
     with pytest.raises(EngineAbort) as caught:
         build().recv(WorkerExited("crash"), 7)
     assert (caught.value.host_id, caught.value.at_ns) == ("a", 7)

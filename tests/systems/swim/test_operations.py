@@ -13,7 +13,7 @@ AT_NS, END_MS = 100 * sim.NS_PER_MS, 1_900
 COMMANDS = {"register": {"name": "db"}, "unregister": {"name": "a"}, "set_metadata": {"node_name": "x"}, "leave": None}
 
 
-def run(*script: sim.mutations.Mutation) -> sim.Run:
+def run(*script: sim.fault.Mutation) -> sim.Run:
     cluster = swim_cluster(
         {"peers": 3, "latency_ms": 5},
         duration_ms=END_MS,

@@ -23,7 +23,7 @@ def cluster(*script: Any, **options: Any) -> sim.Scenario:
 @pytest.fixture(scope="module")
 def trace() -> sim.Trace:
     """The first peer dies, and later the second leaves."""
-    death = sim.mutations.PeerKill(at_ns=sim.NS_PER_MS, peer="a")
+    death = sim.fault.PeerKill(at_ns=sim.NS_PER_MS, peer="a")
     own = {"b": {"leave_at_ns": 10_000 * sim.NS_PER_MS}}
     return sim.simulate(cluster(death, own=lambda peer: own.get(peer, {}))).trace
 
@@ -61,7 +61,7 @@ def outcome(scenario: sim.Scenario, members: str, at_ms: int = END_MS) -> str:
 
 def test_views_are_compared_with_the_members() -> None:
     """A dead peer must not count as a member, and a living one must."""
-    scenario = cluster(sim.mutations.PeerKill(at_ns=sim.NS_PER_MS, peer="a"))
+    scenario = cluster(sim.fault.PeerKill(at_ns=sim.NS_PER_MS, peer="a"))
     assert [outcome(scenario, members) for members in ("bcde", "abcde", "bcd")] == ["Pass", "Fail", "Fail"]
     assert outcome(scenario, "bcde", END_MS - 1) == "Inconclusive"
 

@@ -7,7 +7,7 @@ counts from its first snapshot after the rebuild. Dead and halted peers do not c
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Any
 
-from simharness import NS_PER_MS, Scenario, mutations
+from simharness import NS_PER_MS, Scenario, fault
 from simharness.extension import (
     Assertion,
     Checker,
@@ -67,8 +67,8 @@ class PeerDetectedDeadWithin(SafetyAssertion, frozen=True, kw_only=True, tag="pe
         """One for each peer that was killed once and never restarted, starting at its kill."""
 
         def bind(facts: Facts) -> Iterator[Assertion]:
-            kills = [mutation for mutation in facts.mutations if isinstance(mutation, mutations.PeerKill)]
-            back = [mutation.peer for mutation in facts.mutations if isinstance(mutation, mutations.PeerResurrect)]
+            kills = [mutation for mutation in facts.mutations if isinstance(mutation, fault.PeerKill)]
+            back = [mutation.peer for mutation in facts.mutations if isinstance(mutation, fault.PeerResurrect)]
             for kill in kills:
                 if kill.peer not in back:
                     within_ns = within_ms * NS_PER_MS

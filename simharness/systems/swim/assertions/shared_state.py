@@ -2,7 +2,7 @@
 
 from typing import Any
 
-from simharness import Scenario, mutations
+from simharness import Scenario, fault
 from simharness.extension import Checker, EvidenceRef, SafetyAssertion, SnapshotView
 from simharness.systems.swim.assertions.cluster import DEAD, UNKNOWN
 
@@ -30,7 +30,7 @@ class _Checker(Checker):
         self._changed_ns = {
             restart.peer: restart.at_ns
             for restart in scenario.mutations
-            if isinstance(restart, mutations.PeerResurrect)
+            if isinstance(restart, fault.PeerResurrect)
             and not restart.preserve_state
             and "{instance}" in str(self._configs.get(restart.peer, {}).get("metadata"))
         }

@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Annotated, Any, Final
 
 import msgspec
 
-from simharness import HostContext, mutations
+from simharness import HostContext, fault
 from simharness.extension import Kind, PeerFacts, Validated
 from simharness.systems.swim.config import MAX_TEXT_BYTES
 from simharness.systems.swim.kind import EVENT_KINDS, SwimTable, fits, resolve_node

@@ -7,7 +7,7 @@ class NeverOverfull(sim.SimulationMachine):
     """No room holds more visitors than it may."""
 
     scenarios = sim.meshes("turnstile", peers=2)
-    faults = sim.faults(sim.PEER_PAUSE)
+    faults = sim.faults(sim.fault.PeerPause)
     assertions = (WithinCapacity(capacity=CAPACITY),)
     max_duration_ms = 1_000
     max_examples = 5

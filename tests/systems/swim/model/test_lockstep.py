@@ -29,7 +29,7 @@ def test_a_pass_needs_the_model() -> None:
     """Without it nothing was checked."""
     assert sim.simulate(with_model(CLUSTER)).verdicts[0].outcome == "Pass"
     assert sim.simulate(CLUSTER).verdicts[0].outcome == "Inconclusive"
-    kills = tuple(sim.mutations.PeerKill(at_ns=0, peer=peer.id) for peer in CLUSTER.peers)
+    kills = tuple(sim.fault.PeerKill(at_ns=0, peer=peer.id) for peer in CLUSTER.peers)
     nobody_runs = msgspec.structs.replace(with_model(CLUSTER), mutations=kills)
     assert sim.simulate(nobody_runs).verdicts[0].outcome == "Inconclusive"
 

@@ -28,7 +28,7 @@ def cluster(**config: Any) -> sim.Scenario:
         {"peers": 5, "latency_ms": 70, "jitter_ms": 30, "loss_ppm": 100_000},
         duration_ms=20_000,
         timeout_ms=200,
-        script=(sim.mutations.PeerKill(at_ns=1_000 * MS, peer="a"), *pauses),
+        script=(sim.fault.PeerKill(at_ns=1_000 * MS, peer="a"), *pauses),
         config={"dead_reprobe_interval_ns": 1_000 * MS, **config},
     )
 

@@ -82,7 +82,7 @@ def test_trait_conformance() -> None:
     found = [kinds.get(name) for name in kinds.names()]
     assert [kind.kind_tag for kind in found if kind is not None].count("stage") == 1
     assert KIND.kind_tag == TestStage().build().kind_tag == "stage"
-    assert "worker_exit" in KIND.accepts
+    assert WorkerExit in KIND.accepts
 
 
 @pytest.mark.spec("§6A.6", "Lifecycle linearity")
