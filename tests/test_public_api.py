@@ -58,7 +58,7 @@ sim.scenarios(sim.meshes())  # arg-type
 
 def test_every_public_name_exists() -> None:
     """The list is read from the source, so a name that moved would fail only at its first use."""
-    assert {"Action", "HostMessage", "JsonKind", "RESTART"} < set(sim.__all__)
+    assert {"Action", "HostMessage", "JsonKind", "fault"} < set(sim.__all__)
     for name in sim.__all__:
         getattr(sim, name)
     for name in sim.extension.__all__:

@@ -69,10 +69,10 @@ def test_every_key_is_described() -> None:
 
 
 def test_every_fault_is_described() -> None:
-    """The overview has its constant and its kind. Its own row has its fields."""
+    """The overview has its class and its kind. Its own row has its fields."""
     text = ROOT.joinpath(FAULT_PAGE).read_text("utf-8")
-    overview = re.findall(r"^\| `([A-Z_]+)`, `(\w+)` \|", text, re.MULTILINE)
-    assert sorted((getattr(sim, constant), kind) for constant, kind in overview) == sorted(
+    overview = re.findall(r"^\| `([A-Z]\w+)`, `(\w+)` \|", text, re.MULTILINE)
+    assert sorted((getattr(sim.fault, name).kind, kind) for name, kind in overview) == sorted(
         zip(FAULTS, FAULTS, strict=True)
     )
     for mutation in MUTATION_TYPES:

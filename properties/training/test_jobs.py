@@ -32,7 +32,7 @@ FAULTS: Final[Faults] = sim.faults(
     drift_ppm=st.sampled_from((1_000, -1_000, 50_000, -50_000)),
     events=None,
 )
-_REQUIRED: Final = tuple([kind for kind in FAULTS.kinds if kind != sim.fault.PeerSlow])
+_REQUIRED: Final = tuple([kind for kind in FAULTS.kinds if kind != sim.fault.PeerSlow.kind])
 """`peer_slow` is not required here, since its effect shows only in computing times. The sweep counts it (`computation slowed`)."""
 
 QUIET_MS: Final = 1_300

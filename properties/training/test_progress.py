@@ -29,7 +29,7 @@ class RingWithFaultyMinority(sim.SimulationMachine):
     scenarios = jobs_with_faulty_minority(strategy="ring")
     assertions = (*SIX_INVARIANTS, Template(_a_step_in_each_window))
     # Not `peer_slow`: its effect shows only in computing times. Nor cuts: with a server, workers send each other nothing.
-    requires = (sim.fault.Restart, sim.fault.PeerPause)
+    requires = (sim.fault.Restart.kind, sim.fault.PeerPause.kind)
     max_examples = 6
 
 

@@ -12,6 +12,7 @@ from simharness.simulator.scenario.mutations import (
     ConnectionReset,
     DnsDelay,
     DnsFailure,
+    Mutation,
     PeerKill,
     PeerResurrect,
     kind_of,
@@ -60,7 +61,7 @@ HITS = [
 
 
 @pytest.mark.parametrize(("program", "fault", "printed"), HITS)
-def test_a_fault_hits_one_connection_or_lookup(program: str, fault: SocketFault, printed: list[str]) -> None:
+def test_a_fault_hits_one_connection_or_lookup(program: str, fault: Mutation, printed: list[str]) -> None:
     """NW3: the other connection, the machine's own names and later calls work."""
     ran = run(f"wire:{program}", peers=("a", "b"), mutations=(fault,))
     assert (ran.printed("b"), ran.failures()) == (printed, [])
@@ -68,7 +69,7 @@ def test_a_fault_hits_one_connection_or_lookup(program: str, fault: SocketFault,
 
 
 @pytest.mark.parametrize(("program", "fault"), [hit[:2] for hit in HITS])
-def test_a_fault_counts_by_what_it_hits(program: str, fault: SocketFault) -> None:
+def test_a_fault_counts_by_what_it_hits(program: str, fault: Mutation) -> None:
     """NW3: a program without connections and lookups does not notice it."""
     for entry, count in ((f"wire:{program}", 1), ("waiting:forever", 0)):
         records = simulate(scenario_of(entry, peers=("a", "b"), mutations=(fault,))).records

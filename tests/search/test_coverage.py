@@ -20,6 +20,7 @@ from simharness.simulator.plugins.registry import KINDS
 from simharness.simulator.run import kinds_of
 from simharness.simulator.scenario.links import LinkRef
 from simharness.simulator.scenario.mutations import (
+    FAULT_TYPES,
     ClockDrift,
     ClockOffset,
     DiskCrash,
@@ -140,7 +141,7 @@ OF_SOCKETS = ("connection_reset", "connection_drop", "dns_failure", "dns_delay")
 def drawn(kind):
     """Return a case for a kind that has none: its simplest fault that lasts a second, among echo peers."""
     base = echo(BUSY)
-    drawn = FAULTS[kind].draws(faults(kind), FaultState(base, kinds_of(base, KINDS)), S)
+    drawn = FAULTS[kind].draws(faults(FAULT_TYPES[kind]), FaultState(base, kinds_of(base, KINDS)), S)
     return echo, False, (find(drawn, lambda fault: fault.duration_ns >= S),)
 
 

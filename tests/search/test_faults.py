@@ -17,8 +17,10 @@ from simharness.simulator.engine.records import MutationRecord
 from simharness.simulator.plugins.registry import KINDS
 from simharness.simulator.run import kinds_of, simulate
 from simharness.simulator.scenario.mutations import (
+    FAULT_TYPES,
     MUTATION_TYPES,
     ClockDrift,
+    GiveCommand,
     Heal,
     LossBurst,
     Partition,
@@ -29,6 +31,7 @@ from simharness.simulator.scenario.mutations import (
     RelayCapacityChange,
     RelayKill,
     Restart,
+    Stall,
     kind_of,
 )
 from simharness.simulator.scenario_files.emit import emit
@@ -39,7 +42,7 @@ from tests.documents import ROOT
 from tests.stateful.running import whole_scenarios
 from tests.stateful.toy import StoringKind, StreamKind
 
-EVERY = faults(*FAULTS)
+EVERY = faults(*FAULT_TYPES.values())
 
 
 def fault_state(space=None):
@@ -74,14 +77,16 @@ def test_a_machine_has_only_the_rules_of_its_faults():
 
 def test_an_unknown_fault_names_the_choices():
     """Bad input: one error, with every kind in it."""
-    with pytest.raises(InputError, match="unknown fault kind 'partitoin'; choose from partition, heal, latency_spike"):
-        faults(Partition, "partitoin")
+    with pytest.raises(InputError, match="'heal' is not a fault class; .* `sim.fault`: Partition, Heal, LatencySpike"):
+        faults(Partition, "heal")
 
 
 @pytest.mark.parametrize(
     ("kinds", "options", "rule"),
     [
-        ((["stall"],), {}, "give each kind as an argument"),
+        ((GiveCommand,), {}, "cannot inject GiveCommand"),
+        ((Heal(at_ns=0),), {}, "is not a fault class"),
+        (([Stall],), {}, "give each kind as an argument"),
         ((), {"stall_ms": 0.5}, "0.5 is neither a whole number nor a strategy"),
         ((), {"stal_ms": st.just(1)}, "unknown option; choose from peers, duration_ms"),
         ((), {"stall_ms": st.just(0.5)}, "its strategy draws 0.5"),

@@ -7,7 +7,6 @@ from msgspec.structs import replace
 
 from simharness import faults, meshes
 from simharness.search.example.simulation import Simulation
-from simharness.search.faults.kinds import FAULTS
 from simharness.simulator.bundle.diff import first_divergence
 from simharness.simulator.bundle.digest import event_lines
 from simharness.simulator.checks.counts import EventCount
@@ -15,7 +14,7 @@ from simharness.simulator.checks.named_check import NamedCheck
 from simharness.simulator.plugins import registry
 from simharness.simulator.plugins.registry import KINDS
 from simharness.simulator.run import simulate
-from simharness.simulator.scenario.mutations import Partition, PeerKill, PeerResurrect, kind_of
+from simharness.simulator.scenario.mutations import FAULT_TYPES, Partition, PeerKill, PeerResurrect, kind_of
 from simharness.simulator.scenario_files.emit import emit
 from simharness.simulator.scenario_files.loader import loads
 from simharness.stateful.machine import property_named
@@ -41,7 +40,7 @@ def again(played):
 @settings(max_examples=25)
 @given(
     whole=whole_scenarios(
-        meshes(peers=4, snapshot_every_ms=300), faults=faults(*FAULTS, events=None), max_duration_ms=2_000
+        meshes(peers=4, snapshot_every_ms=300), faults=faults(*FAULT_TYPES.values(), events=None), max_duration_ms=2_000
     ),
     pauses=st.lists(st.sampled_from((1, 50, 333, 1_000)), max_size=4),
 )

@@ -114,7 +114,7 @@ def test_a_block_limits_the_outcomes() -> None:
     def outcomes(visit: Interaction, kinds: tuple[str, ...], exposed: str) -> set[Outcome]:
         return set(outcomes_at(visit, {"faults": kinds, "peers": [exposed], "outage_ns": 0}, scenario))
 
-    kinds = sim.fault.ProcessExit, sim.fault.ConnectionReset
+    kinds = sim.fault.ProcessExit.kind, sim.fault.ConnectionReset.kind
     assert outcomes(request("COMMIT"), kinds, "db") == {
         Outcome.REQUEST_LOST,
         Outcome.TAKES_EFFECT_LATE,
@@ -125,7 +125,7 @@ def test_a_block_limits_the_outcomes() -> None:
         Outcome.TAKES_EFFECT_LATE,
         Outcome.DIES_BEFORE,
     }
-    assert outcomes(request("COMMIT"), (sim.fault.ProcessExit,), "api") == {Outcome.DIES_BEFORE}
+    assert outcomes(request("COMMIT"), (sim.fault.ProcessExit.kind,), "api") == {Outcome.DIES_BEFORE}
     assert outcomes(request("datagram", tcp_port=None), kinds, "api") == {Outcome.DIES_AFTER}
     assert outcomes(request("COMMIT"), kinds, "worker") == set()
 

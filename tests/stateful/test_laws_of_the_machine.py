@@ -17,6 +17,7 @@ from simharness import SimulationMachine, chains, fault, faults, ints, links, me
 from simharness.search.faults.kinds import FAULTS
 from simharness.search.session_options import FIX
 from simharness.simulator.checks.counts import EventCount
+from simharness.simulator.scenario.mutations import FAULT_TYPES
 from simharness.stateful.strategies import relays
 from tests.stateful.running import REPO, STREAM_PROPERTY, explore, project, run_pytest
 from tests.stateful.toy import StoringKind, StreamHost, StreamKind
@@ -49,7 +50,7 @@ class EverythingAtOnce(SimulationMachine):
     """Every topology, every fault, snapshots, a quiet phase; its assertion holds always."""
 
     scenarios = st.one_of(*BASES)
-    faults = faults(*FAULTS)
+    faults = faults(*FAULT_TYPES.values())
     assertions = (EventCount(event_kind="Nothing", max=0),)
     max_duration_ms = 2_000
     max_steps = 14

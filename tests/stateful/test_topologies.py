@@ -6,11 +6,10 @@ from hypothesis import strategies as st
 
 from simharness import chains, fault, faults, ints, links, meshes, relayed, relays, rings, stars
 from simharness.search import session_options
-from simharness.search.faults.kinds import FAULTS
 from simharness.search.session_options import Options
 from simharness.simulator.plugins.overrides import Overrides
 from simharness.simulator.plugins.registry import KINDS
-from simharness.simulator.scenario.mutations import PeerKill
+from simharness.simulator.scenario.mutations import FAULT_TYPES, PeerKill
 from simharness.simulator.scenario.topology import Topology
 from simharness.simulator.scenario_files.emit import emit
 from simharness.simulator.scenario_files.loader import loads
@@ -65,7 +64,7 @@ def test_a_base_shrinks_to_few_peers_and_seed_0():
     assert (base.seed, base.default_link.latency_ns, base.default_link.loss_prob_ppm) == (0, 10 * NS_PER_MS, 100)
 
 
-ALL = faults(*FAULTS)
+ALL = faults(*FAULT_TYPES.values())
 
 
 @settings(max_examples=40)

@@ -105,7 +105,7 @@ def test_valid_attributes_are_accepted() -> None:
             (COUNT, AllAliveThroughout),
             r"`assertions\[1\]` is <class .*AllAliveThroughout'>; it must be",
         ),
-        ("faults", (fault.Partition,), r"`faults` is \('partition',\); it must be a set of faults"),
+        ("faults", (fault.Partition,), r"`faults` is \(<class .*\); it must be a set of faults"),
         ("scenarios", meshes, r"`scenarios` is <function>; it must be a strategy of scenarios"),
         ("step_ms", 50, r"`step_ms` is 50; it must be a strategy of integers"),
         ("max_examples", 0, r"`max_examples` is 0; it must be an integer of at least 1"),

@@ -1,6 +1,6 @@
 """One directed leg: policy, state, draws and the send algorithm of §5.4."""
 
-from typing import Final
+from typing import Final, assert_never
 
 from msgspec.structs import replace
 
@@ -9,7 +9,7 @@ from simharness.simulator.network.network_events import cache_change, dial_outco
 from simharness.simulator.network.results import Arrive, Notice
 from simharness.simulator.rng.streams import Root, Stream
 from simharness.simulator.scenario.links import NO_DELAY, Delay, LinkPolicy
-from simharness.simulator.scenario.mutation_families import PolicyMutation
+from simharness.simulator.scenario.mutation_families import LinkMutation, PolicyMutation
 from simharness.simulator.scenario.mutations import DuplicateBurst, LatencySpike, Mutation, RelayBuffer
 from simharness.support.units import NS_PER_S, PPM, U64_MAX
 
@@ -201,10 +201,16 @@ class Link:
         active = [mutation for end_ns, mutation in self.effects if sent_ns < end_ns]
         policy, spike_x100 = self._policy, _UNSPIKED
         for mutation in {type(mutation): mutation for mutation in active}.values():
-            if isinstance(mutation, PolicyMutation):
-                policy = mutation.changed(policy)
-            elif isinstance(mutation, LatencySpike):
-                spike_x100 = mutation.factor_x100
+            assert isinstance(mutation, LinkMutation), "this lets the type checker find a missing case"
+            match mutation:
+                case PolicyMutation():
+                    policy = mutation.changed(policy)
+                case LatencySpike():
+                    spike_x100 = mutation.factor_x100
+                case RelayBuffer() | DuplicateBurst():
+                    pass  # minimum delays follow below, and duplicates are drawn separately
+                case _:
+                    assert_never(mutation)
         min_delays = [mutation.floor_ns for mutation in active if isinstance(mutation, RelayBuffer)]
         return policy, spike_x100, max(min_delays, default=0)
 

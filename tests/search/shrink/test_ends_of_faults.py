@@ -5,6 +5,7 @@ from msgspec.structs import replace
 
 from simharness.search.shrink.passes import faults_with_ends, with_mutations, without
 from simharness.simulator.scenario.links import RelayDecl
+from simharness.simulator.scenario.mutation_families import LastingFault
 from simharness.simulator.scenario.mutations import (
     RECORDER,
     After,
@@ -21,6 +22,7 @@ from simharness.simulator.scenario.mutations import (
     RelayCapacityChange,
     RelayKill,
     Triggered,
+    kinds_in,
 )
 from simharness.simulator.scenario.scenario import faults_of
 from tests.benchmarks.meshes import echo_text, loaded
@@ -50,7 +52,7 @@ def without_each(*injected: Mutation | Triggered) -> list[tuple[Mutation | Trigg
 
 def test_every_fault_that_lasts_is_here() -> None:
     """Those that end a process are ended like a kill."""
-    lasting = {str(of.__struct_config__.tag) for of in LASTING}
+    lasting = set(kinds_in(LastingFault))
     assert lasting == {*ENDED, "worker_exit", "process_exit", "process_signal"}
 
 

@@ -189,7 +189,7 @@ def adds_twice(world, paths):
 def has_faults_only_in_blocks(world, number):
     assume(number != 2)
     for kinds in ((), sim.services.guest.world.FAULTS[len(sim.services.world.DEFAULT_FAULTS) : -3]):
-        with world.faults(*kinds):
+        with world.faults(*[FAULT_TYPES[kind] for kind in kinds]):
             for host in ("api", "stub", "api"):
                 world.retry(get, host=host)
         for host in ("api-1", "api-2", "stub"):

@@ -6,7 +6,16 @@ import msgspec
 from hypothesis import strategies as st
 
 from simharness.simulator.scenario.links import LinkOverrides, LinkPolicy, LinkRef, RelayDecl
-from simharness.simulator.scenario.mutations import MUTATION_TYPES, ClockOffset, RelayCapacityChange, Stall, in_file
+from simharness.simulator.scenario.mutations import (
+    MUTATION_TYPES,
+    ClockOffset,
+    ConnectionFault,
+    DnsDelay,
+    DnsFailure,
+    RelayCapacityChange,
+    Stall,
+    in_file,
+)
 from simharness.simulator.scenario.scenario import LinkDecl, MeshDecl, PeerDecl, Scenario, SnapshotDecl
 from simharness.support.units import PPM, U64_MAX
 from tests.simulator.checks.registered import ASSERTION_TYPES
@@ -162,7 +171,7 @@ def value_of(
     match field.name:
         case "at_ns":
             return times
-        case "peer" if issubclass(of, SocketFault):
+        case "peer" if issubclass(of, ConnectionFault | DnsFailure | DnsDelay):
             return st.just(peers[0])
         case "peer":
             return st.sampled_from(

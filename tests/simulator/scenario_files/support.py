@@ -5,11 +5,9 @@ from typing import Any
 
 from simharness.simulator.hosts.host import Codec, Host, HostContext
 from simharness.simulator.hosts.kind import ConfigError, Kind, PeerFacts, Validated
-from simharness.simulator.scenario.mutations import GiveCommand, ProcessExit, ProcessSignal, Stall
+from simharness.simulator.scenario.mutation_families import PeerMutation
 from simharness.simulator.scenario_files.loader import loads
 from simharness.support.errors import Problem, ScenarioError
-
-SOCKET_KINDS = ("connection_reset", "connection_drop", "dns_failure", "dns_delay")
 
 
 class FakeKind(Kind):
@@ -21,7 +19,7 @@ class FakeKind(Kind):
     def __init__(self, kind_tag: str, *, accepts_worker_exit: bool) -> None:
         self.kind_tag = kind_tag
         if accepts_worker_exit:
-            self.accepts = (*AIMED_KINDS, Stall, ProcessExit, ProcessSignal, GiveCommand, *SOCKET_KINDS)
+            self.accepts = (PeerMutation,)
 
     @property
     def codec(self) -> Codec:

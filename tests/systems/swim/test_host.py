@@ -221,7 +221,7 @@ def test_timers_are_ignored_and_failed_sends_reported() -> None:
 @pytest.mark.spec("§6A.6", "`WorkerExit` against SWIM aborts")
 def test_a_worker_exit_is_not_for_swim() -> None:
     """The kind refuses it, and so does the host if it came through."""
-    assert WorkerExit not in KIND.accepts
+    assert not issubclass(WorkerExit, KIND.accepts)
     with pytest.raises(EngineAbort) as caught:
         build().recv(WorkerExited("crash"), 7)
     assert (caught.value.host_id, caught.value.at_ns) == ("a", 7)

@@ -16,6 +16,7 @@ from simharness.simulator.hosts.host import (
     SlowedDown,
     TimerFired,
 )
+from simharness.simulator.scenario.mutations import kinds_in
 from simharness.support.units import NS_PER_MS
 from simharness.systems.swim.host import FIRST_TICKET, SERVICE_NS, Backlog
 from simharness.systems.swim.ids import node_id
@@ -43,7 +44,7 @@ def timers(actions: Sequence[Action]) -> list[ScheduleTimer]:
 def test_the_mutations_that_each_kind_accepts() -> None:
     """M1: both kinds take every mutation of hosts; a worker exit only the stage."""
     for kind in (SWIM, STAGE):
-        assert {"peer_pause", "peer_slow", "clock_offset", "clock_drift"} <= set(kind.accepts)
+        assert {"peer_pause", "peer_slow", "clock_offset", "clock_drift"} <= set(kinds_in(*kind.accepts))
     assert FIRST_TICKET > 2  # the stage's own timers come first
 
 
