@@ -12,6 +12,8 @@ from sphinx.addnodes import pending_xref
 from sphinx.application import Sphinx
 from sphinx.ext.napoleon import Config, GoogleDocstring
 
+from simharness.simulator.scenario.mutation_families import BaseMutation
+
 _OVERVIEW = "reference/api"
 _FULL_NAMES = {name.rpartition(".")[2]: f"simharness.{name}" for name in LISTED}
 _FOR_DEVELOPERS = re.compile(r"\s\((?:§|rulings? )[^)]*\)|\n +draw: Given by Hypothesis\.")
@@ -96,6 +98,8 @@ def _constructor(cls: Definition) -> str:
     if "frozen" not in keywords and "NamedTuple" not in bases:
         return ""
     inherited = [item for base in bases if base.startswith("_") for item in top_level(cls.module)[base].members]
+    if issubclass(getattr(import_module(cls.module), cls.name), BaseMutation):  # its families add no fields
+        inherited = top_level(BaseMutation.__module__)[BaseMutation.__name__].members
     fields = [
         f"{item.name}: {_type(item.node.annotation, cls.module)}"
         + (f" = {ast.unparse(item.node.value)}" if item.node.value else "")

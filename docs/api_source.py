@@ -90,11 +90,13 @@ def top_level(module: str) -> dict[str, Definition]:
 
 def find(listed: str) -> Definition:
     """Return the definition of a name in the overview."""
-    submodules = {"mutations": sim.fault.__name__, "extension": sim.extension.__name__}
+    submodules = {"fault": sim.fault.__name__, "extension": sim.extension.__name__}
     if module := submodules.get(listed):
         return Definition(listed, _tree(module), ast.get_docstring(_tree(module)), module)
     prefix, _, name = listed.rpartition(".")
     module = submodules.get(prefix, f"simharness.{prefix}".rstrip("."))
+    if prefix == "fault":
+        module = sim.fault.Partition.__module__
     if prefix in {"", "extension"}:
         module = origins(module)[name]
     return top_level(module).get(name) or top_level(getattr(import_module(module), name).__module__)[name]

@@ -8,7 +8,7 @@ that needs only `sim.Send`, start without Hypothesis.
 TYPE_CHECKING = False  # as in `typing`, which is slow to import
 if TYPE_CHECKING:
     from simharness import extension as extension
-    from simharness.api import fault as fault
+    from simharness import fault as fault
     from simharness.search.draws.numbers import ints as ints
     from simharness.search.draws.numbers import seeds as seeds
     from simharness.search.faults.kinds import after_events as after_events

@@ -13,7 +13,7 @@ from types import ModuleType
 import pytest
 
 import simharness as sim
-from docs.api_source import LISTED, find, top_level
+from docs.api_source import LISTED, find
 from simharness.simulator.plugins.registry import KINDS
 from simharness.simulator.process_formats.service_test import TEST_RETURNED
 from simharness.simulator.scenario.assertions import worst_outcome
@@ -50,12 +50,8 @@ IN_A_SERVICE_TEST = [name for name in DOCSTRINGS if name.startswith("World.")]
 
 
 def test_the_page_lists_each_public_name_once() -> None:
-    classes = [
-        name
-        for name, item in top_level(sim.fault.__name__).items()
-        if item.is_public and type(item.node) is ast.ClassDef
-    ]
-    in_submodules = [f"mutations.{name}" for name in classes] + [f"extension.{name}" for name in dir(sim.extension)]
+    classes = [name for name in dir(sim.fault) if not name.startswith("_")]
+    in_submodules = [f"fault.{name}" for name in classes] + [f"extension.{name}" for name in dir(sim.extension)]
     not_exported = ["model.disk.Disk", "model.host.Clock"]
     assert sorted(LISTED) == sorted([*sim.__all__, *in_submodules, *not_exported])
 

@@ -9,7 +9,7 @@ import simharness as sim
 from simharness.processes.guest.stall_points import label_of
 from simharness.processes.shared.frames import SourceLine
 from simharness.simulator.plugins.registry import Kinds
-from simharness.simulator.scenario.mutations import Restart, Stall
+from simharness.simulator.scenario.mutations import Restart, Stall, kinds_in
 from simharness.simulator.scenario_files.emit import emit
 from simharness.simulator.scenario_files.loader import loads
 from simharness.stateful.fault_plans.policy import Policy
@@ -153,11 +153,12 @@ def test_faults_hit_one_program_while_it_works() -> None:
 @pytest.mark.slow
 def test_an_example_without_rules_keeps_its_stalls(monkeypatch: pytest.MonkeyPatch) -> None:
     """PG18: no rule can add a stall later, so it must come from the start."""
-    kinds = (sim.fault.Stall, sim.fault.PeerPause)
+    classes = (sim.fault.Stall, sim.fault.PeerPause)
+    kinds = kinds_in(*classes)
     monkeypatch.setattr(
         Policy, "draw", lambda _, allowed, *__, **___: Policy(allowed, kinds, False, False, 2, kinds[1:])
     )
-    examples = SeededExamples("test", machine("lost_update", "locked", faults=sim.faults(*kinds)))
+    examples = SeededExamples("test", machine("lost_update", "locked", faults=sim.faults(*classes)))
     for seed in range(10):
         assert any(isinstance(fault, Stall) for fault in examples.example(seed).scenario.mutations)
 

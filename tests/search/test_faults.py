@@ -77,7 +77,7 @@ def test_a_machine_has_only_the_rules_of_its_faults():
 
 def test_an_unknown_fault_names_the_choices():
     """Bad input: one error, with every kind in it."""
-    with pytest.raises(InputError, match="'heal' is not a fault class; .* `sim.fault`: Partition, Heal, LatencySpike"):
+    with pytest.raises(InputError, match=r"'heal' is not a fault class; .* `sim.fault`: Partition, Heal, LatencySpike"):
         faults(Partition, "heal")
 
 
@@ -293,4 +293,4 @@ def test_the_documented_default_faults():
     """docs/reference/faults.md lists the kinds of `faults()`."""
     text = ROOT.joinpath("docs/reference/faults.md").read_text(encoding="utf-8")
     table = text.partition("| where | default faults |")[2].partition("\n\n")[0]
-    assert sorted(re.findall(r"`(\w+)`", table.lower())) == sorted(faults().kinds)
+    assert sorted(re.findall(r"`(\w+)`", table)) == sorted(FAULT_TYPES[kind].__name__ for kind in faults().kinds)

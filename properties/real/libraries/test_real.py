@@ -7,7 +7,7 @@ from hypothesis import strategies as st
 from properties.real.libraries.checks import acknowledged_numbers_are_kept, each_number_once, one_entry_per_place
 from properties.real.libraries.known_bugs import known_bug, needs
 from properties.real.libraries.servers import REDIS, SENTINEL_GROUP, client, cluster
-from simharness import EventCount, SimulationMachine, after_events, faults, ints, links, meshes, fault
+from simharness import EventCount, SimulationMachine, after_events, fault, faults, ints, links, meshes
 from simharness.simulator.scenario.scenario import Scenario
 
 

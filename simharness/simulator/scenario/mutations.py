@@ -747,7 +747,7 @@ FAULT_TYPES: Final[Mapping[str, type[Mutation]]] = {cls.kind: cls for cls in MUT
 """The class of each fault kind. Searches draw kinds in this order, so reordering `Mutation` changes what a seed finds."""
 
 
-def kinds_in(*families: type[BaseMutation]) -> tuple[str, ...]:
+def kinds_in(*families: type) -> tuple[str, ...]:
     """Return the kinds of some classes or whole families, in the given order and without duplicates."""
     kinds = [cls.kind for family in families for cls in MUTATION_TYPES if issubclass(cls, family)]
     return tuple(dict.fromkeys(kinds))

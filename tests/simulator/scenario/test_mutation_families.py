@@ -39,7 +39,7 @@ def test_accepts_refuses_a_string() -> None:
     class NamesAString(sim.extension.Kind):
         accepts = ("peer_slow",)
 
-        def build(self, context):
+        def new(self, context):
             raise NotImplementedError
 
     assert "list classes such as `sim.fault.PeerSlow`" in describe_invalid_kind(NamesAString())

@@ -1,1 +1,0 @@
-"""The public namespaces, such as `sim.fault`."""
