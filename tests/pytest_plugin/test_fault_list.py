@@ -11,7 +11,7 @@ import simharness as sim
 from simharness.report.html.search_page import cell_of
 from simharness.search.coverage.fault_coverage import fault_coverage, not_tried
 from simharness.search.coverage.fault_list import Entry, FaultList, Status
-from simharness.search.coverage.outcome import Outcome
+from simharness.search.coverage.fault_variant import FaultVariant
 from simharness.search.failures import Failure
 from simharness.search.result import SearchResult
 from simharness.simulator.process_formats.interactions import Site
@@ -51,7 +51,9 @@ def site(summary: str) -> Site:
 
 
 def test_faults_without_an_effect_are_not_tried() -> None:
-    entries = [Entry(site("COMMIT"), nth, outcome, is_write=True) for outcome in list(Outcome)[:2] for nth in (1, 2)]
+    entries = [
+        Entry(site("COMMIT"), nth, outcome, is_write=True) for outcome in list(FaultVariant)[:2] for nth in (1, 2)
+    ]
     listed = FaultList(entries, arguments={"orders": "[1]"}, examples=9)
     entries[0].mark_tried(2)
     assert fault_coverage(listed).lines() == [
@@ -75,7 +77,7 @@ def test_the_gaps_are_those_of_the_search() -> None:
 
 
 def test_a_pass_names_the_outcomes_that_it_has_not_reached() -> None:
-    entries = [Entry(site("COMMIT"), nth, outcome) for outcome in list(Outcome)[:3] for nth in (1, 2)]
+    entries = [Entry(site("COMMIT"), nth, outcome) for outcome in list(FaultVariant)[:3] for nth in (1, 2)]
     entries[0].mark_tried(2)
     assert list(not_tried(FaultList(entries))) == ['"the caller dies after it" and 1 other outcome of the list']
 
@@ -88,7 +90,7 @@ def test_a_setting_is_suggested_only_where_it_is_missing() -> None:
 
 
 def test_a_search_may_end_before_it_begins_its_list() -> None:
-    entries = [Entry(site("COMMIT"), nth, Outcome.REPLY_LOST) for nth in range(3)]
+    entries = [Entry(site("COMMIT"), nth, FaultVariant.REPLY_LOST) for nth in range(3)]
     assert fault_coverage(FaultList(entries, arguments={"n": "3"}, examples=5, tried_elsewhere=2)).lines() == [
         "5 examples. Tried 2 faults, but none of the 3 single faults in the run with n=3.",
         "To try them, use --sim-all-faults.",
@@ -126,7 +128,7 @@ def test_the_page_blames_a_line_only_if_the_failure_needs_it() -> None:
         1,
     )
     tried = (site("COMMIT"), [2]), (site("BEGIN"), [3]), (Site.of_line("test", "x"), [2])
-    entries = [Entry(at, 1, Outcome.STALLS, status=Status.TRIED, examples=examples) for at, examples in tried]
+    entries = [Entry(at, 1, FaultVariant.STALLS, status=Status.TRIED, examples=examples) for at, examples in tried]
     assert [cell_of(entry, stats).style for entry in entries] == ["fail", "pass", "inconclusive"]
 
 

@@ -11,13 +11,13 @@ import simharness as sim
 from simharness.search import session_options
 from simharness.search.coverage.fault_coverage import not_tried
 from simharness.search.coverage.fault_list import FaultList, Status
-from simharness.search.coverage.outcome import Outcome
+from simharness.search.coverage.fault_variant import FaultVariant
 from simharness.search.draws._hypothesis import draw_from
 from simharness.search.failures import Failure, PropertyFailedError
 from simharness.search.shrink.passes import at_first_visits
-from simharness.services.faults.outcome_faults import outcomes_at
 from simharness.services.faults.planner import BaselinePlanner
 from simharness.services.faults.trials import FaultPoint, Findings, Trial
+from simharness.services.faults.variant_faults import variants_at
 from simharness.services.scenarios import scenarios_of
 from simharness.simulator.process_formats.interactions import INTERACTION, Effect, Interaction, Site, interaction_of
 from simharness.simulator.scenario.mutations import After, PeerResurrect, ProcessExit, Stall, Triggered
@@ -54,11 +54,11 @@ def request(summary: str, effect: Effect = Effect.WRITE, **fields) -> Interactio
 
 
 def findings_of(trial: Trial, visits: list[Interaction]) -> Findings:
-    """Return the findings of a passing run with these visits. Each has a cheap outcome and a costly one."""
+    """Return the findings of a passing run with these visits. Each has a cheap variant and a costly one."""
     findings, counts = Findings(has_returned=True, has_effect=not trial.is_baseline, blocks=[{}]), Counter()
     for visit in visits if trial.is_baseline else ():
         nth = counts[visit.site] = counts[visit.site] + 1
-        findings.points.append(FaultPoint(visit, nth, nth, 0, (Outcome.HELD_LONG, Outcome.REPLY_LOST)))
+        findings.points.append(FaultPoint(visit, nth, nth, 0, (FaultVariant.HELD_LONG, FaultVariant.REPLY_LOST)))
     return findings
 
 
@@ -74,9 +74,9 @@ def test_guesses_order_the_list_and_drop_nothing() -> None:
     visits = [request("start", Effect.ROUTINE), request("SELECT", Effect.READ), *[request("INSERT")] * 4]
     listed, (baseline, *trials) = plan(lambda trial: findings_of(trial, visits), 20)
     faults = [fault for trial in trials if trial.draw_seed == baseline.draw_seed for fault in trial.faults]
-    order = [f"{fault.visit.site.summary} {fault.nth}" for fault in faults if fault.outcome is Outcome.REPLY_LOST]
+    order = [f"{fault.visit.site.summary} {fault.nth}" for fault in faults if fault.variant is FaultVariant.REPLY_LOST]
     assert order == ["INSERT 1", "SELECT 1", "INSERT 4", "INSERT 2", "INSERT 3", "start 1"]
-    assert (baseline.is_baseline, faults[0].outcome) == (True, Outcome.REPLY_LOST)
+    assert (baseline.is_baseline, faults[0].variant) == (True, FaultVariant.REPLY_LOST)
     assert len(faults) == len(listed.entries) == listed.count(Status.TRIED) == 12
 
 
@@ -111,23 +111,23 @@ def test_a_fault_is_tried_only_with_an_effect_and_a_verdict(findings: Findings, 
 def test_a_block_limits_the_outcomes() -> None:
     ((scenario, _),) = draw_from(scenarios_of(sends_two_commands.service_test, {}), ())
 
-    def outcomes(visit: Interaction, kinds: tuple[str, ...], exposed: str) -> set[Outcome]:
-        return set(outcomes_at(visit, {"faults": kinds, "peers": [exposed], "outage_ns": 0}, scenario))
+    def variants(visit: Interaction, kinds: tuple[str, ...], exposed: str) -> set[FaultVariant]:
+        return set(variants_at(visit, {"faults": kinds, "peers": [exposed], "outage_ns": 0}, scenario))
 
     kinds = sim.PROCESS_EXIT, sim.CONNECTION_RESET
-    assert outcomes(request("COMMIT"), kinds, "db") == {
-        Outcome.REQUEST_LOST,
-        Outcome.TAKES_EFFECT_LATE,
-        Outcome.OTHER_EXITS,
+    assert variants(request("COMMIT"), kinds, "db") == {
+        FaultVariant.REQUEST_LOST,
+        FaultVariant.TAKES_EFFECT_LATE,
+        FaultVariant.OTHER_EXITS,
     }
-    assert outcomes(request("COMMIT"), kinds, "api") == {
-        Outcome.REQUEST_LOST,
-        Outcome.TAKES_EFFECT_LATE,
-        Outcome.DIES_BEFORE,
+    assert variants(request("COMMIT"), kinds, "api") == {
+        FaultVariant.REQUEST_LOST,
+        FaultVariant.TAKES_EFFECT_LATE,
+        FaultVariant.DIES_BEFORE,
     }
-    assert outcomes(request("COMMIT"), (sim.PROCESS_EXIT,), "api") == {Outcome.DIES_BEFORE}
-    assert outcomes(request("datagram", tcp_port=None), kinds, "api") == {Outcome.DIES_AFTER}
-    assert outcomes(request("COMMIT"), kinds, "worker") == set()
+    assert variants(request("COMMIT"), (sim.PROCESS_EXIT,), "api") == {FaultVariant.DIES_BEFORE}
+    assert variants(request("datagram", tcp_port=None), kinds, "api") == {FaultVariant.DIES_AFTER}
+    assert variants(request("COMMIT"), kinds, "worker") == set()
 
 
 # --- searches ----------------------------------------------------------------------------------------------------------

@@ -15,8 +15,8 @@ from simharness.processes.shared.table_changes import TableChanges
 from simharness.processes.tracer import sqlite_files
 from simharness.processes.tracer.shared.peer_disk import PeerDisk
 from simharness.processes.tracer.shared.protocol import HOME, AskSqlite, Image
-from simharness.search.coverage.outcome import Outcome
-from simharness.services.faults.outcome_faults import faults_for, outcomes_at
+from simharness.search.coverage.fault_variant import FaultVariant
+from simharness.services.faults.variant_faults import faults_for, variants_at
 from simharness.simulator.process_formats.interactions import INTERACTION, Interaction, interaction_of
 from simharness.simulator.scenario_files.emit import emit
 from simharness.simulator.scenario_files.resolved import read_resolved
@@ -59,10 +59,10 @@ def test_statements_interleave_and_a_fault_comes_before_one(start: str) -> None:
         ("COMMIT of INSERT names", True, "COMMIT"),
     ]
     block = run.trace.of_kind("FaultsBegan")[0].event
-    assert outcomes_at(own[1], block, scenario) == [Outcome.HELD_BRIEFLY, Outcome.DIES_BEFORE]
+    assert variants_at(own[1], block, scenario) == [FaultVariant.HELD_BRIEFLY, FaultVariant.DIES_BEFORE]
     for outcome, visit, nth, names in [
-        (Outcome.HELD_BRIEFLY, own[1], 1, [second, first]),
-        (Outcome.DIES_BEFORE, own[3], 2, [first]),
+        (FaultVariant.HELD_BRIEFLY, own[1], 1, [second, first]),
+        (FaultVariant.DIES_BEFORE, own[3], 2, [first]),
     ]:
         faulty = replace(scenario, triggered=faults_for(outcome, visit, nth, block, scenario))
         with using_snapshots() as use:

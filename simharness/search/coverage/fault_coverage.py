@@ -6,7 +6,7 @@ from typing import Final
 import msgspec
 
 from simharness.search.coverage.fault_list import FaultList, Status
-from simharness.search.coverage.outcome import Outcome
+from simharness.search.coverage.fault_variant import FaultVariant
 from simharness.search.coverage.trial_list import ConsistencyCoverage
 from simharness.search.service_rules.long_faults import MAX_SHORT_NS
 from simharness.support.safe_repr import printable
@@ -109,7 +109,7 @@ def fault_coverage(listed: FaultList) -> FaultCoverage:
         longest_outage_ns=listed.longest_outage_ns,
         not_tried=list(not_tried(listed)),
         shared_starts=len(listed.shared_starts),
-        has_lines=any(entry.outcome is Outcome.STALLS for entry in listed.entries),
+        has_lines=any(entry.variant is FaultVariant.STALLS for entry in listed.entries),
         copies=listed.copies,
         processes=listed.processes,
         consistency=listed.consistency.coverage() if listed.consistency else None,
@@ -119,11 +119,11 @@ def fault_coverage(listed: FaultList) -> FaultCoverage:
 def not_tried(listed: FaultList) -> Iterator[str]:
     """Yield what a search has left out in the services of a test."""
     yield from listed.consistency.not_tried if listed.consistency else ()
-    tried = {entry.outcome for entry in listed.entries if entry.status is not Status.PENDING}
-    untried = {entry.outcome for entry in listed.entries} - tried
-    # The order puts cheap outcomes first, so a search of a long list may end before it reaches the others.
-    if tried and (names := [outcome.value for outcome in Outcome if outcome in untried]):
-        more = f" and {counted(len(names) - 1, 'other outcome')}" * (len(names) > 1)
+    tried = {entry.variant for entry in listed.entries if entry.status is not Status.PENDING}
+    untried = {entry.variant for entry in listed.entries} - tried
+    # The order puts cheap variants first, so a search of a long list may end before it reaches the others.
+    if tried and (names := [variant.value for variant in FaultVariant if variant in untried]):
+        more = f" and {counted(len(names) - 1, 'other variant')}" * (len(names) > 1)
         yield f'"{names[0]}"{more} of the list'
     powered = [name for name, has_lost in listed.has_lost_power.items() if not has_lost]
     for is_set, option in ((True, ""), (False, " (power_loss=True)")):

@@ -3,7 +3,7 @@
 from dataclasses import dataclass, field
 from enum import Enum
 
-from simharness.search.coverage.outcome import Outcome
+from simharness.search.coverage.fault_variant import FaultVariant
 from simharness.search.coverage.trial_list import TrialList
 from simharness.simulator.process_formats.interactions import Site
 
@@ -21,12 +21,12 @@ class Status(Enum):
 
 @dataclass
 class Entry:
-    """One outcome at one fault point."""
+    """One variant at one fault point."""
 
     site: Site
     request: int
     """Which visit of `site.listed` it belongs to. A reply has the number of its request. For a line it is 0: any visit will do."""
-    outcome: Outcome
+    variant: FaultVariant
     is_write: bool = False
     status: Status = Status.PENDING
     examples: list[int] = field(default_factory=list)

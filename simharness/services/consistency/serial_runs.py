@@ -18,10 +18,10 @@ from typing import Final, NamedTuple
 from msgspec.structs import replace
 
 from simharness.processes.protocols import http
-from simharness.search.coverage.outcome import Outcome
+from simharness.search.coverage.fault_variant import FaultVariant
 from simharness.services.consistency.conductor import MAX_READS, Allowed, Conductor, Observation, Oracle, Visit
 from simharness.services.consistency.states import Mask, adds_up, increase, learn_masks, unstable_tables
-from simharness.services.faults.outcome_faults import faults_for, outcomes_at
+from simharness.services.faults.variant_faults import faults_for, variants_at
 from simharness.services.shared.consistency_script import (
     CHECK,
     RETRY_PAUSES,
@@ -241,11 +241,11 @@ class SerialRuns:
                 first.setdefault(site, visit)
         return list(first.values())
 
-    def fault_points(self, order: tuple[int, ...], kind: Disturbance) -> dict[TrialFault, tuple[Outcome, Visit]]:
-        """Return where a kind of fault can hit the first of some requests, each with its outcome and its trigger."""
+    def fault_points(self, order: tuple[int, ...], kind: Disturbance) -> dict[TrialFault, tuple[FaultVariant, Visit]]:
+        """Return where a kind of fault can hit the first of some requests, each with its variant and its trigger."""
         # The second request may also race with the background work of the first.
         has_jobs = len(order) > 1 and bool(self._background_writes(self.serial(order[:1])))
-        seen, points = self.serial(order, is_spaced=has_jobs), dict[TrialFault, tuple[Outcome, Visit]]()
+        seen, points = self.serial(order, is_spaced=has_jobs), dict[TrialFault, tuple[FaultVariant, Visit]]()
         of_jobs = self._background_writes(seen) if has_jobs else []
         with_sqlite = [visit.interaction.peer for visit in seen.visits if visit.interaction.site.type == "statement"]
         # A hold is not a fault that `faults=False` rules out: any network can be slow.
@@ -257,18 +257,18 @@ class SerialRuns:
             # SQLite changes its files many times in one atomic commit.
             if site.is_file and visit.interaction.peer in with_sqlite:
                 continue
-            outcome = _OUTCOMES.get((kind, site.type))
-            if outcome and outcome in outcomes_at(visit.interaction, block, self._base):
-                points[TrialFault(kind=kind, site=site.listed, nth=visit.nth, write=len(points) + 1)] = outcome, visit
+            variant = _VARIANTS.get((kind, site.type))
+            if variant and variant in variants_at(visit.interaction, block, self._base):
+                points[TrialFault(kind=kind, site=site.listed, nth=visit.nth, write=len(points) + 1)] = variant, visit
         return points
 
     def _triggered(self, order: tuple[int, ...], fault: TrialFault, hold_ms: int) -> tuple[int, tuple[Triggered, ...]]:
         """Return the time at which a fault has begun, and its entries."""
-        outcome, visit = self.fault_points(order, fault.kind)[fault]
+        variant, visit = self.fault_points(order, fault.kind)[fault]
         block = {**self.serial(order).block, "peers": list(self._test.service_by_peer())}
         lasts_ns = hold_ms * NS_PER_MS if fault.kind == "hold" else 0
         return visit.after_ms + _AFTER_HOLD_MS, faults_for(
-            outcome, visit.interaction, visit.nth, block, self._base, lasts_ns
+            variant, visit.interaction, visit.nth, block, self._base, lasts_ns
         )
 
     def can_overlap(self, position: int) -> bool:
@@ -363,14 +363,14 @@ class SerialRuns:
         return oracle._replace(serves_retries=serves_retries)
 
 
-_OUTCOMES: Final[Mapping[tuple[Disturbance, str], Outcome]] = {
-    ("hold", "request"): Outcome.HELD_BRIEFLY,
-    ("hold", "statement"): Outcome.HELD_BRIEFLY,
-    ("lose_request", "request"): Outcome.REQUEST_LOST,
-    ("lose_reply", "reply"): Outcome.REPLY_LOST,
-    ("crash", "reply"): Outcome.DIES_AFTER,
-    ("crash", "statement"): Outcome.DIES_BEFORE,
-    ("crash", "change"): Outcome.DIES_BEFORE,
+_VARIANTS: Final[Mapping[tuple[Disturbance, str], FaultVariant]] = {
+    ("hold", "request"): FaultVariant.HELD_BRIEFLY,
+    ("hold", "statement"): FaultVariant.HELD_BRIEFLY,
+    ("lose_request", "request"): FaultVariant.REQUEST_LOST,
+    ("lose_reply", "reply"): FaultVariant.REPLY_LOST,
+    ("crash", "reply"): FaultVariant.DIES_AFTER,
+    ("crash", "statement"): FaultVariant.DIES_BEFORE,
+    ("crash", "change"): FaultVariant.DIES_BEFORE,
 }
 """By the kind of fault and the type of site."""
 

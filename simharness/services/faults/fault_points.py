@@ -6,8 +6,8 @@ from collections.abc import Collection, Iterator
 from simharness.search.coverage.counters import count
 from simharness.search.faults.effects import Effects
 from simharness.search.faults.kinds import FAULTS
-from simharness.services.faults.outcome_faults import LISTED_KINDS, faults_for, outcomes_at, peers_with_power_loss
 from simharness.services.faults.trials import FaultPoint, Findings, Trial
+from simharness.services.faults.variant_faults import LISTED_KINDS, faults_for, peers_with_power_loss, variants_at
 from simharness.services.shared import world_requests
 from simharness.simulator.engine.records import EventRecord, MutationRecord
 from simharness.simulator.process_formats.interactions import INTERACTION, Site, interaction_of
@@ -35,11 +35,11 @@ def read_findings(trial: Trial, run: Run, effects: Effects, without_files: Colle
     active: set[str] = set()
     for point in points:
         visit, block = point.visit, findings.blocks[point.block]
-        site, outcomes = visit.site, outcomes_at(visit, block, scenario)
+        site, variants = visit.site, variants_at(visit, block, scenario)
         if not (site.is_file and site.service in without_files):
             active.update(service_of[peer] for peer in (visit.peer, visit.other_peer) if peer in block["peers"])
-            findings.points += [point._replace(outcomes=tuple(outcomes))] if outcomes else []
-        elif outcomes and site.service not in findings.unlisted_files:
+            findings.points += [point._replace(variants=tuple(variants))] if variants else []
+        elif variants and site.service not in findings.unlisted_files:
             findings.unlisted_files.append(site.service)
     findings.idle = [service for service in exposed if trial.is_baseline and service not in active]
     kinds = dict.fromkeys(kind for block in findings.blocks for kind in block["faults"])
@@ -55,7 +55,7 @@ def read_findings(trial: Trial, run: Run, effects: Effects, without_files: Colle
 
 
 def _visits_in_blocks(run: Run, findings: Findings) -> Iterator[tuple[int, FaultPoint]]:
-    """Yield each interaction inside a block with its time, still without outcomes. Enter the test's own events in `findings`."""
+    """Yield each interaction inside a block with its time, still without variants. Enter the test's own events in `findings`."""
     visits, requests, is_open = Counter[Site](), dict[tuple[Site, int], int](), False
     for record in run.records:
         if not isinstance(record, EventRecord):

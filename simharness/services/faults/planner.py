@@ -1,6 +1,6 @@
 """Plans the examples of a service test: run it once without faults, then repeat that run with one fault at a time (ruling SV7).
 
-A run without faults is a *baseline*. Each of its interactions and file changes is a *fault point*, and each outcome at each
+A run without faults is a *baseline*. Each of its interactions and file changes is a *fault point*, and each variant at each
 fault point is an entry of its *fault list*. An example repeats the baseline, with the same seeds and arguments, and adds one
 entry. Runs are deterministic, so the example reaches that point for certain. A Pass can therefore say exactly what was tried,
 and a failure has a single fault before any shrinking.
@@ -9,7 +9,7 @@ The obvious alternative is to draw a new run for each example, and to aim at cla
 guess from the text of a request. One visit would count for all, and the next run might not visit the site at all. Here sites,
 and the guess whether a request writes, only sort the list. A wrong guess slows the search, and cannot make its summary wrong.
 
-The order is breadth first: the first visit of each site, then its last, then the rest. Cheap outcomes and writes advance faster
+The order is breadth first: the first visit of each site, then its last, then the rest. Cheap variants and writes advance faster
 than the others. A polling loop has many visits of one site, so most of it sinks to the end.
 
 Some bugs need other arguments, another schedule or two faults. So fixed shares of the examples go to further baselines and
@@ -153,18 +153,18 @@ class _Queue:
         self._limit, self._earlier_visits = limit, Counter[Site]()
 
     def add(self, run: Trial, findings: Findings, known: frozenset[Site] = frozenset()) -> list[Entry]:
-        """Add each outcome at each fault point of a run. Return their entries in the order of the run."""
+        """Add each variant at each fault point of a run. Return their entries in the order of the run."""
         visits, seen, added = Counter(point.visit.site for point in findings.points), Counter[Site](), []
-        for visit, nth, request, block, outcomes in findings.points:
+        for visit, nth, request, block, variants in findings.points:
             site = visit.site
             seen[site] += 1
             place = 1 if seen[site] == 1 else 2 if seen[site] == visits[site] else seen[site] + 1
             depth = self._earlier_visits[site] + place
             cost = depth * _EFFECT_WEIGHTS[visit.effect] * (_KNOWN_SITE_WEIGHT if site in known else 1)
-            for outcome in outcomes:
-                trial = replace(run, faults=(*run.faults, PlannedFault(outcome, visit, nth, findings.blocks[block])))
-                entry = Entry(site, request, outcome, visit.effect.can_write)
-                added.append(_Queued((cost * outcome.weight, depth), trial, entry))
+            for variant in variants:
+                trial = replace(run, faults=(*run.faults, PlannedFault(variant, visit, nth, findings.blocks[block])))
+                entry = Entry(site, request, variant, visit.effect.can_write)
+                added.append(_Queued((cost * variant.weight, depth), trial, entry))
         self._earlier_visits += visits
         self.waiting = deque(sorted((*self.waiting, *added), key=attrgetter("order"))[: self._limit])
         return [queued.entry for queued in added]

@@ -17,7 +17,7 @@ from simharness.search.example.simulation import Simulation
 from simharness.search.faults.allowed import Faults
 from simharness.search.faults.kinds import FAULTS
 from simharness.search.faults.state import FaultState
-from simharness.services.faults.outcome_faults import IN_FLIGHT_NS, LISTED_KINDS, with_grace
+from simharness.services.faults.variant_faults import IN_FLIGHT_NS, LISTED_KINDS, with_grace
 from simharness.services.shared import world_requests
 from simharness.simulator.engine.records import EventRecord
 from simharness.simulator.hosts.kind import KindRegistry

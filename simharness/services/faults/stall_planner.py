@@ -14,7 +14,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from simharness.search.coverage.fault_list import Entry, Status
-from simharness.search.coverage.outcome import Outcome
+from simharness.search.coverage.fault_variant import FaultVariant
 from simharness.services.faults.planner import Planner
 from simharness.services.faults.trials import Findings, Trial
 from simharness.simulator.process_formats.interactions import Site
@@ -72,7 +72,9 @@ class StallPlanner(Planner):
         for seen in findings.lines:
             rank, visits = (not seen.is_concurrent, not seen.is_own), max(1, seen.visits)
             if seen.line not in self._lines:
-                self.fault_list.entries.append(entry := Entry(Site.of_line(TEST_PEER, seen.line), 0, Outcome.STALLS))
+                self.fault_list.entries.append(
+                    entry := Entry(Site.of_line(TEST_PEER, seen.line), 0, FaultVariant.STALLS)
+                )
                 self._lines[seen.line] = _Line(entry, rank, visits, visits)
             line = self._lines[seen.line]
             line.rank = min(line.rank, rank)

@@ -4,7 +4,7 @@ from typing import Any, NamedTuple
 
 import msgspec
 
-from simharness.search.coverage.outcome import Outcome
+from simharness.search.coverage.fault_variant import FaultVariant
 from simharness.search.coverage.trial_list import CheckFindings
 from simharness.simulator.process_formats.consistency import ConsistencyTrial
 from simharness.simulator.process_formats.interactions import Interaction
@@ -21,13 +21,13 @@ class FaultPoint(NamedTuple):
     """For a reply, the `nth` of its request, or 0 without one. Otherwise its own."""
     block: int
     """An index into `Findings.blocks`."""
-    outcomes: tuple[Outcome, ...]
+    variants: tuple[FaultVariant, ...]
 
 
 class PlannedFault(NamedTuple):
-    """One outcome at one fault point, as `faults_for` takes it."""
+    """One variant at one fault point, as `faults_for` takes it."""
 
-    outcome: Outcome
+    variant: FaultVariant
     visit: Interaction
     nth: int
     block: dict[str, Any]

@@ -17,7 +17,7 @@ from simharness.processes.tracer.abi.siginfo import SA_NOCLDWAIT, SigAction, Sig
 from simharness.processes.tracer.abi.wait import WALL, WCLONE, WNOTHREAD
 from simharness.processes.tracer.calls import signals
 from simharness.processes.tracer.calls.action import RUN_FREE
-from simharness.processes.tracer.calls.handler import Outcome, handles
+from simharness.processes.tracer.calls.handler import HandlerResult, handles
 from simharness.processes.tracer.calls.identity import USER_ID
 from simharness.processes.tracer.threads import INIT_ID, Blocking, Process, Thread, signal_bit
 
@@ -51,7 +51,7 @@ def _end_of(child: Process, number: int) -> SigInfo:
 
 
 @handles("rt_sigaction")
-def _sigaction(thread: Thread, number: Int, action: int) -> Outcome:
+def _sigaction(thread: Thread, number: Int, action: int) -> HandlerResult:
     """The filter stops this call only for SIGCHLD. `/proc` does not show the flags of an action."""
     if number == signal.SIGCHLD and action:
         thread.process.declines_zombies = bool(SigAction.read(thread, action).flags & SA_NOCLDWAIT)
@@ -89,7 +89,7 @@ def _wait_for_end(thread: Thread) -> Blocking:
 
 
 @handles("wait4")
-def _wait4(thread: Thread, pid: Int, status: int, options: Int, usage: int) -> Outcome:
+def _wait4(thread: Thread, pid: Int, status: int, options: Int, usage: int) -> HandlerResult:
     if as_uint(options) & ~_WAIT4_OPTIONS:
         raise failure(errno.EINVAL)
     kind = os.P_ALL if pid == _ANY_CHILD else os.P_PID if pid > _OWN_GROUP else os.P_PGID
@@ -103,7 +103,7 @@ def _wait4(thread: Thread, pid: Int, status: int, options: Int, usage: int) -> O
 
 
 @handles("waitid")
-def _waitid(thread: Thread, kind: Int, pid: Int, info: int, options: Int, usage: int) -> Outcome:
+def _waitid(thread: Thread, kind: Int, pid: Int, info: int, options: Int, usage: int) -> HandlerResult:
     is_id_valid = kind == os.P_ALL or (kind == os.P_PID and pid > 0) or (kind == os.P_PGID and pid >= 0)
     if (
         as_uint(options) & ~_WAITID_OPTIONS
@@ -120,24 +120,24 @@ def _waitid(thread: Thread, kind: Int, pid: Int, info: int, options: Int, usage:
 
 
 @handles("getppid")
-def _getppid(thread: Thread) -> Outcome:
+def _getppid(thread: Thread) -> HandlerResult:
     parent = thread.process.parent
     return INIT_ID if parent is None else parent.id
 
 
 @handles("getpgrp")
-def _getpgrp(thread: Thread) -> Outcome:
+def _getpgrp(thread: Thread) -> HandlerResult:
     return thread.process.group
 
 
 @handles("getpgid", "getsid")
-def _group_of(thread: Thread, pid: Int) -> Outcome:
+def _group_of(thread: Thread, pid: Int) -> HandlerResult:
     process = thread.machine.processes.process(pid) if pid else thread.process
     return process.session if thread.call_name == "getsid" else process.group
 
 
 @handles("setsid")
-def _setsid(thread: Thread) -> Outcome:
+def _setsid(thread: Thread) -> HandlerResult:
     process = thread.process
     if thread.machine.processes.members(process.id):
         raise failure(errno.EPERM)
@@ -146,7 +146,7 @@ def _setsid(thread: Thread) -> Outcome:
 
 
 @handles("setpgid")
-def _setpgid(thread: Thread, pid: Int, group: Int) -> Outcome:
+def _setpgid(thread: Thread, pid: Int, group: Int) -> HandlerResult:
     processes, own = thread.machine.processes, thread.process
     if group < 0:
         raise failure(errno.EINVAL)

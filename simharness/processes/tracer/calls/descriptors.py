@@ -52,7 +52,7 @@ from simharness.processes.tracer.abi.socket import (
 )
 from simharness.processes.tracer.calls import signals, sockets
 from simharness.processes.tracer.calls.action import DONE, RESTART, RUN, RUN_FREE, Action
-from simharness.processes.tracer.calls.handler import NotSimulatedCallError, Outcome, handles
+from simharness.processes.tracer.calls.handler import HandlerResult, NotSimulatedCallError, handles
 from simharness.processes.tracer.threads import Blocking, Thread, Wait, Waiting, Woken
 from simharness.processes.tracer.virtual_files import guest_socket, link_of
 
@@ -97,17 +97,17 @@ def _size(buffers: Buffers) -> int:
 
 
 @handles("read")
-def _read(thread: Thread, descriptor: Int, address: int, size: int) -> Outcome:
+def _read(thread: Thread, descriptor: Int, address: int, size: int) -> HandlerResult:
     return _receive(thread, descriptor, ((address, size),))
 
 
 @handles("readv")
-def _readv(thread: Thread, descriptor: Int, address: int, count: Int) -> Outcome:
+def _readv(thread: Thread, descriptor: Int, address: int, count: Int) -> HandlerResult:
     return _receive(thread, descriptor, buffers_at(thread, address, count))
 
 
 @handles("pread64", "preadv")
-def _pread(thread: Thread, descriptor: Int, address: int, size: int) -> Outcome:
+def _pread(thread: Thread, descriptor: Int, address: int, size: int) -> HandlerResult:
     link = link_of(thread, descriptor)
     if link in _RANDOM:
         return (_read if thread.call_name == "pread64" else _readv)(thread, descriptor, address, size)
@@ -115,12 +115,14 @@ def _pread(thread: Thread, descriptor: Int, address: int, size: int) -> Outcome:
 
 
 @handles("recvfrom")
-def _recvfrom(thread: Thread, descriptor: Int, address: int, size: int, flags: Int, name: int, length: int) -> Outcome:
+def _recvfrom(
+    thread: Thread, descriptor: Int, address: int, size: int, flags: Int, name: int, length: int
+) -> HandlerResult:
     return _receive(thread, descriptor, ((address, size),), flags, sockets.Sender(name, length))
 
 
 @handles("recvmsg")
-def _recvmsg(thread: Thread, descriptor: Int, message: int, flags: Int) -> Outcome:
+def _recvmsg(thread: Thread, descriptor: Int, message: int, flags: Int) -> HandlerResult:
     header = MsgHdr.read(thread, message)
     sender = sockets.Sender(header.name, message + _NAME_LENGTH_AT, message)
     return _receive(thread, descriptor, buffers_at(thread, header.iov, header.iovlen), flags, sender)
@@ -128,7 +130,7 @@ def _recvmsg(thread: Thread, descriptor: Int, message: int, flags: Int) -> Outco
 
 def _receive(
     thread: Thread, descriptor: int, buffers: Buffers, flags: int = 0, sender: "sockets.Sender | None" = None
-) -> Outcome:
+) -> HandlerResult:
     link, machine = link_of(thread, descriptor), thread.machine
     if (virtual := machine.virtual_files.by_link.get(link)) is not None:
         return sockets.receive(
@@ -208,22 +210,24 @@ def _complete(thread: Thread, descriptor: int, buffers: Buffers, done: int, even
 
 
 @handles("write", "pwrite64")
-def _write(thread: Thread, descriptor: Int, address: int, size: int) -> Outcome:
+def _write(thread: Thread, descriptor: Int, address: int, size: int) -> HandlerResult:
     return _send(thread, descriptor, ((address, size),))
 
 
 @handles("writev", "pwritev")
-def _writev(thread: Thread, descriptor: Int, address: int, count: Int) -> Outcome:
+def _writev(thread: Thread, descriptor: Int, address: int, count: Int) -> HandlerResult:
     return _send(thread, descriptor, buffers_at(thread, address, count))
 
 
 @handles("sendto")
-def _sendto(thread: Thread, descriptor: Int, address: int, size: int, flags: Int, name: int, length: Int) -> Outcome:
+def _sendto(
+    thread: Thread, descriptor: Int, address: int, size: int, flags: Int, name: int, length: Int
+) -> HandlerResult:
     return _send(thread, descriptor, ((address, size),), flags, thread.read(name, length) if name and length else b"")
 
 
 @handles("sendmsg")
-def _sendmsg(thread: Thread, descriptor: Int, message: int, flags: Int) -> Outcome:
+def _sendmsg(thread: Thread, descriptor: Int, message: int, flags: Int) -> HandlerResult:
     header = MsgHdr.read(thread, message)
     if header.controllen:
         sockets.check_control_data(thread, descriptor, thread.read(header.control, header.controllen))
@@ -238,15 +242,15 @@ def _first_message(thread: Thread, descriptor: Int, messages: int, count: Int, f
         raise failure(errno.ENOSYS)  # callers then use `sendmsg`
     if not count:
         return 0
-    outcome = (_sendmsg if thread.call_name == "sendmmsg" else _recvmsg)(thread, descriptor, messages, flags)
-    assert isinstance(outcome, Generator), "each transfer of a virtual file may wait"
-    size = yield from outcome
+    handler_result = (_sendmsg if thread.call_name == "sendmmsg" else _recvmsg)(thread, descriptor, messages, flags)
+    assert isinstance(handler_result, Generator), "each transfer of a virtual file may wait"
+    size = yield from handler_result
     assert isinstance(size, int), "the kernel runs no transfer of a virtual file"
     UINT.store(thread, messages + MMsgHdr.offset("len"), size)
     return 1
 
 
-def _send(thread: Thread, descriptor: int, buffers: Buffers, flags: int = 0, target: bytes = b"") -> Outcome:
+def _send(thread: Thread, descriptor: int, buffers: Buffers, flags: int = 0, target: bytes = b"") -> HandlerResult:
     link, machine = link_of(thread, descriptor), thread.machine
     if (virtual := machine.virtual_files.by_link.get(link)) is not None:
         return sockets.send(thread, descriptor, virtual, _gather(thread, buffers), flags, target)
@@ -329,7 +333,9 @@ def _write_for_guest(thread: Thread, descriptor: int, data: bytes) -> Waiting[in
 
 
 @handles("epoll_wait", "epoll_pwait")
-def _epoll_wait(thread: Thread, descriptor: Int, _events: int, _count: Int, timeout_ms: Int, mask: int) -> Outcome:
+def _epoll_wait(
+    thread: Thread, descriptor: Int, _events: int, _count: Int, timeout_ms: Int, mask: int
+) -> HandlerResult:
     thread.machine.virtual_files.update()
     if not timeout_ms:
         return RUN
@@ -436,7 +442,7 @@ _KERNEL_COMMANDS: Final = (
 
 
 @handles("fcntl")
-def _fcntl(thread: Thread, descriptor: Int, command: Int, argument: int) -> Outcome:
+def _fcntl(thread: Thread, descriptor: Int, command: Int, argument: int) -> HandlerResult:
     if command in {F_SETLKW, F_OFD_SETLKW}:
         return thread.retry()
     if command in {F_GETLK, F_OFD_GETLK}:
@@ -455,14 +461,14 @@ def _fcntl(thread: Thread, descriptor: Int, command: Int, argument: int) -> Outc
 
 
 @handles("flock")
-def _flock(thread: Thread, descriptor: Int, operation: Int) -> Outcome:
+def _flock(thread: Thread, descriptor: Int, operation: Int) -> HandlerResult:
     if operation & LOCK_EX:  # on a real file it would stop real processes
         thread.machine.files.check_change(thread, "", f"/proc/{thread.tid}/fd/{descriptor}", Change.CONTENT)
     return thread.retry()
 
 
 @handles("ioctl")
-def _ioctl(thread: Thread, descriptor: Int, request: Int, argument: int) -> Outcome:
+def _ioctl(thread: Thread, descriptor: Int, request: Int, argument: int) -> HandlerResult:
     link = link_of(thread, descriptor)
     virtual = thread.machine.virtual_files.by_link.get(link)
     if is_socket_request(request) and link.startswith("socket:"):
@@ -476,5 +482,5 @@ def _ioctl(thread: Thread, descriptor: Int, request: Int, argument: int) -> Outc
 
 
 @handles("getrandom")
-def _getrandom(thread: Thread, address: int, size: int) -> Outcome:
+def _getrandom(thread: Thread, address: int, size: int) -> HandlerResult:
     return _scatter(thread, ((address, size),), thread.machine.random.randbytes(min(size, _MAX_RANDOM_BYTES)))

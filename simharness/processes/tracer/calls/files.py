@@ -25,7 +25,7 @@ from simharness.processes.tracer.abi.statfs import EXT4_SUPER_MAGIC, ST_VALID, S
 from simharness.processes.tracer.abi.time import Timespec
 from simharness.processes.tracer.calls import processes
 from simharness.processes.tracer.calls.action import DONE, DONE_FREE, RESTART, RUN, RUN_FREE
-from simharness.processes.tracer.calls.handler import NotSimulatedCallError, Outcome, handles
+from simharness.processes.tracer.calls.handler import HandlerResult, NotSimulatedCallError, handles
 from simharness.processes.tracer.calls.identity import USER_ID, keep_user
 from simharness.processes.tracer.file_system import CHANGING_CALLS, Location
 from simharness.processes.tracer.instructions import SCRATCH_BYTES, after_loading
@@ -92,7 +92,7 @@ def _arguments_of_open(thread: Thread, location: Location) -> list[int]:
 
 
 @handles("openat")
-def _openat(thread: Thread, directory: Int, address: int, flags: Int) -> Outcome:
+def _openat(thread: Thread, directory: Int, address: int, flags: Int) -> HandlerResult:
     files, path = thread.machine.files, thread.read_text(address)
     last = _last(flags & os.O_NOFOLLOW or flags & _EXCLUSIVE == _EXCLUSIVE)
     location = files.locate(thread, path, directory, last)
@@ -125,7 +125,7 @@ def _openat(thread: Thread, directory: Int, address: int, flags: Int) -> Outcome
     return DONE
 
 
-def _open_bytecode(thread: Thread, location: Location) -> Outcome:
+def _open_bytecode(thread: Thread, location: Location) -> HandlerResult:
     """Open the bytecode of an installed module. If its cache is up to date, the call needs no second stop."""
     if real := bytecode.replacement_for(location.real, thread.machine.files.bytecode):
         location = Location(real, is_rewritten=True, is_private=False)
@@ -164,7 +164,7 @@ def _release_other_ends(thread: Thread, status: os.stat_result, mode: int) -> No
 
 
 @handles("open", "creat")
-def _open(thread: Thread, address: int, flags: Int) -> Outcome:
+def _open(thread: Thread, address: int, flags: Int) -> HandlerResult:
     return _openat(thread, AT_FDCWD, address, flags if thread.call_name == "open" else _FLAGS_OF_CREAT)
 
 
@@ -195,7 +195,7 @@ def _changed_files(thread: Thread, arguments: list[int]) -> list[str]:
     *("unlink", "unlinkat", "rmdir", "mkdir", "mkdirat", "mknod", "mknodat", "rename", "renameat", "renameat2"),
     *("link", "linkat", "symlink", "symlinkat", "truncate", "chmod", "fchmod", "fchmodat"),
 )
-def _change(thread: Thread) -> Outcome:
+def _change(thread: Thread) -> HandlerResult:
     machine, name, arguments = thread.machine, thread.call_name, thread.arguments
     targets = _changed_files(thread, arguments)
     if name.startswith("mknod"):
@@ -225,14 +225,14 @@ def _status_of_changed(thread: Thread) -> os.stat_result:
 
 
 @handles("chown", "lchown", "fchown", "fchownat")
-def _chown(thread: Thread) -> Outcome:
+def _chown(thread: Thread) -> HandlerResult:
     arguments, first = thread.arguments, 1 + (thread.call_name == "fchownat")
     _status_of_changed(thread)
     return keep_user(as_int(arguments[first]), as_int(arguments[first + 1]))
 
 
 @handles("utime", "utimes", "futimesat", "utimensat")
-def _set_times(thread: Thread) -> Outcome:
+def _set_times(thread: Thread) -> HandlerResult:
     """Only the record changes. The real time of a file shows whether it differs from the image."""
     name, arguments = thread.call_name, thread.arguments
     record = thread.machine.disk.record(_status_of_changed(thread))
@@ -252,19 +252,21 @@ def _set_times(thread: Thread) -> Outcome:
 
 
 @handles("ftruncate", "fallocate", "fsync", "fdatasync")
-def _change_open_file(thread: Thread, descriptor: Int) -> Outcome:
+def _change_open_file(thread: Thread, descriptor: Int) -> HandlerResult:
     return thread.machine.files.before_descriptor_call(thread, link_of(thread, descriptor))
 
 
 @handles("sync", "syncfs", "msync")
-def _sync(thread: Thread, _address: int, _length: int, flags: Int) -> Outcome:
+def _sync(thread: Thread, _address: int, _length: int, flags: Int) -> HandlerResult:
     if thread.call_name == "msync" and not flags & MS_SYNC:  # without MS_SYNC it promises nothing
         return 0
     return thread.machine.files.before_descriptor_call(thread, str(thread.machine.disk.files))
 
 
 @handles("mmap")
-def _map(thread: Thread, _address: int, length: int, _rights: Int, flags: Int, descriptor: Int, offset: int) -> Outcome:
+def _map(
+    thread: Thread, _address: int, length: int, _rights: Int, flags: Int, descriptor: Int, offset: int
+) -> HandlerResult:
     if not flags & MAP_SHARED:  # then it stops only for code
         if not flags & MAP_ANONYMOUS and (address := thread.run()) > 0:
             after_loading(thread, link_of(thread, descriptor), address, range(offset, offset + length))
@@ -276,7 +278,7 @@ def _map(thread: Thread, _address: int, length: int, _rights: Int, flags: Int, d
 
 
 @handles("mprotect")
-def _protect(thread: Thread, address: int, length: int, rights: Int) -> Outcome:
+def _protect(thread: Thread, address: int, length: int, rights: Int) -> HandlerResult:
     if rights & PROT_WRITE and thread.machine.files.has_shared_map:
         thread.machine.disk.calls.before_writable(thread.tid, address, address + length)
     return RUN_FREE
@@ -286,7 +288,7 @@ def _protect(thread: Thread, address: int, length: int, rights: Int) -> Outcome:
 
 
 @handles("execve", "execveat")
-def _execute(thread: Thread, first: int, second: int) -> Outcome:
+def _execute(thread: Thread, first: int, second: int) -> HandlerResult:
     index = int(thread.call_name == "execveat")
     directory, path = (as_int(first), thread.read_text(second)) if index else (AT_FDCWD, thread.read_text(first))
     if not path and index:
@@ -328,7 +330,7 @@ def _stored_words(thread: Thread, first: list[bytes], rest_at: int) -> int:
 
 
 @handles("chdir", "inotify_add_watch")
-def _with_path(thread: Thread, first: int, second: int, mask: Int) -> Outcome:
+def _with_path(thread: Thread, first: int, second: int, mask: Int) -> HandlerResult:
     if thread.call_name == "chdir":
         return thread.run(*_arguments_for(thread, 0, _locate(thread, AT_FDCWD, first)))
     watched = _locate(thread, AT_FDCWD, second, mask & IN_DONT_FOLLOW)
@@ -337,7 +339,7 @@ def _with_path(thread: Thread, first: int, second: int, mask: Int) -> Outcome:
 
 
 @handles("getcwd")
-def _getcwd(thread: Thread, address: int, size: int) -> Outcome:
+def _getcwd(thread: Thread, address: int, size: int) -> HandlerResult:
     real = thread.process.link("cwd")
     if real.endswith(" (deleted)"):
         raise failure(errno.ENOENT)
@@ -351,7 +353,7 @@ def _getcwd(thread: Thread, address: int, size: int) -> Outcome:
 
 
 @handles("getdents64")
-def _list_directory(thread: Thread, descriptor: Int, address: int, size: Int) -> Outcome:
+def _list_directory(thread: Thread, descriptor: Int, address: int, size: Int) -> HandlerResult:
     """The names are sorted. The offset of the directory stands for the last name that was returned."""
     machine, copy = thread.machine, thread.process.copy_descriptor(descriptor)
     try:
@@ -394,7 +396,7 @@ def _list_directory(thread: Thread, descriptor: Int, address: int, size: Int) ->
 
 
 @handles("newfstatat")
-def _fstatat(thread: Thread, directory: Int, path_at: int, address: int, flags: Int) -> Outcome:
+def _fstatat(thread: Thread, directory: Int, path_at: int, address: int, flags: Int) -> HandlerResult:
     path = thread.read_text(path_at) if path_at else ""
     if not path and flags & AT_EMPTY_PATH and directory != AT_FDCWD:
         return _fstat(thread, directory, address)
@@ -411,7 +413,7 @@ def _fstatat(thread: Thread, directory: Int, path_at: int, address: int, flags: 
     return 0
 
 
-def _stat_real(thread: Thread, location: Location, address: int, *, follows: bool) -> Outcome:
+def _stat_real(thread: Thread, location: Location, address: int, *, follows: bool) -> HandlerResult:
     """Give a directory that the peer has not changed the time 0.
 
     Its real time changes when a tool creates its cache there. Python would then list it again, which moves later objects.
@@ -450,7 +452,7 @@ def _stat_real(thread: Thread, location: Location, address: int, *, follows: boo
     return DONE_FREE
 
 
-def _stat_in_kernel(thread: Thread, location: Location) -> Outcome:
+def _stat_in_kernel(thread: Thread, location: Location) -> HandlerResult:
     if not location.is_rewritten:
         return RUN_FREE
     thread.run(*_arguments_for(thread, int(thread.call_name == "newfstatat"), location))
@@ -458,12 +460,12 @@ def _stat_in_kernel(thread: Thread, location: Location) -> Outcome:
 
 
 @handles("stat", "lstat")
-def _stat(thread: Thread, path_at: int, address: int) -> Outcome:
+def _stat(thread: Thread, path_at: int, address: int) -> HandlerResult:
     return _fstatat(thread, AT_FDCWD, path_at, address, AT_SYMLINK_NOFOLLOW if thread.call_name == "lstat" else 0)
 
 
 @handles("fstat")
-def _fstat(thread: Thread, descriptor: Int, address: int) -> Outcome:
+def _fstat(thread: Thread, descriptor: Int, address: int) -> HandlerResult:
     link = link_of(thread, descriptor)
     if link.startswith("/") and not link.startswith(("/dev/", "/proc/")) and not thread.machine.files.is_private(link):
         return RUN_FREE
@@ -497,7 +499,7 @@ def _simulated_status(thread: Thread, status: os.stat_result) -> Stat:
 
 
 @handles("statfs", "fstatfs")
-def _statfs(thread: Thread, file: int, address: int) -> Outcome:
+def _statfs(thread: Thread, file: int, address: int) -> HandlerResult:
     if thread.call_name == "statfs":
         _status(thread, _locate(thread, AT_FDCWD, file).real)
     _FILE_SYSTEM.write(thread, address)
@@ -505,7 +507,7 @@ def _statfs(thread: Thread, file: int, address: int) -> Outcome:
 
 
 @handles("faccessat", "faccessat2")
-def _faccessat(thread: Thread, directory: Int, address: int, mode: Int, flags: Int) -> Outcome:
+def _faccessat(thread: Thread, directory: Int, address: int, mode: Int, flags: Int) -> HandlerResult:
     follows = not (thread.call_name == "faccessat2" and flags & AT_SYMLINK_NOFOLLOW)
     location = _locate(thread, directory, address, not follows)
     if not location.is_private and not location.is_rewritten and not mode & os.W_OK:
@@ -518,7 +520,7 @@ def _faccessat(thread: Thread, directory: Int, address: int, mode: Int, flags: I
 
 
 @handles("access")
-def _access(thread: Thread, address: int, mode: Int) -> Outcome:
+def _access(thread: Thread, address: int, mode: Int) -> HandlerResult:
     return _faccessat(thread, AT_FDCWD, address, mode, 0)
 
 
@@ -534,7 +536,7 @@ def _link_text(thread: Thread, real: str) -> str:
 
 
 @handles("readlinkat")
-def _readlinkat(thread: Thread, directory: Int, path_at: int, address: int, size: Int) -> Outcome:
+def _readlinkat(thread: Thread, directory: Int, path_at: int, address: int, size: Int) -> HandlerResult:
     machine, path = thread.machine, thread.read_text(path_at)
     location = machine.files.locate(thread, path, directory, Change.LINK)
     if not location.is_private and not location.is_rewritten:
@@ -547,5 +549,5 @@ def _readlinkat(thread: Thread, directory: Int, path_at: int, address: int, size
 
 
 @handles("readlink")
-def _readlink(thread: Thread, path_at: int, address: int, size: Int) -> Outcome:
+def _readlink(thread: Thread, path_at: int, address: int, size: Int) -> HandlerResult:
     return _readlinkat(thread, AT_FDCWD, path_at, address, size)

@@ -36,7 +36,7 @@ from simharness.processes.tracer.abi.futex import (
     FUTEX_WAKE_OP,
     decode_wake_operation,
 )
-from simharness.processes.tracer.calls.handler import NotSimulatedCallError, Outcome, handles
+from simharness.processes.tracer.calls.handler import HandlerResult, NotSimulatedCallError, handles
 from simharness.processes.tracer.threads import Process, Thread, Waiting
 
 Key = tuple[Any, int]
@@ -102,7 +102,9 @@ def wake_joiner(thread: Thread) -> None:
 
 
 @handles("futex")
-def _futex(thread: Thread, address: int, operation: Int, value: Int, timeout: int, other: int, extra: Int) -> Outcome:
+def _futex(
+    thread: Thread, address: int, operation: Int, value: Int, timeout: int, other: int, extra: Int
+) -> HandlerResult:
     command, key = (
         operation & ~(FUTEX_PRIVATE_FLAG | FUTEX_CLOCK_REALTIME),
         futex_key(thread.process, address, operation),

@@ -14,12 +14,12 @@ from simharness.processes.tracer.calls.action import Action
 from simharness.processes.tracer.shared.guest_script import REQUEST_CALL
 from simharness.processes.tracer.threads import Waiting
 
-Outcome: TypeAlias = int | Action | Waiting[int | Action]
+HandlerResult: TypeAlias = int | Action | Waiting[int | Action]
 """A handler returns the result of the call, an `Action`, or a generator that waits and then returns one of these.
 
 A handler may raise OSError, which fails the call.
 """
-_Function = TypeVar("_Function", bound=Callable[..., Outcome])
+_Function = TypeVar("_Function", bound=Callable[..., HandlerResult])
 
 
 class NotSimulatedCallError(OSError):
@@ -35,7 +35,7 @@ class Handler:
     """The function for one call."""
 
     name: str
-    function: Callable[..., Outcome]
+    function: Callable[..., HandlerResult]
     unpack: Callable[[Any], tuple[int, ...]]
     pick: Callable[[tuple[int, ...]], tuple[int, ...]]
     """`pick(unpack(registers))` are its arguments."""

@@ -37,7 +37,7 @@ from simharness.processes.tracer.abi.resource import RLIM_INFINITY, Rlimit
 from simharness.processes.tracer.abi.sysinfo import SysInfo
 from simharness.processes.tracer.abi.utsname import NEW_UTS_LEN, UtsName
 from simharness.processes.tracer.calls.action import RUN
-from simharness.processes.tracer.calls.handler import NotSimulatedCallError, Outcome, handles
+from simharness.processes.tracer.calls.handler import HandlerResult, NotSimulatedCallError, handles
 from simharness.processes.tracer.threads import Thread
 
 USER_ID: Final = 1_000
@@ -66,12 +66,12 @@ _NICENESS_ZERO: Final = 20
 
 
 @handles("getuid", "geteuid", "getgid", "getegid", "setfsuid", "setfsgid")
-def _user(_thread: Thread) -> Outcome:
+def _user(_thread: Thread) -> HandlerResult:
     return USER_ID
 
 
 @handles("getresuid", "getresgid")
-def _all_users(thread: Thread, real: int, effective: int, saved: int) -> Outcome:
+def _all_users(thread: Thread, real: int, effective: int, saved: int) -> HandlerResult:
     for address in (real, effective, saved):
         UINT.store(thread, address, USER_ID)
     return 0
@@ -85,19 +85,19 @@ def keep_user(*ids: int) -> int:
 
 
 @handles("setuid", "setgid", "setreuid", "setregid", "setresuid", "setresgid")
-def _set_user(thread: Thread, first: Int, second: Int, third: Int) -> Outcome:
+def _set_user(thread: Thread, first: Int, second: Int, third: Int) -> HandlerResult:
     count = 3 if thread.call_name.startswith("setres") else 2 if thread.call_name.startswith("setre") else 1
     return keep_user(*(first, second, third)[:count])
 
 
 @handles("getgroups")
-def _getgroups(thread: Thread, size: Int, address: int) -> Outcome:
+def _getgroups(thread: Thread, size: Int, address: int) -> HandlerResult:
     UINT.store(thread, size and address, USER_ID)
     return 1
 
 
 @handles("capget")
-def _capget(thread: Thread, header: int, data: int) -> Outcome:
+def _capget(thread: Thread, header: int, data: int) -> HandlerResult:
     UINT.store(thread, header, LINUX_CAPABILITY_VERSION_3)
     if data:
         thread.write(data, bytes(CapabilityData()) * LINUX_CAPABILITY_U32S_3)
@@ -105,7 +105,7 @@ def _capget(thread: Thread, header: int, data: int) -> Outcome:
 
 
 @handles("uname")
-def _uname(thread: Thread, address: int) -> Outcome:
+def _uname(thread: Thread, address: int) -> HandlerResult:
     UtsName(
         sysname=b"Linux",
         nodename=thread.machine.start.peer.encode()[:NEW_UTS_LEN],
@@ -118,14 +118,14 @@ def _uname(thread: Thread, address: int) -> Outcome:
 
 
 @handles("sysinfo")
-def _sysinfo(thread: Thread, address: int) -> Outcome:
+def _sysinfo(thread: Thread, address: int) -> HandlerResult:
     uptime = thread.machine.scheduler.now_ns // 1_000_000_000
     SysInfo(uptime=uptime, totalram=MEMORY_BYTES, freeram=MEMORY_BYTES // 2, procs=1, mem_unit=1).write(thread, address)
     return 0
 
 
 @handles("prlimit64")
-def _prlimit(thread: Thread, pid: Int, kind: Int, new: int, old: int) -> Outcome:
+def _prlimit(thread: Thread, pid: Int, kind: Int, new: int, old: int) -> HandlerResult:
     """Limits are remembered and not enforced, as for programs."""
     limits = (thread.machine.processes.thread(pid) if pid else thread).process.limits
     soft, hard = limits.get(kind) or _LIMITS.get(kind, (RLIM_INFINITY, RLIM_INFINITY))
@@ -139,26 +139,26 @@ def _prlimit(thread: Thread, pid: Int, kind: Int, new: int, old: int) -> Outcome
 
 
 @handles("getrlimit", "setrlimit")
-def _rlimit(thread: Thread, kind: Int, address: int) -> Outcome:
+def _rlimit(thread: Thread, kind: Int, address: int) -> HandlerResult:
     return _prlimit(thread, 0, kind, *((address, 0) if thread.call_name == "setrlimit" else (0, address)))
 
 
 @handles("sched_getaffinity")
-def _sched_getaffinity(thread: Thread, _pid: Int, _size: Int, address: int) -> Outcome:
+def _sched_getaffinity(thread: Thread, _pid: Int, _size: Int, address: int) -> HandlerResult:
     """There is one processor. With more, runtimes spin while they wait for a thread that cannot run."""
     ULONG.store(thread, address, 1)  # a mask with the bit of processor 0
     return ULONG.size
 
 
 @handles("getcpu")
-def _getcpu(thread: Thread, processor: int, node: int) -> Outcome:
+def _getcpu(thread: Thread, processor: int, node: int) -> HandlerResult:
     UINT.store(thread, processor, 0)
     UINT.store(thread, node, 0)
     return 0
 
 
 @handles("sched_getparam")
-def _sched_getparam(thread: Thread, _pid: Int, address: int) -> Outcome:
+def _sched_getparam(thread: Thread, _pid: Int, address: int) -> HandlerResult:
     INT.store(thread, address, 0)
     return 0
 
@@ -167,23 +167,23 @@ def _sched_getparam(thread: Thread, _pid: Int, address: int) -> Outcome:
     *("sched_setaffinity", "sched_setparam", "sched_setscheduler", "sched_getscheduler", "setpriority"),
     *("sched_get_priority_min", "sched_get_priority_max"),
 )
-def _ignore_priority(_thread: Thread) -> Outcome:
+def _ignore_priority(_thread: Thread) -> HandlerResult:
     """A priority promises no order of threads, and the only processor is always allowed."""
     return 0
 
 
 @handles("getpriority")
-def _getpriority(_thread: Thread) -> Outcome:
+def _getpriority(_thread: Thread) -> HandlerResult:
     return _NICENESS_ZERO
 
 
 @handles("personality")
-def _personality(_thread: Thread) -> Outcome:
+def _personality(_thread: Thread) -> HandlerResult:
     return 0  # a change could switch random addresses on
 
 
 @handles("prctl")
-def _prctl(thread: Thread, option: Int, argument: int) -> Outcome:
+def _prctl(thread: Thread, option: Int, argument: int) -> HandlerResult:
     if option == PR_SET_PDEATHSIG:  # the kernel would send it in real time
         thread.process.parent_death_signal = argument
     elif option == PR_GET_PDEATHSIG:

@@ -32,7 +32,7 @@ from simharness.processes.tracer.abi.sched import (
 )
 from simharness.processes.tracer.calls import children, futexes, signals
 from simharness.processes.tracer.calls.action import DONE, Action
-from simharness.processes.tracer.calls.handler import NotSimulatedCallError, Outcome, handles
+from simharness.processes.tracer.calls.handler import HandlerResult, NotSimulatedCallError, handles
 from simharness.processes.tracer.ptrace import EXEC_STOP, EXIT_STOP, system_call
 from simharness.processes.tracer.threads import INIT_ID, Process, Thread, Wait, Waiting
 
@@ -286,23 +286,23 @@ def _exit_now(thread: Thread) -> Action:
 
 
 @handles("getrusage")
-def _getrusage(thread: Thread, _who: Int, usage: int) -> Outcome:
+def _getrusage(thread: Thread, _who: Int, usage: int) -> HandlerResult:
     Rusage().write(thread, usage)
     return 0
 
 
 @handles("getpid")
-def _getpid(thread: Thread) -> Outcome:
+def _getpid(thread: Thread) -> HandlerResult:
     return thread.process.id
 
 
 @handles("gettid")
-def _gettid(thread: Thread) -> Outcome:
+def _gettid(thread: Thread) -> HandlerResult:
     return thread.machine.processes.virtual_id(thread.tid)
 
 
 @handles("set_tid_address")
-def _set_tid_address(thread: Thread, address: int) -> Outcome:
+def _set_tid_address(thread: Thread, address: int) -> HandlerResult:
     thread.clear_tid_address = address
     thread.run()
     return _gettid(thread)

@@ -30,7 +30,7 @@ from simharness.processes.tracer.abi.sem import (
     SETVAL,
     SemBuf,
 )
-from simharness.processes.tracer.calls.handler import NotSimulatedCallError, Outcome, handles
+from simharness.processes.tracer.calls.handler import HandlerResult, NotSimulatedCallError, handles
 from simharness.processes.tracer.calls.shared_memory import owned_by_user
 from simharness.processes.tracer.threads import Process, Thread, Waiting
 
@@ -85,7 +85,7 @@ class Semaphores:
 
 
 @handles("semget")
-def _semget(thread: Thread, key: Int, count: Int, flags: Int) -> Outcome:
+def _semget(thread: Thread, key: Int, count: Int, flags: Int) -> HandlerResult:
     semaphores = thread.machine.semaphores
     for number, group in semaphores.sets.items():
         if key != IPC_PRIVATE and group.key == key:
@@ -131,7 +131,7 @@ def _semop(thread: Thread, number: Int, address: int, count: Int, timeout: int) 
 
 
 @handles("semctl")
-def _semctl(thread: Thread, number: Int, index: Int, command: Int, argument: int) -> Outcome:
+def _semctl(thread: Thread, number: Int, index: Int, command: Int, argument: int) -> HandlerResult:
     group, command = thread.machine.semaphores.find(number), command & ~IPC_64
     count = len(group.values)
     if command in {GETPID, GETVAL, SETVAL} and not 0 <= index < count:

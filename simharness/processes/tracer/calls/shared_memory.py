@@ -7,7 +7,7 @@ from simharness.processes.net.errors import failure
 from simharness.processes.tracer.abi.c_types import Int
 from simharness.processes.tracer.abi.ipc import IPC_64, IPC_CREAT, IPC_EXCL, IPC_PRIVATE, IPC_RMID, IPC_STAT, IpcPerm
 from simharness.processes.tracer.abi.shm import SHM_HUGETLB, ShmidDs
-from simharness.processes.tracer.calls.handler import Outcome, handles
+from simharness.processes.tracer.calls.handler import HandlerResult, handles
 from simharness.processes.tracer.calls.identity import USER_ID
 from simharness.processes.tracer.ptrace import system_call
 from simharness.processes.tracer.threads import Thread
@@ -71,7 +71,7 @@ class SharedMemory:
 
 
 @handles("shmget")
-def _shmget(thread: Thread, key: Int, size: int, flags: Int) -> Outcome:
+def _shmget(thread: Thread, key: Int, size: int, flags: Int) -> HandlerResult:
     memory = thread.machine.shared_memory
     for number, segment in memory.segments.items():
         if key != IPC_PRIVATE and segment.key == key:
@@ -83,13 +83,13 @@ def _shmget(thread: Thread, key: Int, size: int, flags: Int) -> Outcome:
 
 
 @handles("shmat")
-def _shmat(thread: Thread, number: Int) -> Outcome:
+def _shmat(thread: Thread, number: Int) -> HandlerResult:
     thread.process.shared_maps = None
     return thread.run(thread.machine.shared_memory.segment(number).real_id)
 
 
 @handles("shmctl")
-def _shmctl(thread: Thread, number: Int, command: Int, address: int) -> Outcome:
+def _shmctl(thread: Thread, number: Int, command: Int, address: int) -> HandlerResult:
     memory = thread.machine.shared_memory
     segment = memory.segment(number)
     if command == IPC_RMID:

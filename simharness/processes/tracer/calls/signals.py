@@ -11,7 +11,7 @@ from simharness.processes.tracer.abi.c_types import Int
 from simharness.processes.tracer.abi.siginfo import SI_KERNEL, SI_QUEUE, SI_TKILL, SI_USER, SigInfo
 from simharness.processes.tracer.abi.signalfd import SignalfdSigInfo
 from simharness.processes.tracer.calls.action import RESTART, RUN
-from simharness.processes.tracer.calls.handler import NotSimulatedCallError, Outcome, handles
+from simharness.processes.tracer.calls.handler import HandlerResult, NotSimulatedCallError, handles
 from simharness.processes.tracer.calls.identity import USER_ID
 from simharness.processes.tracer.ptrace import ThreadEndedError, system_call
 from simharness.processes.tracer.threads import INIT_ID, Blocking, Process, Thread, Wait, Waiting, Woken, signal_bit
@@ -120,7 +120,7 @@ def translate_stored_info(thread: Thread, address: int) -> None:
 
 
 @handles("kill", "rt_sigqueueinfo")
-def _kill(thread: Thread, pid: Int, number: Int) -> Outcome:
+def _kill(thread: Thread, pid: Int, number: Int) -> HandlerResult:
     """Only a process that the tracer has not reaped can be a target: the real id of any other may belong to a stranger."""
     processes = thread.machine.processes
     if pid == _ALL_PROCESSES:
@@ -141,7 +141,7 @@ def _kill(thread: Thread, pid: Int, number: Int) -> Outcome:
 
 
 @handles("tgkill", "rt_tgsigqueueinfo")
-def _tgkill(thread: Thread, pid: Int, tid: Int, number: Int) -> Outcome:
+def _tgkill(thread: Thread, pid: Int, tid: Int, number: Int) -> HandlerResult:
     target = thread.machine.processes.thread(tid)
     if thread.machine.processes.virtual_id(target.process.pid) != pid:
         raise failure(errno.ESRCH)
@@ -149,7 +149,7 @@ def _tgkill(thread: Thread, pid: Int, tid: Int, number: Int) -> Outcome:
 
 
 @handles("tkill")
-def _tkill(thread: Thread, tid: Int, number: Int) -> Outcome:
+def _tkill(thread: Thread, tid: Int, number: Int) -> HandlerResult:
     target = thread.machine.processes.thread(tid)
     return _signal(thread, [target.process], number, target.tid)
 
@@ -173,7 +173,7 @@ def _signal(thread: Thread, targets: list[Process], number: int, *ids: int) -> W
 
 
 @handles("signalfd", "signalfd4")
-def _signalfd(thread: Thread) -> Outcome:
+def _signalfd(thread: Thread) -> HandlerResult:
     thread.process.has_signalfd = True
     return RUN
 

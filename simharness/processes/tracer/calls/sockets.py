@@ -64,7 +64,7 @@ from simharness.processes.tracer.abi.socket import (
 from simharness.processes.tracer.abi.time import Timeval
 from simharness.processes.tracer.calls import signals
 from simharness.processes.tracer.calls.action import DONE, RESTART, RUN
-from simharness.processes.tracer.calls.handler import NotSimulatedCallError, Outcome, handles
+from simharness.processes.tracer.calls.handler import HandlerResult, NotSimulatedCallError, handles
 from simharness.processes.tracer.calls.identity import USER_ID
 from simharness.processes.tracer.interfaces import NetlinkSocket
 from simharness.processes.tracer.threads import Blocking, Thread, Wait, Waiting, Woken
@@ -313,7 +313,7 @@ def translate_unix_name(thread: Thread, address: int, length_at: int, capacity: 
 
 
 @handles("socket")
-def _socket(thread: Thread, family: Int, kind: Int, protocol: Int) -> Outcome:
+def _socket(thread: Thread, family: Int, kind: Int, protocol: Int) -> HandlerResult:
     machine = thread.machine
     if family == socket.AF_UNIX:
         return RUN
@@ -347,7 +347,7 @@ def store_real_name(thread: Thread, name: bytes, *, creates: bool = False) -> tu
 
 
 @handles("bind")
-def _bind(thread: Thread, descriptor: Int, address: int, length: Int) -> Outcome:
+def _bind(thread: Thread, descriptor: Int, address: int, length: Int) -> HandlerResult:
     files, name = thread.machine.virtual_files, _read_address(thread, address, length)
     files.update()  # a closed socket has released its port
     virtual = files.find(thread, descriptor)
@@ -362,7 +362,7 @@ def _bind(thread: Thread, descriptor: Int, address: int, length: Int) -> Outcome
 
 
 @handles("listen")
-def _listen(thread: Thread, descriptor: Int, backlog: Int) -> Outcome:
+def _listen(thread: Thread, descriptor: Int, backlog: Int) -> HandlerResult:
     virtual = thread.machine.virtual_files.find(thread, descriptor)
     if virtual is None:
         return RUN
@@ -431,7 +431,7 @@ def _wait_until_connected(thread: Thread, descriptor: int, virtual: VirtualFile,
 
 
 @handles("shutdown")
-def _shutdown(thread: Thread, descriptor: Int, how: Int) -> Outcome:
+def _shutdown(thread: Thread, descriptor: Int, how: Int) -> HandlerResult:
     virtual = thread.machine.virtual_files.find(thread, descriptor)
     if virtual is None:
         return RUN
@@ -442,7 +442,7 @@ def _shutdown(thread: Thread, descriptor: Int, how: Int) -> Outcome:
 
 
 @handles("getsockname", "getpeername")
-def _get_name(thread: Thread, descriptor: Int, address: int, length_at: int) -> Outcome:
+def _get_name(thread: Thread, descriptor: Int, address: int, length_at: int) -> HandlerResult:
     virtual, is_own = thread.machine.virtual_files.find(thread, descriptor), thread.call_name == "getsockname"
     if virtual is None:
         with guest_socket(thread, descriptor) as theirs:
@@ -466,7 +466,7 @@ def _option_name(thread: Thread, level: int, option: int, value: int | bytes | N
 
 
 @handles("setsockopt")
-def _setsockopt(thread: Thread, descriptor: Int, level: Int, option: Int, address: int, length: Int) -> Outcome:
+def _setsockopt(thread: Thread, descriptor: Int, level: Int, option: Int, address: int, length: Int) -> HandlerResult:
     virtual = thread.machine.virtual_files.find(thread, descriptor)
     if virtual is None:
         if level == socket.SOL_SOCKET and option in _REAL_CONTROL_OPTIONS:
@@ -478,7 +478,9 @@ def _setsockopt(thread: Thread, descriptor: Int, level: Int, option: Int, addres
 
 
 @handles("getsockopt")
-def _getsockopt(thread: Thread, descriptor: Int, level: Int, option: Int, address: int, length_at: int) -> Outcome:
+def _getsockopt(
+    thread: Thread, descriptor: Int, level: Int, option: Int, address: int, length_at: int
+) -> HandlerResult:
     virtual = thread.machine.virtual_files.find(thread, descriptor)
     if virtual is None:
         if level == socket.SOL_SOCKET and option in _REAL_VALUE_OPTIONS:

@@ -1,16 +1,16 @@
-"""SV19: each outcome exposes its bug with one fault, and the fixed code survives it."""
+"""SV19: each variant exposes its bug with one fault, and the fixed code survives it."""
 
 import pytest
 from msgspec.structs import replace
 
 import simharness as sim
 from simharness.report.story.run_view import faults_of
-from simharness.search.coverage.outcome import Outcome
+from simharness.search.coverage.fault_variant import FaultVariant
 from simharness.search.program_report import program_report
 from simharness.search.service_rules.fault_blocks import forbidden_faults
 from simharness.search.service_rules.long_faults import timeout_ns
 from simharness.search.shrink.passes import faults_with_ends
-from simharness.services.faults.outcome_faults import LISTED_KINDS, faults_for, outcomes_at
+from simharness.services.faults.variant_faults import LISTED_KINDS, faults_for, variants_at
 from simharness.simulator.process_formats.interactions import INTERACTION, interaction_of
 from simharness.simulator.scenario.mutations import kind_of
 from simharness.simulator.scenario_files.emit import emit
@@ -43,24 +43,24 @@ def baseline_of(test):
     return base, run.trace.of_kind("FaultsBegan")[0].event, visits
 
 
-def with_outcome(test, outcome: Outcome, site_type: str, word: str, nth: int = 1) -> sim.Scenario:
+def with_outcome(test, variant: FaultVariant, site_type: str, word: str, nth: int = 1) -> sim.Scenario:
     base, block, visits = baseline_of(test)
     visit = next(visit for visit in visits if visit.site.type == site_type and word in visit.site.summary)
-    assert outcome in outcomes_at(visit, block, base)
-    faults = faults_for(outcome, visit, nth, block, base)
+    assert variant in variants_at(visit, block, base)
+    faults = faults_for(variant, visit, nth, block, base)
     return replace(base, triggered=faults, duration_ns=timeout_ns(base, faults))
 
 
 @pytest.mark.parametrize(
     ("name", "fault", "error"),
     [
-        ("late", (Outcome.TAKES_EFFECT_LATE, "request", "done"), "['done', 'done']"),
-        ("lease", (Outcome.LEASE_EXPIRES, "reply", "READ"), "['done', 'done']"),
-        ("flush", (Outcome.CALLER_STOPPED, "reply", "done"), "['done', 'done']"),
-        ("push", (Outcome.REPLY_HELD, "reply", "WATCH", 2), "the last call returned []"),
-        ("outage", (Outcome.LONG_OUTAGE, "request", "READ"), "the last call returned []"),
+        ("late", (FaultVariant.TAKES_EFFECT_LATE, "request", "done"), "['done', 'done']"),
+        ("lease", (FaultVariant.LEASE_EXPIRES, "reply", "READ"), "['done', 'done']"),
+        ("flush", (FaultVariant.CALLER_STOPPED, "reply", "done"), "['done', 'done']"),
+        ("push", (FaultVariant.REPLY_HELD, "reply", "WATCH", 2), "the last call returned []"),
+        ("outage", (FaultVariant.LONG_OUTAGE, "request", "READ"), "the last call returned []"),
         pytest.param(
-            "child", (Outcome.CHILD_KILLED, "request", "READ"), "the last call returned []", marks=needs_tracer
+            "child", (FaultVariant.CHILD_KILLED, "request", "READ"), "the last call returned []", marks=needs_tracer
         ),
     ],
 )
@@ -72,27 +72,27 @@ def test_one_saved_fault_tells_a_bug_from_its_fix(name: str, fault: tuple, error
     assert (errors_of(run), forbidden_in(run)) == ("", [])
     assert run.scenario.triggered == scenario.triggered
     assert len(faults_with_ends(scenario)) == 1
-    assert {verdict.outcome for verdict in run.verdicts} == {"Pass"}
+    assert {verdict.variant for verdict in run.verdicts} == {"Pass"}
 
 
 def test_a_caller_with_power_loss_gets_more_than_a_crash() -> None:
-    assert not errors_of(sim.simulate(with_outcome(planned.keeps_its_job, Outcome.DIES_AFTER, "reply", "COUNT")))
-    scenario = with_outcome(planned.keeps_its_job, Outcome.CALLER_LOSES_POWER, "reply", "COUNT")
+    assert not errors_of(sim.simulate(with_outcome(planned.keeps_its_job, FaultVariant.DIES_AFTER, "reply", "COUNT")))
+    scenario = with_outcome(planned.keeps_its_job, FaultVariant.CALLER_LOSES_POWER, "reply", "COUNT")
     assert "an acknowledged job is lost" in errors_of(sim.simulate(scenario))
 
 
 def test_a_sender_dies_between_two_datagrams() -> None:
-    scenario = with_outcome(planned.gets_both_datagrams, Outcome.DIES_AFTER, "request", "DEBIT")
+    scenario = with_outcome(planned.gets_both_datagrams, FaultVariant.DIES_AFTER, "request", "DEBIT")
     assert "debited twice" in errors_of(sim.simulate(scenario))
 
 
 def test_a_block_waits_for_the_grace_period_of_a_signal_that_is_yet_to_come() -> None:
-    run = sim.simulate(with_outcome(planned.ends_its_block_at_once, Outcome.OTHER_STOPPED, "request", "READ"))
+    run = sim.simulate(with_outcome(planned.ends_its_block_at_once, FaultVariant.OTHER_STOPPED, "request", "READ"))
     assert (errors_of(run), run.termination.at_ns > 10 * sim.NS_PER_S) == ("", True)
 
 
 def test_limits_allow_for_the_backoff_of_tcp() -> None:
-    run = sim.simulate(with_outcome(cases.cut_off, Outcome.LONG_OUTAGE, "request", "READ"))
+    run = sim.simulate(with_outcome(cases.cut_off, FaultVariant.LONG_OUTAGE, "request", "READ"))
     assert not errors_of(run)
     assert run.termination.at_ns > 100 * sim.NS_PER_S
 
@@ -108,7 +108,7 @@ def test_limits_allow_for_the_backoff_of_tcp() -> None:
     ],
 )
 def test_a_shutdown_may_be_slow_but_must_end(name: str, label: str, seconds: int, fails: bool, tmp_path) -> None:
-    scenario = with_outcome(getattr(cases, name), Outcome.CALLER_STOPPED, "reply", "done")
+    scenario = with_outcome(getattr(cases, name), FaultVariant.CALLER_STOPPED, "reply", "done")
     tmp_path.joinpath("test.toml").write_text(emit(scenario), "utf-8")
     run = sim.simulate(tmp_path / "test.toml")
     assert "pass `stop_grace_seconds=10`" in report_of(run) if fails else not errors_of(run)
@@ -137,21 +137,21 @@ def test_the_last_simple_command_replaces_the_shell(script: str) -> None:
 
 @needs_tracer
 def test_a_shell_does_not_hide_a_hung_shutdown() -> None:
-    run = sim.simulate(with_outcome(cases.deaf_in_shell, Outcome.CALLER_STOPPED, "reply", "done"))
+    run = sim.simulate(with_outcome(cases.deaf_in_shell, FaultVariant.CALLER_STOPPED, "reply", "done"))
     assert "has not returned after 40 s" in errors_of(run)
     assert "time.sleep(3_600)" in report_of(run).partition("after its stop signal, and waits in:")[2]
 
 
 @pytest.mark.parametrize("site_type", ["request", "reply"])
 def test_a_known_failure_gets_the_current_grace_period(site_type: str) -> None:
-    saved = with_outcome(cases.deaf_without_grace, Outcome.CALLER_STOPPED, site_type, "done")
+    saved = with_outcome(cases.deaf_without_grace, FaultVariant.CALLER_STOPPED, site_type, "done")
     updated = cases.deaf.searchable().update_saved(saved, None)
     assert updated.triggered[0].mutation.grace_ns == 10 * sim.NS_PER_S
     assert cases.deaf_without_grace.searchable().update_saved(updated, None).triggered == saved.triggered
 
 
 def test_sigkill_follows_a_single_sigterm_if_the_block_allows_crashes() -> None:
-    scenario = with_outcome(cases.deaf, Outcome.CALLER_STOPPED, "reply", "done")
+    scenario = with_outcome(cases.deaf, FaultVariant.CALLER_STOPPED, "reply", "done")
     first = scenario.triggered[0]
     second = replace(first, after=replace(first.after, delay_ns=sim.NS_PER_S))
     run = sim.simulate(replace(scenario, triggered=(*scenario.triggered, second)))
@@ -159,31 +159,31 @@ def test_sigkill_follows_a_single_sigterm_if_the_block_allows_crashes() -> None:
     (ended,) = [event for event in run.trace.of_kind("ProgramEnded") if event.host == "worker"]
     assert (errors_of(run), ended.event["signal"], ended.at_ns - printed.at_ns) == ("", 9, 10 * sim.NS_PER_S)
 
-    gentle = with_outcome(cases.deaf_without_crashes, Outcome.CALLER_STOPPED, "reply", "done")
+    gentle = with_outcome(cases.deaf_without_crashes, FaultVariant.CALLER_STOPPED, "reply", "done")
     assert "has got its stop signal, and has not ended" in errors_of(sim.simulate(gentle))
     assert forbidden_in(sim.simulate(replace(gentle, triggered=scenario.triggered))) == [first]
 
 
 @needs_tracer
 def test_no_other_fault_excuses_a_killed_child() -> None:
-    run = sim.simulate(with_outcome(cases.own_kill, Outcome.REPLY_LOST, "reply", "READ"))
+    run = sim.simulate(with_outcome(cases.own_kill, FaultVariant.REPLY_LOST, "reply", "READ"))
     assert run.trace.of_kind("ProgramFailed")[0].event["not_excused"] == "connection_reset causes no lost child process"
 
 
 def test_a_block_decides_the_kinds_and_the_longest_fault() -> None:
     base, block, visits = baseline_of(cases.only_short)
-    listed = {outcome for visit in visits for outcome in outcomes_at(visit, block, base)}
-    assert set(Outcome) - listed == {
-        Outcome.LEASE_EXPIRES,
-        Outcome.LONG_OUTAGE,
-        Outcome.CHILD_KILLED,
-        Outcome.CALLER_LOSES_POWER,
-        Outcome.STALLS,
+    listed = {variant for visit in visits for variant in variants_at(visit, block, base)}
+    assert set(FaultVariant) - listed == {
+        FaultVariant.LEASE_EXPIRES,
+        FaultVariant.LONG_OUTAGE,
+        FaultVariant.CHILD_KILLED,
+        FaultVariant.CALLER_LOSES_POWER,
+        FaultVariant.STALLS,
     }
     for kind in LISTED_KINDS:
         alone = {**block, "faults": [kind]}
-        faults = [faults_for(outcome, at, 1, alone, base) for at in visits for outcome in outcomes_at(at, alone, base)]
+        faults = [faults_for(variant, at, 1, alone, base) for at in visits for variant in variants_at(at, alone, base)]
         assert {kind_of(fault.mutation) for fault, *_ in faults} == {kind}
-    long = with_outcome(cases.outage, Outcome.LONG_OUTAGE, "request", "READ").triggered
+    long = with_outcome(cases.outage, FaultVariant.LONG_OUTAGE, "request", "READ").triggered
     assert forbidden_in(sim.simulate(replace(base, triggered=long))) == [long[0]]
     assert "must be a number from 10" in errors_of(sim.simulate(scenario_of(cases.too_short)))

@@ -1,7 +1,7 @@
-"""The outcomes that are possible at a fault point, and the fault that causes each (ruling SV7).
+"""The variants that are possible at a fault point, and the fault that causes each (ruling SV7).
 
 Several kinds of faults look the same to a program: a reset, a partition and a dropped connection all lose a reply. Trying
-each kind everywhere would multiply the fault list and find little more. So one table lists the causes of each outcome, and
+each kind everywhere would multiply the fault list and find little more. So one table lists the causes of each variant, and
 a fault point gets the first that its block allows. Nothing is drawn, and nothing depends on what a request seems to do.
 """
 
@@ -11,7 +11,7 @@ from typing import Any, Final, NamedTuple
 
 from msgspec.structs import replace
 
-from simharness.search.coverage.outcome import Outcome
+from simharness.search.coverage.fault_variant import FaultVariant
 from simharness.search.service_rules.long_faults import MAX_SHORT_NS
 from simharness.simulator.process_formats.interactions import AT_STATEMENT, INTERACTION, Interaction
 from simharness.simulator.scenario.fault_ends import end_of, kills_child
@@ -93,15 +93,15 @@ _KILL_CHILD: Final = replace(_EXIT, only_child=True)
 _RESTART: Final = Restart(at_ns=0, peers=(), down_ns=0)
 _HOLD: Final = Stall(at_ns=0, peer="", duration_ns=10 * NS_PER_MS, delay_ns=0, line=AT_STATEMENT)
 
-_TABLE: Final[Mapping[Outcome, _Row]] = {
-    Outcome.REPLY_LOST: _row(
+_TABLE: Final[Mapping[FaultVariant, _Row]] = {
+    FaultVariant.REPLY_LOST: _row(
         _BEYOND_TIMEOUTS_NS,
         ("reply", _RESET, _RECEIVER),
         ("reply", _PARTITION, _SENDER),
         ("reply", _DROP, _RECEIVER),
         ("reply", _CUT, _SENDER),
     ),
-    Outcome.DIES_AFTER: _row(
+    FaultVariant.DIES_AFTER: _row(
         _DOWN_NS,
         ("reply", _EXIT, _RECEIVER),
         ("reply", _RESTART, _RECEIVER),
@@ -112,11 +112,11 @@ _TABLE: Final[Mapping[Outcome, _Row]] = {
         (_DATAGRAM, _RESTART, _SENDER),
     ),
     # TCP resends the message. Only its connection waits, so other messages of the same process overtake it.
-    Outcome.HELD_BRIEFLY: _row(
+    FaultVariant.HELD_BRIEFLY: _row(
         _BRIEF_NS, ("request", _DROP, _RECEIVER), ("request", _SPIKE, _RECEIVER), ("statement", _HOLD, _SENDER)
     ),
-    Outcome.REPLY_HELD: _row(_BRIEF_NS, ("reply", _DROP, _RECEIVER), ("reply", _PAUSE, _RECEIVER)),
-    Outcome.REQUEST_LOST: _row(
+    FaultVariant.REPLY_HELD: _row(_BRIEF_NS, ("reply", _DROP, _RECEIVER), ("reply", _PAUSE, _RECEIVER)),
+    FaultVariant.REQUEST_LOST: _row(
         _BEYOND_TIMEOUTS_NS,
         ("request", _RESET, _RECEIVER),
         ("request", _PARTITION, _SENDER),
@@ -124,7 +124,7 @@ _TABLE: Final[Mapping[Outcome, _Row]] = {
         ("connect", _PARTITION, _SENDER),
         ("connect", _CUT, _SENDER),
     ),
-    Outcome.DIES_BEFORE: _row(
+    FaultVariant.DIES_BEFORE: _row(
         _DOWN_NS,
         ("request", replace(_EXIT, loses_request=True), _SENDER),
         ("request", replace(_RESTART, loses_request=True), _SENDER),
@@ -133,36 +133,36 @@ _TABLE: Final[Mapping[Outcome, _Row]] = {
         ("statement", _EXIT, _SENDER),
         ("statement", _RESTART, _SENDER),
     ),
-    Outcome.CALLER_LOSES_POWER: _row(
+    FaultVariant.CALLER_LOSES_POWER: _row(
         _DOWN_NS,
         ("reply", _RESTART, _RECEIVER),
         ("request", _RESTART, _SENDER),
         ("change", _RESTART, _SENDER),
         ("changed", _RESTART, _SENDER),
     ),
-    Outcome.HELD_LONG: _row(
+    FaultVariant.HELD_LONG: _row(
         _BEYOND_TIMEOUTS_NS,
         ("request", _PAUSE, _RECEIVER),
         ("request", _DROP, _RECEIVER),
         ("request", _PARTITION, _SENDER),
     ),
-    Outcome.CALLER_PAUSED: _row(_BEYOND_TIMEOUTS_NS, ("reply", _PAUSE, _RECEIVER)),
-    Outcome.OTHER_EXITS: _row(
+    FaultVariant.CALLER_PAUSED: _row(_BEYOND_TIMEOUTS_NS, ("reply", _PAUSE, _RECEIVER)),
+    FaultVariant.OTHER_EXITS: _row(
         _DOWN_NS,
         ("request", _EXIT, _RECEIVER),
         ("reply", _EXIT, _SENDER),
         ("connect", _EXIT, _RECEIVER),
     ),
     # The reply still arrives. So the caller relies on a write that may be lost, and no reset tells it of the restart.
-    Outcome.OTHER_LOSES_POWER: _row(_DOWN_NS, ("reply", _RESTART, _SENDER), ("request", _RESTART, _RECEIVER)),
-    Outcome.TAKES_EFFECT_LATE: _row(_LATE_NS, ("request", replace(_RESET, late_ns=_LATE_NS), _RECEIVER)),
-    Outcome.CALLER_STOPPED: _row(_DOWN_NS, ("reply", _SIGNAL, _RECEIVER), ("request", _SIGNAL, _SENDER)),
-    Outcome.OTHER_STOPPED: _row(_DOWN_NS, ("request", _SIGNAL, _RECEIVER)),
-    Outcome.CHILD_KILLED: _row(
+    FaultVariant.OTHER_LOSES_POWER: _row(_DOWN_NS, ("reply", _RESTART, _SENDER), ("request", _RESTART, _RECEIVER)),
+    FaultVariant.TAKES_EFFECT_LATE: _row(_LATE_NS, ("request", replace(_RESET, late_ns=_LATE_NS), _RECEIVER)),
+    FaultVariant.CALLER_STOPPED: _row(_DOWN_NS, ("reply", _SIGNAL, _RECEIVER), ("request", _SIGNAL, _SENDER)),
+    FaultVariant.OTHER_STOPPED: _row(_DOWN_NS, ("request", _SIGNAL, _RECEIVER)),
+    FaultVariant.CHILD_KILLED: _row(
         0, ("request", _KILL_CHILD, _SENDER), ("request", _KILL_CHILD, _RECEIVER), ("reply", _KILL_CHILD, _RECEIVER)
     ),
-    Outcome.LEASE_EXPIRES: _row(None, ("reply", _PAUSE, _RECEIVER)),
-    Outcome.LONG_OUTAGE: _row(
+    FaultVariant.LEASE_EXPIRES: _row(None, ("reply", _PAUSE, _RECEIVER)),
+    FaultVariant.LONG_OUTAGE: _row(
         None,
         ("request", _EXIT, _RECEIVER),
         ("request", _RESTART, _RECEIVER),
@@ -174,22 +174,22 @@ _TABLE: Final[Mapping[Outcome, _Row]] = {
 LISTED_KINDS: Final = frozenset(
     kind_of(cause.fault) for row in _TABLE.values() for cause in row.causes if cause.fault is not _HOLD
 )
-"""The kinds that cause an outcome in `world.faults`. Others, such as a wrong clock, are only drawn at random."""
+"""The kinds that cause a variant in `world.faults`. Others, such as a wrong clock, are only drawn at random."""
 
 
-def outcomes_at(visit: Interaction, block: Mapping[str, Any], scenario: Scenario) -> list[Outcome]:
+def variants_at(visit: Interaction, block: Mapping[str, Any], scenario: Scenario) -> list[FaultVariant]:
     """Return all that can go wrong at a fault point. `block` is the event `FaultsBegan` of the open block."""
-    return [outcome for outcome in _TABLE if _first_allowed(outcome, visit, block, scenario) is not None]
+    return [variant for variant in _TABLE if _first_allowed(variant, visit, block, scenario) is not None]
 
 
 def faults_for(
-    outcome: Outcome, visit: Interaction, nth: int, block: Mapping[str, Any], scenario: Scenario, lasts_ns: int = 0
+    variant: FaultVariant, visit: Interaction, nth: int, block: Mapping[str, Any], scenario: Scenario, lasts_ns: int = 0
 ) -> tuple[Triggered, ...]:
-    """Return the fault that causes one of `outcomes_at`, then its ends. `nth` counts the visits of the site in the run, from 1.
+    """Return the fault that causes one of `variants_at`, then its ends. `nth` counts the visits of the site in the run, from 1.
 
     `lasts_ns` replaces the usual duration.
     """
-    fault, duration_ns = _first_allowed(outcome, visit, block, scenario), lasts_ns or _TABLE[outcome].duration_ns
+    fault, duration_ns = _first_allowed(variant, visit, block, scenario), lasts_ns or _TABLE[variant].duration_ns
     assert fault is not None
     fault = with_grace(fault, visit.peer, block, scenario)
     duration_ns = block["outage_ns"] if duration_ns is None else duration_ns
@@ -233,17 +233,17 @@ def peers_with_power_loss(scenario: Scenario) -> list[str]:
 
 
 def _first_allowed(
-    outcome: Outcome, visit: Interaction, block: Mapping[str, Any], scenario: Scenario
+    variant: FaultVariant, visit: Interaction, block: Mapping[str, Any], scenario: Scenario
 ) -> Mutation | None:
-    if _TABLE[outcome].duration_ns is None and block["outage_ns"] <= MAX_SHORT_NS:
+    if _TABLE[variant].duration_ns is None and block["outage_ns"] <= MAX_SHORT_NS:
         return None
     caller = visit.other_peer if visit.site.type == "reply" else visit.peer
-    if outcome is Outcome.CALLER_LOSES_POWER and not (
+    if variant is FaultVariant.CALLER_LOSES_POWER and not (
         PROCESS_EXIT in block["faults"] and caller in peers_with_power_loss(scenario)
     ):
         return None  # it would repeat `DIES_BEFORE` and `DIES_AFTER`
     is_datagram = visit.site.type == "request" and visit.tcp_port is None
-    for cause in _TABLE[outcome].causes:
+    for cause in _TABLE[variant].causes:
         fits = is_datagram if cause.site_type == _DATAGRAM else cause.site_type == visit.site.type
         if not fits or kind_of(cause.fault) not in block["faults"]:
             continue

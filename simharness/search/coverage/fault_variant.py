@@ -1,10 +1,10 @@
-"""`Outcome`: what can go wrong at a fault point (ruling SV7)."""
+"""`FaultVariant`: what can go wrong at a fault point (ruling SV7)."""
 
 from enum import Enum
 from typing import Final
 
 
-class Outcome(Enum):
+class FaultVariant(Enum):
     """One way to fail at a fault point. The value is its label in reports."""
 
     REPLY_LOST = "the reply is lost"
@@ -28,18 +28,18 @@ class Outcome(Enum):
 
     @property
     def weight(self) -> int:
-        """Its cost in the order of a search: an outcome of weight 1 is tried at five visits before one of weight 5 at one."""
+        """Its cost in the order of a search: a variant of weight 1 is tried at five visits before one of weight 5 at one."""
         return _WEIGHTS.get(self, 5)
 
 
 _WEIGHTS: Final = {
-    Outcome.REPLY_LOST: 1,
-    Outcome.DIES_AFTER: 2,
-    Outcome.HELD_BRIEFLY: 2,
-    Outcome.REQUEST_LOST: 3,
-    Outcome.TAKES_EFFECT_LATE: 3,
-    Outcome.CALLER_STOPPED: 3,
-    Outcome.CHILD_KILLED: 4,
-    Outcome.LONG_OUTAGE: 8,
+    FaultVariant.REPLY_LOST: 1,
+    FaultVariant.DIES_AFTER: 2,
+    FaultVariant.HELD_BRIEFLY: 2,
+    FaultVariant.REQUEST_LOST: 3,
+    FaultVariant.TAKES_EFFECT_LATE: 3,
+    FaultVariant.CALLER_STOPPED: 3,
+    FaultVariant.CHILD_KILLED: 4,
+    FaultVariant.LONG_OUTAGE: 8,
 }
 """Most known bugs need a reset, a dead caller or a brief hold. Long faults find few, and take the most CPU time."""
