@@ -38,7 +38,7 @@ from simharness.simulator.scenario.scenario import PeerDecl
 from simharness.simulator.scenario_files.kind_config import resolve_config
 from simharness.support import canonical_json
 
-Step = tuple[int, HostMessage | None]
+HostInput = tuple[int, HostMessage | None]
 """(nanoseconds since the step before, what reaches `recv`, or None for a tick)."""
 
 
@@ -133,7 +133,7 @@ class HostKindConformance:
         assert wrong is None, wrong
         return host
 
-    def steps(self) -> st.SearchStrategy[list[Step]]:
+    def steps(self) -> st.SearchStrategy[list[HostInput]]:
         """Return a strategy for call sequences: ticks, messages, timers, failures and slowdowns, at increasing times."""
         arriving: st.SearchStrategy[HostMessage | None] = st.one_of(
             *([st.none()] if self.kind.ticks else []),
@@ -145,7 +145,7 @@ class HostKindConformance:
             arriving = st.one_of(arriving, st.builds(SlowedDown, st.sampled_from((100, 50, 300, 2_000))))
         return st.lists(st.tuples(st.sampled_from((0, 1, self.tick_period_ns)), arriving), max_size=12)
 
-    def drive(self, host: Host, steps: Sequence[Step]) -> list[list[Action]]:
+    def drive(self, host: Host, steps: Sequence[HostInput]) -> list[list[Action]]:
         """Make the calls and return the actions of each, without the final state snapshot."""
         now_ns, answers = 0, []
         if hasattr(host, "start"):

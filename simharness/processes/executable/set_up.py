@@ -19,7 +19,7 @@ from typing import Any, Final
 from msgspec.structs import replace
 
 from simharness.processes.executable.command import file_digest, image_of
-from simharness.processes.executable.set_up_cache import Step, cached_step, digest_of
+from simharness.processes.executable.set_up_cache import SetupResult, cached_step, digest_of
 from simharness.processes.executable.tracer_process import tracer
 from simharness.processes.shared.process_protocol import TurnEnd, TurnStart
 from simharness.processes.tracer.shared import site_hook
@@ -58,7 +58,7 @@ def image_after(peer: str, config: Mapping[str, Any], boot_for: Callable[[Sequen
     env_files = [file["path"] for file in config.get("env_files", ())]
     secret = [name for name in variables_of(config) if name not in config["env"]]
 
-    def make(index: int, boot: Boot, before: Step, result: Path, changed: str) -> tuple[Inputs, int]:
+    def make(index: int, boot: Boot, before: SetupResult, result: Path, changed: str) -> tuple[Inputs, int]:
         reason = f" again, because {printable(changed)} has changed" if changed else ""
         announce(f"setting up {peer}{reason}, step {index + 1} of {len(boots)}: {_title(boot.command)}")
         start = replace(boot, image=before.image, seed=index, now_ns=before.end_ns, boot_ns=_START_NS - _UPTIME_NS)
@@ -69,7 +69,7 @@ def image_after(peer: str, config: Mapping[str, Any], boot_for: Callable[[Sequen
         }
         return with_own_changes(Inputs(stamps, inputs.listings), boot.template.writable), end_ns
 
-    key, step = "", Step(image_of({}), _START_NS, _simulator_digest())
+    key, step = "", SetupResult(image_of({}), _START_NS, _simulator_digest())
     for index, boot in enumerate(map(_without_peer, boots[:base_steps])):
         key = digest_of((key, _settings(boot, ())))
         step = cached_step(key, step.version, partial(make, index, boot, step))
@@ -78,7 +78,7 @@ def image_after(peer: str, config: Mapping[str, Any], boot_for: Callable[[Sequen
     image = replace(
         step.image, copies=step.image.copies + files.copies, digest=digest_of((step.image.digest, files.digest))
     )
-    step = Step(image, step.end_ns, version)
+    step = SetupResult(image, step.end_ns, version)
     for index, boot in enumerate(boots[base_steps:], base_steps):
         key = digest_of((key, _settings(boot, secret)))
         step = cached_step(key, step.version, partial(make, index, boot, step))

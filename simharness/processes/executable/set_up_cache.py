@@ -48,7 +48,7 @@ Make = Callable[[Path, str], tuple[Inputs, int]]
 """Runs a step. It gets a new directory for the disk, and the changed path, if any. It returns its inputs and its end time."""
 
 
-class Step(NamedTuple):
+class SetupResult(NamedTuple):
     """The state after a step. `version` changes whenever the step runs again."""
 
     image: Image
@@ -84,7 +84,7 @@ def digest_of(value: object) -> str:
     return hashlib.sha256(msgspec.json.encode(value)).hexdigest()[:24]
 
 
-def cached_step(key: str, version: str, make: Make) -> Step:
+def cached_step(key: str, version: str, make: Make) -> SetupResult:
     """Return the result for a key, which stands for the commands so far and their settings. `version` is that of the last disk."""
     stem = (_CACHE / key).absolute()
     used = _checked.get(stem)
@@ -101,7 +101,9 @@ def cached_step(key: str, version: str, make: Make) -> Step:
                 _prune(stem.parent)
     _checked[stem] = used._replace(installed_ns=installed_ns)
     # The digest is in an event. So it is that of the content: the inputs have paths, which differ between pytest and `run`.
-    return Step(saved_image(used.result / "disk", used.record.disk_digests[0]), used.record.end_ns, used.result.name)
+    return SetupResult(
+        saved_image(used.result / "disk", used.record.disk_digests[0]), used.record.end_ns, used.result.name
+    )
 
 
 def _look_up(stem: Path, version: str) -> tuple[_InUse | None, str]:

@@ -62,8 +62,8 @@ def draw_run(
         picture = window_picture(window, states, Palette(), run.first_failure, width=_SVG_FILE_WIDTH)
         return render("lanes.svg", picture=picture, seconds=seconds)
     span = timeline.fault_to_failure() if start_ns is None and end_ns is None else None
-    if start_ns is None and end_ns is None and (trial := trial_report(run)) and trial.steps:
-        span = trial.steps[0].at_ns - _TRIAL_MARGIN_NS, min(trial.steps[-1].at_ns + _TRIAL_MARGIN_NS, run.end_ns)
+    if start_ns is None and end_ns is None and (trial := trial_report(run)) and trial.rows:
+        span = trial.rows[0].at_ns - _TRIAL_MARGIN_NS, min(trial.rows[-1].at_ns + _TRIAL_MARGIN_NS, run.end_ns)
     return render_page(timeline, window, samples, states, fields, explanation, span=span)
 
 

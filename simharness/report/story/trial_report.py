@@ -12,7 +12,7 @@ import msgspec
 from simharness.report.story.requests import abbreviated, requests_of
 from simharness.report.story.run_view import CRASH_LABELS, RunView, faults_of
 from simharness.report.story.short_text import COLUMNS, clipped, cut, height
-from simharness.report.story.trial_steps import UNRELATED, Step, sqlite_calls, steps_of
+from simharness.report.story.trial_rows import UNRELATED, ReportRow, rows_of, sqlite_calls
 from simharness.search.program_report import failure_title
 from simharness.simulator.engine.call_trace import Request
 from simharness.simulator.process_formats.consistency import (
@@ -26,7 +26,7 @@ from simharness.simulator.process_formats.service_test import FAULTS_BEGAN, FAUL
 from simharness.simulator.scenario.scenario import trial_of
 from simharness.support.safe_repr import printable
 
-_MIN_STEPS: Final = 8
+_MIN_ROWS: Final = 8
 _MAX_TABLE_ROWS: Final = 7
 _MIN_CELL: Final = 13
 _MAX_CELL: Final = 60
@@ -40,7 +40,7 @@ class TrialReport(NamedTuple):
     trial: ConsistencyTrial
     found: Inconsistency | None
     requests: Sequence[str] = ()
-    steps: Sequence[Step] = ()
+    rows: Sequence[ReportRow] = ()
 
     @property
     def setting(self) -> list[str]:
@@ -77,7 +77,7 @@ class TrialReport(NamedTuple):
     @property
     def senders(self) -> list[str]:
         """The columns of the page. The requests come first."""
-        names = dict.fromkeys(step.sender for step in self.steps if step.sender)
+        names = dict.fromkeys(row.sender for row in self.rows if row.sender)
         return sorted(names, key=lambda name: (not name.startswith(("request", "retry")), name))
 
     @property
@@ -87,30 +87,30 @@ class TrialReport(NamedTuple):
 
     def lines(self, room: int | None = None) -> list[str]:
         """Return the report for a terminal, in full or for about so many rows of the screen."""
-        table, steps = _aligned(self.table, is_brief=room is not None), [*self.steps]
+        table, rows = _aligned(self.table, is_brief=room is not None), [*self.rows]
         start = [*self.setting, *(table if room is None else clipped(table, _MAX_TABLE_ROWS))]
         end = ["if this is harmless, add to check_consistency():", f"  {self.accept}"] if self.found else []
         if room is not None:
-            ranked = sorted(range(len(steps)), key=lambda index: steps[index].rank)
-            fitting = max(room - height(f"  {line}" for line in start + end) - 2, _MIN_STEPS)
-            steps = [steps[index] for index in sorted(ranked[:fitting]) if steps[index].rank < UNRELATED]
-        width = max((len(step.sender) for step in steps), default=0)
+            ranked = sorted(range(len(rows)), key=lambda index: rows[index].rank)
+            fitting = max(room - height(f"  {line}" for line in start + end) - 2, _MIN_ROWS)
+            rows = [rows[index] for index in sorted(ranked[:fitting]) if rows[index].rank < UNRELATED]
+        width = max((len(row.sender) for row in rows), default=0)
         chars = 4 * COLUMNS if room is None else COLUMNS - width - 6
-        rows = [f"  {step.sender:<{width}}  {_fitted(step, chars)}" for step in steps]
-        rows += [f"  ({len(self.steps) - len(steps)} more on the run page)"] * (len(steps) < len(self.steps))
-        return [*map(printable, start), *["what happened, in order:"] * bool(rows), *rows, *end]
+        lines = [f"  {step.sender:<{width}}  {_fitted(row, chars)}" for row in rows]
+        lines += [f"  ({len(self.rows) - len(rows)} more on the run page)"] * (len(rows) < len(self.rows))
+        return [*map(printable, start), *["what happened, in order:"] * bool(lines), *lines, *end]
 
 
-def _fitted(step: Step, chars: int) -> str:
+def _fitted(row: ReportRow, chars: int) -> str:
     """Cut a statement and its reply separately. The name of the table and the start of an error stay."""
-    text = printable(step.text)
+    text = printable(row.text)
     statement, arrow, reply = text.rpartition(" -> ") if " -> " in text else (text, "", "")
-    if len(text) <= chars or (step.is_error and not arrow):
+    if len(text) <= chars or (row.is_error and not arrow):
         return cut(text, chars, head=chars)
     statement = _LONG_SELECT_LIST.sub(r"\1...", statement)
     head = found.end() if (found := _UP_TO_TABLE.match(statement)) else 0
-    share = min(chars // 2, chars - head - len("...")) if step.is_error else 0
-    ending = cut(arrow + reply, max(chars // 3, share, chars - len(statement)), head=chars * step.is_error)
+    share = min(chars // 2, chars - head - len("...")) if row.is_error else 0
+    ending = cut(arrow + reply, max(chars // 3, share, chars - len(statement)), head=chars * row.is_error)
     return cut(statement, chars - len(ending), head) + ending
 
 
@@ -189,15 +189,15 @@ def trial_report(run: RunView) -> TrialReport | None:
     sent = named_requests(
         [call for call in calls if call.client == TEST_PEER and call.sent_at_ns < ended_ns], trial, found
     )
-    rows = [row for result in found.serial for row in result.rows] if found else []
-    tables = list(dict.fromkeys(row.table.rpartition(".")[2] for row in rows))
-    columns = list(dict.fromkeys(name for row in rows if row.expected for name in row.actual or ()))
+    differences = [row for result in found.serial for row in result.rows] if found else []
+    tables = list(dict.fromkeys(row.table.rpartition(".")[2] for row in differences))
+    columns = list(dict.fromkeys(name for row in differences if row.expected for name in row.actual or ()))
     titles = " ".join(failure_title(error.event) for error in errors)
-    steps = [
-        *steps_of([call for call in calls if call.client != TEST_PEER], sent, tables, columns, titles),
-        *(Step(crash.start_ns, "", f"{crash.peer} crashes", "fault") for crash in crashes),
+    rows = [
+        *rows_of([call for call in calls if call.client != TEST_PEER], sent, tables, columns, titles),
+        *(ReportRow(crash.start_ns, "", f"{crash.peer} crashes", "fault") for crash in crashes),
         *(
-            Step(error.at_ns, "", f"{error.host} fails: {failure_title(error.event)}", "broken", is_error=True)
+            ReportRow(error.at_ns, "", f"{error.host} fails: {failure_title(error.event)}", "broken", is_error=True)
             for error in errors
             if error.host != TEST_PEER
         ),
@@ -205,6 +205,6 @@ def trial_report(run: RunView) -> TrialReport | None:
     for name, request in sent.items():
         answer = "gets no answer" if request.replied_at_ns is None else f"is answered {cut(request.reply, _MAX_CELL)}"
         rank = 3 if found else 0  # the headline of a finding has the statuses
-        steps.append(Step(request.end_ns or ended_ns, name, answer, "quiet", rank))
+        rows.append(ReportRow(request.end_ns or ended_ns, name, answer, "quiet", rank))
     texts = [cut(abbreviated(request.text), _MAX_CELL) for request in sent.values()]
-    return TrialReport(trial, found, texts, sorted(steps, key=lambda step: step.at_ns))
+    return TrialReport(trial, found, texts, sorted(rows, key=lambda row: row.at_ns))

@@ -6,7 +6,7 @@ import pytest
 
 from simharness.report.story.short_text import height
 from simharness.report.story.trial_report import TrialReport, named_requests, trial_report
-from simharness.report.story.trial_steps import Step, short_sql, sqlite_calls, steps_of
+from simharness.report.story.trial_rows import ReportRow, short_sql, sqlite_calls, steps_of
 from simharness.search.program_report import ignored_errors
 from simharness.services.consistency.conductor import Conductor, Oracle
 from simharness.services.consistency.survey import survey
@@ -136,13 +136,13 @@ def test_long_statements_keep_the_columns_that_differ(sql, short):
 @pytest.mark.parametrize("start", ["INSERT INTO", "  UPDATE", "DELETE FROM", f"SELECT {'c' * 40} FROM"])
 @pytest.mark.parametrize("reply", ["", " -> ERROR 23505: duplicate key"])
 def test_a_cut_statement_keeps_its_table_and_the_start_of_its_error(start, reply):
-    step = Step(0, "web connection A", f"{start} {'t' * 24} {'x' * 90}{reply} {'y' * 90}", is_error=bool(reply))
+    step = ReportRow(0, "web connection A", f"{start} {'t' * 24} {'x' * 90}{reply} {'y' * 90}", is_error=bool(reply))
     line = TrialReport(PAIR, None, steps=[step]).lines(28)[-1]
     assert ("t" * 24 in line, reply in line, height([f"  {line}"])) == (True, True, 1)
 
 
 def test_a_short_report_keeps_the_important_step_and_the_whole_accept():
-    steps = [*(Step(n, "request 1", "y" * 500, rank=2) for n in range(50)), Step(60, "request 2", "COMMIT")]
+    steps = [*(ReportRow(n, "request 1", "y" * 500, rank=2) for n in range(50)), ReportRow(60, "request 2", "COMMIT")]
     lines = TrialReport(PAIR, finding("POST /a", "POST /b"), steps=steps).lines(28)
     assert height(f"  {line}" for line in lines) <= 28
     assert "  request 2  COMMIT" in lines

@@ -18,7 +18,7 @@ from simharness.simulator.hosts.host import (
 )
 from simharness.simulator.plugins.registry import Kinds
 from simharness.simulator.scenario.mutations import WorkerExit
-from simharness.stateful.conformance import HostKindConformance, Step
+from simharness.stateful.conformance import HostInput, HostKindConformance
 from simharness.support import canonical_json
 from simharness.support.errors import EngineAbort, ScenarioError
 from simharness.systems.swim.stage.kind import KIND
@@ -52,7 +52,7 @@ class TestStage(HostKindConformance):
     def messages(self) -> st.SearchStrategy[Any]:
         return MESSAGES
 
-    def steps(self) -> st.SearchStrategy[list[Step]]:
+    def steps(self) -> st.SearchStrategy[list[HostInput]]:
         arriving: st.SearchStrategy[HostMessage | None] = st.one_of(
             st.none(), EXITS, st.builds(TimerFired, st.integers(0, 7))
         )
@@ -64,7 +64,7 @@ def answers(*calls: str | WorkerExited, config: dict[str, Any] | None = None) ->
     suite = TestStage()
     if config is not None:
         suite.kind_config = config  # type: ignore[misc]  # this instance only
-    steps: list[Step] = [(TICK, None if call == "tick" else call) for call in calls]  # type: ignore[misc]
+    steps: list[HostInput] = [(TICK, None if call == "tick" else call) for call in calls]  # type: ignore[misc]
     return suite.drive(suite.build(), steps)
 
 

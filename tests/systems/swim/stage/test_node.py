@@ -15,7 +15,7 @@ from simharness.simulator.hosts.host import (
     TimerFired,
     WorkerExited,
 )
-from simharness.stateful.conformance import HostKindConformance, Step
+from simharness.stateful.conformance import HostInput, HostKindConformance
 from simharness.support import canonical_json
 from simharness.systems.swim.ids import node_id
 from simharness.systems.swim.messages import Ping, RegistryGossip
@@ -56,7 +56,7 @@ class TestStageWithNode(HostKindConformance):
     def messages(self) -> st.SearchStrategy[Any]:
         return MESSAGES
 
-    def steps(self) -> st.SearchStrategy[list[Step]]:
+    def steps(self) -> st.SearchStrategy[list[HostInput]]:
         arriving: st.SearchStrategy[HostMessage | None] = st.one_of(
             st.none(),
             self.messages().map(Received),

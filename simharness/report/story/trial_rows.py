@@ -33,10 +33,10 @@ _LISTS: Final = re.compile(
 _SHORT_CHARS: Final = 70
 _LONG_WAIT_NS: Final = 100 * NS_PER_MS
 UNRELATED: Final = 100
-"""The rank of a step that a short report omits even if it has room."""
+"""The rank of a row that a short report omits even if it has room."""
 
 
-class Step(NamedTuple):
+class ReportRow(NamedTuple):
     """One row of a trial. A short report drops the highest `rank` first."""
 
     at_ns: int
@@ -165,9 +165,9 @@ def _suspects(calls: Sequence[Request], error: str) -> list[Request]:
     return []
 
 
-def steps_of(
+def rows_of(
     calls: Sequence[Request], sent: dict[str, Request], tables: Sequence[str], columns: Sequence[str], error: str = ""
-) -> Iterator[Step]:
+) -> Iterator[ReportRow]:
     """Yield the calls on some tables, or on all if none is named. Calls that fail or wait are included, except polls.
 
     Without tables, the statements that explain the trial's `error` get the best ranks.
@@ -207,7 +207,7 @@ def steps_of(
                 can_race = not _SQL.match(call.text) or call.effect.can_write or _mentions(call.text, written)
                 rank = rank + 2 if can_race else UNRELATED
             at_ns = call.replied_at_ns or call.arrived_at_ns or call.sent_at_ns  # a held or blocked statement runs late
-            yield Step(
+            yield ReportRow(
                 at_ns, sender, text, "write" * call.effect.can_write, 0 if call in disturbed else rank, call.is_error
             )
 
