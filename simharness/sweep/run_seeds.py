@@ -6,8 +6,8 @@ from functools import lru_cache
 from pathlib import Path
 from typing import Final, NamedTuple
 
+from simharness.services.faults.planned_example import PlannedExample
 from simharness.services.faults.planner import Planner
-from simharness.services.faults.trials import Trial
 from simharness.simulator.plugins import registry
 from simharness.simulator.plugins.overrides import Overrides
 from simharness.simulator.plugins.plugin import Plugin
@@ -21,7 +21,7 @@ from simharness.sweep import dask_cluster
 from simharness.sweep.process_pool import parallel_map
 from simharness.sweep.row_file import Header, RowFile, read_rows
 from simharness.sweep.scenario_targets import FileTarget, PropertyTarget, load_test
-from simharness.sweep.service_target import ServiceTarget, findings_of, trial_of
+from simharness.sweep.service_target import ServiceTarget, findings_of, planned_example_of
 from simharness.sweep.target import Case, Row, SweepTarget
 
 TWICE_EVERY: Final = 20
@@ -35,7 +35,7 @@ class RunId(NamedTuple):
 
     seed: int
     case: Case
-    trial: Trial | None = None
+    planned: PlannedExample | None = None
     """For a service test: what its planner has chosen."""
 
     def __str__(self) -> str:
@@ -44,7 +44,7 @@ class RunId(NamedTuple):
 
     def has(self, row: Row) -> bool:
         """Tell whether a row is that of this run."""
-        return (row["seed"], row["case"]) == self[:2] and self.trial in (None, trial_of(row))
+        return (row["seed"], row["case"]) == self[:2] and self.planned in (None, planned_example_of(row))
 
 
 class Task(NamedTuple):
@@ -84,21 +84,21 @@ class Task(NamedTuple):
         """Return the row of a run."""
         target, twice = self.target(), self.twice or run.seed % TWICE_EVERY == 0
         with watching_sources(_source_watch(self)):
-            if run.trial and isinstance(target, ServiceTarget):
-                return target.trial_row(run.seed, run.trial, twice=twice)
+            if run.planned and isinstance(target, ServiceTarget):
+                return target.planned_row(run.seed, run.planned, twice=twice)
             return target.row(run.seed, run.case, twice=twice)
 
 
 class _PlannedRuns(Iterator[RunId]):
-    """Gives each run its trial. It has no next run while that needs an earlier row, and resumes once the row is entered."""
+    """Gives each run its example. It has no next run while that needs an earlier row, and resumes once the row is entered."""
 
     def __init__(self, runs: Iterator[RunId], planner: Planner) -> None:
-        self._runs, self._trials = runs, planner.trials()
+        self._runs, self._examples = runs, planner.examples()
 
     def __next__(self) -> RunId:
-        if (trial := next(self._trials, None)) is None:
+        if (planned := next(self._examples, None)) is None:
             raise StopIteration
-        return next(self._runs)._replace(trial=trial)
+        return next(self._runs)._replace(planned=planned)
 
 
 @lru_cache(maxsize=1)
@@ -175,7 +175,7 @@ def rows(task: Task, seeds: range, jobs: int, file: RowFile | None = None, dask:
 
 
 def _planner(task: Task, seeds: range) -> Planner | None:
-    """Begin the search of a service test. Its first trial has no fault, so a single seed gets random faults instead."""
+    """Begin the search of a service test. Its first example has no fault, so a single seed gets random faults instead."""
     target = task.target()
     return target.begin_search(seeds[0]) if isinstance(target, ServiceTarget) and seeds[1:] else None
 

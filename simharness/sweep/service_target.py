@@ -1,7 +1,7 @@
-"""Sweeps a service test. Its seeds are the trials of one search, which the command plans as pytest does (ruling SV14).
+"""Sweeps a service test. Its seeds are the examples of one search, which the command plans as pytest does (ruling SV14).
 
 A worker judges its own run and returns only a row, because whole runs are too large to send through a cluster. The row holds the
-trial and its findings. So a row from a file serves the planner as well as a new one, and a sweep can be resumed.
+example and its findings. So a row from a file serves the planner as well as a new one, and a sweep can be resumed.
 """
 
 from functools import partial
@@ -12,8 +12,8 @@ from hypothesis.errors import InvalidArgument
 
 from simharness.search.coverage.fault_coverage import FaultCoverage, fault_coverage
 from simharness.search.settings import seed_number
+from simharness.services.faults.planned_example import Findings, PlannedExample
 from simharness.services.faults.planner import Planner
-from simharness.services.faults.trials import Findings, Trial
 from simharness.simulator.plugins.overrides import Overrides
 from simharness.simulator.plugins.registry import KINDS
 from simharness.stateful.seeded_examples import DrawnExample, code_of_user
@@ -60,44 +60,46 @@ class ServiceTarget(SearchableTarget):
         """Return what each search has tried so far."""
         return [fault_coverage(listed) for listed in self._lists.values()]
 
-    def trial_row(self, seed: int, trial: Trial, *, twice: bool) -> Row:
-        """Run a trial and judge it."""
-        drawn, findings = self._run(seed, trial)
+    def planned_row(self, seed: int, planned: PlannedExample, *, twice: bool) -> Row:
+        """Run an example and judge it."""
+        drawn, findings = self._run(seed, planned)
         if findings.is_rejected:
             row: Row = {"seed": seed, "case": {}, "outcome": REJECTED, "digest": ""}
         else:
             row = self._row_of(seed, {}, drawn, twice=twice)
-        planned: Row = msgspec.json.decode(msgspec.json.encode({"trial": trial, "findings": findings}))
-        return row | planned
+        planner_fields: Row = msgspec.json.decode(msgspec.json.encode({"trial": planned, "findings": findings}))
+        return row | planner_fields
 
     def draw(self, seed: int, case: Case) -> DrawnExample:
         """Return the example of a seed outside a search. It has random faults."""
         del case
         for attempt in range(_ATTEMPTS):
-            drawn, findings = self._run(seed, Trial(f"{seed} {attempt}", f"{seed} {attempt}", has_random_faults=True))
+            drawn, findings = self._run(
+                seed, PlannedExample(f"{seed} {attempt}", f"{seed} {attempt}", has_random_faults=True)
+            )
             if not findings.is_rejected:
                 return drawn
         raise ArgumentError(self.name, f"gave no example in {_ATTEMPTS} attempts; `assume` or a checker rejects all")
 
     def _draw_again(self, row: Row) -> DrawnExample:
-        trial = trial_of(row)
-        return super()._draw_again(row) if trial is None else self._run(row["seed"], trial)[0]
+        planned = planned_example_of(row)
+        return super()._draw_again(row) if planned is None else self._run(row["seed"], planned)[0]
 
-    def _run(self, seed: int, trial: Trial) -> tuple[DrawnExample, Findings]:
+    def _run(self, seed: int, planned: PlannedExample) -> tuple[DrawnExample, Findings]:
         with self._session(), code_of_user(self.name, seed, "the test or one of its strategies"):
-            job = self._test.draw(trial)
+            job = self._test.draw(planned)
             example, findings, _ = self._test.read(job, job(KINDS))
         origin = partial(self._test.origin, job)
         return DrawnExample(example.run.scenario, example.limits, ran=example, origin=origin), findings
 
 
-def trial_of(row: Row) -> Trial | None:
-    """Return the trial of a row, if it has one. `RowForm` has checked the rows of a file."""
-    return msgspec.convert(row["trial"], Trial) if row.get("trial") else None
+def planned_example_of(row: Row) -> PlannedExample | None:
+    """Return the example of a row, if it has one. `RowForm` has checked the rows of a file."""
+    return msgspec.convert(row["trial"], PlannedExample) if row.get("trial") else None
 
 
 def findings_of(row: Row) -> Findings:
-    """Return what the trial of a row has found.
+    """Return what the example of a row has found.
 
     Raises:
         InputError: If the row is damaged.

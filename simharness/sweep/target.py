@@ -13,7 +13,7 @@ import msgspec
 from simharness.search.coverage.goals import KEY_PATTERN, Goal, Goals
 from simharness.search.coverage.vacuity import add_goals, missed_goals
 from simharness.search.determinism.process_comparison import Comparison
-from simharness.services.faults.trials import Findings, Trial
+from simharness.services.faults.planned_example import Findings, PlannedExample
 from simharness.simulator.plugins.overrides import BUG, Overrides
 from simharness.simulator.scenario.scenario import Scenario
 from simharness.support.safe_repr import printable
@@ -58,7 +58,7 @@ class RowForm(msgspec.Struct, kw_only=True):
     """Figures to add up over all runs."""
     maxima: dict[str, _Count] = {}
     """Figures of which the sweep reports the maximum."""
-    trial: Trial | None = None
+    trial: PlannedExample | None = None
     findings: Findings | None = None
     """For a service test: what earlier rows have decided about the run, and what it tells later ones."""
 

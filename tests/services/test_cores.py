@@ -179,7 +179,7 @@ def test_cheap_jobs_start_no_worker(monkeypatch: pytest.MonkeyPatch) -> None:
 def test_a_long_search_has_few_starts_and_work_for_many_cores() -> None:
     planner, plans, ahead = BaselinePlanner(1, shares_starts=True), [], []
     for told in range(1_000):
-        plans += takewhile(bool, planner.trials())
+        plans += takewhile(bool, planner.examples())
         ahead.append(len(plans) - told)
         planner.tell(findings_of(plans[told], [request("COMMIT")]))
     assert [len({plan.start for plan in plans[:count]}) for count in (17, 30, 1_000)] == [1, 2, 7]

@@ -15,7 +15,7 @@ from simharness.report.story.run_view import record_run
 from simharness.search.coverage.counters import count
 from simharness.search.faults.effects import Effects
 from simharness.search.result import SearchResult
-from simharness.services.faults.trials import Trial
+from simharness.services.faults.planned_example import PlannedExample
 from simharness.simulator.plugins.registry import KINDS
 from simharness.simulator.process_formats.interactions import INTERACTION, Site, interaction_of
 from simharness.simulator.scenario.mutations import RECORDER, After, ProcessExit, Restart, Triggered
@@ -169,5 +169,5 @@ def test_the_files_of_a_preset_are_listed_only_on_request(runtime: str) -> None:
     assert (sim.postgres().file_faults, sim.postgres(file_faults=True).file_faults) == (False, True)
     test = file_store.saves_by_rename.searchable()
     names = tuple(test.system.services)
-    findings = test.draw(Trial("0", "0"))._replace(without_files=names)(KINDS).findings
+    findings = test.draw(PlannedExample("0", "0"))._replace(without_files=names)(KINDS).findings
     assert ({point.visit.site.is_file for point in findings.points}, findings.unlisted_files) == ({False}, [*names])

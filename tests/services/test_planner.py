@@ -15,8 +15,8 @@ from simharness.search.coverage.fault_variant import FaultVariant
 from simharness.search.draws._hypothesis import draw_from
 from simharness.search.failures import Failure, PropertyFailedError
 from simharness.search.shrink.passes import at_first_visits
+from simharness.services.faults.planned_example import FaultPoint, Findings, PlannedExample
 from simharness.services.faults.planner import BaselinePlanner
-from simharness.services.faults.trials import FaultPoint, Findings, Trial
 from simharness.services.faults.variant_faults import variants_at
 from simharness.services.scenarios import scenarios_of
 from simharness.simulator.process_formats.interactions import INTERACTION, Effect, Interaction, Site, interaction_of
@@ -53,27 +53,27 @@ def request(summary: str, effect: Effect = Effect.WRITE, **fields) -> Interactio
     return Interaction(site=site, peer="api", other_peer="db", effect=effect, **{"tcp_port": 1, **fields})
 
 
-def findings_of(trial: Trial, visits: list[Interaction]) -> Findings:
+def findings_of(planned: PlannedExample, visits: list[Interaction]) -> Findings:
     """Return the findings of a passing run with these visits. Each has a cheap variant and a costly one."""
-    findings, counts = Findings(has_returned=True, has_effect=not trial.is_baseline, blocks=[{}]), Counter()
-    for visit in visits if trial.is_baseline else ():
+    findings, counts = Findings(has_returned=True, has_effect=not planned.is_baseline, blocks=[{}]), Counter()
+    for visit in visits if planned.is_baseline else ():
         nth = counts[visit.site] = counts[visit.site] + 1
         findings.points.append(FaultPoint(visit, nth, nth, 0, (FaultVariant.HELD_LONG, FaultVariant.REPLY_LOST)))
     return findings
 
 
-def plan(run: Callable[[Trial], Findings], examples: int, **options) -> tuple[FaultList, list[Trial]]:
+def plan(run: Callable[[PlannedExample], Findings], examples: int, **options) -> tuple[FaultList, list[PlannedExample]]:
     planner, trials = BaselinePlanner(0, **options), []
     for _ in range(examples):
-        trials.append(next(planner.trials()))
+        trials.append(next(planner.examples()))
         planner.tell(run(trials[-1]))
     return planner.fault_list, trials
 
 
 def test_guesses_order_the_list_and_drop_nothing() -> None:
     visits = [request("start", Effect.ROUTINE), request("SELECT", Effect.READ), *[request("INSERT")] * 4]
-    listed, (baseline, *trials) = plan(lambda trial: findings_of(trial, visits), 20)
-    faults = [fault for trial in trials if trial.draw_seed == baseline.draw_seed for fault in trial.faults]
+    listed, (baseline, *trials) = plan(lambda planned: findings_of(planned, visits), 20)
+    faults = [fault for planned in trials if planned.draw_seed == baseline.draw_seed for fault in planned.faults]
     order = [f"{fault.visit.site.summary} {fault.nth}" for fault in faults if fault.variant is FaultVariant.REPLY_LOST]
     assert order == ["INSERT 1", "SELECT 1", "INSERT 4", "INSERT 2", "INSERT 3", "start 1"]
     assert (baseline.is_baseline, faults[0].variant) == (True, FaultVariant.REPLY_LOST)
@@ -83,19 +83,19 @@ def test_guesses_order_the_list_and_drop_nothing() -> None:
 def test_the_list_is_that_of_the_largest_of_the_first_baselines() -> None:
     """Each baseline has sites of its own, as when a path contains a drawn name."""
 
-    def run(trial: Trial) -> Findings:
-        size = {"0 1": 1, "0 4": 3, "0 5": 2}.get(trial.draw_seed, 9)
-        return findings_of(trial, [request(f"{trial.draw_seed}/{number}") for number in range(size)])
+    def run(planned: PlannedExample) -> Findings:
+        size = {"0 1": 1, "0 4": 3, "0 5": 2}.get(planned.draw_seed, 9)
+        return findings_of(planned, [request(f"{planned.draw_seed}/{number}") for number in range(size)])
 
     listed, trials = plan(run, 40, has_arguments=True)
-    assert [len(trial.faults) for trial in trials[:6]] == [0, 1, 1, 0, 0, 1]
+    assert [len(planned.faults) for planned in trials[:6]] == [0, 1, 1, 0, 0, 1]
     assert [(entry.site.summary[:3], entry.status) for entry in listed.entries] == [("0 4", Status.TRIED)] * 6
-    assert all(fault.visit.site.summary.startswith(trial.draw_seed) for trial in trials for fault in trial.faults)
-    assert listed.tried_elsewhere == sum(len(trial.faults) for trial in trials) - 6 > 2
+    assert all(fault.visit.site.summary.startswith(planned.draw_seed) for planned in trials for fault in planned.faults)
+    assert listed.tried_elsewhere == sum(len(planned.faults) for planned in trials) - 6 > 2
 
 
 def test_a_later_baseline_replaces_an_empty_one() -> None:
-    listed, trials = plan(lambda trial: findings_of(trial, [request("COMMIT")] * (trial.draw_seed != "0 1")), 20)
+    listed, trials = plan(lambda planned: findings_of(planned, [request("COMMIT")] * (planned.draw_seed != "0 1")), 20)
     assert (trials[1].has_random_faults, listed.count(Status.TRIED)) == (True, 2)
 
 
@@ -104,7 +104,7 @@ def test_a_later_baseline_replaces_an_empty_one() -> None:
     [(Findings(has_effect=True, is_rejected=True), Status.REJECTED), (Findings(), Status.NO_EFFECT)],
 )
 def test_a_fault_is_tried_only_with_an_effect_and_a_verdict(findings: Findings, status: Status) -> None:
-    listed, _ = plan(lambda trial: findings if trial.faults else findings_of(trial, [request("COMMIT")]), 20)
+    listed, _ = plan(lambda planned: findings if planned.faults else findings_of(planned, [request("COMMIT")]), 20)
     assert ([entry.status for entry in listed.entries], listed.tried_elsewhere) == ([status] * 2, 0)
 
 

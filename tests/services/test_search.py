@@ -16,7 +16,7 @@ from simharness.search.coverage.goals import EFFECT, Goal, GoalKind
 from simharness.search.coverage.vacuity import missed_goals
 from simharness.search.failures import PropertyFailedError
 from simharness.search.settings import SettingError
-from simharness.services.faults.trials import Trial
+from simharness.services.faults.planned_example import PlannedExample
 from simharness.simulator.engine.execution import Limits
 from simharness.simulator.scenario.fault_ends import over_ns
 from simharness.support.errors import RefusedError
@@ -278,7 +278,7 @@ def test_arguments_do_not_depend_on_the_imported_modules(monkeypatch: pytest.Mon
     monkeypatch.setattr(cases, "temporary", test, raising=False)
     searchable = test.searchable()
     monkeypatch.delattr("hypothesis.internal.conjecture.providers._get_local_constants")
-    trials = [Trial(str(seed), str(seed)) for seed in range(10)]
+    trials = [PlannedExample(str(seed), str(seed)) for seed in range(10)]
     assert [*map(searchable.draw, trials)] == [*map(searchable.draw, trials)]
 
 

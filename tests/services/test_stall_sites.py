@@ -48,7 +48,7 @@ def test_a_search_tries_each_line(monkeypatch: pytest.MonkeyPatch) -> None:
 
     def noting(job, kinds):
         finished = run(job, kinds)
-        faults[None if job.trial.is_baseline else job.trial.own_seed] = finished.run.scenario.mutations
+        faults[None if job.planned.is_baseline else job.planned.own_seed] = finished.run.scenario.mutations
         return finished
 
     monkeypatch.setattr(ExampleJob, "__call__", noting)

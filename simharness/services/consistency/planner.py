@@ -5,8 +5,8 @@ from heapq import heappop, heappush
 from msgspec.structs import replace
 
 from simharness.search.coverage.trial_list import TrialList
+from simharness.services.faults.planned_example import Findings, PlannedExample
 from simharness.services.faults.planner import BaselinePlanner
-from simharness.services.faults.trials import Findings, Trial
 
 
 class ServicePlanner(BaselinePlanner):
@@ -14,29 +14,29 @@ class ServicePlanner(BaselinePlanner):
 
     def _set_up(self) -> None:
         super()._set_up()
-        self._waiting: list[tuple[int, int, int, Trial]] = []
+        self._waiting: list[tuple[int, int, int, PlannedExample]] = []
         """A heap by cost, first request and index. Trials that begin at the same request share a snapshot."""
         self._indexes: dict[str, int] = {}
         """The index of each running trial in the list, by its `own_seed`."""
 
-    def _next_trial(self, baseline: Trial) -> Trial | None:
+    def _next_example(self, baseline: PlannedExample) -> PlannedExample | None:
         if self.fault_list.consistency is None:
-            return super()._next_trial(baseline)
+            return super()._next_example(baseline)
         if self._waiting:
-            _, _, self._indexes[baseline.own_seed], trial = heappop(self._waiting)
-            return replace(trial, own_seed=baseline.own_seed)
+            _, _, self._indexes[baseline.own_seed], planned = heappop(self._waiting)
+            return replace(planned, own_seed=baseline.own_seed)
         return baseline if self._has_arguments and not self._running else None
 
-    def _enter(self, trial: Trial, findings: Findings, example: int) -> None:
+    def _enter(self, planned: PlannedExample, findings: Findings, example: int) -> None:
         if (found := findings.consistency) is None:
-            if trial.consistency is None:
-                super()._enter(trial, findings, example)
+            if planned.consistency is None:
+                super()._enter(planned, findings, example)
             return
         listed = self.fault_list.consistency = self.fault_list.consistency or TrialList()
         listed.findings.append(found)
-        if trial.consistency is not None:
-            listed.examples[self._indexes.pop(trial.own_seed)] = example
+        if planned.consistency is not None:
+            listed.examples[self._indexes.pop(planned.own_seed)] = example
         for entry in found.trials:
-            planned = replace(trial, consistency=entry.trial, has_random_faults=False)
-            heappush(self._waiting, (entry.cost, min(entry.trial.requests), len(listed.trials), planned))
+            with_trial = replace(planned, consistency=entry.trial, has_random_faults=False)
+            heappush(self._waiting, (entry.cost, min(entry.trial.requests), len(listed.trials), with_trial))
             listed.trials.append(entry)

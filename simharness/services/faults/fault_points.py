@@ -1,4 +1,4 @@
-"""Reads the findings of a trial from its finished run: the fault points, and what its faults have done (ruling SV7)."""
+"""Reads the findings of an example from its finished run: the fault points, and what its faults have done (ruling SV7)."""
 
 from collections import Counter
 from collections.abc import Collection, Iterator
@@ -6,7 +6,7 @@ from collections.abc import Collection, Iterator
 from simharness.search.coverage.counters import count
 from simharness.search.faults.effects import Effects
 from simharness.search.faults.kinds import FAULTS
-from simharness.services.faults.trials import FaultPoint, Findings, Trial
+from simharness.services.faults.planned_example import FaultPoint, Findings, PlannedExample
 from simharness.services.faults.variant_faults import LISTED_KINDS, faults_for, peers_with_power_loss, variants_at
 from simharness.services.shared import world_requests
 from simharness.simulator.engine.records import EventRecord, MutationRecord
@@ -17,7 +17,7 @@ from simharness.simulator.scenario.fault_ends import ends, over_ns
 from simharness.simulator.scenario.mutations import LatencySpike, Mutation, Restart, kind_of, resolve_targets
 
 
-def read_findings(trial: Trial, run: Run, effects: Effects, without_files: Collection[str]) -> Findings:
+def read_findings(planned: PlannedExample, run: Run, effects: Effects, without_files: Collection[str]) -> Findings:
     """Return what a run has shown. The file changes of the services in `without_files` are not fault points."""
     scenario = run.scenario
     assert scenario.test is not None
@@ -26,11 +26,11 @@ def read_findings(trial: Trial, run: Run, effects: Effects, without_files: Colle
     exposed = dict.fromkeys(service_of[peer] for block in findings.blocks for peer in block["peers"])
     counters = count(run.records, scenario, (), effects)  # this also completes `effects`
     points: list[FaultPoint] = []
-    if trial.faults:
-        findings.has_effect, points = _after_planned_fault(trial, run, effects, timed)
+    if planned.faults:
+        findings.has_effect, points = _after_planned_fault(planned, run, effects, timed)
     else:
         findings.has_effect = any(counters[kind] for kind in world_requests.FAULTS)
-    if trial.is_baseline:
+    if planned.is_baseline:
         points, findings.arguments = [point for _, point in timed], scenario.test.arguments
     active: set[str] = set()
     for point in points:
@@ -41,9 +41,9 @@ def read_findings(trial: Trial, run: Run, effects: Effects, without_files: Colle
             findings.points += [point._replace(variants=tuple(variants))] if variants else []
         elif variants and site.service not in findings.unlisted_files:
             findings.unlisted_files.append(site.service)
-    findings.idle = [service for service in exposed if trial.is_baseline and service not in active]
+    findings.idle = [service for service in exposed if planned.is_baseline and service not in active]
     kinds = dict.fromkeys(kind for block in findings.blocks for kind in block["faults"])
-    findings.unlisted_kinds = [kind for kind in kinds if trial.is_baseline and kind not in LISTED_KINDS]
+    findings.unlisted_kinds = [kind for kind in kinds if planned.is_baseline and kind not in LISTED_KINDS]
 
     applied = [record.mutation for record in run.records if isinstance(record, MutationRecord)]
     restarted = [peer for fault in applied if isinstance(fault, Restart) for peer in fault.peers]
@@ -74,18 +74,20 @@ def _visits_in_blocks(run: Run, findings: Findings) -> Iterator[tuple[int, Fault
 
 
 def _after_planned_fault(
-    trial: Trial, run: Run, effects: Effects, timed: list[tuple[int, FaultPoint]]
+    planned: PlannedExample, run: Run, effects: Effects, timed: list[tuple[int, FaultPoint]]
 ) -> tuple[bool, list[FaultPoint]]:
-    """Tell whether the last fault of a trial had an effect. If it is the only one, also return the next visit of each site."""
-    planned, scenario = trial.faults[-1], run.scenario
-    visit_ns = next((at_ns for at_ns, point in timed if (point.visit, point.nth) == (planned.visit, planned.nth)), None)
+    """Tell whether the last fault of an example had an effect. If it is the only one, also return the next visit of each site."""
+    last_fault, scenario = planned.faults[-1], run.scenario
+    visit_ns = next(
+        (at_ns for at_ns, point in timed if (point.visit, point.nth) == (last_fault.visit, last_fault.nth)), None
+    )
     if visit_ns is None:  # the run has not repeated its baseline, as when a test keeps state in real files
         return False, []
-    entry, kinds = faults_for(*planned, scenario)[0], {peer.id: peer.kind for peer in scenario.peers}
-    fault = resolve_targets(entry.mutation, visit_ns + entry.after.delay_ns, planned.visit.peer, kinds)[0]
+    entry, kinds = faults_for(*last_fault, scenario)[0], {peer.id: peer.kind for peer in scenario.peers}
+    fault = resolve_targets(entry.mutation, visit_ns + entry.after.delay_ns, last_fault.visit.peer, kinds)[0]
     following: dict[Site, FaultPoint] = {}
     for at_ns, point in timed:
-        if at_ns > fault.at_ns and len(trial.faults) == 1:
+        if at_ns > fault.at_ns and len(planned.faults) == 1:
             following.setdefault(point.visit.site, point)
     has_effect = fault.at_ns <= run.termination.at_ns and FAULTS[kind_of(fault)].effect(fault, effects)
     return bool(has_effect), list(following.values())

@@ -12,7 +12,7 @@ from simharness.search.example.simulation import Simulation
 from simharness.search.example.while_working import WorkSchedule
 from simharness.search.faults.allowed import Faults
 from simharness.search.service_rules.fault_blocks import STALL_AS_CLIENT_NS
-from simharness.services.faults.trials import Findings, Trial
+from simharness.services.faults.planned_example import Findings, PlannedExample
 from simharness.simulator.engine.records import EventRecord, Record
 from simharness.simulator.process_formats.program_events import PROGRAM_STALLED
 from simharness.simulator.process_formats.service_test import (
@@ -118,9 +118,9 @@ class FunctionFaults(FaultPlan):
 class StallsAtLines(FaultPlan):
     """The only plan of a test with `max_stall_ns`. Its sites are the lines at which its peer can stall."""
 
-    def __init__(self, run: Simulation, draws: Draws, trial: Trial, max_stall_ns: int) -> None:
+    def __init__(self, run: Simulation, draws: Draws, planned: PlannedExample, max_stall_ns: int) -> None:
         super().__init__(run)
-        self._draws, self._trial, self._max_stall_ns = draws, trial, max_stall_ns
+        self._draws, self._planned, self._max_stall_ns = draws, planned, max_stall_ns
         self._has_begun, self._seen = False, 0
 
     def advance(self, to_ns: int) -> None:
@@ -139,15 +139,15 @@ class StallsAtLines(FaultPlan):
         run.advance(to_ns)
 
     def _inject(self) -> None:
-        run, draws, trial, length_ns = self._run, self._draws, self._trial, self._max_stall_ns
+        run, draws, planned, length_ns = self._run, self._draws, self._planned, self._max_stall_ns
         left_ns = _TOTAL_ALONE_MS * NS_PER_MS
         # Stalls of two threads at the same time can cancel each other. Only examples with random stalls try that.
-        exclusive = not trial.has_random_faults
-        for line, visits in trial.stalls[: max(1, left_ns // length_ns)]:
+        exclusive = not planned.has_random_faults
+        for line, visits in planned.stalls[: max(1, left_ns // length_ns)]:
             _stall_from_now(run, length_ns, line=line, nth=1 + draws.pick(range(visits)), exclusive=exclusive)
             left_ns -= length_ns
-        if trial.has_random_faults and left_ns > 0:
-            points = trial.line_visits
+        if planned.has_random_faults and left_ns > 0:
+            points = planned.line_visits
             ppm = min(_MAX_PPM, max(1, draws.pick(_MEAN_STALLS) * PPM // points)) if points else draws(_STALL_PPM)
             _stall_from_now(run, length_ns, prob_ppm=ppm, total_ns=left_ns)
 

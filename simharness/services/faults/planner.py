@@ -26,7 +26,7 @@ from typing import Final, NamedTuple
 from msgspec.structs import replace
 
 from simharness.search.coverage.fault_list import Entry, FaultList, Status
-from simharness.services.faults.trials import Findings, PlannedFault, Trial
+from simharness.services.faults.planned_example import Findings, PlannedExample, PlannedFault
 from simharness.simulator.process_formats.interactions import Effect, Site
 
 MAX_LAG: Final = 32
@@ -36,9 +36,9 @@ _FIRST_START_EXAMPLES: Final = 16
 
 
 class Planner(ABC):
-    """Yields the trials of one search, and is told what each has found.
+    """Yields the examples of one search, and is told what each has found.
 
-    It plans only when it is told a result, and then a fixed number of trials ahead. So the trials depend neither on the number of
+    It plans only when it is told a result, and then a fixed number of examples ahead. So the examples depend neither on the number of
     cores nor on the length of the search.
 
     Args:
@@ -61,26 +61,26 @@ class Planner(ABC):
         self.fault_list = FaultList()
         self._seed, self._has_arguments, self._shares_starts = seed, has_arguments, shares_starts
         self._max_lag, self._examples_before = max_lag, examples_before
-        self._planned = 0
-        self._running: deque[Trial] = deque()
-        self._unread: deque[Trial] = deque()
+        self._planned_count = 0
+        self._running: deque[PlannedExample] = deque()
+        self._unread: deque[PlannedExample] = deque()
         self._set_up()
         self._plan_ahead()
 
-    def trials(self) -> Iterator[Trial | None]:
-        """Yield trials without end. Yield None while the next one needs the result of an earlier one."""
+    def examples(self) -> Iterator[PlannedExample | None]:
+        """Yield examples without end. Yield None while the next one needs the result of an earlier one."""
         while True:
             yield self._unread.popleft() if self._unread else None
 
     def tell(self, findings: Findings) -> None:
-        """Enter the result of the oldest trial that has none yet."""
-        trial, listed = self._running.popleft(), self.fault_list
-        if trial.start:
-            listed.shared_starts.add(trial.start)
+        """Enter the result of the oldest example that has none yet."""
+        planned, listed = self._running.popleft(), self.fault_list
+        if planned.start:
+            listed.shared_starts.add(planned.start)
         if not findings.is_rejected:
             listed.examples += 1
             listed.examples_with_effect += findings.has_effect
-        self._enter(trial, findings, self._examples_before + listed.examples)
+        self._enter(planned, findings, self._examples_before + listed.examples)
         self._plan_ahead()
 
     @abstractmethod
@@ -88,26 +88,28 @@ class Planner(ABC):
         """Create the state of the subclass."""
 
     @abstractmethod
-    def _next_trial(self, baseline: Trial) -> Trial | None:
-        """Return the next trial, or None to wait for a result. `baseline` is a new one, with the seeds for this example."""
+    def _next_example(self, baseline: PlannedExample) -> PlannedExample | None:
+        """Return the next example, or None to wait for a result. `baseline` is a new one, with the seeds for this example."""
 
     @abstractmethod
-    def _enter(self, trial: Trial, findings: Findings, example: int) -> None:
-        """Enter the result of a trial. Unless it is rejected, it has the number `example`."""
+    def _enter(self, planned: PlannedExample, findings: Findings, example: int) -> None:
+        """Enter the result of an example. Unless it is rejected, it has the number `example`."""
 
     def _plan_ahead(self) -> None:
         # The first example runs alone: all others depend on it. The lag then grows, as each result changes the plan less.
         lag = max(_MIN_LAG, min(self.fault_list.examples // 4, self._max_lag)) if self.fault_list.examples else 1
-        while len(self._running) < lag and (trial := self._next_trial(self._new_baseline())):
-            self._planned += 1
-            self._running.append(trial)
-            self._unread.append(trial)
+        while len(self._running) < lag and (planned := self._next_example(self._new_baseline())):
+            self._planned_count += 1
+            self._running.append(planned)
+            self._unread.append(planned)
 
-    def _new_baseline(self) -> Trial:
+    def _new_baseline(self) -> PlannedExample:
         # A start takes seconds in each worker, so there are few. One would not do: it fixes the random state of the services.
-        start = f"{self._seed} start {(max(self._planned - 1, 0) // _FIRST_START_EXAMPLES).bit_length()}"
-        seed = f"{self._seed} {self._planned + 1}"
-        return Trial(seed, seed, is_simplest=not self._planned, start=start if self._shares_starts else "")
+        start = f"{self._seed} start {(max(self._planned_count - 1, 0) // _FIRST_START_EXAMPLES).bit_length()}"
+        seed = f"{self._seed} {self._planned_count + 1}"
+        return PlannedExample(
+            seed, seed, is_simplest=not self._planned_count, start=start if self._shares_starts else ""
+        )
 
 
 class _Share(Enum):
@@ -141,7 +143,7 @@ _MAX_QUEUED: Final = 2_000
 
 class _Queued(NamedTuple):
     order: tuple[int, int]
-    trial: Trial
+    planned: PlannedExample
     entry: Entry
 
 
@@ -152,7 +154,7 @@ class _Queue:
         self.waiting: deque[_Queued] = deque()
         self._limit, self._earlier_visits = limit, Counter[Site]()
 
-    def add(self, run: Trial, findings: Findings, known: frozenset[Site] = frozenset()) -> list[Entry]:
+    def add(self, run: PlannedExample, findings: Findings, known: frozenset[Site] = frozenset()) -> list[Entry]:
         """Add each variant at each fault point of a run. Return their entries in the order of the run."""
         visits, seen, added = Counter(point.visit.site for point in findings.points), Counter[Site](), []
         for visit, nth, request, block, variants in findings.points:
@@ -162,9 +164,9 @@ class _Queue:
             depth = self._earlier_visits[site] + place
             cost = depth * _EFFECT_WEIGHTS[visit.effect] * (_KNOWN_SITE_WEIGHT if site in known else 1)
             for variant in variants:
-                trial = replace(run, faults=(*run.faults, PlannedFault(variant, visit, nth, findings.blocks[block])))
+                planned = replace(run, faults=(*run.faults, PlannedFault(variant, visit, nth, findings.blocks[block])))
                 entry = Entry(site, request, variant, visit.effect.can_write)
-                added.append(_Queued((cost * variant.weight, depth), trial, entry))
+                added.append(_Queued((cost * variant.weight, depth), planned, entry))
         self._earlier_visits += visits
         self.waiting = deque(sorted((*self.waiting, *added), key=attrgetter("order"))[: self._limit])
         return [queued.entry for queued in added]
@@ -180,9 +182,9 @@ class BaselinePlanner(Planner):
         self._baseline, self._start, self._sites = Findings(), "", frozenset[Site]()
         """The baseline of the list, its start and its sites."""
         self._entries: dict[str, Entry] = {}
-        """The entries of the list that are running, by the `own_seed` of their trial."""
+        """The entries of the list that are running, by the `own_seed` of their example."""
 
-    def _next_trial(self, baseline: Trial) -> Trial | None:
+    def _next_example(self, baseline: PlannedExample) -> PlannedExample | None:
         if not self.fault_list.examples:
             # The simplest draw also has the simplest seeds. Without arguments, all searches would then have the same list.
             return baseline if self._has_arguments else replace(baseline, is_simplest=False)
@@ -197,15 +199,15 @@ class BaselinePlanner(Planner):
             return baseline
         waiting = deque[_Queued]() if share is _Share.RANDOM else self._queues[share].waiting
         while waiting:
-            _, trial, entry = waiting.popleft()
+            _, planned, entry = waiting.popleft()
             if share is _Share.LIST:
                 self._entries[baseline.own_seed] = entry
-            if trial.start in (self._start, baseline.start):  # a worker keeps the snapshots of two starts
-                return replace(trial, own_seed=baseline.own_seed)
+            if planned.start in (self._start, baseline.start):  # a worker keeps the snapshots of two starts
+                return replace(planned, own_seed=baseline.own_seed)
         return replace(baseline, has_random_faults=True)
 
-    def _enter(self, trial: Trial, findings: Findings, example: int) -> None:
-        listed, entry = self.fault_list, self._entries.pop(trial.own_seed, None)
+    def _enter(self, planned: PlannedExample, findings: Findings, example: int) -> None:
+        listed, entry = self.fault_list, self._entries.pop(planned.own_seed, None)
         if entry:
             entry.status = Status.REJECTED if findings.is_rejected else Status.NO_EFFECT
         if findings.is_rejected:
@@ -213,30 +215,30 @@ class BaselinePlanner(Planner):
         listed.longest_outage_ns = max(listed.longest_outage_ns, findings.longest_outage_ns)
         for service, has_lost in findings.has_lost_power.items():
             listed.has_lost_power[service] = has_lost or listed.has_lost_power.get(service, False)
-        if trial.is_baseline:
-            self._enter_baseline(trial, findings)
-        elif trial.faults and findings.has_effect:
+        if planned.is_baseline:
+            self._enter_baseline(planned, findings)
+        elif planned.faults and findings.has_effect:
             if entry:
                 entry.mark_tried(example)
             else:
                 listed.tried_elsewhere += 1
             if findings.has_returned:
-                self._queues[_Share.RECOVERY].add(trial, findings, self._sites)
+                self._queues[_Share.RECOVERY].add(planned, findings, self._sites)
 
-    def _enter_baseline(self, trial: Trial, findings: Findings) -> None:
+    def _enter_baseline(self, planned: PlannedExample, findings: Findings) -> None:
         listed = self.fault_list
         # After the opening the list stays, or it would never be done. But an empty or a failing baseline is of no use.
         may_change = self._turn <= len(self._opening) or not all(_merit(self._baseline))
         if listed.examples == 1 or (may_change and _merit(findings) > _merit(self._baseline)):
             self._baseline, self._sites = findings, frozenset(point.visit.site for point in findings.points)
-            self._queues[_Share.LIST], self._entries, self._start = _Queue(), {}, trial.start
+            self._queues[_Share.LIST], self._entries, self._start = _Queue(), {}, planned.start
             listed.tried_elsewhere += listed.count(Status.TRIED)
-            listed.entries = self._queues[_Share.LIST].add(trial, findings)
+            listed.entries = self._queues[_Share.LIST].add(planned, findings)
             listed.arguments, listed.idle = findings.arguments, findings.idle
             listed.unlisted_files, listed.unlisted_kinds = findings.unlisted_files, findings.unlisted_kinds
             listed.can_lose_power = findings.can_lose_power
         elif findings.has_returned:
-            self._queues[_Share.OTHER_LISTS].add(trial, findings, self._sites)
+            self._queues[_Share.OTHER_LISTS].add(planned, findings, self._sites)
 
 
 def _merit(baseline: Findings) -> tuple[bool, int, int]:

@@ -15,8 +15,8 @@ from msgspec.structs import replace
 
 from simharness.search.coverage.fault_list import Entry, Status
 from simharness.search.coverage.fault_variant import FaultVariant
+from simharness.services.faults.planned_example import Findings, PlannedExample
 from simharness.services.faults.planner import Planner
-from simharness.services.faults.trials import Findings, Trial
 from simharness.simulator.process_formats.interactions import Site
 from simharness.simulator.process_formats.service_test import TEST_PEER
 
@@ -45,7 +45,7 @@ class StallPlanner(Planner):
         self._lines: dict[str, _Line] = {}
         self._most_visits = 0
 
-    def _next_trial(self, baseline: Trial) -> Trial:
+    def _next_example(self, baseline: PlannedExample) -> PlannedExample:
         if not self.fault_list.examples:
             return baseline
         is_random = not self._lines or self._planned % 4 in ((0, 2) if self.fault_list.is_done else (2,))
@@ -58,7 +58,7 @@ class StallPlanner(Planner):
         return replace(baseline, stalls=tuple(stalls), has_random_faults=is_random, line_visits=self._most_visits)
 
     def _least_tried(self) -> list[_Line]:
-        running, keys = Counter(text for trial in self._running for text, _ in trial.stalls), []
+        running, keys = Counter(text for planned in self._running for text, _ in planned.stalls), []
         for place, line in enumerate(sorted(self._lines.values(), key=attrgetter("rank"))):
             text = line.entry.site.summary
             rounds = len(line.entry.examples) + running[text] + line.failed_attempts // 2 + place // _BATCH
@@ -66,7 +66,7 @@ class StallPlanner(Planner):
             keys.append((rounds, line.rank, hashlib.sha256(f"{self._planned + 1} {text}".encode()).digest(), text))
         return [self._lines[text] for *_, text in sorted(keys)]
 
-    def _enter(self, trial: Trial, findings: Findings, example: int) -> None:
+    def _enter(self, planned: PlannedExample, findings: Findings, example: int) -> None:
         stalled = [] if findings.is_rejected else findings.stalled
         self._most_visits = max(self._most_visits, sum(seen.visits for seen in findings.lines))
         for seen in findings.lines:
@@ -82,7 +82,7 @@ class StallPlanner(Planner):
         for text, line in self._lines.items():
             if text in stalled:
                 line.entry.mark_tried(example)
-        for line in [self._lines[text] for text, _ in trial.stalls if text not in stalled]:
+        for line in [self._lines[text] for text, _ in planned.stalls if text not in stalled]:
             line.failed_attempts += 1
             if line.failed_attempts >= _MAX_ATTEMPTS and line.entry.status is Status.PENDING:
                 line.entry.status = Status.REJECTED if findings.is_rejected else Status.NO_EFFECT

@@ -1,4 +1,4 @@
-"""The trials that a planner sends out, and their findings. Both are plain data, so they also fit into the row of a sweep."""
+"""The examples that a planner sends out, and their findings. Both are plain data, so they also fit into the row of a sweep."""
 
 from typing import Any, NamedTuple
 
@@ -33,17 +33,17 @@ class PlannedFault(NamedTuple):
     block: dict[str, Any]
 
 
-class Trial(msgspec.Struct, frozen=True, omit_defaults=True):
+class PlannedExample(msgspec.Struct, frozen=True, omit_defaults=True):
     """One example to run. It gives the same run of a test in each process."""
 
     own_seed: str
     """Decides the random faults, and whether the example runs twice."""
     draw_seed: str
-    """Decides the arguments and the seeds of the run. A trial that repeats a baseline takes this and the next two from it."""
+    """Decides the arguments and the seeds of the run. An example that repeats a baseline takes this and the next two from it."""
     is_simplest: bool = False
     """Whether it takes the simplest arguments, if the strategies accept them."""
     start: str = ""
-    """Trials with the same string have the same start. If it is empty, the start is drawn with the arguments."""
+    """Examples with the same string have the same start. If it is empty, the start is drawn with the arguments."""
     faults: tuple[PlannedFault, ...] = ()
     """The last is the one to try. An earlier one leads to it."""
     stalls: tuple[tuple[str, int], ...] = ()
@@ -60,14 +60,14 @@ class Trial(msgspec.Struct, frozen=True, omit_defaults=True):
 
 
 class Findings(msgspec.Struct, kw_only=True, omit_defaults=True):
-    """The observations from one trial. The fields without a comment are as in `FaultList`."""
+    """The observations from one example. The fields without a comment are as in `FaultList`."""
 
     is_rejected: bool = False
     """Whether the test has ended without a verdict, as with `assume`."""
     has_returned: bool = False
     """Whether the test function has returned. Otherwise the example has failed."""
     has_effect: bool = False
-    """Whether a fault had an effect. Of `Trial.faults`, only the last counts."""
+    """Whether a fault had an effect. Of `PlannedExample.faults`, only the last counts."""
     points: list[FaultPoint] = []
     """Of a baseline: all. After a single fault: the next visit of each site."""
     blocks: list[dict[str, Any]] = []
