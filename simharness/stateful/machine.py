@@ -40,14 +40,14 @@ from simharness.simulator.scenario.mutations import GiveCommand, Mutation, Trigg
 from simharness.simulator.scenario.scenario import Scenario
 from simharness.stateful import _hypothesis
 from simharness.stateful._hypothesis import Rules, rules_of
-from simharness.stateful.fault_plans.after_events import triggered
+from simharness.stateful.fault_injectors.after_events import triggered
 from simharness.stateful.hypothesis_loop import Keep
 from simharness.stateful.machine_example import AssertionFailedError, MachineExample, Setup
 from simharness.stateful.machine_search import MIN_STEPS, limits_of, search_machine, test_case_of
 from simharness.stateful.read_only import Hosts
 from simharness.stateful.steps.rules_hold import RulesHold
 from simharness.stateful.steps.runner import StepRunner
-from simharness.stateful.timeline import Timeline
+from simharness.stateful.time_stepper import TimeStepper
 from simharness.stateful.validate_property import first_error
 from simharness.support.canonical_json import unwritable
 from simharness.support.code_reference import load_reference
@@ -99,7 +99,7 @@ def _fault(kind: str) -> Any:
         drawn: Any = rule(fault=fault)
     else:
         drawn = rule(fault=fault, lasts_ms=_own(lambda machine: _UNTIL_OTHERS | machine.faults.duration_ms))
-    return precondition(lambda self: self._timeline.plan.has_fault_rules and self.may(kind))(drawn(inject))
+    return precondition(lambda self: self._stepper.injector.has_fault_rules and self.may(kind))(drawn(inject))
 
 
 class SimulationMachine(RuleBasedStateMachine):
@@ -150,7 +150,7 @@ class SimulationMachine(RuleBasedStateMachine):
     name: ClassVar[str] = ""
     """The property's name in reports; derived from the class name if empty."""
 
-    _timeline_or_none: Timeline | None = None
+    _stepper_or_none: TimeStepper | None = None
     _example: MachineExample | None = None
     """None outside a search: in a replay, and after `from_file`."""
     _is_property = True
@@ -216,7 +216,7 @@ class SimulationMachine(RuleBasedStateMachine):
             >>> state.run.base.host_ids
             ('a', 'b', 'c', 'R')
         """
-        return self._timeline.run
+        return self._stepper.run
 
     @run.setter
     def run(self, _value: object) -> None:
@@ -301,7 +301,7 @@ class SimulationMachine(RuleBasedStateMachine):
             )
         else:
             command = GiveCommand(at_ns=self.now_ns, peer=peer, call=call, key=in_file(key), argument=in_file(argument))
-            self._timeline.inject(command, by_step=bool(self._steps.running))
+            self._stepper.inject(command, by_step=bool(self._steps.running))
             return len(self.run.mutations) - 1
         raise ArgumentError(f"{self.name}.command", rule)
 
@@ -316,7 +316,7 @@ class SimulationMachine(RuleBasedStateMachine):
         given = self.run.mutations[command] if command in range(len(self.run.mutations)) else None
         if not isinstance(given, GiveCommand):
             raise ArgumentError(f"{self.name}.wait", f"{shown(command)} is not an id returned by `submit`")
-        answer = self._timeline.wait(command, timeout_ms)
+        answer = self._stepper.wait(command, timeout_ms)
         if self._example is not None:
             add_goals(self._example.goals, {Goal(GoalKind.ANSWER, given.call): answer.ok})
         return answer
@@ -334,7 +334,7 @@ class SimulationMachine(RuleBasedStateMachine):
         if self._example is None:  # the pace depends on the draws of a search
             is_allowed = kind in self.faults.kinds
         else:  # In a replay, the faults of an instant come before its steps. So they do here.
-            is_allowed = self._example.pace.allows(kind) and not self._timeline.is_after_step
+            is_allowed = self._example.pace.allows(kind) and not self._stepper.is_after_step
         return is_allowed and FAULTS[kind].possible(self.run.fault_state)
 
     def inject(self, fault: Mutation | Triggered, lasts_ms: int = 0) -> None:
@@ -353,7 +353,7 @@ class SimulationMachine(RuleBasedStateMachine):
         if self._example is not None:
             self._example.pace.count()
         if not isinstance(fault, Triggered):
-            self._timeline.inject(fault, lasts_ms, by_step=bool(self._steps.running))
+            self._stepper.inject(fault, lasts_ms, by_step=bool(self._steps.running))
         elif self._steps.running:
             rule = "a rule cannot add a fault that follows an event; use `sim.after_events` in `faults`"
             raise ArgumentError(f"{self.name}.inject", rule)
@@ -399,7 +399,7 @@ class SimulationMachine(RuleBasedStateMachine):
 
     @initialize()
     def _begin(self) -> None:
-        """Draw a scenario and a fault plan, and start the run."""
+        """Draw a scenario and a fault injector, and start the run."""
         draws, cls = current_draws(), type(self)
         self.teardown = self._end_example  # type: ignore[method-assign]  # so a subclass need not call `super().teardown()`
         setup = Setup(
@@ -424,8 +424,8 @@ class SimulationMachine(RuleBasedStateMachine):
         """
         if ms < 0 or ns < 0:
             raise ArgumentError(f"{self.name}.advance", f"time never goes back: {ms} ms")
-        self._timeline.advance(self.now_ns + ms * NS_PER_MS + ns)
-        self._timeline.plan = self._timeline.plan.or_fallback()
+        self._stepper.advance(self.now_ns + ms * NS_PER_MS + ns)
+        self._stepper.injector = self._stepper.injector.or_fallback()
 
     @precondition(lambda self: not self._is_scripted and self._snapped_at_ns < self.now_ns < self._last_ns)
     @rule()
@@ -461,7 +461,7 @@ class SimulationMachine(RuleBasedStateMachine):
     @property
     def _aimable(self) -> tuple[str, ...]:
         """The fault kinds that an event may trigger now."""
-        return tuple([kind for kind in self._timeline.plan.kinds_after_event() if self.may(kind)])
+        return tuple([kind for kind in self._stepper.injector.kinds_after_event() if self.may(kind)])
 
     @invariant(check_during_init=True)
     def assertions_hold(self) -> None:
@@ -478,16 +478,18 @@ class SimulationMachine(RuleBasedStateMachine):
 
     # --- the parts of an example, and the hooks of Hypothesis' loop -------------------------------------------------
 
-    def _start(self, scenario: Scenario, declared: tuple[Declared, ...], observer: Effects | None = None) -> Timeline:
+    def _start(
+        self, scenario: Scenario, declared: tuple[Declared, ...], observer: Effects | None = None
+    ) -> TimeStepper:
         run = Simulation(scenario, self._session.kinds, declared, observer, limits_of(self), self.faults.peers)
-        self._timeline_or_none = Timeline(run)
-        return self._timeline_or_none
+        self._stepper_or_none = TimeStepper(run)
+        return self._stepper_or_none
 
     @property
-    def _timeline(self) -> Timeline:
-        if self._timeline_or_none is None:
+    def _stepper(self) -> TimeStepper:
+        if self._stepper_or_none is None:
             raise ArgumentError(f"{self.name}.__init__", "the run begins later; use a rule with `@initialize`")
-        return self._timeline_or_none
+        return self._stepper_or_none
 
     @classmethod
     @cache
@@ -505,7 +507,7 @@ class SimulationMachine(RuleBasedStateMachine):
         """
         if not hasattr(self, "_session"):
             raise ArgumentError(f"{self.name}.__init__", "must call `super().__init__()`")
-        if self._timeline_or_none is not None:
+        if self._stepper_or_none is not None:
             if self.run.abort is not None:  # a rule has caught it
                 raise self.run.abort
             self._steps.check_invariants()

@@ -30,12 +30,12 @@ from simharness.simulator.scenario.assertions import worst_outcome
 from simharness.simulator.scenario.mutations import kind_of, mutation_of
 from simharness.simulator.scenario.scenario import Scenario, faults_of
 from simharness.stateful import _hypothesis
-from simharness.stateful.fault_plans.policy import Policy
+from simharness.stateful.fault_injectors.policy import Policy
 from simharness.stateful.hypothesis_loop import Keep, hand_over
 from simharness.stateful.machine_origin import MachineOrigin
 from simharness.stateful.steps.rules_hold import with_rules_hold
 from simharness.stateful.steps.runner import StepRunner
-from simharness.stateful.timeline import Timeline
+from simharness.stateful.time_stepper import TimeStepper
 from simharness.support.errors import ArgumentError, EngineAbort
 from simharness.support.run_context.progress import at_checkpoints
 from simharness.support.safe_repr import describe_exception
@@ -79,7 +79,7 @@ class MachineExample:
         allowed = machine.faults
         if allowed.is_default:
             allowed = suited_to(allowed, FaultState(self.base, kinds_of(self.base, setup.kinds), allowed.peers))
-        # Some plans do not ask the rules, so they would ignore the limits that a subclass puts on faults.
+        # Some injectors do not ask the rules, so they would ignore the limits that a subclass puts on faults.
         is_limited = setup.has_own_may or setup.has_own_fault_rules
         self._policy = Policy.draw(draws, allowed, self.base, may_skip_rules=not is_limited)
         self._runs_twice = draws(RUNS_TWICE)
@@ -90,7 +90,7 @@ class MachineExample:
         self.goals: Goals = {}
         self._scripted = [kind_of(mutation_of(fault)) for fault in faults_of(self.base)]
         self._effects = Effects()
-        self._timeline: Timeline | None = None
+        self._stepper: TimeStepper | None = None
 
     @property
     def observer(self) -> Effects | None:
@@ -105,21 +105,21 @@ class MachineExample:
         has_claims = machine.assertions or self._steps.own_code
         return is_one_program(self.base) and machine.max_duration_ms is None and not (machine.quiet_ms or has_claims)
 
-    def start(self, timeline: Timeline, draws: Draws) -> None:
-        """Give a new run of `base` its fault plan."""
-        self._timeline, faults, claims = timeline, self._machine.faults, self._setup.claims
+    def start(self, stepper: TimeStepper, draws: Draws) -> None:
+        """Give a new run of `base` its fault injector."""
+        self._stepper, faults, claims = stepper, self._machine.faults, self._setup.claims
         self._steps.start_recording()
-        self.goals = goals_of_faults(faults, timeline.run.fault_state)
+        self.goals = goals_of_faults(faults, stepper.run.fault_state)
         self.goals |= {EFFECT: False} if any(kind in FAULTS for kind in self._scripted) else {}
         self.goals |= {Goal(GoalKind.STEP, name): False for name in claims} | {CLAIM: bool(claims)}
-        timeline.allowed_ends = faults.kinds
-        timeline.plan, self.pace = self._policy.start(draws, timeline.run, self.last_ns)
+        stepper.allowed_ends = faults.kinds
+        stepper.injector, self.pace = self._policy.start(draws, stepper.run, self.last_ns)
 
     def end(self, error: BaseException | None, judge: Judge | Keep) -> None:
         """Take the last steps, unless an error has ended the example. Then hand it to the judge, and close the run."""
         __tracebackhide__ = True
-        timeline = self._timeline
-        if timeline is None:
+        stepper = self._stepper
+        if stepper is None:
             if isinstance(error, EngineAbort):  # a host cannot be built
                 empty: dict[str, Any] = {"mutations": (), "triggered": (), "snapshots": (), "assertions": ()}
                 self._hand_over(self._run(replace(self.base, name=self._machine.name, duration_ns=1, **empty)), judge)
@@ -127,22 +127,22 @@ class MachineExample:
         try:
             if error is None:
                 try:
-                    timeline.advance(self.last_ns if self._machine.max_duration_ms is None else 0)
-                    timeline.finish(self._machine.quiet_ms)
+                    stepper.advance(self.last_ns if self._machine.max_duration_ms is None else 0)
+                    stepper.finish(self._machine.quiet_ms)
                     if self._runs_on:
-                        let_program_end(timeline.run)
+                        let_program_end(stepper.run)
                     self._steps.take_last_steps()
                 except BaseException as last_error:
-                    self._conclude(timeline, last_error, judge)
+                    self._conclude(stepper, last_error, judge)
                     raise
-            self._conclude(timeline, error, judge)
+            self._conclude(stepper, error, judge)
         finally:
-            self._steps.clean_up(timeline.run)
+            self._steps.clean_up(stepper.run)
 
-    def _conclude(self, timeline: Timeline, error: BaseException | None, judge: Judge | Keep) -> None:
+    def _conclude(self, stepper: TimeStepper, error: BaseException | None, judge: Judge | Keep) -> None:
         """Judge the example, unless an error has ended it that is not a failure of the system, as that of `assume`."""
         __tracebackhide__ = True
-        failed_in, run, name, limits = self._steps.running, timeline.run, self._machine.name, self._setup.limits
+        failed_in, run, name, limits = self._steps.running, stepper.run, self._machine.name, self._setup.limits
         if isinstance(judge, Judge) and _hypothesis.has_target():
             rule = "the examples of a property are independent, so no score can guide them. Remove the call, or use `event`"
             raise ArgumentError("hypothesis.target", rule)
@@ -155,7 +155,7 @@ class MachineExample:
                 if isinstance(error, UnsatisfiedAssumption) and isinstance(judge, Judge):
                     judge.abandon()
                 return
-            example = self._example_of(timeline, StepError(failed_in, error))
+            example = self._example_of(stepper, StepError(failed_in, error))
         if run.abort is not None:
             example = Example(run.aborted(name, run.abort), self._effects, limits)
         elif isinstance(error, AssertionFailedError) and worst_outcome(example.run.verdicts) != "Fail":
@@ -166,10 +166,10 @@ class MachineExample:
         goals = self.goals | {Goal(GoalKind.STEP, claim): claim in self._steps.called for claim in self._setup.claims}
         self._hand_over(example._replace(goals=goals | run.goals(example.run.scenario.duration_ns)), judge)
 
-    def _example_of(self, timeline: Timeline, error: StepError) -> Example:
+    def _example_of(self, stepper: TimeStepper, error: StepError) -> Example:
         """Return the example of a step that has failed. Its run is cut short, so its other assertions say nothing."""
-        scenario = timeline.run.scenario(self._machine.name)
-        example = self._run(with_rules_hold(scenario, self._setup.factory, self._steps.taken, timeline.of_steps, error))
+        scenario = stepper.run.scenario(self._machine.name)
+        example = self._run(with_rules_hold(scenario, self._setup.factory, self._steps.taken, stepper.of_steps, error))
         return example._replace(step_error=f"{error.function} raised {describe_exception(error.error)}")
 
     def _run(self, scenario: Scenario) -> Example:
@@ -182,7 +182,7 @@ class MachineExample:
 
     def origin(self) -> MachineOrigin:
         """Return what the property could have drawn in place of this example."""
-        machine, timeline = self._machine, self._timeline
+        machine, stepper = self._machine, self._stepper
         of_rules = tuple([kind for kind in machine.faults.kinds if kind not in self._scripted])
         return MachineOrigin(
             scenarios=machine.scenarios,
@@ -194,9 +194,9 @@ class MachineExample:
             durations_ms=(machine.max_duration_ms, machine.quiet_ms),
             faults=replace(machine.faults, kinds=of_rules),
             is_whole=machine.max_duration_ms is None and not self._runs_on,
-            quiet_from_ns=None if timeline is None else timeline.run.quiet_from_ns,
+            quiet_from_ns=None if stepper is None else stepper.run.quiet_from_ns,
             factory=self._setup.factory,
             steps=tuple(self._steps.taken),
-            injected=() if timeline is None else tuple(timeline.of_steps),
+            injected=() if stepper is None else tuple(stepper.of_steps),
             initial=tuple([item.function.__name__ for item in self._steps.parts.initializers]),
         )

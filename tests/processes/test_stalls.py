@@ -12,7 +12,7 @@ from simharness.simulator.plugins.registry import Kinds
 from simharness.simulator.scenario.mutations import Restart, Stall
 from simharness.simulator.scenario_files.emit import emit
 from simharness.simulator.scenario_files.loader import loads
-from simharness.stateful.fault_plans.policy import Policy
+from simharness.stateful.fault_injectors.policy import Policy
 from simharness.stateful.seeded_examples import SeededExamples
 from tests.processes.running import MS, S, run, run_scenario, scenario_of
 from tests.stateful.running import explore

@@ -5,12 +5,12 @@ from hypothesis import find
 from hypothesis import strategies as st
 
 import simharness as sim
-from simharness.search.example.fault_plan import ScriptedPlan
+from simharness.search.example.fault_injector import ScriptedInjector
 from simharness.search.example.simulation import Simulation
 from simharness.search.faults.effects import Effects
 from simharness.simulator.plugins.registry import KINDS
 from simharness.simulator.scenario.mutations import Heal, Partition, Restart
-from simharness.stateful.fault_plans.rounds import Round, RoundsPlan, Schedule, has_rounds
+from simharness.stateful.fault_injectors.rounds import Round, RoundsInjector, Schedule, has_rounds
 from simharness.stateful.seeded_examples import SeededExamples
 from tests.stateful.test_few_peers import Sender
 
@@ -71,7 +71,7 @@ ROUND = Round(
 def _faults_of(each_round, exposed=()):
     run = Simulation(BASE, KINDS, (), Effects(), exposed=exposed)
     schedule = Schedule((each_round,), length_ms=400, down_ms=10, pause_ms=100)
-    RoundsPlan(schedule, run, 3_200 * MS, fallback=ScriptedPlan(run)).advance(1_700 * MS)
+    RoundsInjector(schedule, run, 3_200 * MS, fallback=ScriptedInjector(run)).advance(1_700 * MS)
     return run.mutations
 
 

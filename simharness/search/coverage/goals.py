@@ -38,7 +38,7 @@ class GoalKind(StrEnum):
     EFFECT = auto()
     """Some fault has an effect."""
     INJECTED = auto()
-    """The plan of a service test injects a fault. One that the test injects by hand has an effect, but is no search."""
+    """The injector of a service test injects a fault. One that the test injects by hand has an effect, but is no search."""
     WORK = auto()
     """A block of a service test has work that a fault could disturb."""
     STATE = auto()

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from simharness.search.draws._hypothesis import Draws
 from simharness.search.draws.numbers import POOL
-from simharness.search.example.fault_plan import FaultPlan
+from simharness.search.example.fault_injector import FaultInjector
 from simharness.search.example.simulation import Simulation
 from simharness.search.faults.allowed import Faults
 from simharness.search.faults.kinds import FAULTS
@@ -76,11 +76,11 @@ class WorkSchedule:
 
 
 def kinds_while_working(kinds: Sequence[str], allowed: Faults, scenario: Scenario) -> tuple[str, ...]:
-    """Return those of the kinds that `WhileWorkingPlan` can inject. A property that names events has chosen its own moments."""
+    """Return those of the kinds that `WhileWorkingInjector` can inject. A property that names events has chosen its own moments."""
     return tuple([kind for kind in kinds if kind in _KINDS and is_one_program(scenario) and not allowed.events])
 
 
-class WhileWorkingPlan(FaultPlan):
+class WhileWorkingInjector(FaultInjector):
     """Injects faults right after the only program of a run has worked. No fault begins at `last_ns` or later."""
 
     def __init__(self, run: Simulation, draws: Draws, kinds: Sequence[str], allowed: Faults, last_ns: int) -> None:

@@ -1,4 +1,4 @@
-"""The fault plans of the test function itself: stalls and pauses of its peer (ruling SV10)."""
+"""The fault injectors of the test function itself: stalls and pauses of its peer (ruling SV10)."""
 
 from collections.abc import Iterable, Mapping
 from typing import Any, Final
@@ -7,7 +7,7 @@ import msgspec
 from hypothesis import strategies as st
 
 from simharness.search.draws._hypothesis import Draws
-from simharness.search.example.fault_plan import FaultPlan
+from simharness.search.example.fault_injector import FaultInjector
 from simharness.search.example.simulation import Simulation
 from simharness.search.example.while_working import WorkSchedule
 from simharness.search.faults.allowed import Faults
@@ -54,10 +54,10 @@ def _stall_from_now(run: Simulation, delay_ns: int, **fields: Any) -> None:
     run.inject(Stall(at_ns=run.now_ns, peer=TEST_PEER, duration_ns=left_ns, delay_ns=delay_ns, **fields))
 
 
-class FunctionFaults(FaultPlan):
-    """Stalls or pauses the peer of the test inside its blocks. `of_services` is the plan for all other peers."""
+class FunctionFaults(FaultInjector):
+    """Stalls or pauses the peer of the test inside its blocks. `of_services` is the injector for all other peers."""
 
-    def __init__(self, run: Simulation, draws: Draws, of_services: FaultPlan) -> None:
+    def __init__(self, run: Simulation, draws: Draws, of_services: FaultInjector) -> None:
         super().__init__(run)
         self._draws, self._of_services, self._seen = draws, of_services, 0
         self._has_stalls = False
@@ -115,8 +115,8 @@ class FunctionFaults(FaultPlan):
             self._run.inject(PeerPause(at_ns=self._run.now_ns, peer=TEST_PEER, duration_ns=length_ms * NS_PER_MS))
 
 
-class StallsAtLines(FaultPlan):
-    """The only plan of a test with `max_stall_ns`. Its sites are the lines at which its peer can stall."""
+class StallsAtLines(FaultInjector):
+    """The only injector of a test with `max_stall_ns`. Its sites are the lines at which its peer can stall."""
 
     def __init__(self, run: Simulation, draws: Draws, planned: PlannedExample, max_stall_ns: int) -> None:
         super().__init__(run)

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from simharness.search.draws._hypothesis import Draws
 from simharness.search.draws.numbers import POOL, logarithmic
-from simharness.search.example.fault_plan import FaultPlan
+from simharness.search.example.fault_injector import FaultInjector
 from simharness.search.example.simulation import Simulation
 from simharness.search.faults.allowed import Faults
 from simharness.search.faults.kinds import FAULTS
@@ -87,7 +87,7 @@ class _RandomSchedule:
         return True
 
 
-class RandomFaults(FaultPlan):
+class RandomFaults(FaultInjector):
     """Injects one fault at the start of each block, and further ones after random messages."""
 
     def __init__(self, run: Simulation, draws: Draws, host_kinds: KindRegistry) -> None:

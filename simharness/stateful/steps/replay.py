@@ -13,7 +13,7 @@ from simharness.simulator.scenario.scenario import Scenario
 from simharness.stateful._hypothesis import is_possible
 from simharness.stateful.steps.runner import StepRunner, tracking_checkers
 from simharness.stateful.steps.values import MissingValueError, StepValues
-from simharness.stateful.timeline import Timeline
+from simharness.stateful.time_stepper import TimeStepper
 from simharness.support.errors import EngineAbort
 from simharness.support.interrupts import is_interrupt
 
@@ -36,32 +36,32 @@ def replay(
         machine = factory()
         source.serve(machine)
         try:
-            timeline = machine._start(scenario, ())  # noqa: SLF001  # no API for users
+            stepper = machine._start(scenario, ())  # noqa: SLF001  # no API for users
         except EngineAbort as abort:
             return Replayed(replace(scenario, assertions=()), (), (), left_out=_ABORTED.format(abort))
-        return _Replay(machine._steps, timeline, source, notes).run(scenario, steps)  # noqa: SLF001  # as above
+        return _Replay(machine._steps, stepper, source, notes).run(scenario, steps)  # noqa: SLF001  # as above
 
 
 class _Replay:
     """One replay, on a machine whose run has begun. `notes` receives what the steps pass to `hypothesis.note`."""
 
-    def __init__(self, steps: StepRunner, timeline: Timeline, draws: Draws, notes: list[str]) -> None:
-        self._steps, self._machine, self._timeline = steps, steps.machine, timeline
+    def __init__(self, steps: StepRunner, stepper: TimeStepper, draws: Draws, notes: list[str]) -> None:
+        self._steps, self._machine, self._stepper = steps, steps.machine, stepper
         self._values, self._notes = StepValues(steps.machine, draws), notes
 
     def run(self, scenario: Scenario, steps: Sequence[Step | SavedStep]) -> Replayed:
         """Take the steps, until one fails."""
-        runner, timeline, run = self._steps, self._timeline, self._timeline.run
+        runner, stepper, run = self._steps, self._stepper, self._stepper.run
         left_out, error, is_valid = [], None, True
         try:
             self._check_between_steps()
             for number, step in enumerate(steps, 1):
-                timeline.advance(step.at_ns)
+                stepper.advance(step.at_ns)
                 if step.rule != CHECK:
                     self._check_between_steps()
                 if step.rule != CHECK or runner.checked_at_ns < run.now_ns:
                     left_out += self._repeat(step, is_last=number == len(steps))
-            timeline.advance(scenario.duration_ns)
+            stepper.advance(scenario.duration_ns)
         except EngineAbort as abort:
             left_out.append(_ABORTED.format(abort))
         except MissingValueError as missing:
@@ -81,7 +81,7 @@ class _Replay:
         return Replayed(
             scenario=replace(run.scenario(scenario.name), assertions=()),
             steps=tuple(runner.taken),
-            injected=tuple([mutation for mutation in timeline.of_steps if mutation in run.mutations]),
+            injected=tuple([mutation for mutation in stepper.of_steps if mutation in run.mutations]),
             error=error,
             left_out=left_out[0] if left_out else "",
             is_valid=is_valid,

@@ -1,8 +1,8 @@
-"""`Timeline`: how virtual time passes in the run of a machine, and what its rules have injected."""
+"""`TimeStepper`: how virtual time passes in the run of a machine, and what its rules have injected."""
 
 from operator import itemgetter
 
-from simharness.search.example.fault_plan import FaultPlan, ScriptedPlan
+from simharness.search.example.fault_injector import FaultInjector, ScriptedInjector
 from simharness.search.example.simulation import Simulation
 from simharness.simulator.hosts.host import Answer
 from simharness.simulator.scenario.fault_ends import end_of
@@ -10,12 +10,12 @@ from simharness.simulator.scenario.mutations import Mutation, kind_of
 from simharness.support.units import NS_PER_MS
 
 
-class Timeline:
-    """Advances a run through its fault plan, and ends each lasting fault when its time is over."""
+class TimeStepper:
+    """Advances a run through its fault injector, and ends each lasting fault when its time is over."""
 
     def __init__(self, run: Simulation) -> None:
         self.run = run
-        self.plan: FaultPlan = ScriptedPlan(run)
+        self.injector: FaultInjector = ScriptedInjector(run)
         self.allowed_ends: tuple[str, ...] | None = None
         """The kinds that may end a fault of a built-in rule; None for all. Without `heal`, a partition stays."""
         self.of_steps: list[Mutation] = []
@@ -40,13 +40,13 @@ class Timeline:
         """Let time pass until `to_ns`, if that is later than now."""
         while self._ends and self._ends[0][0] <= to_ns:
             at_ns, fault = self._ends.pop(0)
-            self.plan.advance(at_ns)
+            self.injector.advance(at_ns)
             if fault in self.run.fault_state.in_force:  # else another rule has ended it
                 by_step = fault in self.of_steps
                 for end in end_of(fault, at_ns, self.run.base):
                     if by_step or self.allowed_ends is None or kind_of(end) in self.allowed_ends:
                         self.inject(end, by_step=by_step)
-        self.plan.advance(max(self.run.now_ns, to_ns))
+        self.injector.advance(max(self.run.now_ns, to_ns))
 
     def wait(self, command: int, timeout_ms: int) -> Answer:
         """Let time pass until a command has its answer, and return that. After the timeout its outcome is `unknown`."""
@@ -59,7 +59,7 @@ class Timeline:
 
     def finish(self, quiet_ms: int) -> None:
         """Let the faults begin that are dated later. Then run the quiet phase, unless its length is 0."""
-        self.plan = ScriptedPlan(self.run)  # else rounds would add faults while the last ones begin
+        self.injector = ScriptedInjector(self.run)  # else rounds would add faults while the last ones begin
         self.advance(self.run.script_end_ns)
         if quiet_ms:
             self._ends.clear()

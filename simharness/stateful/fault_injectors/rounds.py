@@ -12,7 +12,7 @@ from typing import Any, Final, NamedTuple
 from hypothesis import strategies as st
 
 from simharness.search.draws.numbers import POOL
-from simharness.search.example.fault_plan import FaultPlan
+from simharness.search.example.fault_injector import FaultInjector
 from simharness.search.example.simulation import Simulation
 from simharness.search.faults.allowed import Faults
 from simharness.search.faults.effects import Delivery
@@ -105,17 +105,17 @@ def schedules(draw: st.DrawFn, allowed: Faults, last_ns: int) -> Schedule:
     )
 
 
-class RoundsPlan(FaultPlan):
+class RoundsInjector(FaultInjector):
     """Injects rounds into a run while its time passes, so they also come while a rule waits for an answer.
 
     Args:
         schedule: The rounds.
         run: The run. It must have an observer.
         last_ns: No fault begins at this time or later.
-        fallback: The plan for a run in which no round begins.
+        fallback: The injector for a run in which no round begins.
     """
 
-    def __init__(self, schedule: Schedule, run: Simulation, last_ns: int, fallback: FaultPlan) -> None:
+    def __init__(self, schedule: Schedule, run: Simulation, last_ns: int, fallback: FaultInjector) -> None:
         assert run.delays is not None
         super().__init__(run)
         self._schedule, self._last_ns, self._deliveries = schedule, last_ns, run.delays.deliveries
@@ -154,7 +154,7 @@ class RoundsPlan(FaultPlan):
                     self._begin(messages[self._round.message % len(messages)], servers)
         run.advance(max(run.now_ns, to_ns))
 
-    def or_fallback(self) -> FaultPlan:
+    def or_fallback(self) -> FaultInjector:
         """Give up after half of the time without a round: no two servers talk to each other."""
         return self._fallback if self._run.now_ns >= self._last_ns // 2 and not self.has_begun else self
 

@@ -1,14 +1,14 @@
-"""`FaultPlan`: the interface of the policies that decide the faults of one example."""
+"""`FaultInjector`: the interface of the policies that decide the faults of one example."""
 
 from simharness.search.example.simulation import Simulation
 
 
-class FaultPlan:
+class FaultInjector:
     """Decides the faults of one example. Each policy is a subclass.
 
-    The owner of a run lets time pass only through `advance`. So a plan can watch the run, and inject a fault at any instant.
-    A plan may also leave faults to the rules of a machine; the other members are for those.
-    A plan takes all its random choices from Hypothesis, so that a seed repeats the example.
+    The owner of a run lets time pass only through `advance`. So an injector can watch the run, and inject a fault at any instant.
+    An injector may also leave faults to the rules of a machine; the other members are for those.
+    An injector takes all its random choices from Hypothesis, so that a seed repeats the example.
     """
 
     has_fault_rules = False
@@ -29,10 +29,10 @@ class FaultPlan:
         """Return the fault kinds that a rule may now tie to an event."""
         return ()
 
-    def or_fallback(self) -> "FaultPlan":
-        """Return this plan, or another one if this one finds no moment for its faults in this run."""
+    def or_fallback(self) -> "FaultInjector":
+        """Return this injector, or another one if this one finds no moment for its faults in this run."""
         return self
 
 
-class ScriptedPlan(FaultPlan):
+class ScriptedInjector(FaultInjector):
     """Adds no fault. Those of the scenario are all: it is a file, or a strategy has drawn it whole."""

@@ -8,7 +8,7 @@ from hypothesis import strategies as st
 
 from simharness.search.draws._hypothesis import composite
 from simharness.search.draws.numbers import logarithmic, pick
-from simharness.search.example.fault_plan import FaultPlan
+from simharness.search.example.fault_injector import FaultInjector
 from simharness.search.example.simulation import Simulation
 from simharness.search.faults.allowed import Faults
 from simharness.search.faults.kinds import FAULTS
@@ -48,7 +48,7 @@ from simharness.simulator.scenario.mutations import (
     Triggered,
     kind_of,
 )
-from simharness.stateful.fault_plans.drawn_times import DrawnTimesPlan, Pace
+from simharness.stateful.fault_injectors.drawn_times import DrawnTimesInjector, Pace
 from simharness.support.units import NS_PER_MS
 
 
@@ -67,7 +67,7 @@ _AIMABLE_AT_PEERS: Final = (
 )
 
 
-class AfterEventsPlan(FaultPlan):
+class AfterEventsInjector(FaultInjector):
     """Lets the rules add faults only after events. A fault at a drawn time seldom hits a short state, such as an election."""
 
     def __init__(self, run: Simulation, allowed: Faults, pace: Pace) -> None:
@@ -80,10 +80,10 @@ class AfterEventsPlan(FaultPlan):
             return ()
         return tuple([kind for kind in self._pace.kinds if aimable(kind, self._run.fault_state)])
 
-    def or_fallback(self) -> FaultPlan:
+    def or_fallback(self) -> FaultInjector:
         """Give up after a quarter of the time without events. Else hosts that record nothing would often have no fault."""
         is_silent = self._run.now_ns >= self._pace.last_ns // 4 and not self._run.event_counts
-        return DrawnTimesPlan(self._run, after_events=self) if is_silent else self
+        return DrawnTimesInjector(self._run, after_events=self) if is_silent else self
 
 
 class Events(Protocol):

@@ -3,7 +3,7 @@
 from collections.abc import Sequence
 from typing import Final
 
-from simharness.search.example.fault_plan import FaultPlan
+from simharness.search.example.fault_injector import FaultInjector
 from simharness.search.example.simulation import Simulation
 
 _MAX_AT_ONCE: Final = 2
@@ -52,12 +52,12 @@ class Pace:
         self._after_events += after_event
 
 
-class DrawnTimesPlan(FaultPlan):
+class DrawnTimesInjector(FaultInjector):
     """Lets the rules inject faults between two steps. Some may follow an event instead, as far as `after_events` allows."""
 
     has_fault_rules = True
 
-    def __init__(self, run: Simulation, after_events: FaultPlan) -> None:
+    def __init__(self, run: Simulation, after_events: FaultInjector) -> None:
         super().__init__(run)
         self._after_events = after_events
 
