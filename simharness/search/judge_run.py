@@ -26,8 +26,8 @@ from simharness.simulator.scenario_files.loader import loads
 from simharness.support.canonical_json import compact
 from simharness.support.errors import EngineAbort
 from simharness.support.run_context.debugging import current_debugging, debugging
+from simharness.support.run_context.process_snapshots import HOW_TO_TURN_OFF, ProcessSnapshotUse, using_snapshots
 from simharness.support.run_context.recording import Recording, using_recording
-from simharness.support.run_context.snapshots import HOW_TO_TURN_OFF, SnapshotUse, using_snapshots
 from simharness.support.run_context.source_watch import require_same_sources
 
 
@@ -42,7 +42,7 @@ class Example(NamedTuple):
     """The goals of its property; see `vacuity`."""
     step_error: str = ""
     """The exception of a rule or an invariant that has ended it. Its assertion `rules_hold` must then fail."""
-    snapshots: SnapshotUse = SnapshotUse()
+    snapshots: ProcessSnapshotUse = ProcessSnapshotUse()
     """How its run has used snapshots."""
     recording: Recording | None = None
 

@@ -22,8 +22,8 @@ from simharness.search.settings import OwnSettings, SearchSettings, choose_setti
 from simharness.search.shrink.origin import Provenance
 from simharness.simulator.engine.execution import Limits
 from simharness.simulator.scenario.scenario import Scenario
+from simharness.support.run_context.process_snapshots import drop_snapshots
 from simharness.support.run_context.progress import at_checkpoints
-from simharness.support.run_context.snapshots import drop_snapshots
 from simharness.support.run_context.source_watch import watching_sources
 
 EXAMPLE_DISPATCHES: Final = 500_000

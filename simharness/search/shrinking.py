@@ -20,8 +20,8 @@ from simharness.simulator.run import simulate
 from simharness.simulator.scenario.scenario import Scenario
 from simharness.support.errors import InputError
 from simharness.support.process_state import ended_by_signals
+from simharness.support.run_context.process_snapshots import using_snapshots
 from simharness.support.run_context.recording import from_recording
-from simharness.support.run_context.snapshots import using_snapshots
 
 MAX_RUNS: Final = 1_000
 MAX_TOTAL_DISPATCHES: Final = 2_000_000

@@ -23,8 +23,8 @@ from simharness.support.process_state import signals_blocked
 from simharness.support.run_context import measured_coverage
 from simharness.support.run_context.coverage_arc import Arc
 from simharness.support.run_context.debugging import Debugging, current_debugging, debugging
+from simharness.support.run_context.process_snapshots import current_use, drop_snapshots, using_snapshots
 from simharness.support.run_context.progress import also_at_checkpoints
-from simharness.support.run_context.snapshots import current_use, drop_snapshots, using_snapshots
 from simharness.support.worker_process import WorkerEndedError, WorkerProcess, WorkerSetup
 
 _Result_co = TypeVar("_Result_co", covariant=True)

@@ -32,8 +32,8 @@ from simharness.simulator.scenario_files.emit import emit
 from simharness.stateful.machine import property_named
 from simharness.stateful.seeded_examples import SEPARATOR, DrawnExample, examples_of
 from simharness.support.code_reference import load_reference
+from simharness.support.run_context.process_snapshots import using_snapshots
 from simharness.support.run_context.recording import Recording, from_recording, using_recording
-from simharness.support.run_context.snapshots import using_snapshots
 from simharness.sweep.pytest_setup import has_setup
 from simharness.sweep.target import Case, Row, RunFile, ShrinkInterrupted, SweepTarget, Totals
 

@@ -11,7 +11,7 @@ from typing import Final
 
 import simharness as sim
 from simharness.services.scenarios import Start, example_of
-from simharness.support.run_context.snapshots import drop_snapshots, using_snapshots
+from simharness.support.run_context.process_snapshots import drop_snapshots, using_snapshots
 from tests.benchmarks.guests import seeded_tables
 from tests.benchmarks.shop import say
 from tests.benchmarks.timed_search import family_clock

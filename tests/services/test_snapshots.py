@@ -17,7 +17,12 @@ from simharness.simulator.engine.execution import DEFAULT_LIMITS
 from simharness.simulator.plugins.registry import KINDS
 from simharness.simulator.run import Run, simulate
 from simharness.support.errors import EngineAbort
-from simharness.support.run_context.snapshots import NO_SNAPSHOTS, SnapshotUse, drop_snapshots, using_snapshots
+from simharness.support.run_context.process_snapshots import (
+    NO_SNAPSHOTS,
+    ProcessSnapshotUse,
+    drop_snapshots,
+    using_snapshots,
+)
 from tests.processes.executable.support import scenario_of as executables
 from tests.processes.executable.support import shell, what_is_missing
 from tests.services.apps import copied, prepared
@@ -76,7 +81,7 @@ def test_a_second_new_process_starts_only_after_a_difference(monkeypatch: pytest
 @pytest.mark.slow
 @pytest.mark.usefixtures("_tracer")
 def test_runs_are_cold_with_the_option_and_with_real_files(tmp_path, monkeypatch: pytest.MonkeyPatch) -> None:
-    def second_use(**config) -> SnapshotUse:
+    def second_use(**config) -> ProcessSnapshotUse:
         for _ in range(2):
             with using_snapshots() as use:
                 simulate(executables({"a": shell(f"echo >> {tmp_path}/log" if config else "true", **config)}))
@@ -87,13 +92,13 @@ def test_runs_are_cold_with_the_option_and_with_real_files(tmp_path, monkeypatch
     assert "`writable`" in second_use(writable=[str(tmp_path)]).not_copied
     assert (tmp_path / "log").read_text() == "\n\n"
     monkeypatch.setenv(NO_SNAPSHOTS, "1")
-    assert second_use() == SnapshotUse()
+    assert second_use() == ProcessSnapshotUse()
 
 
 @pytest.mark.slow
 def test_a_second_cold_run_tells_a_wrong_copy_from_a_nondeterministic_system(monkeypatch: pytest.MonkeyPatch) -> None:
     scenario = scenario_of(prepared.as_programs)
-    right = run_example(scenario, KINDS)._replace(snapshots=SnapshotUse(is_branched=True))
+    right = run_example(scenario, KINDS)._replace(snapshots=ProcessSnapshotUse(is_branched=True))
     cold, other = right.run, simulate(replace(scenario, seed=1))
     wrong = Run(scenario, other.records, other.termination)
     aborted = Run(scenario, [], cold.termination, EngineAbort(rule="snapshot-differs", detail=""))
@@ -113,6 +118,10 @@ def test_a_second_cold_run_tells_a_wrong_copy_from_a_nondeterministic_system(mon
 
 
 def test_the_first_reuse_runs_twice_and_a_refusal_is_named_once() -> None:
-    stats, refused, reused = SearchResult(), SnapshotUse(not_copied="inotify"), SnapshotUse(is_reused=True)
+    stats, refused, reused = (
+        SearchResult(),
+        ProcessSnapshotUse(not_copied="inotify"),
+        ProcessSnapshotUse(is_reused=True),
+    )
     assert [stats.add_snapshot_use(use) for use in (refused, reused, refused, reused)] == [False, True, False, False]
     assert ["inotify" in note for note in stats.notes] == [True]

@@ -21,7 +21,7 @@ from simharness.simulator.process_formats.interactions import INTERACTION, Inter
 from simharness.simulator.scenario_files.emit import emit
 from simharness.simulator.scenario_files.resolved import read_resolved
 from simharness.support.errors import UnavailableError
-from simharness.support.run_context.snapshots import drop_snapshots, using_snapshots
+from simharness.support.run_context.process_snapshots import drop_snapshots, using_snapshots
 from tests.processes.executable.support import what_is_missing
 from tests.services.apps import sqlite_store
 from tests.services.test_runs import scenario_of

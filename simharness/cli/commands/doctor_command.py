@@ -23,7 +23,7 @@ from simharness.simulator.run import MemorySink, Run, engine_for, simulate
 from simharness.simulator.scenario.scenario import Scenario
 from simharness.simulator.scenario_files.loader import loads
 from simharness.support.errors import OperationalError, SimharnessError, UnavailableError
-from simharness.support.run_context.snapshots import (
+from simharness.support.run_context.process_snapshots import (
     HOW_TO_TURN_OFF,
     NO_SNAPSHOTS,
     drop_snapshots,

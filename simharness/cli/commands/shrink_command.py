@@ -21,8 +21,8 @@ from simharness.simulator.scenario.scenario import Scenario, ShrinkLimits, mutat
 from simharness.simulator.scenario_files.emit import emit
 from simharness.simulator.scenario_files.loader import load
 from simharness.support.errors import InputError
+from simharness.support.run_context.process_snapshots import using_snapshots
 from simharness.support.run_context.recording import Recording, from_recording, using_recording
-from simharness.support.run_context.snapshots import using_snapshots
 from simharness.support.run_context.source_watch import watching_sources
 from simharness.support.safe_repr import printable
 

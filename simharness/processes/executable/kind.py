@@ -15,11 +15,11 @@ from simharness.processes.executable import command, python_command, set_up
 from simharness.processes.executable.recorded_run import RecordedRun, ReplayedRun, RunConnection
 from simharness.processes.executable.run_cache import ReplyDiffersError, begin_run
 from simharness.processes.executable.tracer_process import tracer
-from simharness.processes.host.machine_config import MachineConfig, check_outage_errors
-from simharness.processes.host.machine_host import (
+from simharness.processes.host.process_config import ProcessConfig, check_outage_errors
+from simharness.processes.host.process_host import (
     Boots,
-    MachineHost,
-    MachineKind,
+    ProcessHost,
+    ProcessKind,
     check_forwarded_ports,
     check_real_paths,
 )
@@ -41,14 +41,14 @@ from simharness.support.errors import UnavailableError
 from simharness.support.project import project_packages
 from simharness.support.run_context import measured_coverage
 from simharness.support.run_context.debugging import current_debugging
+from simharness.support.run_context.process_snapshots import NO_SNAPSHOTS, current_use
 from simharness.support.run_context.recording import current_recording
-from simharness.support.run_context.snapshots import NO_SNAPSHOTS, current_use
 
 _FORBIDDEN_TARGETS: Final = ("/proc/", "/sys/", "/dev/")
 _SHELLS: Final = ("sh", "bash", "dash", "env")
 
 
-class ExecutableConfig(MachineConfig):
+class ExecutableConfig(ProcessConfig):
     """The `kind_config` of an executable."""
 
     command: list[str] = msgspec.field(default_factory=list)
@@ -117,7 +117,7 @@ def _boot(context: HostContext, words: Sequence[str], image: Image, peers: tuple
     )
 
 
-class ExecutableHost(MachineHost):
+class ExecutableHost(ProcessHost):
     """The processes of an executable, from `start` to `close`."""
 
     kind_tag = EXECUTABLE_KIND
@@ -212,14 +212,14 @@ class ExecutableHost(MachineHost):
             self._store_coverage(self._peer.run.ask(Stop(self._peer.disk)))
 
 
-class ExecutableKind(MachineKind):
+class ExecutableKind(ProcessKind):
     """Runs any Linux executable."""
 
     Config = ExecutableConfig
     kind_tag = EXECUTABLE_KIND
     table = EXECUTABLE_KIND
     dispatch_cost = 20  # a dispatch costs more, but a system of seven servers needs a hundred runs to shrink
-    event_kinds = (*MachineKind.event_kinds, PROGRAM_STARTED)
+    event_kinds = (*ProcessKind.event_kinds, PROGRAM_STARTED)
 
     def __init__(self) -> None:
         self.traced: tuple[str, ...] = ()

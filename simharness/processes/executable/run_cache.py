@@ -16,12 +16,12 @@ import msgspec
 from msgspec.structs import replace
 
 from simharness.processes.executable.cold_run import ColdRun
-from simharness.processes.executable.tracer_process import NotCopied, Snapshot, TracerProcess
+from simharness.processes.executable.tracer_process import NotCopied, ProcessSnapshot, TracerProcess
 from simharness.processes.shared.process_protocol import DisconnectedError
 from simharness.processes.tracer.shared.client import Message, is_fatal, is_question
 from simharness.processes.tracer.shared.input_recorder import stamp_of
 from simharness.processes.tracer.shared.protocol import AskPaths, Boot, Reply, Stop
-from simharness.support.run_context.snapshots import SnapshotUse, at_drop
+from simharness.support.run_context.process_snapshots import ProcessSnapshotUse, at_drop
 
 MAX_STARTS: Final = 2
 """So many snapshots of starts are kept. A search uses one start after the other, and each holds the memory of all services."""
@@ -78,7 +78,7 @@ class _Record:
 class _Frozen(_Record):
     """A record with a snapshot after its last step."""
 
-    snapshot: Snapshot
+    snapshot: ProcessSnapshot
     disks: dict[int, int]
     running: dict[int, Boot]
     is_start: bool
@@ -136,7 +136,7 @@ class _Cache:
 class CachedRun(ColdRun):
     """A run that gets the replies of a cold one, and lets the tracer work only where it must."""
 
-    def __init__(self, cache: _Cache, use: SnapshotUse) -> None:
+    def __init__(self, cache: _Cache, use: ProcessSnapshotUse) -> None:
         super().__init__(cache.root)
         self._cache, self._use, self._ended_starts = cache, use, use.ended_starts
         self._steps: list[_Step] = []
@@ -322,7 +322,7 @@ def _drop() -> None:
         _current.pop().clear()
 
 
-def begin_run(root: TracerProcess, use: SnapshotUse | None) -> ColdRun:
+def begin_run(root: TracerProcess, use: ProcessSnapshotUse | None) -> ColdRun:
     """Return the connection of a new run. It is cold without a `use`, and while another run has the cache."""
     if use is None:
         return ColdRun(root)

@@ -42,13 +42,13 @@ class TracerConnection(TracerClient):
     connection: socket.SocketType
     stop: "weakref.finalize[Any, Any]"
     """Ends the tracer. `stop.alive` tells whether it still serves."""
-    _origin: "Snapshot | None" = None
+    _origin: "ProcessSnapshot | None" = None
 
     def _connect(self) -> None:
         self._channel = Channel(self.connection.fileno())
         self._receive()
 
-    def freeze(self, disks: Iterable[int]) -> "Snapshot | NotCopied":
+    def freeze(self, disks: Iterable[int]) -> "ProcessSnapshot | NotCopied":
         """Make a snapshot of these disks and their machines, between two turns.
 
         They then belong to the snapshot, and the run goes on in one of its branches. After `NotCopied` it goes on here.
@@ -59,7 +59,7 @@ class TracerConnection(TracerClient):
         try:
             if reason := self.exchange(Freeze(tuple(disks))).not_copied:
                 return NotCopied(reason)
-            return Snapshot(_send_connection(self.connection), self._origin)
+            return ProcessSnapshot(_send_connection(self.connection), self._origin)
         except BaseException:  # after Ctrl-C, the tracer would misread the next request
             self.stop()
             raise
@@ -159,10 +159,10 @@ class _TracerOfParent(TracerProcess):
         return bool(poll.poll(0))
 
 
-class Snapshot:
+class ProcessSnapshot:
     """Frozen machines and their disks. A process holds them until `close`, or until the tracer of this process ends."""
 
-    def __init__(self, connection: socket.SocketType, origin: "Snapshot | None") -> None:
+    def __init__(self, connection: socket.SocketType, origin: "ProcessSnapshot | None") -> None:
         self._connection = connection
         self._origin = origin  # it must stay open for as long as this one
         self._dependents: list[weakref.finalize[Any, Any]] = []
@@ -190,7 +190,7 @@ class Snapshot:
 class Branch(TracerConnection):
     """A tracer that goes on from a snapshot."""
 
-    def __init__(self, connection: socket.SocketType, origin: Snapshot) -> None:
+    def __init__(self, connection: socket.SocketType, origin: ProcessSnapshot) -> None:
         self.connection, self._origin = connection, origin
         self.stop = weakref.finalize(self, _hang_up, connection, os.getpid(), ())
         origin.end_with_this(self.stop)

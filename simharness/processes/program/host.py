@@ -15,7 +15,7 @@ import msgspec
 from simharness.processes.containment.permissions import project_directories
 from simharness.processes.containment.write_access import EscapeError, describe_escape
 from simharness.processes.disk.disk_calls import BeforeChange, ProgramDisk
-from simharness.processes.host.machine_host import ESCAPED, Boots, MachineHost
+from simharness.processes.host.process_host import ESCAPED, Boots, ProcessHost
 from simharness.processes.program.template_process import ProgramProcess, TemplateProcess
 from simharness.processes.shared.outside import require_space, signal_error
 from simharness.processes.shared.process_protocol import DisconnectedError, ProgramStart, TurnEnd, TurnStart
@@ -60,7 +60,7 @@ class PeerFiles:
         self.boots = Boots(disk)
 
 
-class ProgramHost(MachineHost):
+class ProgramHost(ProcessHost):
     """One process of a program, from `start` to `close`."""
 
     kind_tag = PROGRAM_KIND

@@ -10,8 +10,8 @@ from weakref import WeakKeyDictionary
 
 import msgspec
 
-from simharness.processes.host.machine_config import MachineConfig, check_outage_errors
-from simharness.processes.host.machine_host import MachineKind, check_forwarded_ports, check_real_paths
+from simharness.processes.host.process_config import ProcessConfig, check_outage_errors
+from simharness.processes.host.process_host import ProcessKind, check_forwarded_ports, check_real_paths
 from simharness.processes.program.host import PeerFiles, ProgramHost
 from simharness.processes.program.template_process import TemplateKey, warm_template
 from simharness.processes.shared.module_search import (
@@ -40,7 +40,7 @@ _TOLERATED: Final = re.compile(rf"({_NAME}|never awaited)( at .+:\d+( \(unread\)
 _PLATFORMS: Final = ("linux", "darwin")
 
 
-class ProgramConfig(MachineConfig):
+class ProgramConfig(ProcessConfig):
     """The `kind_config` of a program."""
 
     entry: str = ""
@@ -49,7 +49,7 @@ class ProgramConfig(MachineConfig):
     """The elements of `sys.argv` after the first."""
 
 
-class ProgramKind(MachineKind):
+class ProgramKind(ProcessKind):
     """Runs Python programs."""
 
     Config = ProgramConfig

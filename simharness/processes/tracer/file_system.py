@@ -26,7 +26,7 @@ from simharness.processes.tracer.threads import Thread
 from simharness.processes.tracer.virtual_files import link_of
 
 if TYPE_CHECKING:
-    from simharness.processes.tracer.machine import Machine
+    from simharness.processes.tracer.machine import ExecutableMachine
 
 CHANGING_CALLS: Final = calls_by_number(ARCHITECTURE)
 _ALIASES: Final = {
@@ -73,7 +73,7 @@ class FileSystem:
         directory: The real directory of the tracer, which has all private files.
     """
 
-    def __init__(self, machine: "Machine", directory: str) -> None:
+    def __init__(self, machine: "ExecutableMachine", directory: str) -> None:
         self._machine, self._disk = machine, machine.disk
         self._private = (f"{directory}/", "/memfd:")
         self.bytecode = f"{directory}/bytecode/"

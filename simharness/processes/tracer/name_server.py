@@ -8,7 +8,7 @@ from simharness.processes.net.socket_files import DatagramSocket
 from simharness.processes.net.stream import Endpoint
 
 if TYPE_CHECKING:
-    from simharness.processes.tracer.machine import Machine
+    from simharness.processes.tracer.machine import ExecutableMachine
 
 ADDRESS: Final = Endpoint("127.0.0.53", 53)
 _HEADER: Final = struct.Struct(">6H")
@@ -23,7 +23,7 @@ _REVERSE: Final = ".in-addr.arpa"
 class NameServer:
     """Answers the queries that guests send to `ADDRESS`."""
 
-    def __init__(self, machine: "Machine") -> None:
+    def __init__(self, machine: "ExecutableMachine") -> None:
         self._machine = machine
 
     def answer(self, client: DatagramSocket, query: bytes, target: Endpoint) -> bool:

@@ -29,7 +29,7 @@ from simharness.support.run_context.coverage_arc import Arc
 
 if TYPE_CHECKING:
     from simharness.processes.shared.stall_faults import StallHit
-    from simharness.processes.tracer.machine import Machine, Shared
+    from simharness.processes.tracer.machine import ExecutableMachine, Shared
 
 _SAME_ON_ALL_MACHINES: Final = frozenset(
     {
@@ -76,7 +76,7 @@ class _Point(NamedTuple):
 class PythonGuests:
     """Answers the requests of the Python processes of one machine. The first argument of each is the thread that asks."""
 
-    def __init__(self, machine: "Machine", shared: "Shared") -> None:
+    def __init__(self, machine: "ExecutableMachine", shared: "Shared") -> None:
         self._machine, self._shared = machine, shared
         self._debugger_answer = DebuggerAnswer()
         self.importing: Thread | None = None

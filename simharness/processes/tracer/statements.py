@@ -12,7 +12,7 @@ from simharness.simulator.process_formats.program_events import PROGRAM_STALLED
 from simharness.simulator.scenario.mutations import Stall
 
 if TYPE_CHECKING:
-    from simharness.processes.tracer.machine import Machine
+    from simharness.processes.tracer.machine import ExecutableMachine
 
 _STATEMENT_NS: Final = 100_000
 WATCHED_AHEAD_NS: Final = 90_000
@@ -21,7 +21,7 @@ WATCHED_AHEAD_NS: Final = 90_000
 class Statements:
     """The statements of one machine. The other side is `tracer/guest/guest_statements.py`."""
 
-    def __init__(self, machine: "Machine") -> None:
+    def __init__(self, machine: "ExecutableMachine") -> None:
         self._machine = machine
         self.is_watched = False
         self.of_turn: Statement | None = None

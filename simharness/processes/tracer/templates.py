@@ -3,7 +3,7 @@
 import os
 
 from simharness.processes.tracer.calls.processes import fork_template
-from simharness.processes.tracer.machine import Machine
+from simharness.processes.tracer.machine import ExecutableMachine
 from simharness.processes.tracer.ptrace import ThreadEndedError
 from simharness.processes.tracer.shared.protocol import Template
 from simharness.processes.tracer.snapshots.parking import park, prepare_to_park, unpark
@@ -38,7 +38,7 @@ class ReadyTemplate:
             return False
         return True
 
-    def copy_into(self, machine: Machine) -> Process:
+    def copy_into(self, machine: ExecutableMachine) -> Process:
         """Return the first process of a machine. Each copy is made by the same call, so all have the same memory."""
         self._thread.rewind(self._registers)
         os.sched_setaffinity(self._thread.tid, os.sched_getaffinity(0))

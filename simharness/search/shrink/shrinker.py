@@ -36,7 +36,7 @@ from simharness.simulator.scenario.scenario import Scenario, faults_of
 from simharness.simulator.scenario_files.emit import emit
 from simharness.simulator.scenario_files.loader import loads
 from simharness.support.errors import InputError, RefusedError
-from simharness.support.run_context.snapshots import HOW_TO_TURN_OFF, using_snapshots
+from simharness.support.run_context.process_snapshots import HOW_TO_TURN_OFF, using_snapshots
 from simharness.support.units import NS_PER_S
 
 _FEW_FAULTS: Final = 2

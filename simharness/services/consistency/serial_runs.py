@@ -39,9 +39,9 @@ from simharness.simulator.scenario.mutations import Triggered
 from simharness.simulator.scenario.scenario import Scenario
 from simharness.support.errors import ArgumentError
 from simharness.support.run_context.debugging import debugging
+from simharness.support.run_context.process_snapshots import using_snapshots
 from simharness.support.run_context.progress import announce
 from simharness.support.run_context.recording import Recording, current_recording, using_recording
-from simharness.support.run_context.snapshots import using_snapshots
 from simharness.support.run_context.source_watch import cached_runs
 from simharness.support.units import NS_PER_MS
 

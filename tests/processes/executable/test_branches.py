@@ -13,7 +13,7 @@ import pytest
 
 from simharness.processes.executable import kind
 from simharness.processes.executable.cold_run import ColdRun
-from simharness.processes.executable.tracer_process import NotCopied, Snapshot, TracerProcess, tracer
+from simharness.processes.executable.tracer_process import NotCopied, ProcessSnapshot, TracerProcess, tracer
 from simharness.processes.shared.process_protocol import DisconnectedError
 from simharness.processes.tracer.abi.native import CALL_NUMBERS
 from simharness.processes.tracer.shared.client import Message
@@ -31,10 +31,12 @@ pytestmark = pytest.mark.slow
 class FreezingRun(ColdRun):
     """Makes a snapshot before the first turn after each of some times, and goes on in its second branch."""
 
-    def __init__(self, root: TracerProcess, times_ns: list[int], on_snapshot: Callable[[Snapshot], object]) -> None:
+    def __init__(
+        self, root: TracerProcess, times_ns: list[int], on_snapshot: Callable[[ProcessSnapshot], object]
+    ) -> None:
         super().__init__(root)
         self._times_ns, self._on_snapshot = times_ns, on_snapshot
-        self.snapshots: list[Snapshot] = []
+        self.snapshots: list[ProcessSnapshot] = []
         self.refusals: list[str] = []
 
     def exchange(self, message: Message) -> Reply:
@@ -63,7 +65,7 @@ class FreezingRun(ColdRun):
 def branched(
     peers: dict[str, Any],
     *times_ns: int,
-    on_snapshot: Callable[[Snapshot], object] = lambda snapshot: snapshot.branch().close(),
+    on_snapshot: Callable[[ProcessSnapshot], object] = lambda snapshot: snapshot.branch().close(),
     **options: Any,
 ) -> tuple[Ran, FreezingRun]:
     """Run peers with a snapshot at each of these times. Each is made in a branch of the one before."""
@@ -101,7 +103,7 @@ def test_peers_start_and_restart_in_a_branch() -> None:
         for fault, seconds in ((PeerKill, 1), (PeerResurrect, 2), (PeerKill, 5), (PeerResurrect, 6))
     ]
 
-    def end_template_of_b(_: Snapshot) -> None:
+    def end_template_of_b(_: ProcessSnapshot) -> None:
         if not ended:
             ended.extend(pid for pid in descendants() if b"warm.template" in command_of(pid))
             for pid in ended:
@@ -162,7 +164,7 @@ def command_of(pid: int) -> bytes:
 
 
 def test_an_original_that_is_continued_runs_no_code(tmp_path: Path) -> None:
-    def continue_original(snapshot: Snapshot) -> None:
+    def continue_original(snapshot: ProcessSnapshot) -> None:
         (original,) = processes_with(f"original{tmp_path}")
         assert eventually(lambda: "(stopped)" in Path(f"/proc/{original}/status").read_text())
         os.kill(original, signal.SIGCONT)
@@ -188,7 +190,7 @@ def test_nothing_grows_with_branches_and_snapshots() -> None:
         files = len(list(tracer().directory.rglob("*")))
         return [len(pids), descriptors, files, sum(segment[3] == "12345" for segment in segments)]
 
-    def open_many(snapshot: Snapshot) -> None:
+    def open_many(snapshot: ProcessSnapshot) -> None:
         snapshot.branch().close()  # now the holder exists
         before = usage()
         for _ in range(int(os.environ.get("BRANCHES", "5"))):

@@ -14,7 +14,7 @@ from simharness.processes.executable.python_command import SharedImports
 from simharness.processes.tracer.shared.protocol import PythonStart
 from simharness.processes.tracer.shared.unshared_imports import MANY_MODULES
 from simharness.simulator.scenario.mutations import PeerKill, Stall
-from simharness.support.run_context.snapshots import drop_snapshots, using_snapshots
+from simharness.support.run_context.process_snapshots import drop_snapshots, using_snapshots
 from tests.processes.executable.support import needs, python, run, shell
 from tests.processes.running import MS, S
 

@@ -19,7 +19,12 @@ from simharness.processes.shared.process_protocol import DisconnectedError, Turn
 from simharness.processes.tracer.shared.client import Message, TracerClient
 from simharness.processes.tracer.shared.protocol import AskPaths, Boot, DiskAnswer, Image, Reply, Stop, Template, Turn
 from simharness.simulator.disk.interface import DiskFullError
-from simharness.support.run_context.snapshots import SnapshotUse, drop_snapshots, end_start, using_snapshots
+from simharness.support.run_context.process_snapshots import (
+    ProcessSnapshotUse,
+    drop_snapshots,
+    end_start,
+    using_snapshots,
+)
 
 END_START: Final = "end of the start"
 Step = tuple[int, int] | str
@@ -143,7 +148,7 @@ def refuse(_change: FileChange) -> None:
 
 def run(
     root: Any, steps: Sequence[Step], *, is_on: bool = True, project: str = "/none"
-) -> tuple[list[bytes], SnapshotUse]:
+) -> tuple[list[bytes], ProcessSnapshotUse]:
     """Return what the engine sees in a run: each reply, and each question."""
     seen: list[Any] = []
     template, running = Template((), (), project=(project,)), list[int]()
@@ -243,7 +248,7 @@ def test_runs_are_cold_after_a_snapshot_has_died() -> None:
 def test_a_run_is_cold_while_another_has_the_cache() -> None:
     root: Any = FakeTracer()
     run(root, [*START, (0, 5)])
-    other = begin_run(root, SnapshotUse())
+    other = begin_run(root, ProcessSnapshotUse())
     assert turns_of(root, [*START, (0, 6)]) == 4
     other.close()
     assert turns_of(root, [*START, (0, 6)]) == 1

@@ -45,7 +45,7 @@ def main() -> None:
     virtual_clock = clock.VirtualClock(scheduler)
     clock.install(virtual_clock)
     clock.install_datetime(virtual_clock)
-    virtual_machine = machine.Machine()
+    virtual_machine = machine.MachineInfo()
     machine.install(virtual_machine)
     system_signals = signals.Signals(scheduler)
     signals.install(system_signals)

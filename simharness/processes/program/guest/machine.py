@@ -53,7 +53,7 @@ _CHANGE_USER: Final = ("setuid", "seteuid", "setreuid", "setresuid", "setgid", "
 _CHANGE_OWNER: Final = ("chown", "fchown", "lchown")
 
 
-class Machine:
+class MachineInfo:
     """Replacements for the functions of `os` that describe the machine."""
 
     def __init__(self) -> None:
@@ -129,7 +129,7 @@ def _look_up(entries: Callable[[], list[Any]], field: int, value: object) -> Any
     raise KeyError(f"no such user or group: {value!r}")
 
 
-def install(machine: Machine) -> None:
+def install(machine: MachineInfo) -> None:
     """Replace the functions that describe the machine."""
     functions: dict[str, Any] = {
         **{name: partial(_constant, value) for name, value in _CONSTANTS.items()},
@@ -163,7 +163,7 @@ def _unbound(name: str, function: Callable[..., Any]) -> Callable[..., Any]:
     return wrapper  # type: ignore[no-any-return]  # it has the type of the original
 
 
-def set_up(machine: Machine, start: ProgramStart) -> None:
+def set_up(machine: MachineInfo, start: ProgramStart) -> None:
     """Set up the peer's machine for the program: host name, directory, environment and arguments."""
     machine.name, machine.pid = start.peer, _FIRST_PID + start.instance
     platform: Any = sys.modules.get("platform")

@@ -65,7 +65,7 @@ class Program:
     def __init__(
         self,
         scheduler: ThreadScheduler,
-        virtual_machine: machine.Machine,
+        virtual_machine: machine.MachineInfo,
         system_signals: signals.Signals,
         source: randomness.SystemRandomness,
     ) -> None:

@@ -37,7 +37,7 @@ from simharness.processes.tracer.ptrace import EXEC_STOP, EXIT_STOP, system_call
 from simharness.processes.tracer.threads import INIT_ID, Process, Thread, Wait, Waiting
 
 if TYPE_CHECKING:
-    from simharness.processes.tracer.machine import Machine
+    from simharness.processes.tracer.machine import ExecutableMachine
 
 FIRST_ID: Final = 4_200_000
 """Linux has no id above 4,194,304. So an id that a handler forgets to translate finds no real process."""
@@ -49,7 +49,7 @@ _NAMESPACES: Final = (
 class Processes:
     """The processes of one machine."""
 
-    def __init__(self, machine: "Machine", first_id: int) -> None:
+    def __init__(self, machine: "ExecutableMachine", first_id: int) -> None:
         self._machine, self._first_id, self._last_id = machine, first_id, first_id
         self.alive: list[Process] = []
         self.ends = 0
@@ -190,7 +190,7 @@ def release_vfork_parent(process: Process) -> None:
         parent.machine.scheduler.wake(parent)
 
 
-def clone_into(thread: Thread, machine: "Machine", flags: int) -> Thread | None:
+def clone_into(thread: Thread, machine: "ExecutableMachine", flags: int) -> Thread | None:
     """Run the `clone` or `fork` before which a thread has stopped, up to where the child exists. None if the call has failed."""
     parent_word, child_word = thread.registers[CLONE_PARENT_TID], thread.registers[CLONE_CHILD_TID]
     saved: list[int] = thread.registers[:]
@@ -220,7 +220,7 @@ def _restore_arguments(thread: Thread, saved: list[int]) -> None:
     thread.store_registers()
 
 
-def fork_template(thread: Thread, machine: "Machine") -> Thread:
+def fork_template(thread: Thread, machine: "ExecutableMachine") -> Thread:
     """Run the `clone` before which a template has stopped, and return the child, which belongs to this machine."""
     child = clone_into(thread, machine, thread.arguments[0] | CLONE_PARENT)
     if child is None:

@@ -29,7 +29,7 @@ from simharness.processes.tracer.snapshots.guest_calls import CannotCopyError
 from simharness.processes.tracer.threads import Process
 
 if TYPE_CHECKING:
-    from simharness.processes.tracer.machine import Machine
+    from simharness.processes.tracer.machine import ExecutableMachine
 
 DELETED: Final = " (deleted)"
 MEMFD: Final = "/memfd:"
@@ -55,7 +55,7 @@ class Rebuild(NamedTuple):
 class Found(NamedTuple):
     """An open file of a machine."""
 
-    machine: "Machine"
+    machine: "ExecutableMachine"
     process: Process
     """The oldest process that has it."""
     descriptor: int

@@ -41,7 +41,7 @@ from simharness.processes.tracer.snapshots.unix_sockets import UnixSocket
 from simharness.processes.tracer.threads import Process
 
 if TYPE_CHECKING:
-    from simharness.processes.tracer.machine import Machine
+    from simharness.processes.tracer.machine import ExecutableMachine
 
 _ANONYMOUS: Final[dict[str, type[Description]]] = {
     "anon_inode:[eventfd]": EventFile,
@@ -106,7 +106,7 @@ def own_descriptors() -> dict[int, str]:
     return links
 
 
-def check_before_reading(machine: "Machine") -> None:
+def check_before_reading(machine: "ExecutableMachine") -> None:
     """Raise CannotCopyError for what makes it useless or harmful to read the disk. A watch of inotify would report that."""
     if machine.start.template.writable:
         raise CannotCopyError(f"{machine.start.peer} may change real files, by the setting `writable`")
@@ -130,7 +130,9 @@ class SavedFiles:
         CannotCopyError: If one cannot be copied.
     """
 
-    def __init__(self, machine: "Machine", disk: SavedDisk, own: dict[int, str], originals: ExitStack) -> None:
+    def __init__(
+        self, machine: "ExecutableMachine", disk: SavedDisk, own: dict[int, str], originals: ExitStack
+    ) -> None:
         self._machine, self._disk, self._originals = machine, disk, originals
         self.files: list[Description] = []
         self._by_link: dict[str, list[Description]] = {}

@@ -17,7 +17,7 @@ from simharness.processes.tracer.snapshots.mappings import SavedMappings
 from simharness.processes.tracer.snapshots.open_files import SavedFiles, check_before_reading, own_descriptors
 
 if TYPE_CHECKING:
-    from simharness.processes.tracer.machine import Machine
+    from simharness.processes.tracer.machine import ExecutableMachine
 
 
 class SavedResources:
@@ -34,7 +34,7 @@ class SavedResources:
         CannotCopyError: If something cannot be copied exactly.
     """
 
-    def __init__(self, machines: Iterable["Machine"], disks: Iterable[PeerDisk], directory: str) -> None:
+    def __init__(self, machines: Iterable["ExecutableMachine"], disks: Iterable[PeerDisk], directory: str) -> None:
         machines, own = list(machines), own_descriptors()
         self._store = Store(directory)
         self._originals = ExitStack()

@@ -15,7 +15,7 @@ class EnvFile(msgspec.Struct):
     """Stands for its content when the scenario was saved. Without one, a replay reports no change."""
 
 
-class MachineConfig(msgspec.Struct):
+class ProcessConfig(msgspec.Struct):
     """The part of a `kind_config` that means the same in both runtimes."""
 
     env: dict[str, str] = {}

@@ -15,7 +15,7 @@ NO_SNAPSHOTS: Final = "SIMHARNESS_NO_SNAPSHOTS"
 HOW_TO_TURN_OFF: Final = f"turn snapshots off with `pytest --sim-no-snapshots`, or with {NO_SNAPSHOTS}=1"
 
 
-class SnapshotUse(msgspec.Struct):
+class ProcessSnapshotUse(msgspec.Struct):
     """How the runs of a block have used snapshots. It is plain data, so a worker process can return it."""
 
     is_branched: bool = False
@@ -30,14 +30,14 @@ class SnapshotUse(msgspec.Struct):
     """Why a start has repeated many imports. No snapshot saves that time in a restart."""
 
 
-_CURRENT: Final[ContextVar[SnapshotUse | None]] = ContextVar("simharness_snapshots", default=None)
+_CURRENT: Final[ContextVar[ProcessSnapshotUse | None]] = ContextVar("simharness_snapshots", default=None)
 _DROPS: Final[list[Callable[[], None]]] = []
 
 
 @contextmanager
-def using_snapshots(*, is_on: bool = True) -> Iterator[SnapshotUse]:
+def using_snapshots(*, is_on: bool = True) -> Iterator[ProcessSnapshotUse]:
     """Let the runs that begin in a block use snapshots, or with `is_on=False` make them cold. This also works as a decorator."""
-    use = SnapshotUse()
+    use = ProcessSnapshotUse()
     token = _CURRENT.set(use if is_on else None)
     try:
         yield use
@@ -45,7 +45,7 @@ def using_snapshots(*, is_on: bool = True) -> Iterator[SnapshotUse]:
         _CURRENT.reset(token)
 
 
-def current_use() -> SnapshotUse | None:
+def current_use() -> ProcessSnapshotUse | None:
     """Return the value of the running block, or None if its runs are cold."""
     return _CURRENT.get()
 
