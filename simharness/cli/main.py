@@ -11,7 +11,7 @@ from simharness.cli.exit_codes import ABORTED, BAD_INPUT, INTERRUPTED, JUDGED, P
 from simharness.cli.pytest_config import pytest_pythonpath
 from simharness.cli.stdio import guarded_stdout, print_error
 from simharness.simulator.plugins.plugin import Subcommand
-from simharness.simulator.plugins.registry import names, system_with
+from simharness.simulator.plugins.registry import names, plugin_with
 from simharness.support.errors import EngineAbort, InputError, OperationalError, RefusedError
 from simharness.support.process_state import ended_by_signals
 from simharness.support.safe_repr import describe_exception, printable, responsible_frame
@@ -126,7 +126,7 @@ def _find_command(name: str) -> Subcommand | None:
     """Return the command of a name. A system cannot replace one of the harness."""
     if name in COMMANDS:
         return COMMANDS[name]
-    system = system_with("commands", name)
+    system = plugin_with("commands", name)
     return None if system is None else system.commands[name]
 
 

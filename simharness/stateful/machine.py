@@ -538,7 +538,7 @@ def property_named(name: str) -> type[SimulationMachine]:
     Raises:
         InputError: If there is none, or if it cannot be loaded.
     """
-    system = registry.system_with("properties", choose(name, registry.names("properties"), what="property"))
+    system = registry.plugin_with("properties", choose(name, registry.names("properties"), what="property"))
     assert system is not None
     machine = load_reference(system.properties[name], field=f"property {name}")
     if not (isinstance(machine, type) and issubclass(machine, SimulationMachine)):

@@ -162,7 +162,7 @@ class BugRow(msgspec.Struct, frozen=True, kw_only=True):
 
 def bugs_of(systems: Iterable[str]) -> list[tuple[str, PlantedBug]]:
     """Return the planted bugs of some systems, each with its system."""
-    tables = {name: system.bugs for name, system in registry.systems().items()}
+    tables = {name: plugin.bugs for name, plugin in registry.plugins().items()}
     return [(name, bug) for name in systems if (table := tables[name]) for bug in load_reference(table)]
 
 

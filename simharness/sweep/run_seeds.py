@@ -109,10 +109,10 @@ def _source_watch(_task: Task) -> SourceWatch:
 @lru_cache(maxsize=1)
 def _target(task: Task) -> SweepTarget:
     name = task.name
-    if (system := registry.system_with("targets", name)) is not None:
+    if (system := registry.plugin_with("targets", name)) is not None:
         return _registered_target(task, system)
     overrides = Overrides.parse(task.bugs, task.options)
-    if SEPARATOR in name or registry.system_with("properties", name) is not None:
+    if SEPARATOR in name or registry.plugin_with("properties", name) is not None:
         test = load_test(name, overrides)
         return (ServiceTarget if hasattr(test.value, "service_test") else PropertyTarget)(name, overrides, test)
     if name.endswith(".py") or not (Path(name).exists() or name.endswith(".toml")):

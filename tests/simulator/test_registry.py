@@ -20,10 +20,10 @@ from simharness.systems.swim.stage.kind import KIND as STAGE
 ROOT = Path(__file__).parents[2]
 
 
-@pytest.mark.parametrize("name", registry.systems())
+@pytest.mark.parametrize("name", registry.plugins())
 def test_every_reference_of_a_system_exists(name: str) -> None:
     """Strings are no import edges, so a test follows them."""
-    system = registry.systems()[name]
+    system = registry.plugins()[name]
     references = [*system.kinds.values(), *system.assertions.values(), *([system.bugs] if system.bugs else [])]
     references += [option.choices for option in system.options.values() if isinstance(option.choices, str)]
     references += [f"{command.module}:add_options" for command in system.commands.values()]
@@ -35,7 +35,7 @@ def test_every_reference_of_a_system_exists(name: str) -> None:
 @pytest.mark.parametrize("table", get_args(registry.Table))
 def test_our_systems_share_no_name(table: registry.Table) -> None:
     """Else the order of imports would decide which one is found."""
-    assert sorted(name for system in registry.systems().values() for name in getattr(system, table)) == registry.names(
+    assert sorted(name for system in registry.plugins().values() for name in getattr(system, table)) == registry.names(
         table
     )
 

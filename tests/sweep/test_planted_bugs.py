@@ -4,7 +4,7 @@ import pytest
 from msgspec.structs import replace
 
 from simharness.search import session_options
-from simharness.simulator.plugins.registry import systems
+from simharness.simulator.plugins.registry import plugins
 from simharness.sweep.planted_bugs import bugs_of, with_file
 from simharness.systems.supervisor.config import SupervisorBug
 from simharness.systems.swim.config import Bug
@@ -20,7 +20,7 @@ def test_every_bug_is_in_the_table() -> None:
         assert {bug.name for _, bug in bugs_of([system])} == set(names)
 
 
-@pytest.mark.parametrize("system", [name for name, system in systems().items() if system.bugs])
+@pytest.mark.parametrize("system", [name for name, system in plugins().items() if system.bugs])
 def test_exemptions_are_few_and_have_a_reason(system: str) -> None:
     """A system has at most two bugs that nothing finds (ruling K1). All others name what must find them."""
     bugs = [bug for _, bug in bugs_of([system])]

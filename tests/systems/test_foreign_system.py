@@ -129,7 +129,7 @@ def test_pytest_switches_the_bug_on(tmp_path: Path, site: Path) -> None:
     assert run_pytest(root, *path, "--bug", "off_by_one").returncode == pytest.ExitCode.TESTS_FAILED
     options = run_pytest(root, *path, "--help").stdout
     assert "--bug" in options
-    assert [name for name in registry.systems() if f"--{name}" in options] == []
+    assert [name for name in registry.plugins() if f"--{name}" in options] == []
     own = 'def pytest_addoption(parser):\n    parser.addoption("--bug")\n'
     root.joinpath("conftest.py").write_text(own, encoding="utf-8")
     assert run_pytest(root, *path, "--bug", "4711").returncode == pytest.ExitCode.OK
@@ -188,6 +188,6 @@ def test_a_broken_system_is_bad_input(
 def test_the_working_directory_installs_nothing(site: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """It may be a stranger's bundle. `PYTHONPATH` may still name it."""
     monkeypatch.chdir(site)
-    assert "turnstile" not in registry.systems()
+    assert "turnstile" not in registry.plugins()
     monkeypatch.setenv("PYTHONPATH", os.pathsep.join((str(ROOT), str(site))))
-    assert "turnstile" in registry.systems()
+    assert "turnstile" in registry.plugins()

@@ -84,7 +84,7 @@ def _chosen(args: argparse.Namespace) -> list[tuple[str, PlantedBug]]:
     Raises:
         InputError: If a system or a bug is unknown.
     """
-    with_bugs = [name for name, declared in registry.systems().items() if declared.bugs]
+    with_bugs = [name for name, declared in registry.plugins().items() if declared.bugs]
     system = choose(args.system, (*with_bugs, "all"), what="system", field="--system")
     bugs = bugs_of(with_bugs if system == "all" else [system])
     names = {bug.name.upper(): bug.name for _, bug in bugs}

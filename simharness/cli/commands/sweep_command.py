@@ -379,7 +379,7 @@ def _shrink(args: argparse.Namespace, target: SweepTarget, row: Row) -> RunFile 
 
 def _write(target: SweepTarget, row: Row, file: RunFile, suffix: str = "") -> str:
     """Write the file of a run, and return its path."""
-    is_registered = registry.system_with("targets", target.name) or registry.system_with("properties", target.name)
+    is_registered = registry.plugin_with("targets", target.name) or registry.plugin_with("properties", target.name)
     parts = [target.name if is_registered else default_name(target.name), str(row["seed"]), *row["case"].values()]
     path = SWEEPS.joinpath(f"{'-'.join(parts)}{suffix}.toml")
     write_file(path, file.text.encode())

@@ -4,7 +4,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, Final, NamedTuple
 
 from simharness.simulator.plugins.plugin import Option
-from simharness.simulator.plugins.registry import system_with, systems
+from simharness.simulator.plugins.registry import plugin_with, plugins
 from simharness.simulator.scenario.scenario import Scenario
 from simharness.support.code_reference import load_reference
 from simharness.support.errors import UsageError, choose
@@ -110,7 +110,7 @@ def bugs_switched_on(scenario: Scenario) -> tuple[str, ...]:
 
 def option_warnings(scenario: Scenario) -> list[str]:
     """Return a line for each option that weakens the verdicts of a scenario, such as `rules switched off: A, B`."""
-    owners = {kind: system_with("kinds", kind) for kind in dict.fromkeys([peer.kind for peer in scenario.peers])}
+    owners = {kind: plugin_with("kinds", kind) for kind in dict.fromkeys([peer.kind for peer in scenario.peers])}
     return _warnings(
         (option, value)
         for peer in scenario.peers
@@ -135,7 +135,7 @@ def without_bugs(kind: str, config: Mapping[str, Any]) -> Mapping[str, Any]:
 
 
 def _bug_option(kind: str) -> Option:
-    system = system_with("kinds", kind)
+    system = plugin_with("kinds", kind)
     return system.options[BUG] if system is not None and BUG in system.options else Option({}, ())
 
 
@@ -169,7 +169,7 @@ def _replaced(table: Mapping[str, Any], path: str, value: object) -> dict[str, A
 
 def _options() -> dict[str, Option]:
     """Return the options of all systems, by `SYSTEM.NAME`."""
-    return {f"{owner}.{name}": option for owner, system in systems().items() for name, option in system.options.items()}
+    return {f"{owner}.{name}": option for owner, plugin in plugins().items() for name, option in plugin.options.items()}
 
 
 def _choices(option: Option) -> Sequence[str]:
