@@ -10,7 +10,7 @@ import pytest
 import simharness as sim
 from simharness.report.html.search_page import cell_of
 from simharness.search.coverage.fault_coverage import fault_coverage, not_tried
-from simharness.search.coverage.fault_list import Entry, FaultList, Status
+from simharness.search.coverage.fault_list import Entry, EntryStatus, FaultList
 from simharness.search.coverage.fault_variant import FaultVariant
 from simharness.search.failures import Failure
 from simharness.search.result import SearchResult
@@ -61,7 +61,7 @@ def test_faults_without_an_effect_are_not_tried() -> None:
         "To try the other 3, use --sim-all-faults.",
     ]
     entries[1].mark_tried(3)
-    entries[2].status, entries[3].status = Status.NO_EFFECT, Status.REJECTED
+    entries[2].status, entries[3].status = EntryStatus.NO_EFFECT, EntryStatus.REJECTED
     assert fault_coverage(listed).lines() == [
         "9 examples. Tried 2 of 4 single faults in the run with orders=[1], and each write at least once.",
         "1 had no effect. The test rejected 1.",
@@ -128,7 +128,7 @@ def test_the_page_blames_a_line_only_if_the_failure_needs_it() -> None:
         1,
     )
     tried = (site("COMMIT"), [2]), (site("BEGIN"), [3]), (Site.of_line("test", "x"), [2])
-    entries = [Entry(at, 1, FaultVariant.STALLS, status=Status.TRIED, examples=examples) for at, examples in tried]
+    entries = [Entry(at, 1, FaultVariant.STALLS, status=EntryStatus.TRIED, examples=examples) for at, examples in tried]
     assert [cell_of(entry, stats).style for entry in entries] == ["fail", "pass", "inconclusive"]
 
 

@@ -8,7 +8,7 @@ from simharness.report.story.timeline import Timeline
 from simharness.simulator.engine.call_trace import Message, Reading, Request
 from simharness.simulator.hosts.host import Wire
 from simharness.simulator.plugins.registry import KINDS
-from simharness.simulator.process_formats.interactions import Effect
+from simharness.simulator.process_formats.interactions import RequestEffect
 from simharness.simulator.scenario.checks import Event, Trace
 from tests.processes.executable.support import scenario_of
 
@@ -20,7 +20,7 @@ _FAULT = {
 }
 
 
-def request(ms, text, reply="OK", effect=Effect.WRITE, **fields):
+def request(ms, text, reply="OK", effect=RequestEffect.WRITE, **fields):
     times = {"arrived_at_ns": ms * MS, "replied_at_ns": ms * MS + 1}
     return Request("api", "db", ms * MS, text, effect, reply, **times)._replace(**fields)
 
@@ -51,8 +51,10 @@ def story(requests):
 
 
 def test_polling_is_one_row_and_a_repeated_write_two():
-    polls = [request(ms, f"SELECT due < {UNIX_MS + ms}", "SELECT 0", Effect.READ) for ms in range(6_000, 60_000, 100)]
-    last = request(59_990, "GET /charges", "200 OK", Effect.READ, client="test", server="api")
+    polls = [
+        request(ms, f"SELECT due < {UNIX_MS + ms}", "SELECT 0", RequestEffect.READ) for ms in range(6_000, 60_000, 100)
+    ]
+    last = request(59_990, "GET /charges", "200 OK", RequestEffect.READ, client="test", server="api")
     assert story([request(4_990, "POST /charges"), request(5_200, "POST /charges"), *polls, last]) == [
         "4.990 s api to db: POST /charges -> OK",
         "5.000 s db: paused, until 5.100 s",
@@ -64,21 +66,26 @@ def test_polling_is_one_row_and_a_repeated_write_two():
 
 
 def test_a_long_run_shows_what_is_near_the_fault_and_the_failure():
-    own = request(30_000, "GET /last", effect=Effect.READ, client="test")
+    own = request(30_000, "GET /last", effect=RequestEffect.READ, client="test")
     text = "\n".join(story([own, *(request(ms, f"SET key {ms}") for ms in range(0, 60_000, 100))]))
     assert all(part in text for part in ("key 4900 ", "key 5200 ", "key 59900 ", "GET /last"))
     assert text.count("\n") < 40
 
 
 def test_what_drivers_send_is_shown_only_if_it_fails_after_the_start():
-    refused = {"effect": Effect.ROUTINE, "is_error": True}
+    refused = {"effect": RequestEffect.ROUTINE, "is_error": True}
     requests = [
         request(10, "connect", "refused", **refused),
-        request(4_000, "BEGIN", effect=Effect.ROUTINE, transaction=1),
-        request(4_001, "SELECT orders.id, orders.product, orders.cents FROM orders", effect=Effect.READ, transaction=1),
-        request(4_002, "ROLLBACK", effect=Effect.END, transaction=1),
+        request(4_000, "BEGIN", effect=RequestEffect.ROUTINE, transaction=1),
+        request(
+            4_001,
+            "SELECT orders.id, orders.product, orders.cents FROM orders",
+            effect=RequestEffect.READ,
+            transaction=1,
+        ),
+        request(4_002, "ROLLBACK", effect=RequestEffect.END, transaction=1),
         request(4_003, "DELETE FROM orders", transaction=2),
-        request(4_004, "COMMIT", effect=Effect.END, transaction=2),
+        request(4_004, "COMMIT", effect=RequestEffect.END, transaction=2),
         request(5_050, "connect", "refused", **refused),
     ]
     assert story(requests) == [
@@ -96,7 +103,7 @@ def test_what_drivers_send_is_shown_only_if_it_fails_after_the_start():
 
 
 def test_a_long_request_leaves_room_for_its_reply():
-    line = story([request(1, f"SELECT {'x' * 300} WHERE id = 1", "ERROR 40001", Effect.READ)])[0]
+    line = story([request(1, f"SELECT {'x' * 300} WHERE id = 1", "ERROR 40001", RequestEffect.READ)])[0]
     assert line.endswith("WHERE id = 1 -> ERROR 40001")
     assert len(line) < 200
 
@@ -112,10 +119,10 @@ def transaction(ms, number, row):
     fields = {"transaction": number, "connection": number, "keeps_locks": True}
     touches = ("stock", f"stock[id={row}]")
     return [
-        request(ms, "SELECT rights", effect=Effect.READ, touches=("rights",), **fields),
-        request(ms + 4, f"SELECT stock {row}", effect=Effect.READ, touches=touches, **fields),
+        request(ms, "SELECT rights", effect=RequestEffect.READ, touches=("rights",), **fields),
+        request(ms + 4, f"SELECT stock {row}", effect=RequestEffect.READ, touches=touches, **fields),
         request(ms + 10, f"UPDATE stock {row}", touches=touches, **fields),
-        request(ms + 20, "COMMIT", effect=Effect.END, transaction=number, connection=number),
+        request(ms + 20, "COMMIT", effect=RequestEffect.END, transaction=number, connection=number),
     ]
 
 
@@ -138,7 +145,7 @@ def test_rows_are_chosen_by_what_the_last_request_and_failed_ones_touch():
         request(20_000, "SET total", touches=("total",)),
         request(25_000, "SET lock", touches=("lock",)),
         request(30_000, "DEL lock", "ERR", is_error=True, touches=("lock",)),
-        request(59_000, "GET total", effect=Effect.READ, client="test", touches=("total",)),
+        request(59_000, "GET total", effect=RequestEffect.READ, client="test", touches=("total",)),
     ]
     text = "\n".join(story([*near, *far]))
     assert all(one.text in text for one in far)
@@ -146,19 +153,19 @@ def test_rows_are_chosen_by_what_the_last_request_and_failed_ones_touch():
 
 def test_a_busy_key_does_not_hide_an_error():
     writes = [request(ms, f"SET total {ms}", touches=("total",)) for ms in range(4_900, 5_100)]
-    last = request(59_000, "GET total", effect=Effect.READ, client="test", touches=("total",))
+    last = request(59_000, "GET total", effect=RequestEffect.READ, client="test", touches=("total",))
     assert "ERR" in "".join(story([*writes, request(30_000, "DEL x", "ERR", is_error=True), last]))
 
 
 def test_a_transaction_of_redis_is_one_row():
     queued = [request(1, text, "QUEUED", transaction=1) for text in ("SET a 1", "DEL b")]
-    lines = story([*queued, request(1, "EXEC", "nil", Effect.READ, transaction=1)])
+    lines = story([*queued, request(1, "EXEC", "nil", RequestEffect.READ, transaction=1)])
     assert lines[0] == "0.001 s api to db: MULTI SET a 1; DEL b; EXEC -> nil"
     assert "left out" not in lines[-1]
 
 
 def test_a_handshake_that_is_cut_off_is_one_row():
-    unanswered = {"effect": Effect.ROUTINE, "reply": "", "replied_at_ns": None, "connection": 1}
+    unanswered = {"effect": RequestEffect.ROUTINE, "reply": "", "replied_at_ns": None, "connection": 1}
     lines = story([request(6_000, text, **unanswered) for text in ("HELLO 3", "CLIENT SETINFO a", "CLIENT SETINFO b")])
     assert [line for line in lines if "api to db" in line] == ["6.000 s api to db: HELLO 3 -> no reply"]
 

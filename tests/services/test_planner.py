@@ -10,7 +10,7 @@ from msgspec.structs import replace
 import simharness as sim
 from simharness.search import session_options
 from simharness.search.coverage.fault_coverage import not_tried
-from simharness.search.coverage.fault_list import FaultList, Status
+from simharness.search.coverage.fault_list import EntryStatus, FaultList
 from simharness.search.coverage.fault_variant import FaultVariant
 from simharness.search.draws._hypothesis import draw_from
 from simharness.search.failures import Failure, PropertyFailedError
@@ -19,7 +19,13 @@ from simharness.services.faults.planned_example import FaultPoint, Findings, Pla
 from simharness.services.faults.planner import BaselinePlanner
 from simharness.services.faults.variant_faults import variants_at
 from simharness.services.scenarios import scenarios_of
-from simharness.simulator.process_formats.interactions import INTERACTION, Effect, Interaction, Site, interaction_of
+from simharness.simulator.process_formats.interactions import (
+    INTERACTION,
+    Interaction,
+    RequestEffect,
+    Site,
+    interaction_of,
+)
 from simharness.simulator.scenario.mutations import After, PeerResurrect, ProcessExit, Stall, Triggered
 from simharness.simulator.scenario.scenario import Scenario
 from tests.services.apps import planned
@@ -48,7 +54,7 @@ def test_a_reply_is_named_by_its_request() -> None:
 # --- the list, without runs --------------------------------------------------------------------------------------------
 
 
-def request(summary: str, effect: Effect = Effect.WRITE, **fields) -> Interaction:
+def request(summary: str, effect: RequestEffect = RequestEffect.WRITE, **fields) -> Interaction:
     site = Site(service="api", type="request", other="db", summary=summary)
     return Interaction(site=site, peer="api", other_peer="db", effect=effect, **{"tcp_port": 1, **fields})
 
@@ -71,13 +77,13 @@ def plan(run: Callable[[PlannedExample], Findings], examples: int, **options) ->
 
 
 def test_guesses_order_the_list_and_drop_nothing() -> None:
-    visits = [request("start", Effect.ROUTINE), request("SELECT", Effect.READ), *[request("INSERT")] * 4]
+    visits = [request("start", RequestEffect.ROUTINE), request("SELECT", RequestEffect.READ), *[request("INSERT")] * 4]
     listed, (baseline, *trials) = plan(lambda planned: findings_of(planned, visits), 20)
     faults = [fault for planned in trials if planned.draw_seed == baseline.draw_seed for fault in planned.faults]
     order = [f"{fault.visit.site.summary} {fault.nth}" for fault in faults if fault.variant is FaultVariant.REPLY_LOST]
     assert order == ["INSERT 1", "SELECT 1", "INSERT 4", "INSERT 2", "INSERT 3", "start 1"]
     assert (baseline.is_baseline, faults[0].variant) == (True, FaultVariant.REPLY_LOST)
-    assert len(faults) == len(listed.entries) == listed.count(Status.TRIED) == 12
+    assert len(faults) == len(listed.entries) == listed.count(EntryStatus.TRIED) == 12
 
 
 def test_the_list_is_that_of_the_largest_of_the_first_baselines() -> None:
@@ -89,21 +95,21 @@ def test_the_list_is_that_of_the_largest_of_the_first_baselines() -> None:
 
     listed, trials = plan(run, 40, has_arguments=True)
     assert [len(planned.faults) for planned in trials[:6]] == [0, 1, 1, 0, 0, 1]
-    assert [(entry.site.summary[:3], entry.status) for entry in listed.entries] == [("0 4", Status.TRIED)] * 6
+    assert [(entry.site.summary[:3], entry.status) for entry in listed.entries] == [("0 4", EntryStatus.TRIED)] * 6
     assert all(fault.visit.site.summary.startswith(planned.draw_seed) for planned in trials for fault in planned.faults)
     assert listed.tried_elsewhere == sum(len(planned.faults) for planned in trials) - 6 > 2
 
 
 def test_a_later_baseline_replaces_an_empty_one() -> None:
     listed, trials = plan(lambda planned: findings_of(planned, [request("COMMIT")] * (planned.draw_seed != "0 1")), 20)
-    assert (trials[1].has_random_faults, listed.count(Status.TRIED)) == (True, 2)
+    assert (trials[1].has_random_faults, listed.count(EntryStatus.TRIED)) == (True, 2)
 
 
 @pytest.mark.parametrize(
     ("findings", "status"),
-    [(Findings(has_effect=True, is_rejected=True), Status.REJECTED), (Findings(), Status.NO_EFFECT)],
+    [(Findings(has_effect=True, is_rejected=True), EntryStatus.REJECTED), (Findings(), EntryStatus.NO_EFFECT)],
 )
-def test_a_fault_is_tried_only_with_an_effect_and_a_verdict(findings: Findings, status: Status) -> None:
+def test_a_fault_is_tried_only_with_an_effect_and_a_verdict(findings: Findings, status: EntryStatus) -> None:
     listed, _ = plan(lambda planned: findings if planned.faults else findings_of(planned, [request("COMMIT")]), 20)
     assert ([entry.status for entry in listed.entries], listed.tried_elsewhere) == ([status] * 2, 0)
 
@@ -145,7 +151,7 @@ def search_of(test, profile=session_options.FIX, **options) -> tuple[FaultList, 
 @pytest.mark.slow
 def test_each_planned_fault_has_an_effect() -> None:
     listed, failure = search_of(planned.reads_again)
-    assert (failure, listed.count(Status.TRIED), listed.count(Status.NO_EFFECT)) == (None, 6, 0)
+    assert (failure, listed.count(EntryStatus.TRIED), listed.count(EntryStatus.NO_EFFECT)) == (None, 6, 0)
     assert listed.arguments != {"reads": "1"}
 
 

@@ -47,14 +47,14 @@ _SNAPSHOT_NS: Final = NS_PER_S
 _VERSION: Final = re.compile(r"\d+(\.\d+)+")
 _VERSION_SECONDS: Final = 30
 
-Status = Literal["ok", "warning", "failed"]
+DiagnosisStatus = Literal["ok", "warning", "failed"]
 
 
 class Check(NamedTuple):
     """The result of one attempt. Only `failed` keeps executables from running."""
 
     name: str
-    status: Status
+    status: DiagnosisStatus
     problem: str
     """The problem and its remedy."""
 
@@ -117,11 +117,11 @@ def _checks_of_executables() -> list[Check]:
     return checks
 
 
-def _check(name: str, problem: str, on_failure: Status) -> Check:
+def _check(name: str, problem: str, on_failure: DiagnosisStatus) -> Check:
     return Check(name, on_failure if problem else "ok", problem)
 
 
-def _attempt(name: str, function: Callable[[], object], on_failure: Status) -> Check:
+def _attempt(name: str, function: Callable[[], object], on_failure: DiagnosisStatus) -> Check:
     try:
         function()
     except (SimharnessError, OSError) as error:

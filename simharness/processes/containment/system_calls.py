@@ -20,7 +20,7 @@ _CLONE_THREAD: Final = 0x10000
 _ANY_BIT: Final = 0xFFFF_FFFF
 
 
-class Effect(enum.Enum):
+class Resource(enum.Enum):
     """The kind of resource that a call affects."""
 
     FILE = enum.auto()
@@ -57,7 +57,7 @@ class SystemCall(NamedTuple):
     """One system call."""
 
     name: str
-    effect: Effect
+    resource: Resource
     paths: tuple[PathArgument, ...] = ()
     target: int | None = None
     """The index of the argument with the address or the process id."""
@@ -104,7 +104,7 @@ class Caller(NamedTuple):
 
 
 def _file(name: str, *paths: PathArgument, when: Condition | None = None) -> SystemCall:
-    return SystemCall(name, Effect.FILE, paths, condition=when)
+    return SystemCall(name, Resource.FILE, paths, condition=when)
 
 
 def _path(index: int, change: Change = Change.CONTENT, need: Need = Need.WRITE) -> PathArgument:
@@ -155,58 +155,58 @@ SYSTEM_CALLS: Final = (
     _file("removexattr", _path(0)),
     _file("lremovexattr", _path(0, Change.LINK)),
     _file("fremovexattr", _DESCRIPTOR),
-    SystemCall("write", Effect.DISK),
-    SystemCall("pwrite64", Effect.DISK),
-    SystemCall("writev", Effect.DISK),
-    SystemCall("pwritev", Effect.DISK),
-    SystemCall("pwritev2", Effect.DISK),
-    SystemCall("sendfile", Effect.DISK),
-    SystemCall("copy_file_range", Effect.DISK),
-    SystemCall("splice", Effect.DISK),
-    SystemCall("fallocate", Effect.DISK),
-    SystemCall("ftruncate", Effect.DISK),
-    SystemCall("fsync", Effect.DISK),
-    SystemCall("fdatasync", Effect.DISK),
-    SystemCall("sync", Effect.DISK),
-    SystemCall("syncfs", Effect.DISK),
-    SystemCall("mmap", Effect.DISK, condition=Condition(3, _MAP_SHARED)),
-    SystemCall("msync", Effect.DISK, condition=Condition(2, _MS_SYNC)),
+    SystemCall("write", Resource.DISK),
+    SystemCall("pwrite64", Resource.DISK),
+    SystemCall("writev", Resource.DISK),
+    SystemCall("pwritev", Resource.DISK),
+    SystemCall("pwritev2", Resource.DISK),
+    SystemCall("sendfile", Resource.DISK),
+    SystemCall("copy_file_range", Resource.DISK),
+    SystemCall("splice", Resource.DISK),
+    SystemCall("fallocate", Resource.DISK),
+    SystemCall("ftruncate", Resource.DISK),
+    SystemCall("fsync", Resource.DISK),
+    SystemCall("fdatasync", Resource.DISK),
+    SystemCall("sync", Resource.DISK),
+    SystemCall("syncfs", Resource.DISK),
+    SystemCall("mmap", Resource.DISK, condition=Condition(3, _MAP_SHARED)),
+    SystemCall("msync", Resource.DISK, condition=Condition(2, _MS_SYNC)),
     # `socket` itself is harmless. Libraries call it to find out whether the machine has IPv6.
-    SystemCall("connect", Effect.NETWORK, target=1),
-    SystemCall("bind", Effect.NETWORK, target=1),
-    SystemCall("listen", Effect.NETWORK),
-    SystemCall("sendto", Effect.NETWORK, target=4, condition=Condition(5, _ANY_BIT)),
-    SystemCall("sendmsg", Effect.NETWORK, target=1),
-    SystemCall("sendmmsg", Effect.NETWORK, target=1),
-    SystemCall("clone", Effect.NEW_PROCESS, condition=Condition(0, _CLONE_THREAD, is_set=False)),
-    SystemCall("fork", Effect.NEW_PROCESS),
-    SystemCall("vfork", Effect.NEW_PROCESS),
-    SystemCall("execve", Effect.NEW_PROCESS),
-    SystemCall("execveat", Effect.NEW_PROCESS),
+    SystemCall("connect", Resource.NETWORK, target=1),
+    SystemCall("bind", Resource.NETWORK, target=1),
+    SystemCall("listen", Resource.NETWORK),
+    SystemCall("sendto", Resource.NETWORK, target=4, condition=Condition(5, _ANY_BIT)),
+    SystemCall("sendmsg", Resource.NETWORK, target=1),
+    SystemCall("sendmmsg", Resource.NETWORK, target=1),
+    SystemCall("clone", Resource.NEW_PROCESS, condition=Condition(0, _CLONE_THREAD, is_set=False)),
+    SystemCall("fork", Resource.NEW_PROCESS),
+    SystemCall("vfork", Resource.NEW_PROCESS),
+    SystemCall("execve", Resource.NEW_PROCESS),
+    SystemCall("execveat", Resource.NEW_PROCESS),
     # The signal 0 only asks whether a process exists.
-    SystemCall("kill", Effect.SIGNAL, target=0, condition=Condition(1, _ANY_BIT)),
-    SystemCall("tkill", Effect.SIGNAL, target=0),
-    SystemCall("tgkill", Effect.SIGNAL, target=0),
-    SystemCall("rt_sigqueueinfo", Effect.SIGNAL, target=0),
-    SystemCall("rt_tgsigqueueinfo", Effect.SIGNAL, target=0),
-    SystemCall("pidfd_send_signal", Effect.SIGNAL),
+    SystemCall("kill", Resource.SIGNAL, target=0, condition=Condition(1, _ANY_BIT)),
+    SystemCall("tkill", Resource.SIGNAL, target=0),
+    SystemCall("tgkill", Resource.SIGNAL, target=0),
+    SystemCall("rt_sigqueueinfo", Resource.SIGNAL, target=0),
+    SystemCall("rt_tgsigqueueinfo", Resource.SIGNAL, target=0),
+    SystemCall("pidfd_send_signal", Resource.SIGNAL),
     # In these calls, the process id 0 means the caller.
-    SystemCall("setpriority", Effect.OTHER_PROCESS, target=1, condition=Condition(1, _ANY_BIT)),
-    SystemCall("sched_setaffinity", Effect.OTHER_PROCESS, target=0, condition=Condition(0, _ANY_BIT)),
-    SystemCall("prlimit64", Effect.OTHER_PROCESS, target=0, condition=Condition(0, _ANY_BIT)),
-    SystemCall("ptrace", Effect.OTHER_PROCESS),
-    SystemCall("process_vm_writev", Effect.OTHER_PROCESS),
-    SystemCall("shmget", Effect.MACHINE),
-    SystemCall("semget", Effect.MACHINE),
-    SystemCall("msgget", Effect.MACHINE),
-    SystemCall("mq_open", Effect.MACHINE),
-    SystemCall("mq_unlink", Effect.MACHINE),
-    SystemCall("settimeofday", Effect.MACHINE),
-    SystemCall("clock_settime", Effect.MACHINE),
-    SystemCall("sethostname", Effect.MACHINE),
-    SystemCall("mount", Effect.MACHINE),
-    SystemCall("umount2", Effect.MACHINE),
-    SystemCall("reboot", Effect.MACHINE),
+    SystemCall("setpriority", Resource.OTHER_PROCESS, target=1, condition=Condition(1, _ANY_BIT)),
+    SystemCall("sched_setaffinity", Resource.OTHER_PROCESS, target=0, condition=Condition(0, _ANY_BIT)),
+    SystemCall("prlimit64", Resource.OTHER_PROCESS, target=0, condition=Condition(0, _ANY_BIT)),
+    SystemCall("ptrace", Resource.OTHER_PROCESS),
+    SystemCall("process_vm_writev", Resource.OTHER_PROCESS),
+    SystemCall("shmget", Resource.MACHINE),
+    SystemCall("semget", Resource.MACHINE),
+    SystemCall("msgget", Resource.MACHINE),
+    SystemCall("mq_open", Resource.MACHINE),
+    SystemCall("mq_unlink", Resource.MACHINE),
+    SystemCall("settimeofday", Resource.MACHINE),
+    SystemCall("clock_settime", Resource.MACHINE),
+    SystemCall("sethostname", Resource.MACHINE),
+    SystemCall("mount", Resource.MACHINE),
+    SystemCall("umount2", Resource.MACHINE),
+    SystemCall("reboot", Resource.MACHINE),
 )
 
 HIDDEN_CALLS: Final = ("io_uring_setup", "clone3", "openat2", "setxattrat", "removexattrat")

@@ -6,7 +6,7 @@ from typing import Final, Literal
 
 from simharness.processes.disk.disk_calls import FileChange, ProcessStoppedError
 from simharness.processes.host.file_names import without_values
-from simharness.simulator.process_formats.interactions import Effect, Interaction, Site
+from simharness.simulator.process_formats.interactions import Interaction, RequestEffect, Site
 
 _MAX_NAMES: Final = 64
 """A store may name its files after its keys. So many names of one service get their own sites, and the others share one."""
@@ -68,7 +68,10 @@ class FileSites:
         visits, self._visits = self._visits, []
         self._changes.clear()
         self._counts.clear()
-        return [Interaction(site=site, peer=self._peer, other_peer=self._peer, effect=Effect.WRITE) for site in visits]
+        return [
+            Interaction(site=site, peer=self._peer, other_peer=self._peer, effect=RequestEffect.WRITE)
+            for site in visits
+        ]
 
     def _name_of(self, change: FileChange) -> str:
         name = without_values(change.path, is_temporary=change.is_temporary)

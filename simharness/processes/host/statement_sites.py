@@ -5,7 +5,7 @@ from typing import Final
 
 from simharness.processes.protocols.sql import Transaction
 from simharness.processes.shared.process_protocol import Statement
-from simharness.simulator.process_formats.interactions import Effect, Interaction, Site
+from simharness.simulator.process_formats.interactions import Interaction, RequestEffect, Site
 
 _TAKES_LOCK: Final = re.compile(r"BEGIN (IMMEDIATE|EXCLUSIVE)\b", re.IGNORECASE)
 
@@ -26,9 +26,9 @@ class StatementSites:
             self._transactions[number] = Transaction()
         self._transactions[number].intent_of("BEGIN")  # a savepoint also begins one, and it may predate the block
         intent = self._transactions[number].intent_of(statement.text)
-        effect = max(intent.effect, Effect.MAY_WRITE) if _TAKES_LOCK.match(statement.text) else intent.effect
+        effect = max(intent.effect, RequestEffect.MAY_WRITE) if _TAKES_LOCK.match(statement.text) else intent.effect
         if intent.summary.startswith("SELECT"):  # SQLite has no stored functions
-            effect = min(effect, Effect.READ)
+            effect = min(effect, RequestEffect.READ)
         site = Site(service=self._service, type="statement", other=self._service, summary=intent.summary)
         peer = self._peer
         return Interaction(site=site, peer=peer, other_peer=peer, connection=number, effect=effect, text=statement.text)

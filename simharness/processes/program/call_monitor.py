@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import Final
 
 from simharness.processes.containment.permissions import Refusal, refusal_of
-from simharness.processes.containment.system_calls import MAX_PATH, Caller, Effect, SystemCall, calls_by_number
+from simharness.processes.containment.system_calls import MAX_PATH, Caller, Resource, SystemCall, calls_by_number
 from simharness.processes.containment.write_access import (
     DEVICES,
     MACHINE_REMEDY,
@@ -164,21 +164,21 @@ class CallMonitor:
         Raises:
             EscapeError: If it is forbidden.
         """
-        if call.effect is Effect.DISK:
+        if call.resource is Resource.DISK:
             disk = self._disks.get(caller.pid)
             return _DONE if disk is not None and disk.before_descriptor_call(call, caller) else 0
-        if call.effect is Effect.FILE:
+        if call.resource is Resource.FILE:
             return self._check_files(call, caller)
-        if call.effect is Effect.NETWORK:
+        if call.resource is Resource.NETWORK:
             return _check_network(call, caller)
         if caller.pid == self._template_pid and self.template_may_fork and call.name in {"clone", "fork", "kill"}:
             return 0
         if call.target is not None and Path(f"/proc/{caller.pid}/task/{caller.integer(call.target)}").exists():
-            if call.effect is Effect.SIGNAL:
+            if call.resource is Resource.SIGNAL:
                 number = caller.integer(2 if call.name in {"tgkill", "rt_tgsigqueueinfo"} else 1)
                 self.own_signals.setdefault(caller.pid, set()).add(number)
             return 0
-        remedy = PROCESS_REMEDY if call.effect is Effect.NEW_PROCESS else MACHINE_REMEDY
+        remedy = PROCESS_REMEDY if call.resource is Resource.NEW_PROCESS else MACHINE_REMEDY
         raise EscapeError(f"the system call {call.name}", remedy)
 
     def _check_files(self, call: SystemCall, caller: Caller) -> int:

@@ -14,7 +14,7 @@ from typing import Final
 from simharness.processes.protocols.amqp_frames import HEADER, Channel, Method, MethodReader
 from simharness.processes.protocols.exchange import Describe, Exchange, Intent, ServerMessage, WireProtocol
 from simharness.processes.protocols.payloads import PayloadFrame
-from simharness.simulator.process_formats.interactions import Effect
+from simharness.simulator.process_formats.interactions import RequestEffect
 
 _START: Final = re.compile(re.escape(HEADER))
 _ACKS: Final = ("basic.ack", "basic.nack", "basic.reject")
@@ -50,19 +50,19 @@ class _Call:
     reply: Method | None = None
 
     @property
-    def effect(self) -> Effect:
+    def effect(self) -> RequestEffect:
         """Its effect, whatever the reply is."""
         name = self.method.name
         if name in _WRITES:
-            return Effect.WRITE
-        return Effect.READ if name in _READS or self.method.fields.get("passive") else Effect.ROUTINE
+            return RequestEffect.WRITE
+        return RequestEffect.READ if name in _READS or self.method.fields.get("passive") else RequestEffect.ROUTINE
 
     @property
     def intent(self) -> Intent:
         """Its intent. Routine requests have no target in it, so that each declaration is not a site of its own."""
         name = self.method.name
-        if self.effect is Effect.ROUTINE:
-            return Intent("start a session" if name in _HANDSHAKE else name, Effect.ROUTINE)
+        if self.effect is RequestEffect.ROUTINE:
+            return Intent("start a session" if name in _HANDSHAKE else name, RequestEffect.ROUTINE)
         return Intent(f"{name} {_VALUE.sub('*', self.target)}".strip(), self.effect)
 
 
@@ -205,11 +205,15 @@ def _exchange(frame: PayloadFrame, call: _Call, message: Method, describe: Descr
     method, outcome = call.method, call.reply or call.method
     content = _content(message, describe) if message is method else describe(message.body)
     text = " ".join(filter(None, (method.name, call.target, _details(method), content)))
-    keys = (call.target, _target(message if message.header else outcome)) if call.effect is not Effect.ROUTINE else ()
+    keys = (
+        (call.target, _target(message if message.header else outcome))
+        if call.effect is not RequestEffect.ROUTINE
+        else ()
+    )
     return Exchange(
         frame._replace(text=text),
         None,
-        Effect.READ if outcome.name == "basic.get-empty" else call.effect,
+        RequestEffect.READ if outcome.name == "basic.get-empty" else call.effect,
         is_error=_is_error(outcome) or (call.reply is not None and call.reply.name == "basic.nack"),
         expects_reply=call.expects_reply,
         touches=tuple(dict.fromkeys(filter(None, keys))),

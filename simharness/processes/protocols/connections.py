@@ -22,7 +22,7 @@ from simharness.processes.protocols.payloads import (
 )
 from simharness.processes.protocols.registry import PROTOCOLS, protocol_of
 from simharness.simulator.engine.call_trace import Message, Reading, Request
-from simharness.simulator.process_formats.interactions import Effect
+from simharness.simulator.process_formats.interactions import RequestEffect
 
 _FLAGS: Final = {RST: "resets the connection", SYN: "opens the connection", FIN: "closes the connection"}
 
@@ -195,7 +195,7 @@ class _Connection:
             return ()
         opening, text = self.opening, f"connect to port {self.address[1]}"
         attempt = Request(
-            opening.source, opening.target, opening.sent_at_ns, text, Effect.ROUTINE, connection=self.number
+            opening.source, opening.target, opening.sent_at_ns, text, RequestEffect.ROUTINE, connection=self.number
         )
         if self.closed is None:
             return (attempt,)
@@ -227,7 +227,7 @@ def read_packets(messages: Iterable[Message], own_decoders: Mapping[str, Decoder
             if frame := exchange.request:
                 request = connection.request_of(exchange, frame)._replace(transaction=number)
                 _add_requests(connection.stream_of(exchange).last_segment(frame), (request,))
-                is_minor = request.effect is Effect.ROUTINE and not request.has_failed
+                is_minor = request.effect is RequestEffect.ROUTINE and not request.has_failed
                 text = f"tx{number} {frame.text}" if number else frame.text
                 connection.stream_of(exchange).frames.append(frame._replace(text=text, is_minor=is_minor))
             if exchange.reply:

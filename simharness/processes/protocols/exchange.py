@@ -2,7 +2,7 @@
 
 A connection is read twice. During each run, a fault needs the site of a request as soon as it is sent: that is its `Intent`.
 Only a run that is shown needs values and replies, which are slow to format: that is its `Exchange`.
-Both passes use one parser and take the `Effect` from one function. A reply can then show that a write has changed nothing.
+Both passes use one parser and take the `RequestEffect` from one function. A reply can then show that a write has changed nothing.
 """
 
 import re
@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterable, Sequence
 from typing import Final, Literal, NamedTuple, Protocol, runtime_checkable
 
 from simharness.processes.protocols.payloads import PayloadFrame
-from simharness.simulator.process_formats.interactions import Effect
+from simharness.simulator.process_formats.interactions import RequestEffect
 
 HIDDEN: Final = "***"
 """Is shown in place of a credential."""
@@ -24,7 +24,7 @@ class Exchange(NamedTuple):
 
     request: PayloadFrame | None
     reply: PayloadFrame | None
-    effect: Effect = Effect.ROUTINE
+    effect: RequestEffect = RequestEffect.ROUTINE
     is_error: bool = False
     transaction: int = 0
     """The number of its transaction in this connection, from 1 on; 0 outside of one."""
@@ -40,12 +40,12 @@ class Intent(NamedTuple):
     """What a request asks for. It is known as soon as the request is sent. See `Interaction` for the fields."""
 
     summary: str
-    effect: Effect
-    summary_effect: Effect | None = None
+    effect: RequestEffect
+    summary_effect: RequestEffect | None = None
     """The effect of the part that the summary names, if the rest can do more: `SELECT id, claim(id) FROM jobs` is `SELECT jobs`."""
 
     @property
-    def precedence(self) -> Effect:
+    def precedence(self) -> RequestEffect:
         """Decides which request names a commit or the reply to a pipeline. Saved files have these names, so it must not change."""
         return self.summary_effect or self.effect
 

@@ -6,7 +6,7 @@ from typing import Final, NamedTuple
 
 from simharness.processes.protocols.exchange import HIDDEN, Describe, Exchange, Intent, WireProtocol
 from simharness.processes.protocols.payloads import PayloadFrame
-from simharness.simulator.process_formats.interactions import Effect
+from simharness.simulator.process_formats.interactions import RequestEffect
 
 _START: Final = re.compile(rb"([A-Z]+) (\S+) HTTP/1\.[01]\r\n")
 _STATUS: Final = re.compile(rb"HTTP/1\.[01] (\d{3}) ?([^\r\n]*)\r\n")
@@ -54,8 +54,8 @@ def as_get(request: bytes, path: str) -> bytes:
     return f"GET {path} HTTP/1.1\r\nHost: {host_of(request)}\r\n\r\n".encode("latin-1")
 
 
-def _effect(method: bytes) -> Effect:
-    return Effect.READ if method in _SAFE_METHODS else Effect.WRITE
+def _effect(method: bytes) -> RequestEffect:
+    return RequestEffect.READ if method in _SAFE_METHODS else RequestEffect.WRITE
 
 
 class _Message(NamedTuple):

@@ -17,7 +17,7 @@ from simharness.processes.protocols.exchange import (
 )
 from simharness.processes.protocols.registry import protocol_of
 from simharness.simulator.hosts.host import Send
-from simharness.simulator.process_formats.interactions import Effect, Interaction, Site
+from simharness.simulator.process_formats.interactions import Interaction, RequestEffect, Site
 
 _HEAD_BYTES, _HEAD_WORDS = 64, 3
 _TEXT: Final = re.compile(rb"[ -~\s]*")
@@ -78,7 +78,7 @@ class _Connection:
         except ValueError:
             self._use(None)
         if self._reader is None:
-            intents.append(Intent(_first_words(self._unread), Effect.MAY_WRITE))
+            intents.append(Intent(_first_words(self._unread), RequestEffect.MAY_WRITE))
             self._unread = b""
         if intents:
             waiting = [self._request] if self._request and self._reader and not self._is_answered else []
@@ -103,7 +103,9 @@ class _Connection:
             except ValueError:
                 self._use(None)
         if self._server_reader is None:
-            messages.append(ServerMessage("reply", self._request or Intent(_first_words(parts[0]), Effect.MAY_WRITE)))
+            messages.append(
+                ServerMessage("reply", self._request or Intent(_first_words(parts[0]), RequestEffect.MAY_WRITE))
+            )
         return messages
 
 
@@ -138,7 +140,7 @@ class InteractionReader:
             if connection is None:
                 continue
             if is_opened and isinstance(packet, Segment):
-                intent = Intent(f"port {packet.target_port}", Effect.ROUTINE)
+                intent = Intent(f"port {packet.target_port}", RequestEffect.ROUTINE)
                 yield self._interaction("connect", intent, connection, peer, send.to)
             if data := connection.new_data(source, packet) if isinstance(packet, Segment) else packet.data:
                 new_data.setdefault((connection, source, send.to), []).append(data)

@@ -5,7 +5,7 @@ from collections.abc import Iterator
 from typing import Final
 
 from simharness.processes.protocols.exchange import Describe, Exchange, Intent, ServerMessage, WireProtocol
-from simharness.processes.protocols.mysql_session import LOGIN, Command, Result, Session, Status, packet_at
+from simharness.processes.protocols.mysql_session import LOGIN, Command, Result, Session, SessionStatus, packet_at
 from simharness.processes.protocols.mysql_values import row_values
 from simharness.processes.protocols.payloads import PayloadFrame
 from simharness.processes.protocols.sql import (
@@ -16,7 +16,7 @@ from simharness.processes.protocols.sql import (
     touched_by,
     without_passwords,
 )
-from simharness.simulator.process_formats.interactions import Effect
+from simharness.simulator.process_formats.interactions import RequestEffect
 
 _START: Final = re.compile(rb"..\0\0\x0a\d+\.\d+\.\d", re.DOTALL)
 """The first bytes of a server, which sends first: version 10 of the protocol, and its own version."""
@@ -42,7 +42,9 @@ class _Reader:
         command = self._session.sent(packet) if length else None
         if command is None:
             return None, length
-        if Status.AUTOCOMMIT not in self._session.status:  # each statement begins a transaction, unless one is open
+        if (
+            SessionStatus.AUTOCOMMIT not in self._session.status
+        ):  # each statement begins a transaction, unless one is open
             self._transaction.intent_of("BEGIN")
         intent = _routine(command) if command.name else self._transaction.intent_of(_standard(_one_line(command.sql)))
         if command.expects_reply:
@@ -65,7 +67,7 @@ class _Reader:
 
 
 def _routine(command: Command) -> Intent:
-    return Intent(command.name, Effect.ROUTINE)
+    return Intent(command.name, RequestEffect.ROUTINE)
 
 
 def _exchanges(sent: bytes, received: bytes, describe: Describe) -> Iterator[Exchange]:
@@ -86,7 +88,7 @@ def _exchanges(sent: bytes, received: bytes, describe: Describe) -> Iterator[Exc
         yield Exchange(None, greeting._replace(text="greeting", is_minor=True))
     while session.is_readable and (packet := packet_at(sent, at))[1]:
         start, at = at, at + packet[1]
-        was_open = Status.IN_TRANSACTION in session.status
+        was_open = SessionStatus.IN_TRANSACTION in session.status
         if (command := session.sent(packet[0])) is None:
             continue
         reply = next_reply() if command.expects_reply else None
@@ -96,11 +98,11 @@ def _exchanges(sent: bytes, received: bytes, describe: Describe) -> Iterator[Exc
         is_error = any(result.error for result in command.results)
         if (
             (is_error or reply is None)
-            and effect not in (Effect.ROUTINE, Effect.END)
-            and Status.AUTOCOMMIT not in session.status
+            and effect not in (RequestEffect.ROUTINE, RequestEffect.END)
+            and SessionStatus.AUTOCOMMIT not in session.status
         ):
-            session.status |= Status.IN_TRANSACTION  # no status says that the statement has begun one
-        is_open = Status.IN_TRANSACTION in session.status and not (effect is Effect.END and reply is None)
+            session.status |= SessionStatus.IN_TRANSACTION  # no status says that the statement has begun one
+        is_open = SessionStatus.IN_TRANSACTION in session.status and not (effect is RequestEffect.END and reply is None)
         transactions += is_open and not was_open
         yield Exchange(
             PayloadFrame(start, at, without_passwords(text)),
@@ -139,9 +141,9 @@ def _text(command: Command) -> str:
     return f"{'connect' if command.name == LOGIN else command.name} {sql}".strip() or "(empty statement)"
 
 
-def _effect(sql: str, command: Command) -> Effect:
+def _effect(sql: str, command: Command) -> RequestEffect:
     is_unchanged = _CHANGES_ROWS.match(sql) and command.results == [Result()] and len(statements_of(sql)) == 1
-    return Effect.READ if is_unchanged else effect_of(sql)
+    return RequestEffect.READ if is_unchanged else effect_of(sql)
 
 
 def _reply_text(command: Command) -> str:

@@ -45,7 +45,7 @@ class _Capability(IntFlag):
     """Only MariaDB has the bits from 32 on. MySQL fills their place with zeros."""
 
 
-class Status(IntFlag):
+class SessionStatus(IntFlag):
     """The state of a session, which the server sends with each result."""
 
     IN_TRANSACTION = 1
@@ -111,7 +111,7 @@ class Session:
     """Follows one connection. Each method raises `ValueError` on a packet that it cannot read, as after the start of TLS."""
 
     def __init__(self) -> None:
-        self.status = Status.AUTOCOMMIT
+        self.status = SessionStatus.AUTOCOMMIT
         self.is_readable = True
         """Whether the next packets are neither encrypted nor compressed."""
         self._capabilities = _Capability(0)
@@ -223,7 +223,7 @@ class Session:
 
     def _greeting(self) -> _Reply:
         body = Body((yield).partition(b"\0")[2])  # after the version
-        _, low, _, self.status = body.exactly(13), body.number(2), body.exactly(1), Status(body.number(2))
+        _, low, _, self.status = body.exactly(13), body.number(2), body.exactly(1), SessionStatus(body.number(2))
         middle, _, high = body.number(2), body.exactly(7), body.number(4)
         self._capabilities = _Capability(low | middle << 16 | high << 32)
 
@@ -258,14 +258,14 @@ class Session:
             if packet.startswith(_OK):
                 command.results.append(self._ok(packet))
             else:
-                body, self.status = Body(packet), self.status & ~Status.HAS_CURSOR
+                body, self.status = Body(packet), self.status & ~SessionStatus.HAS_CURSOR
                 count, is_cached = body.count(), _Capability.CACHE_METADATA in self._capabilities and not body.number(1)
                 columns = yield from self._columns(0 if is_cached else count)
                 statement.columns = statement.columns if is_cached else columns
-                if Status.HAS_CURSOR in self.status:
+                if SessionStatus.HAS_CURSOR in self.status:
                     return
                 yield from self._rows(command, statement.columns)
-            if Status.MORE_RESULTS not in self.status:
+            if SessionStatus.MORE_RESULTS not in self.status:
                 return
 
     def _columns(self, count: int) -> Generator[None, bytes, list[Column]]:
@@ -289,12 +289,12 @@ class Session:
         if _Capability.DEPRECATE_EOF in self._capabilities:
             self._ok(packet)
         else:
-            self.status = Status(Body(packet[3:]).number(2))
+            self.status = SessionStatus(Body(packet[3:]).number(2))
 
     def _ok(self, packet: bytes) -> Result:
         body = Body(packet[1:])
         result = Result(row_count=body.count(), insert_id=body.count())
-        self.status = Status(body.number(2))
+        self.status = SessionStatus(body.number(2))
         return result
 
 

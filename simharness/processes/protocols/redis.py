@@ -7,7 +7,7 @@ from typing import Any, Final, NamedTuple
 
 from simharness.processes.protocols.exchange import HIDDEN, Describe, Exchange, Intent, WireProtocol
 from simharness.processes.protocols.payloads import PayloadFrame
-from simharness.simulator.process_formats.interactions import Effect
+from simharness.simulator.process_formats.interactions import RequestEffect
 
 _START: Final = re.compile(rb"\*\d+\r\n\$\d+\r\n")
 _WORD: Final = re.compile(rb"[!#-&(-~]{1,80}")
@@ -85,9 +85,9 @@ class _Reader:
             return None
         queued, self._queued = [*self._queued], None
         if name == "DISCARD" or not queued:
-            return Intent(name, Effect.READ)
+            return Intent(name, RequestEffect.READ)
         summaries = ", ".join(intent.summary for intent in queued[:_MAX_QUEUED])
-        return Intent(f"EXEC of {summaries}", max(Effect.READ, *(intent.effect for intent in queued)))
+        return Intent(f"EXEC of {summaries}", max(RequestEffect.READ, *(intent.effect for intent in queued)))
 
 
 def _intent_of(name: str, arguments: list[Any]) -> Intent:
@@ -122,7 +122,7 @@ def _exchanges(sent: bytes, received: bytes, describe: Describe) -> Iterator[Exc
         keys = tuple(_raw(key) for key in _keys(name, arguments))
         request = PayloadFrame(command.start, command.end, _command_text(name, arguments, describe))
         if _SUBSCRIPTION.fullmatch(name) or name in _OTHER_PROTOCOL:
-            yield Exchange(request, None, Effect.READ, expects_reply=False, touches=keys)
+            yield Exchange(request, None, RequestEffect.READ, expects_reply=False, touches=keys)
             if name in _OTHER_PROTOCOL:
                 return
             has_subscribed = True
@@ -135,7 +135,7 @@ def _exchanges(sent: bytes, received: bytes, describe: Describe) -> Iterator[Exc
         # Clients expect two refusals: of `CLIENT SETINFO` by an older server, and of a script that they then load.
         is_probe = name == "CLIENT" or (reply is not None and reply.text.startswith("NOSCRIPT "))
         is_error = value is not None and value.marker in b"-!" and not is_probe
-        effect = Effect.ROUTINE if is_probe else _effect(name, reply)
+        effect = RequestEffect.ROUTINE if is_probe else _effect(name, reply)
         yield Exchange(request, reply, effect, is_error, transactions * is_open, touches=keys)
         is_open &= name not in ("EXEC", "DISCARD")
     yield from (Exchange(None, frame(value)) for value in replies)
@@ -168,13 +168,15 @@ def _raw(content: Any) -> str:
     return content.decode(errors="backslashreplace") if isinstance(content, bytes) else str(content)
 
 
-def _effect(name: str, reply: PayloadFrame | None = None) -> Effect:
+def _effect(name: str, reply: PayloadFrame | None = None) -> RequestEffect:
     if _ROUTINE.fullmatch(name):
-        return Effect.ROUTINE
+        return RequestEffect.ROUTINE
     if name in (*_SCRIPTS, *_OTHER_PROTOCOL):  # a script without `return` replies nil, whatever it has written
-        return Effect.READ if reply and (reply.text == "[]" or _READS.fullmatch(name)) else Effect.MAY_WRITE
+        return (
+            RequestEffect.READ if reply and (reply.text == "[]" or _READS.fullmatch(name)) else RequestEffect.MAY_WRITE
+        )
     is_read = _READS.fullmatch(name) or _SUBSCRIPTION.fullmatch(name) or (reply and reply.text in _NOTHING)
-    return Effect.READ if is_read else Effect.WRITE
+    return RequestEffect.READ if is_read else RequestEffect.WRITE
 
 
 def _without_credentials(name: str, arguments: list[Any]) -> list[Any]:

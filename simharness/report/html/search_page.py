@@ -4,7 +4,7 @@ from collections.abc import Callable
 from typing import Final, NamedTuple
 
 from simharness.report.html.templating import render
-from simharness.search.coverage.fault_list import Entry, Status
+from simharness.search.coverage.fault_list import Entry, EntryStatus
 from simharness.search.failures import Failure
 from simharness.search.result import SearchResult, SearchVerdict
 from simharness.search.result_record import ResultRecord
@@ -28,9 +28,9 @@ class Cell(NamedTuple):
 def cell_of(entry: Entry, stats: SearchResult) -> Cell:
     """Return the result of a fault."""
     label = entry.outcome.value
-    if entry.status is Status.PENDING:
+    if entry.status is EntryStatus.PENDING:
         return Cell("none", label)
-    if entry.status is not Status.TRIED:
+    if entry.status is not EntryStatus.TRIED:
         return Cell("inconclusive", f"{label}: {entry.status.value}")
     numbers = [stats.failed_examples.get(example) for example in entry.examples]
     failures = tuple([failure for number, failure in stats.failures.items() if number in numbers])

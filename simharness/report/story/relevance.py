@@ -9,7 +9,7 @@ from enum import IntEnum, auto
 from typing import Final, NamedTuple
 
 from simharness.report.story.requests import Group
-from simharness.simulator.process_formats.interactions import Effect
+from simharness.simulator.process_formats.interactions import RequestEffect
 
 _MAX_RIVALS: Final = 8
 """A request is compared with so many earlier ones that are still running. All pairs could take quadratic time."""
@@ -99,7 +99,7 @@ def _only(suspect: set[str], group: Group) -> Group:
     kept = [
         request
         for request in group.requests
-        if request.effect is not Effect.READ
+        if request.effect is not RequestEffect.READ
         or request.has_failed
         or not request.touches
         or suspect & set(request.touches)

@@ -9,7 +9,7 @@ from typing import Final, NamedTuple
 
 from simharness.report.story.run_view import seconds
 from simharness.simulator.engine.call_trace import Message, Request
-from simharness.simulator.process_formats.interactions import Effect
+from simharness.simulator.process_formats.interactions import RequestEffect
 from simharness.support.units import NS_PER_MS
 
 _LATE_NS: Final = 500 * NS_PER_MS
@@ -126,7 +126,9 @@ def groups_of(requests: Sequence[Request], first_fault_ns: int) -> list[Group]:
         earlier = latest.get(key)
         if earlier and _replies(earlier[0].requests) == _replies(unit):
             earlier.append(group)
-        elif not (earlier and _is_waiting(unit[-1]) and earlier[0].requests[-1].effect is Effect.READ):  # the last poll
+        elif not (
+            earlier and _is_waiting(unit[-1]) and earlier[0].requests[-1].effect is RequestEffect.READ
+        ):  # the last poll
             latest[key] = [group]
             groups.append(latest[key])
     merged = [
@@ -158,8 +160,8 @@ def _single_groups(requests: Sequence[Request], first_fault_ns: int) -> Iterator
     first_failed = {request.connection: request for request in reversed(requests) if request.has_failed}
     for unit in units.values():
         # Some systems do all their work in stored functions. A row for each commit would take half of the report.
-        shows_end = any(request.effect is Effect.WRITE for request in unit)
-        shown = (Effect.READ, Effect.MAY_WRITE, Effect.WRITE, *[Effect.END] * shows_end)
+        shows_end = any(request.effect is RequestEffect.WRITE for request in unit)
+        shown = (RequestEffect.READ, RequestEffect.MAY_WRITE, RequestEffect.WRITE, *[RequestEffect.END] * shows_end)
         kept = [
             request
             for request in unit
@@ -167,7 +169,7 @@ def _single_groups(requests: Sequence[Request], first_fault_ns: int) -> Iterator
             or (
                 request.has_failed
                 and (
-                    request.effect is not Effect.ROUTINE
+                    request.effect is not RequestEffect.ROUTINE
                     or request.is_error
                     or first_failed[request.connection] is request
                 )

@@ -15,7 +15,7 @@ from simharness.processes.shared.table_changes import OBSERVED
 from simharness.report.story.requests import abbreviated
 from simharness.report.story.run_view import FaultSpan, seconds
 from simharness.simulator.engine.call_trace import Request
-from simharness.simulator.process_formats.interactions import Effect, interaction_of
+from simharness.simulator.process_formats.interactions import RequestEffect, interaction_of
 from simharness.simulator.scenario.checks import Event
 from simharness.simulator.scenario.fault_names import STALL
 from simharness.support.units import NS_PER_MS
@@ -75,7 +75,7 @@ def _transactions(calls: Sequence[Request]) -> list[list[Request]]:
     units: list[list[Request]] = []
     latest: dict[tuple[str, int], list[Request]] = {}
     for call in calls:
-        if call.effect is Effect.ROUTINE and not _CONTROL.match(call.text):
+        if call.effect is RequestEffect.ROUTINE and not _CONTROL.match(call.text):
             continue
         if (unit := latest.get(_connection(call))) and unit[-1].keeps_locks:
             unit.append(call)
@@ -151,7 +151,7 @@ def _conflicts(units: Sequence[Sequence[Request]]) -> Iterator[Request]:
 
 
 def _written_table(call: Request) -> list[str]:
-    return _WRITTEN_TABLE.findall(call.text)[:1] if call.effect is Effect.WRITE else []
+    return _WRITTEN_TABLE.findall(call.text)[:1] if call.effect is RequestEffect.WRITE else []
 
 
 def _suspects(calls: Sequence[Request], error: str) -> list[Request]:
@@ -187,10 +187,12 @@ def rows_of(
     for unit, sender in zip(units, _senders(units, sent), strict=True):
         is_idle = not any(_is_during(unit[0], request) for request in sent.values())
         disturbed = [
-            call for call in unit if (call.has_failed or _wait(call)) and (not is_idle or call.effect is Effect.WRITE)
+            call
+            for call in unit
+            if (call.has_failed or _wait(call)) and (not is_idle or call.effect is RequestEffect.WRITE)
         ]
         kept = [call for call in unit if shows_all or is_on_tables(call) or call in disturbed or call in conflicts]
-        if is_idle and not any(call.effect is Effect.WRITE for call in kept):
+        if is_idle and not any(call.effect is RequestEffect.WRITE for call in kept):
             poll = (unit[0].client, *(re.sub(r"\d+", "", call.text) + call.reply for call in kept))
             if shows_all or poll in polls:
                 continue

@@ -5,7 +5,7 @@ from typing import Final
 
 import msgspec
 
-from simharness.search.coverage.fault_list import FaultList, Status
+from simharness.search.coverage.fault_list import EntryStatus, FaultList
 from simharness.search.coverage.fault_variant import FaultVariant
 from simharness.search.coverage.trial_list import ConsistencyCoverage
 from simharness.search.service_rules.long_faults import MAX_SHORT_NS
@@ -99,10 +99,10 @@ def fault_coverage(listed: FaultList) -> FaultCoverage:
         examples_with_fault=listed.examples_with_effect,
         arguments=listed.arguments,
         single_faults=len(listed.entries),
-        tried=listed.count(Status.TRIED),
-        no_effect=listed.count(Status.NO_EFFECT),
-        rejected=listed.count(Status.REJECTED),
-        pending=listed.count(Status.PENDING),
+        tried=listed.count(EntryStatus.TRIED),
+        no_effect=listed.count(EntryStatus.NO_EFFECT),
+        rejected=listed.count(EntryStatus.REJECTED),
+        pending=listed.count(EntryStatus.PENDING),
         writes=len(writes),
         writes_tried=sum(any(entry.examples for entry in entries) for entries in writes),
         tried_elsewhere=listed.tried_elsewhere,
@@ -119,7 +119,7 @@ def fault_coverage(listed: FaultList) -> FaultCoverage:
 def not_tried(listed: FaultList) -> Iterator[str]:
     """Yield what a search has left out in the services of a test."""
     yield from listed.consistency.not_tried if listed.consistency else ()
-    tried = {entry.variant for entry in listed.entries if entry.status is not Status.PENDING}
+    tried = {entry.variant for entry in listed.entries if entry.status is not EntryStatus.PENDING}
     untried = {entry.variant for entry in listed.entries} - tried
     # The order puts cheap variants first, so a search of a long list may end before it reaches the others.
     if tried and (names := [variant.value for variant in FaultVariant if variant in untried]):

@@ -8,7 +8,7 @@ from simharness.search.coverage.trial_list import TrialList
 from simharness.simulator.process_formats.interactions import Site
 
 
-class Status(Enum):
+class EntryStatus(Enum):
     """How far a search has come with one fault. The value is its label in reports."""
 
     PENDING = "not tried"
@@ -28,13 +28,13 @@ class Entry:
     """Which visit of `site.listed` it belongs to. A reply has the number of its request. For a line it is 0: any visit will do."""
     variant: FaultVariant
     is_write: bool = False
-    status: Status = Status.PENDING
+    status: EntryStatus = EntryStatus.PENDING
     examples: list[int] = field(default_factory=list)
     """The numbers of the examples that have tried it."""
 
     def mark_tried(self, example: int) -> None:
         """Record an example in which the fault had an effect."""
-        self.status = Status.TRIED
+        self.status = EntryStatus.TRIED
         self.examples.append(example)
 
 
@@ -71,14 +71,14 @@ class FaultList:
     processes: int = 1
     """The processes that have run examples. This too depends on real time."""
 
-    def count(self, status: Status) -> int:
+    def count(self, status: EntryStatus) -> int:
         """Count the entries with a status."""
         return sum(entry.status is status for entry in self.entries)
 
     @property
     def is_done(self) -> bool:
         """Whether no entry is still waiting for its example."""
-        return not self.count(Status.PENDING)
+        return not self.count(EntryStatus.PENDING)
 
     def by_request(self) -> dict[tuple[Site, int], list[Entry]]:
         """Group the entries by connect, request, file change or line. Those of a reply go with its request."""

@@ -13,8 +13,8 @@ from simharness.services.consistency.recorder import Recorder
 from simharness.services.consistency.states import Mask, differences, matching_patterns, without_ignored
 from simharness.services.shared.consistency_script import (
     CHECK,
-    Answer,
     CheckOptions,
+    HttpAnswer,
     HttpRequest,
     Script,
     is_failure,
@@ -72,7 +72,7 @@ class Observation:
     requests: dict[int, HttpRequest] = field(default_factory=dict)
     """This and the next field are those of `Recorder`."""
     other_servers: list[str] = field(default_factory=list)
-    answers: list[Answer] = field(default_factory=list)
+    answers: list[HttpAnswer] = field(default_factory=list)
     states: list[State] = field(default_factory=list)
     ignored: list[str] = field(default_factory=list)
     """The entries of `ignore` that have matched a change."""

@@ -15,7 +15,7 @@ from simharness.processes.net.segments import ACK, FIN, RST, SYN, TAG_LENGTH, Se
 from simharness.processes.protocols import http
 from simharness.services.shared.consistency_script import HttpRequest
 from simharness.simulator.hosts.host import Send, Wire
-from simharness.simulator.process_formats.interactions import Effect
+from simharness.simulator.process_formats.interactions import RequestEffect
 
 _REFUSED: Final = (
     (re.compile(rb"[\x14-\x17]\x03[\x00-\x04]"), "TLS. Use the server's plain HTTP port, or that behind its proxy"),
@@ -92,6 +92,9 @@ class Recorder:
             self.refusal = f"cannot record pipelined requests to {peer}:{port}. Wait for each response"
         method, path = http.method_and_path(stream.unread)
         request = HttpRequest(peer=peer, port=port, method=method, path=path, data=stream.unread)
-        if intent.effect is not Effect.READ or request.data not in [last.data for last in self.requests.values()][-1:]:
+        if (
+            intent.effect is not RequestEffect.READ
+            or request.data not in [last.data for last in self.requests.values()][-1:]
+        ):
             self.requests[stream.message] = request
         stream.unread = b""

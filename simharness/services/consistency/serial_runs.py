@@ -33,7 +33,7 @@ from simharness.services.shared.consistency_script import (
 )
 from simharness.simulator.engine.records import Record
 from simharness.simulator.process_formats.consistency import ConsistencyTrial, Disturbance, TrialFault
-from simharness.simulator.process_formats.interactions import Effect, Site
+from simharness.simulator.process_formats.interactions import RequestEffect, Site
 from simharness.simulator.process_formats.service_test import replica_ids
 from simharness.simulator.scenario.mutations import Triggered
 from simharness.simulator.scenario.scenario import Scenario
@@ -237,7 +237,7 @@ class SerialRuns:
         for visit in seen.visits:
             site, delay_ms = visit.interaction.site, visit.after_ms - seen.answers[0].after_ms
             is_sql = site.type == "statement" or site.other in self.options.sql_servers
-            if is_sql and visit.interaction.effect is Effect.WRITE and 0 < delay_ms < self.options.settle_ms:
+            if is_sql and visit.interaction.effect is RequestEffect.WRITE and 0 < delay_ms < self.options.settle_ms:
                 first.setdefault(site, visit)
         return list(first.values())
 

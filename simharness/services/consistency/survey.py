@@ -14,7 +14,7 @@ from simharness.services.consistency.serial_runs import SerialRuns
 from simharness.services.consistency.states import mask_name
 from simharness.services.shared.consistency_script import is_success
 from simharness.simulator.process_formats.consistency import ConsistencyTrial, Disturbance
-from simharness.simulator.process_formats.interactions import Effect
+from simharness.simulator.process_formats.interactions import RequestEffect
 from simharness.support.run_context.progress import stage
 
 _OTHER_TABLES: Final = 3
@@ -32,7 +32,8 @@ def _weight(runs: SerialRuns, pair: tuple[int, ...]) -> int | None:
     """Return the weight of a pair; None if neither request writes."""
     first, second = alone = [runs.serial((position,)) for position in pair]
     writes = [
-        bool(seen.states[0]) or any(visit.interaction.effect is Effect.WRITE for visit in seen.visits) for seen in alone
+        bool(seen.states[0]) or any(visit.interaction.effect is RequestEffect.WRITE for visit in seen.visits)
+        for seen in alone
     ]
     if not any(writes):
         return None

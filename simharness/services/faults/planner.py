@@ -25,9 +25,9 @@ from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
-from simharness.search.coverage.fault_list import Entry, FaultList, Status
+from simharness.search.coverage.fault_list import Entry, EntryStatus, FaultList
 from simharness.services.faults.planned_example import Findings, PlannedExample, PlannedFault
-from simharness.simulator.process_formats.interactions import Effect, Site
+from simharness.simulator.process_formats.interactions import RequestEffect, Site
 
 MAX_LAG: Final = 32
 _MIN_LAG: Final = 4
@@ -133,7 +133,12 @@ _CYCLE: Final = (
 )
 _AFTER_THE_LIST: Final = (_Share.RANDOM, _Share.RECOVERY, _Share.OTHER_LISTS, _Share.RANDOM, _Share.BASELINE)
 """These take the turns of a list that is done."""
-_EFFECT_WEIGHTS: Final = {Effect.WRITE: 1, Effect.MAY_WRITE: 1, Effect.READ: 2, Effect.ROUTINE: 6}
+_EFFECT_WEIGHTS: Final = {
+    RequestEffect.WRITE: 1,
+    RequestEffect.MAY_WRITE: 1,
+    RequestEffect.READ: 2,
+    RequestEffect.ROUTINE: 6,
+}
 """Most bugs need a fault between two writes. A handshake runs no code of the user."""
 _KNOWN_SITE_WEIGHT: Final = 8
 """Outside the list, sites that its baseline does not visit come first. Nothing else would try them."""
@@ -209,7 +214,7 @@ class BaselinePlanner(Planner):
     def _enter(self, planned: PlannedExample, findings: Findings, example: int) -> None:
         listed, entry = self.fault_list, self._entries.pop(planned.own_seed, None)
         if entry:
-            entry.status = Status.REJECTED if findings.is_rejected else Status.NO_EFFECT
+            entry.status = EntryStatus.REJECTED if findings.is_rejected else EntryStatus.NO_EFFECT
         if findings.is_rejected:
             return
         listed.longest_outage_ns = max(listed.longest_outage_ns, findings.longest_outage_ns)
@@ -232,7 +237,7 @@ class BaselinePlanner(Planner):
         if listed.examples == 1 or (may_change and _merit(findings) > _merit(self._baseline)):
             self._baseline, self._sites = findings, frozenset(point.visit.site for point in findings.points)
             self._queues[_Share.LIST], self._entries, self._start = _Queue(), {}, planned.start
-            listed.tried_elsewhere += listed.count(Status.TRIED)
+            listed.tried_elsewhere += listed.count(EntryStatus.TRIED)
             listed.entries = self._queues[_Share.LIST].add(planned, findings)
             listed.arguments, listed.idle = findings.arguments, findings.idle
             listed.unlisted_files, listed.unlisted_kinds = findings.unlisted_files, findings.unlisted_kinds

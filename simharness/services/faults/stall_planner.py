@@ -13,7 +13,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from simharness.search.coverage.fault_list import Entry, Status
+from simharness.search.coverage.fault_list import Entry, EntryStatus
 from simharness.search.coverage.fault_variant import FaultVariant
 from simharness.services.faults.planned_example import Findings, PlannedExample
 from simharness.services.faults.planner import Planner
@@ -84,5 +84,5 @@ class StallPlanner(Planner):
                 line.entry.mark_tried(example)
         for line in [self._lines[text] for text, _ in planned.stalls if text not in stalled]:
             line.failed_attempts += 1
-            if line.failed_attempts >= _MAX_ATTEMPTS and line.entry.status is Status.PENDING:
-                line.entry.status = Status.REJECTED if findings.is_rejected else Status.NO_EFFECT
+            if line.failed_attempts >= _MAX_ATTEMPTS and line.entry.status is EntryStatus.PENDING:
+                line.entry.status = EntryStatus.REJECTED if findings.is_rejected else EntryStatus.NO_EFFECT

@@ -38,9 +38,9 @@ from simharness.services.shared.world_requests import (
     HasDeadWorkers,
     Inject,
     IsCutOff,
-    PeerState,
+    ReplicaState,
+    ReplicaStatus,
     StartPeer,
-    Status,
 )
 from simharness.services.system.definitions import ServiceSystem, as_tuple
 from simharness.services.system.ready_line import ReadyLine
@@ -575,7 +575,7 @@ class World:
         for peer in [peer for peer in ready if isinstance(self._system.by_peer[peer].ready, int)]:
             # Servers such as gunicorn open their port before they load the application. Examples should share that work too.
             for pause in growing_pauses(_LOADING_SECONDS, first=0.005):
-                if not call(GetStatus(peer, ""), Status).is_computing:
+                if not call(GetStatus(peer, ""), ReplicaStatus).is_computing:
                     break
                 sleep(pause)
 
@@ -596,13 +596,13 @@ class World:
         """Return why a peer is not ready; an empty text if it is."""
         ready = self._system.by_peer[peer].ready
         text = ready.text if isinstance(ready, ReadyLine) else ready
-        status = call(GetStatus(peer, text if isinstance(text, str) else ""), Status)
+        status = call(GetStatus(peer, text if isinstance(text, str) else ""), ReplicaStatus)
         may_exit = ready is None or (isinstance(text, str) and status.has_printed)  # a job, such as a migration
-        if status.state is PeerState.FAILED or (status.state is PeerState.EXITED and not may_exit):
+        if status.state is ReplicaState.FAILED or (status.state is ReplicaState.EXITED and not may_exit):
             self._give_up(peer, "has ended")
-        if status.state in (PeerState.WAITING, PeerState.DOWN):
+        if status.state in (ReplicaState.WAITING, ReplicaState.DOWN):
             return "it is not running"
-        if status.state is PeerState.STOPPING:
+        if status.state is ReplicaState.STOPPING:
             return "it has got its stop signal, and has not ended"
         if isinstance(ready, ReadyLine):
             asks = self._is_quiet.get(peer, is_late)

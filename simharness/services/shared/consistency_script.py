@@ -65,7 +65,7 @@ class Script(msgspec.Struct, frozen=True, kw_only=True):
     shifts_sequences: bool = False
 
 
-class Answer(msgspec.Struct, frozen=True):
+class HttpAnswer(msgspec.Struct, frozen=True):
     """The end of one request of a script, or of one retry."""
 
     status: int

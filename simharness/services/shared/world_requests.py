@@ -5,7 +5,7 @@ from typing import Final
 
 import msgspec
 
-from simharness.services.shared.consistency_script import Answer, CheckOptions
+from simharness.services.shared.consistency_script import CheckOptions, HttpAnswer
 from simharness.simulator.process_formats.consistency import Inconsistency
 from simharness.simulator.scenario.fault_names import (
     CLOCK_DRIFT,
@@ -53,7 +53,7 @@ class StartPeer(_Request, frozen=True):
 
 
 class GetStatus(_Request, frozen=True):
-    """Asks for the `Status` of a replica."""
+    """Asks for the `ReplicaStatus` of a replica."""
 
     peer: str
     text: str
@@ -126,7 +126,7 @@ class GetScript(_Request, frozen=True):
 class ReportState(_Request, frozen=True):
     """Hands over the answers and the state so far, for a `StateReply`."""
 
-    answers: list[Answer]
+    answers: list[HttpAnswer]
     state: bytes
     """A `State` as JSON. Its strings would otherwise be masked like those of a log record."""
 
@@ -167,7 +167,7 @@ class Envelope(msgspec.Struct, frozen=True):
     request: WorldRequest
 
 
-class PeerState(StrEnum):
+class ReplicaState(StrEnum):
     """The state of a replica."""
 
     WAITING = "waiting"
@@ -183,10 +183,10 @@ class PeerState(StrEnum):
     """The same after another status or a signal."""
 
 
-class Status(msgspec.Struct, frozen=True):
+class ReplicaStatus(msgspec.Struct, frozen=True):
     """The reply to `GetStatus`."""
 
-    state: PeerState
+    state: ReplicaState
     has_printed: bool
     is_computing: bool
 

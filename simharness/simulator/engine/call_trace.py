@@ -8,7 +8,7 @@ import msgspec
 
 from simharness.simulator.hosts.host import Wire
 from simharness.simulator.hosts.kind import Kind
-from simharness.simulator.process_formats.interactions import Effect
+from simharness.simulator.process_formats.interactions import RequestEffect
 from simharness.simulator.scenario.scenario import Scenario
 from simharness.support.safe_repr import describe_exception, shown
 
@@ -33,7 +33,7 @@ class Request(NamedTuple):
     server: str
     sent_at_ns: int
     text: str
-    effect: Effect
+    effect: RequestEffect
     reply: str = ""
     """Empty if the server has sent none."""
     is_error: bool = False

@@ -15,7 +15,7 @@ AT_STATEMENT: Final = "a statement of SQLite"
 """As `Stall.line`: the stall holds the thread of the peer's latest statement, which has not run yet."""
 
 
-class Effect(IntEnum):
+class RequestEffect(IntEnum):
     """The effect of a request on its receiver's state. The effect of several requests is their maximum."""
 
     ROUTINE = auto()
@@ -30,14 +30,14 @@ class Effect(IntEnum):
     @property
     def can_write(self) -> bool:
         """Whether searches and reports treat it as a write."""
-        return self >= Effect.MAY_WRITE
+        return self >= RequestEffect.MAY_WRITE
 
 
-_EVENT_FIELDS: Final[Mapping[Effect, Mapping[str, object]]] = {
-    Effect.ROUTINE: {"writes": "no", "is_routine": True},
-    Effect.READ: {"writes": "no", "is_routine": False},
-    Effect.MAY_WRITE: {"writes": "unknown", "is_routine": False},
-    Effect.WRITE: {"writes": "yes", "is_routine": False},
+_EVENT_FIELDS: Final[Mapping[RequestEffect, Mapping[str, object]]] = {
+    RequestEffect.ROUTINE: {"writes": "no", "is_routine": True},
+    RequestEffect.READ: {"writes": "no", "is_routine": False},
+    RequestEffect.MAY_WRITE: {"writes": "unknown", "is_routine": False},
+    RequestEffect.WRITE: {"writes": "yes", "is_routine": False},
 }
 """How the bundle format stores the effect of an interaction."""
 
@@ -97,7 +97,7 @@ class Interaction(msgspec.Struct, frozen=True, kw_only=True, tag_field="kind", t
     """
     tcp_port: int | None = None
     """The port of the client of that connection. None without TCP."""
-    effect: Effect
+    effect: RequestEffect
     """A reply has that of its request."""
     parents: tuple[str, ...] = ()
     """The peers that have a child process while a message is sent."""

@@ -14,7 +14,7 @@ from hypothesis import strategies as st
 from simharness.processes.protocols.connections import read_packets
 from simharness.report.story.requests import describe_request, requests_of
 from simharness.simulator.engine.call_trace import Message
-from simharness.simulator.process_formats.interactions import Effect, Interaction
+from simharness.simulator.process_formats.interactions import Interaction, RequestEffect
 from tests.processes.protocols.support import described, packets
 from tests.processes.protocols.test_interactions import Conversation
 
@@ -34,8 +34,10 @@ def visits_of(turns: Iterable[Turn]) -> list[Interaction]:
 
 def sites_of(turns: Iterable[Turn]) -> list[str]:
     """Return the sites that are not routine. Those that do not write have that after them."""
-    notes = {Effect.WRITE: "", Effect.READ: " (reads)", Effect.MAY_WRITE: " (unknown)"}
-    return [f"{visit.site}{notes[visit.effect]}" for visit in visits_of(turns) if visit.effect is not Effect.ROUTINE]
+    notes = {RequestEffect.WRITE: "", RequestEffect.READ: " (reads)", RequestEffect.MAY_WRITE: " (unknown)"}
+    return [
+        f"{visit.site}{notes[visit.effect]}" for visit in visits_of(turns) if visit.effect is not RequestEffect.ROUTINE
+    ]
 
 
 def packets_of(turns: list[Turn], size: int = 1 << 20) -> list[Message]:
@@ -166,8 +168,8 @@ def test_the_effects_and_locks_of_statements_without_autocommit():
     read_packets(messages, {})
     requests = [one for one in requests_of(messages) if one.transaction][:5]
     assert [(one.effect, one.touches, one.keeps_locks) for one in requests] == [
-        *[(Effect.WRITE, ("jobs",), True), (Effect.END, (), False)] * 2,
-        (Effect.READ, ("jobs", "jobs[id=9]"), True),
+        *[(RequestEffect.WRITE, ("jobs",), True), (RequestEffect.END, (), False)] * 2,
+        (RequestEffect.READ, ("jobs", "jobs[id=9]"), True),
     ]
     assert describe_request(requests[2]).endswith("-> ERROR 1062 (23000): Duplicate entry '1' for key 'PRIMARY'")
 
@@ -286,7 +288,7 @@ def test_after_the_start_of_tls_or_compression_it_is_unknown_what_writes():
     encrypted = [TURNS["pymysql, mysql"][0], (CLIENT, asks + b"\x16\x03\x01\x02\0"), (SERVER, b"\x16\x03\x03\0\x7a")]
     assert sites_of(encrypted) == exchanged("a message (unknown)")
     assert described(packets_of(encrypted)) == ["ask for encryption -> sent"]
-    assert {visit.effect for visit in visits_of(COMPRESSED)[3:]} == {Effect.MAY_WRITE}
+    assert {visit.effect for visit in visits_of(COMPRESSED)[3:]} == {RequestEffect.MAY_WRITE}
     assert described(packets_of(COMPRESSED)) == ["connect -> OK"]
 
 

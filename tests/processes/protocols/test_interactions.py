@@ -14,7 +14,7 @@ from simharness.processes.protocols.interactions import InteractionReader
 from simharness.processes.protocols.sql import Transaction, effect_of
 from simharness.report.story.requests import requests_of
 from simharness.simulator.hosts.host import Send, Wire
-from simharness.simulator.process_formats.interactions import Effect, Interaction, interaction_of
+from simharness.simulator.process_formats.interactions import Interaction, RequestEffect, interaction_of
 from tests.processes.protocols.support import packets
 from tests.processes.protocols.test_protocols import STREAMS as RECORDED
 
@@ -42,7 +42,7 @@ class Conversation:
         wire = Wire(data[:3].decode(), bytes(ADDRESS_LENGTH) + data[3:])
         return list(self.reader.read_turn(peer, [Send(other, None, wire)]))
 
-    def requests(self, *turns: bytes) -> list[tuple[str, Effect]]:
+    def requests(self, *turns: bytes) -> list[tuple[str, RequestEffect]]:
         return [(visit.site.summary, visit.effect) for data in turns for visit in self.send("api-1", data)]
 
 
@@ -66,12 +66,21 @@ STREAMS = {
             b"PUT /orders/a1b2/items HTTP/1.1\r\nContent-Length: 2\r\n\r\n{}"
             b"POST /log HTTP/1.1\r\nTransfer-Encoding: chunked\r\n\r\n1\r\nx\r\n0\r\n\r\n"
         ),
-        [("GET /v1/orders/*", Effect.READ), ("PUT /orders/*/items", Effect.WRITE), ("POST /log", Effect.WRITE)],
+        [
+            ("GET /v1/orders/*", RequestEffect.READ),
+            ("PUT /orders/*/items", RequestEffect.WRITE),
+            ("POST /log", RequestEffect.WRITE),
+        ],
     ),
     "redis": (
         command(b"get", b"key"),
         command(b"LPUSH", b"jobs", b"1") + command(b"EVALSHA", b"abc") + command(b"SUBSCRIBE", b"news"),
-        [("GET", Effect.READ), ("LPUSH", Effect.WRITE), ("EVALSHA", Effect.MAY_WRITE), ("SUBSCRIBE", Effect.READ)],
+        [
+            ("GET", RequestEffect.READ),
+            ("LPUSH", RequestEffect.WRITE),
+            ("EVALSHA", RequestEffect.MAY_WRITE),
+            ("SUBSCRIBE", RequestEffect.READ),
+        ],
     ),
     "postgres": (
         ASK_FOR_TLS,
@@ -83,12 +92,12 @@ STREAMS = {
         + run_prepared(b"missing"),
         [
             *[
-                ("ask for encryption", Effect.ROUTINE),
-                ("start a session", Effect.ROUTINE),
-                ("prepare", Effect.ROUTINE),
-                ("SELECT orders", Effect.READ),
+                ("ask for encryption", RequestEffect.ROUTINE),
+                ("start a session", RequestEffect.ROUTINE),
+                ("prepare", RequestEffect.ROUTINE),
+                ("SELECT orders", RequestEffect.READ),
             ],
-            *[("UPDATE orders", Effect.WRITE), ("unknown statement", Effect.MAY_WRITE)],
+            *[("UPDATE orders", RequestEffect.WRITE), ("unknown statement", RequestEffect.MAY_WRITE)],
         ],
     ),
 }
@@ -104,24 +113,32 @@ def test_requests_are_found_however_the_stream_is_cut(protocol: str) -> None:
 @pytest.mark.parametrize(
     ("sql", "summary", "effect"),
     [
-        ('/* app=x; */ insert into "public"."orders"(id) values (1)', "INSERT public.orders", Effect.WRITE),
-        ("UPDATE ONLY orders AS o\n SET note = 'DELETE FROM x; --'", "UPDATE orders", Effect.WRITE),
-        ("WITH due AS (SELECT id FROM jobs FOR UPDATE SKIP LOCKED) DELETE FROM jobs", "DELETE jobs", Effect.WRITE),
-        ("SELECT * FROM products WHERE name = 'INSERT INTO x' FOR UPDATE", "SELECT products", Effect.READ),
-        ("SELECT count(*) FROM orders", "SELECT orders", Effect.READ),
-        ("SELECT id FROM fetch_job($1)", "SELECT fetch_job()", Effect.MAY_WRITE),
-        ("BEGIN; UPDATE orders SET paid = true; SELECT 1", "UPDATE orders", Effect.WRITE),
-        ("SELECT id, claim(id) FROM jobs", "SELECT jobs", Effect.MAY_WRITE),
-        ('SELECT coalesce(app."Claim" (1), 0)', "SELECT", Effect.MAY_WRITE),
-        ("SELECT pg_catalog.setval('ids', 1)", "SELECT", Effect.MAY_WRITE),
-        ("SELECT pg_catalog.version()", "SELECT", Effect.ROUTINE),
-        ("WITH a(n) AS (SELECT max(n)::numeric(9) FROM b WHERE n IN (1)) SELECT 'f()' FROM a", "SELECT b", Effect.READ),
-        ("CREATE TABLE orders (id int)", "CREATE TABLE", Effect.WRITE),
-        ("DO $$ BEGIN DELETE FROM orders; END $$", "DO", Effect.MAY_WRITE),
-        ("SET TIME ZONE 'UTC'", "SET", Effect.ROUTINE),
+        ('/* app=x; */ insert into "public"."orders"(id) values (1)', "INSERT public.orders", RequestEffect.WRITE),
+        ("UPDATE ONLY orders AS o\n SET note = 'DELETE FROM x; --'", "UPDATE orders", RequestEffect.WRITE),
+        (
+            "WITH due AS (SELECT id FROM jobs FOR UPDATE SKIP LOCKED) DELETE FROM jobs",
+            "DELETE jobs",
+            RequestEffect.WRITE,
+        ),
+        ("SELECT * FROM products WHERE name = 'INSERT INTO x' FOR UPDATE", "SELECT products", RequestEffect.READ),
+        ("SELECT count(*) FROM orders", "SELECT orders", RequestEffect.READ),
+        ("SELECT id FROM fetch_job($1)", "SELECT fetch_job()", RequestEffect.MAY_WRITE),
+        ("BEGIN; UPDATE orders SET paid = true; SELECT 1", "UPDATE orders", RequestEffect.WRITE),
+        ("SELECT id, claim(id) FROM jobs", "SELECT jobs", RequestEffect.MAY_WRITE),
+        ('SELECT coalesce(app."Claim" (1), 0)', "SELECT", RequestEffect.MAY_WRITE),
+        ("SELECT pg_catalog.setval('ids', 1)", "SELECT", RequestEffect.MAY_WRITE),
+        ("SELECT pg_catalog.version()", "SELECT", RequestEffect.ROUTINE),
+        (
+            "WITH a(n) AS (SELECT max(n)::numeric(9) FROM b WHERE n IN (1)) SELECT 'f()' FROM a",
+            "SELECT b",
+            RequestEffect.READ,
+        ),
+        ("CREATE TABLE orders (id int)", "CREATE TABLE", RequestEffect.WRITE),
+        ("DO $$ BEGIN DELETE FROM orders; END $$", "DO", RequestEffect.MAY_WRITE),
+        ("SET TIME ZONE 'UTC'", "SET", RequestEffect.ROUTINE),
     ],
 )
-def test_a_statement_has_its_verb_and_its_table(sql: str, summary: str, effect: Effect) -> None:
+def test_a_statement_has_its_verb_and_its_table(sql: str, summary: str, effect: RequestEffect) -> None:
     assert Transaction().intent_of(sql)[:2] == (summary, effect)
     assert effect_of(sql) is effect
 
@@ -132,7 +149,7 @@ def test_a_nested_call_renames_no_commit(first: str, summary: str) -> None:
     session = Transaction()
     session.intent_of(f"BEGIN; {first}")
     session.intent_of("SELECT id, claim(id) FROM jobs; SELECT id FROM orders")
-    assert session.intent_of("COMMIT")[:2] == (summary, Effect.MAY_WRITE)
+    assert session.intent_of("COMMIT")[:2] == (summary, RequestEffect.MAY_WRITE)
 
 
 def test_an_event_has_the_fields_of_the_bundle_format() -> None:
@@ -148,7 +165,11 @@ def test_a_commit_writes_if_its_transaction_has() -> None:
     queries = ["BEGIN", write, "SELECT 1", "COMMIT", write, "BEGIN", "COMMIT", "BEGIN", write, "ROLLBACK"]
     intents = [session.intent_of(sql) for sql in queries]
     ends = [intent[:2] for intent in intents if intent.summary.startswith(("COMMIT", "ROLLBACK"))]
-    assert ends == [("COMMIT of DELETE orders", Effect.WRITE), ("COMMIT", Effect.READ), ("ROLLBACK", Effect.READ)]
+    assert ends == [
+        ("COMMIT of DELETE orders", RequestEffect.WRITE),
+        ("COMMIT", RequestEffect.READ),
+        ("ROLLBACK", RequestEffect.READ),
+    ]
 
 
 @pytest.mark.parametrize(
@@ -170,39 +191,41 @@ def test_a_command_has_the_prefix_of_its_key(words: str, summary: str) -> None:
 @pytest.mark.parametrize(
     ("queued", "end"),
     [
-        ("GET a, DEL job:1, DEL job:2, INCR b, LPUSH c 1, EXEC", ("EXEC of GET, DEL job:*, INCR", Effect.WRITE)),
-        ("GET a, EXEC", ("EXEC of GET", Effect.READ)),
-        ("DEL a, DISCARD", ("DISCARD", Effect.READ)),
-        ("EXEC", ("EXEC", Effect.READ)),
+        ("GET a, DEL job:1, DEL job:2, INCR b, LPUSH c 1, EXEC", ("EXEC of GET, DEL job:*, INCR", RequestEffect.WRITE)),
+        ("GET a, EXEC", ("EXEC of GET", RequestEffect.READ)),
+        ("DEL a, DISCARD", ("DISCARD", RequestEffect.READ)),
+        ("EXEC", ("EXEC", RequestEffect.READ)),
     ],
 )
-def test_a_transaction_of_redis_is_one_request(queued: str, end: tuple[str, Effect]) -> None:
+def test_a_transaction_of_redis_is_one_request(queued: str, end: tuple[str, RequestEffect]) -> None:
     commands = [command(*words.encode().split()) for words in f"MULTI, {queued}, DEL a".split(", ")]
-    assert Conversation().requests(*commands) == [("MULTI", Effect.ROUTINE), end, ("DEL", Effect.WRITE)]
+    assert Conversation().requests(*commands) == [("MULTI", RequestEffect.ROUTINE), end, ("DEL", RequestEffect.WRITE)]
 
 
 def test_a_reply_to_a_pipeline_is_named_by_its_write() -> None:
     conversation = Conversation()
     conversation.requests(command(b"INCR", b"a"), command(b"GET", b"a"))
     (reply,) = conversation.send("db", b":1\r\n")
-    assert (str(reply.site), reply.effect, reply.client) == ("db to api: reply to INCR", Effect.WRITE, "api")
+    assert (str(reply.site), reply.effect, reply.client) == ("db to api: reply to INCR", RequestEffect.WRITE, "api")
     assert (reply.peer, reply.other_peer) == ("db", "api-1")
     conversation.requests(command(b"GET", b"a"))
-    assert [reply.effect for reply in conversation.send("db", b":1\r\n")] == [Effect.READ]
+    assert [reply.effect for reply in conversation.send("db", b":1\r\n")] == [RequestEffect.READ]
 
 
 def test_a_repeated_segment_is_no_interaction() -> None:
     conversation, ping = Conversation(), command(b"PING")
     assert [str(visit.site) for visit in conversation.opening] == ["api to db: connect to port 80"]
     assert conversation.turn("api-1", "db", Segment(40_000, 80, 2**32 - 5, 0, SYN, 0)) == []
-    assert conversation.requests(ping) == [("PING", Effect.ROUTINE)]
+    assert conversation.requests(ping) == [("PING", RequestEffect.ROUTINE)]
     conversation.sequences["api-1"] -= len(ping)
-    assert conversation.requests(ping + command(b"DEL", b"a")) == [("DEL", Effect.WRITE)]
+    assert conversation.requests(ping + command(b"DEL", b"a")) == [("DEL", RequestEffect.WRITE)]
 
 
 @pytest.mark.parametrize("start", [ASK_FOR_TLS, b"GET /chat HTTP/1.1\r\nUpgrade: websocket\r\n\r\n"])
 def test_a_connection_that_leaves_its_protocol_still_has_requests(start: bytes) -> None:
-    assert Conversation().requests(start, b"\x16\x03\x01\x02\x00\x01\x00\x01\xfc")[1:] == [("", Effect.MAY_WRITE)]
+    assert Conversation().requests(start, b"\x16\x03\x01\x02\x00\x01\x00\x01\xfc")[1:] == [
+        ("", RequestEffect.MAY_WRITE)
+    ]
 
 
 def test_datagrams_are_requests_and_replies() -> None:
@@ -240,5 +263,5 @@ def test_the_writes_of_real_drivers_are_found(driver: str) -> None:
 
 
 def test_a_report_hides_the_reset_of_a_pool_and_shows_an_isolation_level() -> None:
-    assert effect_of("SELECT pg_advisory_unlock_all(); CLOSE ALL; UNLISTEN *; RESET ALL;") is Effect.ROUTINE
-    assert effect_of("BEGIN ISOLATION LEVEL SERIALIZABLE") is Effect.READ
+    assert effect_of("SELECT pg_advisory_unlock_all(); CLOSE ALL; UNLISTEN *; RESET ALL;") is RequestEffect.ROUTINE
+    assert effect_of("BEGIN ISOLATION LEVEL SERIALIZABLE") is RequestEffect.READ

@@ -13,7 +13,7 @@ from simharness.processes.protocols.connections import read_packets
 from simharness.processes.protocols.sql import touched_by
 from simharness.report.story.requests import requests_of
 from simharness.simulator.engine.call_trace import read_messages
-from simharness.simulator.process_formats.interactions import Effect
+from simharness.simulator.process_formats.interactions import RequestEffect
 from tests.processes.executable.support import scenario_of
 from tests.processes.protocols.support import described, packet, packets
 
@@ -122,8 +122,8 @@ def test_a_script_shows_its_keys_and_arguments():
     messages = packets(commands(call, call), b"-NOSCRIPT No matching script.\r\n$-1\r\n")
     assert described(messages)[1] == "EVALSHA [jobs, acks] push 7 -> nil"
     assert [(one.effect, one.has_failed) for one in requests_of(messages)] == [
-        (Effect.ROUTINE, False),
-        (Effect.MAY_WRITE, False),
+        (RequestEffect.ROUTINE, False),
+        (RequestEffect.MAY_WRITE, False),
     ]
 
 

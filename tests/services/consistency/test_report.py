@@ -17,7 +17,7 @@ from simharness.simulator.process_formats.consistency import (
     RowDifference,
     SerialResult,
 )
-from simharness.simulator.process_formats.interactions import Effect, Interaction, Site
+from simharness.simulator.process_formats.interactions import Interaction, RequestEffect, Site
 from simharness.simulator.process_formats.program_events import PROGRAM_ERROR_TOLERATED, Excuse
 from simharness.simulator.process_formats.service_test import FAULTS_BEGAN
 from simharness.simulator.scenario.checks import Event
@@ -28,7 +28,7 @@ PAIR = ConsistencyTrial(requests=(1, 2))
 
 def call(start, end, connection=0, text="UPDATE t SET n = 1", route="web db"):
     client, server = route.split()
-    effect = Effect.READ if text.startswith("SELECT") else Effect.WRITE
+    effect = RequestEffect.READ if text.startswith("SELECT") else RequestEffect.WRITE
     return Request(client, server, start, text, effect, "200 OK", replied_at_ns=end, connection=connection)
 
 
@@ -66,7 +66,7 @@ def test_a_statement_names_its_request_only_without_doubt(calls, senders):
 
 def test_a_held_statement_of_sqlite_runs_after_its_hold():
     site = Site(service="web", type="statement", other="web", summary="COMMIT")
-    visit = Interaction(site=site, peer="web", other_peer="web", effect=Effect.WRITE, text="COMMIT").as_event()
+    visit = Interaction(site=site, peer="web", other_peer="web", effect=RequestEffect.WRITE, text="COMMIT").as_event()
     hold = {"kind": "Mutation", "mutation": {"kind": "stall", "peer": "web", "delay_ns": 70}}
     events = [Event(0, at_ns, "web", event["kind"], event) for at_ns, event in ((5, visit), (5, hold), (9, visit))]
     assert [call.replied_at_ns for call in sqlite_calls(events, [])] == [75, 9]

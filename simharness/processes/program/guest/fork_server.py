@@ -23,7 +23,7 @@ from typing import Final, NoReturn
 import msgspec
 
 from simharness.processes.containment import confinement
-from simharness.processes.containment.system_calls import Effect
+from simharness.processes.containment.system_calls import Resource
 from simharness.processes.guest import line_recorder, real
 from simharness.processes.guest.sharing import ImportWatch, progress_of_import
 from simharness.processes.program.guest import harmless_calls, sandbox
@@ -144,7 +144,7 @@ def _confine(control: "_socket.socket", setup: TemplateSetup) -> bool:
     confinement.restrict_writes(setup.paths_of_programs)
     listener = sandbox.pass_calls_to_engine(control.fileno())
     if listener is None:
-        sandbox.deny_calls(Effect.NETWORK, Effect.MACHINE)
+        sandbox.deny_calls(Resource.NETWORK, Resource.MACHINE)
         GUARD.refuse_blocking_packages()
         control.sendall(b"\0")
         return False
@@ -187,7 +187,7 @@ def _run_program(program: Program, is_monitored: bool, descriptor: int) -> NoRet
     channel = Channel(descriptor)
     try:
         if not is_monitored:
-            sandbox.deny_calls(Effect.NEW_PROCESS, Effect.SIGNAL)
+            sandbox.deny_calls(Resource.NEW_PROCESS, Resource.SIGNAL)
         program.run(channel)
     except DisconnectedError:
         pass

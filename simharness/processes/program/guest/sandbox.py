@@ -32,7 +32,7 @@ from simharness.processes.containment.confinement import (
 from simharness.processes.containment.system_calls import (
     HIDDEN_CALLS,
     Condition,
-    Effect,
+    Resource,
     SystemCall,
     calls_by_number,
 )
@@ -99,10 +99,10 @@ def pass_calls_to_engine(control: int) -> int | None:
     return listener if listener >= 0 else None
 
 
-def deny_calls(*denied: Effect) -> None:
+def deny_calls(*denied: Resource) -> None:
     """Let all calls with these effects fail. This is for kernels that cannot pass them to the engine."""
     if IS_SUPPORTED:
-        calls = {number: call for number, call in calls_by_number(ARCHITECTURE).items() if call.effect in denied}
+        calls = {number: call for number, call in calls_by_number(ARCHITECTURE).items() if call.resource in denied}
         install_filter(_rules(calls, FAIL | errno.EPERM), 0)
 
 

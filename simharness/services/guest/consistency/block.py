@@ -27,8 +27,8 @@ from simharness.services.guest.consistency.sqlite_state import sqlite_readers
 from simharness.services.guest.peer_channel import call, record, record_return
 from simharness.services.shared.consistency_script import (
     RETRY_PAUSES,
-    Answer,
     CheckOptions,
+    HttpAnswer,
     HttpRequest,
     Script,
     needs_retry,
@@ -109,7 +109,7 @@ class ConsistencyBlock:
         self._allow_faults, self._wait_for_recovery, self._check_claims = allow_faults, wait_for_recovery, check_claims
         self._loop: asyncio.AbstractEventLoop | None = None
         self._readers: dict[str, StateReader] = {}
-        self._answers: list[Answer] = []
+        self._answers: list[HttpAnswer] = []
         self._began_ns = 0
         self.is_open = self.has_ended = False
         caller = sys._getframe(2)  # noqa: SLF001  # it is documented
@@ -186,8 +186,8 @@ class ConsistencyBlock:
         self._check_claims()
         record_return()
 
-    def _answer(self, request: HttpRequest) -> Answer:
-        return Answer(_send(request), (time.monotonic_ns() - self._began_ns) // NS_PER_MS)
+    def _answer(self, request: HttpRequest) -> HttpAnswer:
+        return HttpAnswer(_send(request), (time.monotonic_ns() - self._began_ns) // NS_PER_MS)
 
     def _send_all(self, script: Script) -> None:
         (first, *others), self._began_ns = script.requests, time.monotonic_ns()
