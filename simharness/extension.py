@@ -22,8 +22,8 @@ if TYPE_CHECKING:
     from simharness.simulator.checks.checker import int_field as int_field
     from simharness.simulator.checks.checker import recorded_mutation as recorded_mutation
     from simharness.simulator.checks.checker import whole_stream as whole_stream
+    from simharness.simulator.checks.templates import AssertionTemplate as AssertionTemplate
     from simharness.simulator.checks.templates import Facts as Facts
-    from simharness.simulator.checks.templates import Template as Template
     from simharness.simulator.hosts.host import Codec as Codec
     from simharness.simulator.hosts.host import Wire as Wire
     from simharness.simulator.hosts.idle_ticks import IdleTicks as IdleTicks

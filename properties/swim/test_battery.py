@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 
 import simharness as sim
 from simharness.search.draws.numbers import seeds
-from simharness.simulator.checks.templates import Facts, Template
+from simharness.simulator.checks.templates import AssertionTemplate, Facts
 from simharness.simulator.plugins.registry import KINDS
 from simharness.simulator.run import simulate
 from simharness.simulator.scenario.assertions import Assertion
@@ -100,7 +100,7 @@ class RelayConnDrop(SwimProperty):
         direction=(0, 1, 2),
         in_heal=(0, 1),
     )
-    assertions = (Template(_calm_outside_the_cut), sim.EventCount(event_kind="SwimTransition", max=0))
+    assertions = (AssertionTemplate(_calm_outside_the_cut), sim.EventCount(event_kind="SwimTransition", max=0))
     max_examples = 10
 
 

@@ -9,7 +9,7 @@ from hypothesis.stateful import precondition, rule
 
 import simharness as sim
 from simharness.search.draws.numbers import pick
-from simharness.simulator.checks.templates import Facts, Template
+from simharness.simulator.checks.templates import AssertionTemplate, Facts
 from simharness.simulator.scenario.assertions import Assertion
 from simharness.simulator.scenario.mutations import (
     GiveCommand,
@@ -149,7 +149,10 @@ class ClusterOperation(SwimProperty):
         preserve_state=st.just(value=False),  # else the process of a peer that has left could go on for ever
         events=None,
     )
-    assertions: ClassVar[tuple[Template, ...]] = (NoFlapWhileProbesOk.each_peer(), Template(_true_in_the_end))
+    assertions: ClassVar[tuple[AssertionTemplate, ...]] = (
+        NoFlapWhileProbesOk.each_peer(),
+        AssertionTemplate(_true_in_the_end),
+    )
     step_ms = st.sampled_from((1_000, 100, 300))
     max_duration_ms = _RULES_MS
     quiet_ms = _QUIET_MS

@@ -3,7 +3,7 @@
 from collections.abc import Iterator
 
 import simharness as sim
-from simharness.simulator.checks.templates import Facts, Template
+from simharness.simulator.checks.templates import AssertionTemplate, Facts
 from simharness.simulator.scenario.assertions import Assertion
 from simharness.simulator.scenario.mutations import PeerKill
 from simharness.stateful.strategies import Numbers, peer_ids
@@ -53,7 +53,7 @@ class KillDetect(SwimProperty):
         kill_ms=range(500, 5_001, 50),
         victim=range(8),
     )
-    assertions = (Template(_detected),)
+    assertions = (AssertionTemplate(_detected),)
     max_examples = 20
 
 
@@ -97,7 +97,7 @@ class DetectionTime(SwimProperty):
         kill_ms=range(500, 6_001, 50),
         victim=range(100),
     )
-    assertions = (Template(_detected),)
+    assertions = (AssertionTemplate(_detected),)
     max_examples = 12
 
 
@@ -131,5 +131,5 @@ class ConfirmedDeath(SwimProperty):
         kill_ms=range(500, 4_001, 50),
         victim=range(8),
     )
-    assertions = (Template(_detected),)
+    assertions = (AssertionTemplate(_detected),)
     max_examples = 20

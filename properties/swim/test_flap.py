@@ -4,7 +4,7 @@ from collections.abc import Iterator
 from functools import partial
 
 import simharness as sim
-from simharness.simulator.checks.templates import Facts, Template
+from simharness.simulator.checks.templates import AssertionTemplate, Facts
 from simharness.simulator.scenario.assertions import Assertion
 from simharness.systems.swim.assertions import NoFlapWhileProbesOk, SelfIncarnationBounded
 from simharness.systems.swim.properties import SwimProperty
@@ -58,5 +58,5 @@ class GossipFlapHealthy(SwimProperty):
         jitter_ms=range(15, 41),
         loss_ppm=range(5_000, 30_001, 500),
     )
-    assertions = (NoFlapWhileProbesOk.each_peer(), Template(_few_incarnations))
+    assertions = (NoFlapWhileProbesOk.each_peer(), AssertionTemplate(_few_incarnations))
     max_examples = 12

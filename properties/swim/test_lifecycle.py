@@ -4,7 +4,7 @@ from collections.abc import Iterator
 from typing import Any, Final
 
 import simharness as sim
-from simharness.simulator.checks.templates import Facts, Template
+from simharness.simulator.checks.templates import AssertionTemplate, Facts
 from simharness.simulator.scenario.assertions import Assertion
 from simharness.simulator.scenario.mutations import Mutation, PeerKill
 from simharness.stateful.strategies import Numbers, peer_ids
@@ -113,8 +113,8 @@ class Joins(SwimProperty):
 
     scenarios = sim.space(_growing, peers=(*range(3, 17), 32), leaves=(0, 1), **_SETTINGS)
     assertions = (
-        Template(_newcomer_knows_all),
-        Template(_true_in_the_end),
+        AssertionTemplate(_newcomer_knows_all),
+        AssertionTemplate(_true_in_the_end),
     )
     max_examples = 16
 
@@ -147,5 +147,5 @@ class NamesByGossip(SwimProperty):
     """
 
     scenarios = sim.space(_publishing, peers=range(3, 9), latency_ms=_SETTINGS["latency_ms"])
-    assertions = (Template(_known_by_gossip), traffic_settles)
+    assertions = (AssertionTemplate(_known_by_gossip), traffic_settles)
     max_examples = 10

@@ -4,7 +4,7 @@ from collections.abc import Iterator
 from typing import Any, Final
 
 import simharness as sim
-from simharness.simulator.checks.templates import Facts, Template
+from simharness.simulator.checks.templates import AssertionTemplate, Facts
 from simharness.simulator.scenario.assertions import Assertion
 from simharness.simulator.scenario.mutations import Heal, LatencySpike, Mutation, Partition, PeerKill, PeerSlow
 from simharness.stateful.strategies import Numbers, peer_ids
@@ -97,7 +97,7 @@ class LastingFault(SwimProperty):
         fault=range(4),
         restart=(0, 1),
     )
-    assertions = (Template(_agree_at_the_end),)
+    assertions = (AssertionTemplate(_agree_at_the_end),)
     max_examples = 12
 
 
@@ -125,7 +125,7 @@ class ReturningPeer(SwimProperty):
     """
 
     scenarios = sim.space(_returning, peers=(3, 4), latency_ms=range(5, 61, 5), cut_ms=range(14_000, 20_001, 100))
-    assertions = (Template(_agree_throughout),)
+    assertions = (AssertionTemplate(_agree_throughout),)
     max_examples = 5
 
 
@@ -197,7 +197,7 @@ class SlowNetwork(SwimProperty):
     """
 
     scenarios = sim.space(_delayed, peers=(3, 4), latency_ms=(100,), factor_x100=range(600, 951, 50))
-    assertions = (Template(_calm_in_the_second_half), only_dead_peers_declared_dead)
+    assertions = (AssertionTemplate(_calm_in_the_second_half), only_dead_peers_declared_dead)
     max_examples = 5
 
 
@@ -232,5 +232,5 @@ class SmallRelayQueue(SwimProperty):
     scenarios = sim.space(
         _behind_small_queue, peers=(4,), latency_ms=range(5, 21, 5), queue_bytes=range(2_000, 2_601, 100)
     )
-    assertions = (only_dead_peers_declared_dead, Template(_death_is_known))
+    assertions = (only_dead_peers_declared_dead, AssertionTemplate(_death_is_known))
     max_examples = 5

@@ -4,7 +4,7 @@ from collections.abc import Iterator
 from typing import Final
 
 import simharness as sim
-from simharness.simulator.checks.templates import Facts, Template
+from simharness.simulator.checks.templates import AssertionTemplate, Facts
 from simharness.simulator.scenario.assertions import Assertion
 from simharness.simulator.scenario.mutations import (
     Heal,
@@ -96,7 +96,7 @@ class DeathDuringPauses(SwimProperty):
         pause_ms=range(150, 1_001, 50),
         run_ms=range(400, 3_001, 100),
     )
-    assertions = (Template(_found_dead),)
+    assertions = (AssertionTemplate(_found_dead),)
     max_examples = 20
 
 
@@ -135,7 +135,7 @@ class DeathDuringRestarts(SwimProperty):
         restarting=(1, 2, 3),
         every_ms=range(3_000, 8_001, 500),
     )
-    assertions = (Template(_found_dead),)
+    assertions = (AssertionTemplate(_found_dead),)
     max_examples = 5
 
 
@@ -164,7 +164,7 @@ class OutageOfOne(SwimProperty):
     """
 
     scenarios = sim.space(_cut_off, peers=range(3, 9), latency_ms=range(5, 81, 5), cut_ms=range(400, 8_001, 20))
-    assertions = (Template(_nobody_else_suffers),)
+    assertions = (AssertionTemplate(_nobody_else_suffers),)
     max_examples = 20
 
 
@@ -185,7 +185,7 @@ class OutageSettles(SwimProperty):
     """
 
     scenarios = sim.space(_suspicious, peers=range(7, 10), latency_ms=range(5, 61, 5), cut_ms=range(5_000, 7_001, 100))
-    assertions = (Template(_settled),)
+    assertions = (AssertionTemplate(_settled),)
     max_examples = 8
 
 
@@ -292,7 +292,7 @@ class GossipEnds(SwimProperty):
     """
 
     scenarios = sim.space(_several_die, peers=range(3, 9), latency_ms=range(5, 61, 5), dead=(1, 2, 3))
-    assertions = (Template(_gossip_ends),)
+    assertions = (AssertionTemplate(_gossip_ends),)
     max_examples = 8
 
 
@@ -343,7 +343,7 @@ class NamesInOperation(SwimProperty):
         cut_ms=(0, *range(500, 6_001, 500)),
         down_ms=(0, 200, 500, 1_000),
     )
-    assertions = (Template(_names_resolve),)
+    assertions = (AssertionTemplate(_names_resolve),)
     max_examples = 12
 
 
@@ -391,5 +391,5 @@ class RollingUpgrade(SwimProperty):
         leave_ms=range(100, 2_001, 100),
         down_ms=range(100, 6_001, 100),
     )
-    assertions = (Template(_all_back),)
+    assertions = (AssertionTemplate(_all_back),)
     max_examples = 12

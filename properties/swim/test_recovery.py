@@ -3,7 +3,7 @@
 from collections.abc import Iterator
 
 import simharness as sim
-from simharness.simulator.checks.templates import Facts, Template
+from simharness.simulator.checks.templates import AssertionTemplate, Facts
 from simharness.simulator.scenario.assertions import Assertion
 from simharness.simulator.scenario.mutations import Heal, Partition, PeerKill, PeerResurrect
 from simharness.stateful.strategies import Numbers, peer_ids
@@ -66,7 +66,7 @@ class PartitionHeal(SwimProperty):
     scenarios = sim.space(
         _cut, peers=range(3, 8), latency_ms=range(5, 101, 5), loss_ppm=range(0, 50_001, 10_000), away=range(1, 4)
     )
-    assertions = (Template(_after_heal),)
+    assertions = (AssertionTemplate(_after_heal),)
     max_examples = 12
 
 
@@ -111,7 +111,7 @@ class RestartRejoin(SwimProperty):
         incarnation=(50, 0, 1, 2, 3, 10, 1_000, 2**62, 2**63 - 3),
         victim=range(6),
     )
-    assertions = (Template(_after_restart),)
+    assertions = (AssertionTemplate(_after_restart),)
     max_examples = 20
 
 

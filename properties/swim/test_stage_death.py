@@ -4,7 +4,7 @@ from collections.abc import Iterator, Mapping
 from typing import Any, Final
 
 import simharness as sim
-from simharness.simulator.checks.templates import Facts, Template
+from simharness.simulator.checks.templates import AssertionTemplate, Facts
 from simharness.simulator.scenario.assertions import Assertion
 from simharness.simulator.scenario.links import LinkPolicy
 from simharness.simulator.scenario.mutations import WorkerExit
@@ -113,5 +113,5 @@ class StageDeath(SwimProperty):
         victim=range(4),
         code=range(3),
     )
-    assertions = (Template(_observed),)
+    assertions = (AssertionTemplate(_observed),)
     max_examples = 12

@@ -7,7 +7,7 @@ from hypothesis import strategies as st
 
 import simharness as sim
 from simharness.search.faults.allowed import Faults
-from simharness.simulator.checks.templates import Facts, Template
+from simharness.simulator.checks.templates import AssertionTemplate, Facts
 from simharness.simulator.scenario.assertions import Assertion
 from simharness.support.units import NS_PER_MS
 from simharness.systems.training.assertions import TrainProgress
@@ -49,7 +49,7 @@ class RingUnderFaults(sim.SimulationMachine):
     scenarios = training_jobs(strategy="ring", workers=sim.ints(1, 6), config=PACED)
     faults = FAULTS
     requires = _REQUIRED
-    assertions = (*SIX_INVARIANTS, Template(_go_on))
+    assertions = (*SIX_INVARIANTS, AssertionTemplate(_go_on))
     quiet_ms = QUIET_MS
     max_duration_ms = 1_500
     step_ms = STEP_MS

@@ -3,7 +3,7 @@
 from collections.abc import Iterator
 
 import simharness as sim
-from simharness.simulator.checks.templates import Facts, Template
+from simharness.simulator.checks.templates import AssertionTemplate, Facts
 from simharness.systems.training.assertions import TrainProgress
 from simharness.systems.training.strategies import (
     SIX_INVARIANTS,
@@ -27,7 +27,7 @@ class RingWithFaultyMinority(sim.SimulationMachine):
     """
 
     scenarios = jobs_with_faulty_minority(strategy="ring")
-    assertions = (*SIX_INVARIANTS, Template(_a_step_in_each_window))
+    assertions = (*SIX_INVARIANTS, AssertionTemplate(_a_step_in_each_window))
     # Not `peer_slow`: its effect shows only in computing times. Nor cuts: with a server, workers send each other nothing.
     requires = (sim.RESTART, sim.PEER_PAUSE)
     max_examples = 6

@@ -6,12 +6,12 @@ from types import FunctionType
 import msgspec
 
 from simharness.simulator.checks.named_check import with_parameters
-from simharness.simulator.checks.templates import Facts, Template
+from simharness.simulator.checks.templates import AssertionTemplate, Facts
 from simharness.simulator.scenario.assertions import Assertion
 from simharness.simulator.scenario.checks import CheckResult
 from simharness.simulator.scenario_files.default_assertions import default_assertions
 
-Declared = Template | Assertion | Callable[..., CheckResult]
+Declared = AssertionTemplate | Assertion | Callable[..., CheckResult]
 """The items that a property may declare: templates, assertions as in a scenario, and checks."""
 
 
@@ -19,11 +19,11 @@ def bound(declared: tuple[Declared, ...], facts: Facts) -> tuple[Assertion, ...]
     """Return the assertions that the declarations create from these facts, in declared order; then the default ones."""
     assertions: list[Assertion] = []
     for item in with_named_checks(declared):
-        assertions += item(facts) if isinstance(item, Template) else [item]
+        assertions += item(facts) if isinstance(item, AssertionTemplate) else [item]
     return *assertions, *default_assertions(facts.scenario.peers, assertions)
 
 
-def with_named_checks(declared: tuple[Declared, ...]) -> tuple[Template | Assertion, ...]:
+def with_named_checks(declared: tuple[Declared, ...]) -> tuple[AssertionTemplate | Assertion, ...]:
     """Return the declarations with a reference in place of each function. It is slow to find one."""
     return tuple([with_parameters(item) if isinstance(item, FunctionType) else item for item in declared])  # type: ignore[misc]  # the others are no functions
 

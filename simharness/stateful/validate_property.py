@@ -9,7 +9,7 @@ from typing import Any, ClassVar, Final
 from hypothesis import strategies as st
 
 from simharness.search.faults.allowed import Faults
-from simharness.simulator.checks.templates import Template
+from simharness.simulator.checks.templates import AssertionTemplate
 from simharness.simulator.plugins.registry import assertion_class
 from simharness.simulator.scenario.assertions import Assertion
 from simharness.simulator.scenario.mutations import kind_of
@@ -57,7 +57,7 @@ def _unknown_attributes(machine: type, base: type) -> Iterator[str]:
 
 
 def _is_plain(value: Any) -> bool:
-    return isinstance(value, Template) or not (callable(value) or hasattr(value, "__get__"))
+    return isinstance(value, AssertionTemplate) or not (callable(value) or hasattr(value, "__get__"))
 
 
 def _nearest(name: str, attributes: list[str]) -> str:
@@ -126,7 +126,7 @@ _FORMS: Final[Mapping[str, tuple[Callable[[Any], bool], str]]] = {
 
 _MEMBERS: Final[Mapping[str, tuple[tuple[type, ...], str]]] = {
     "assertions": (
-        (Template, Assertion, FunctionType),
+        (AssertionTemplate, Assertion, FunctionType),
         'an assertion, a template of one, or a check, such as `EventCount(event_kind="Spread", max=4)`',
     ),
 }

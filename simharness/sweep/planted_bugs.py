@@ -21,7 +21,7 @@ from simharness.support.code_reference import load_reference
 from simharness.support.units import U63_MAX
 from simharness.sweep.run_seeds import Task
 from simharness.sweep.scenario_targets import SearchableTarget
-from simharness.sweep.target import FAILING, Row, SweepTarget
+from simharness.sweep.target import FAILING, SweepRow, SweepTarget
 
 ABORT: Final = "abort"
 NONDETERMINISM: Final = "nondeterminism"
@@ -114,7 +114,7 @@ class PlantedBug(msgspec.Struct, frozen=True, kw_only=True):
                         return self._shrink(target, row, Detection(runs=runs, by=check))
         return Detection(runs=runs)
 
-    def _shrink(self, target: SweepTarget, row: Row, result: Detection) -> Detection:
+    def _shrink(self, target: SweepTarget, row: SweepRow, result: Detection) -> Detection:
         """Return the result of a search with its shrunk file, and with what is wrong with that file."""
         file = target.shrink(row, lambda _: None, result.by)
         if file is None:
@@ -166,7 +166,7 @@ def bugs_of(systems: Iterable[str]) -> list[tuple[str, PlantedBug]]:
     return [(name, bug) for name in systems if (table := tables[name]) for bug in load_reference(table)]
 
 
-def _failures(row: Row) -> list[str]:
+def _failures(row: SweepRow) -> list[str]:
     """Return what has failed in a run, by the names that `found_by` uses."""
     return {"Abort": [ABORT], "Diverged": [NONDETERMINISM]}.get(row["outcome"]) or list(row.get("failed", ()))
 

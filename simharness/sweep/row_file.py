@@ -18,7 +18,7 @@ from simharness.support import canonical_json
 from simharness.support.errors import InputError
 from simharness.support.output_directory import ignore_in_git
 from simharness.support.safe_repr import printable, text_of
-from simharness.sweep.target import Row, RowForm
+from simharness.sweep.target import RowForm, SweepRow
 
 _PACKAGE: Final = Path(__file__).resolve().parents[1]
 _STANDARD_LIBRARY: Final = Path(os.__file__).resolve().parent
@@ -88,7 +88,7 @@ class RowFile:
             self._path.unlink(missing_ok=True)
         self._file.close()
 
-    def read(self) -> Iterator[tuple[int, Row]]:
+    def read(self) -> Iterator[tuple[int, SweepRow]]:
         """Yield the complete rows, each with its line number. The file does not change until a row is added.
 
         Raises:
@@ -122,7 +122,7 @@ class RowFile:
             )
             raise InputError(file=str(self._path), field="--out", rule=rule)
 
-    def append(self, row: Row) -> None:
+    def append(self, row: SweepRow) -> None:
         """Add one row; a reader of the file sees it at once.
 
         Raises:
@@ -146,7 +146,7 @@ class RowFile:
         return InputError(file=str(self._path), field="--out", rule=rule)
 
 
-def read_rows(path: Path) -> tuple[Header, Iterator[tuple[int, Row]]]:
+def read_rows(path: Path) -> tuple[Header, Iterator[tuple[int, SweepRow]]]:
     """Return the header of a finished file, and its rows with their line numbers.
 
     Raises:
@@ -156,7 +156,7 @@ def read_rows(path: Path) -> tuple[Header, Iterator[tuple[int, Row]]]:
     def refusal(line: int, rule: str) -> InputError:
         return InputError(file=printable(str(path)), field=f"line {line}", rule=rule)
 
-    def decode_rows() -> Iterator[tuple[int, Row]]:
+    def decode_rows() -> Iterator[tuple[int, SweepRow]]:
         for number, line in enumerate(lines[1:], 2):
             try:
                 yield number, _decode_row(line)
@@ -184,9 +184,9 @@ def _decode_header(line: bytes) -> Header:
         raise ValueError("it is not a sweep header") from None
 
 
-def _decode_row(line: bytes) -> Row:
+def _decode_row(line: bytes) -> SweepRow:
     try:
-        row: Row = canonical_json.parse(line)
+        row: SweepRow = canonical_json.parse(line)
     except ValueError:
         raise ValueError("it is not JSON") from None
     try:

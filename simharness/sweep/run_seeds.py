@@ -22,7 +22,7 @@ from simharness.sweep.process_pool import parallel_map
 from simharness.sweep.row_file import Header, RowFile, read_rows
 from simharness.sweep.scenario_targets import FileTarget, PropertyTarget, load_test
 from simharness.sweep.service_target import ServiceTarget, findings_of, planned_example_of
-from simharness.sweep.target import Case, Row, SweepTarget
+from simharness.sweep.target import Case, SweepRow, SweepTarget
 
 TWICE_EVERY: Final = 20
 """One seed in twenty runs twice, and both runs must have the same digest."""
@@ -42,7 +42,7 @@ class RunId(NamedTuple):
         """Return the seed and the values of the case."""
         return ", ".join([f"seed {self.seed}", *self.case.values()])
 
-    def has(self, row: Row) -> bool:
+    def has(self, row: SweepRow) -> bool:
         """Tell whether a row is that of this run."""
         return (row["seed"], row["case"]) == self[:2] and self.planned in (None, planned_example_of(row))
 
@@ -80,7 +80,7 @@ class Task(NamedTuple):
         cases = self.target().cases
         return (RunId(seed, case) for seed in seeds for case in cases)
 
-    def row(self, run: RunId) -> Row:
+    def row(self, run: RunId) -> SweepRow:
         """Return the row of a run."""
         target, twice = self.target(), self.twice or run.seed % TWICE_EVERY == 0
         with watching_sources(_source_watch(self)):
@@ -153,7 +153,9 @@ def _registered_target(task: Task, system: Plugin) -> SweepTarget:
     return target_class(task.name, overrides, chosen)
 
 
-def rows(task: Task, seeds: range, jobs: int, file: RowFile | None = None, dask: str | None = None) -> Generator[Row]:
+def rows(
+    task: Task, seeds: range, jobs: int, file: RowFile | None = None, dask: str | None = None
+) -> Generator[SweepRow]:
     """Yield the rows of some seeds, in order. Take the first ones from the file, and add the others to it.
 
     Args:
@@ -182,7 +184,7 @@ def _planner(task: Task, seeds: range) -> Planner | None:
 
 def _rows(
     task: Task, seeds: range, runs: Iterator[RunId], jobs: int, file: RowFile | None, dask: str | None
-) -> Generator[Row]:
+) -> Generator[SweepRow]:
     if file is not None:
         yield from resumed_rows(file, runs, task.row)
     if dask is not None:
@@ -197,14 +199,14 @@ def _rows(
         yield row
 
 
-def resumed_rows(file: RowFile, runs: Iterator[RunId], compute: Callable[[RunId], Row]) -> Iterator[Row]:
+def resumed_rows(file: RowFile, runs: Iterator[RunId], compute: Callable[[RunId], SweepRow]) -> Iterator[SweepRow]:
     """Yield the rows that a file has, and take their runs from `runs`.
 
     The last row and the first failing one are computed again, because data files and environment variables are not in the
     digest of the code. A fix often changes only the failing runs.
     """
 
-    def repeat(line: int, run: RunId, row: Row) -> None:
+    def repeat(line: int, run: RunId, row: SweepRow) -> None:
         if compute(run) != row:
             raise file.foreign(line, "rerunning its seed gives a different row: the code or its inputs have changed")
 
@@ -223,13 +225,13 @@ def resumed_rows(file: RowFile, runs: Iterator[RunId], compute: Callable[[RunId]
         repeat(*last)
 
 
-def merged_rows(task: Task, seeds: range, paths: Sequence[Path]) -> Generator[Row]:
+def merged_rows(task: Task, seeds: range, paths: Sequence[Path]) -> Generator[SweepRow]:
     """Yield the rows of some seeds, in order, from the files of all shards.
 
     Raises:
         InputError: If the files are not all shards of this sweep, each complete and written by the same sources.
     """
-    shards: dict[int, tuple[Path, Iterator[tuple[int, Row]]]] = {}
+    shards: dict[int, tuple[Path, Iterator[tuple[int, SweepRow]]]] = {}
     sources = None
     for path in paths:
         header, shard_rows = read_rows(path)

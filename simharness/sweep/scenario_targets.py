@@ -35,7 +35,7 @@ from simharness.support.code_reference import load_reference
 from simharness.support.run_context.process_snapshots import using_snapshots
 from simharness.support.run_context.recording import Recording, from_recording, using_recording
 from simharness.sweep.pytest_setup import has_setup
-from simharness.sweep.target import Case, Row, RunFile, ShrinkInterrupted, SweepTarget, Totals
+from simharness.sweep.target import Case, RunFile, ShrinkInterrupted, SweepRow, SweepTarget, Totals
 
 _SEEDS_TO_SEARCH: Final = 20
 """A bug or an option is refused if it applies to no peer of so many seeds."""
@@ -63,11 +63,11 @@ class ExampleTarget(SweepTarget):
         runs = ((seed, case) for seed in range(_SEEDS_TO_SEARCH) for case in self.cases)
         self.overrides.refuse_if_unused(self.example(*run).scenario for run in runs)
 
-    def row(self, seed: int, case: Case, *, twice: bool = False) -> Row:
+    def row(self, seed: int, case: Case, *, twice: bool = False) -> SweepRow:
         """Return the row of a run. The second run starts from the scenario file; a failing run always has one."""
         return self._row_of(seed, case, self.example(seed, case), twice=twice)
 
-    def _row_of(self, seed: int, case: Case, drawn: DrawnExample, *, twice: bool) -> Row:
+    def _row_of(self, seed: int, case: Case, drawn: DrawnExample, *, twice: bool) -> SweepRow:
         example = drawn.ran or run_example(drawn.scenario, KINDS, drawn.limits)._replace(goals=drawn.goals)
         # A cold run confirms the first example of each process that begins from the snapshot of an earlier one.
         twice |= example.snapshots.is_reused and not self._has_reused
@@ -79,9 +79,9 @@ class ExampleTarget(SweepTarget):
             **self.result_fields(example.run, judge_example(example, KINDS, twice=twice)),
         }
 
-    def result_fields(self, run: Run, result: ExampleResult) -> Row:
+    def result_fields(self, run: Run, result: ExampleResult) -> SweepRow:
         """Return the fields of a row that describe its result."""
-        row: Row = {"outcome": result.outcome}
+        row: SweepRow = {"outcome": result.outcome}
         if (abort := result.abort) is not None:
             error = {"rule": abort.rule, "host": abort.host_id, "at_ns": abort.at_ns}
             return row | {"digest": "", "failed": [abort.rule], "notes": [], "error": error}
@@ -101,20 +101,20 @@ class ExampleTarget(SweepTarget):
             "counters": dict(sorted(result.counters.items())),
         }
 
-    def trace(self, row: Row) -> Iterable[str]:
+    def trace(self, row: SweepRow) -> Iterable[str]:
         """Return the events of the run, as a bundle has them."""
         example = self._example_of(row)
         again = partial(simulate, example.scenario, KINDS, limits=example.limits, catch_abort=True)
         run = from_recording(_recording_of(example), again)
         return (line.decode().rstrip() for line in event_lines(run.records))
 
-    def file_of(self, row: Row) -> RunFile:
+    def file_of(self, row: SweepRow) -> RunFile:
         """Return the scenario of a run."""
         example = self._example_of(row)
         with self._session():
             return self._file(row, example.origin().with_limits(example.scenario), _recording_of(example))
 
-    def shrink(self, row: Row, progress: Callable[[int], None], check: str | None = None) -> RunFile:
+    def shrink(self, row: SweepRow, progress: Callable[[int], None], check: str | None = None) -> RunFile:
         """Shrink the scenario of a run, within what its property could have drawn."""
         example = self._example_of(row)
         other_failures = [kind for kind in row["failed"] if check is not None and kind != check]
@@ -141,14 +141,14 @@ class ExampleTarget(SweepTarget):
                 raise ShrinkInterrupted(self._file(row, shrinker.so_far().scenario)) from None
         return self._file(row, shrunk.scenario, recording)._replace(is_complete=shrunk.complete)
 
-    def replay_command(self, row: Row, file: str) -> str | None:
+    def replay_command(self, row: SweepRow, file: str) -> str | None:
         """Return the command that runs the file, with the limit that the run has exceeded."""
         if not _is_shown_by_file(row):
             return None
         has_exceeded = any(rule in BUDGET_RULES for rule in row["failed"])
         return run_command(file, self._example_of(row).limits if has_exceeded else DEFAULT_LIMITS)
 
-    def compare_processes(self, row: Row) -> Comparison:
+    def compare_processes(self, row: SweepRow) -> Comparison:
         """Run the scenario in new processes."""
         example = self._example_of(row)
         return compare_processes(example.scenario, example.limits, has_failed=_is_shown_by_file(row))
@@ -157,16 +157,16 @@ class ExampleTarget(SweepTarget):
         """Strategies take the bugs and options from the current session, also when the shrinker draws again."""
         return session_options.using(session_options.Options(overrides=self.overrides))
 
-    def _example_of(self, row: Row) -> DrawnExample:
+    def _example_of(self, row: SweepRow) -> DrawnExample:
         """Draw the example of a row again, but only once: a property with rules must run to be drawn."""
         if self._last is None or self._last[:2] != (row["seed"], row["case"]):
             self._last = row["seed"], row["case"], self._draw_again(row)
         return self._last[2]
 
-    def _draw_again(self, row: Row) -> DrawnExample:
+    def _draw_again(self, row: SweepRow) -> DrawnExample:
         return self.example(row["seed"], row["case"])
 
-    def _file(self, row: Row, scenario: Scenario, recording: Recording | None = None) -> RunFile:
+    def _file(self, row: SweepRow, scenario: Scenario, recording: Recording | None = None) -> RunFile:
         fails = _is_shown_by_file(row)
         limits = self._example_of(row).limits
         label = from_recording(recording, partial(label_of_run, scenario, KINDS, limits)) if fails else ""
@@ -178,7 +178,7 @@ def _recording_of(example: DrawnExample) -> Recording | None:
     return None if example.ran is None else example.ran.recording
 
 
-def _is_shown_by_file(row: Row) -> bool:
+def _is_shown_by_file(row: SweepRow) -> bool:
     """Tell whether a run of the file shows the failure. It shows no difference between two runs."""
     return row["outcome"] in ("Fail", "Abort") and bool(row.get("failed"))
 

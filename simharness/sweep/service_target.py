@@ -19,7 +19,7 @@ from simharness.simulator.plugins.registry import KINDS
 from simharness.stateful.seeded_examples import DrawnExample, code_of_user
 from simharness.support.errors import ArgumentError, InputError
 from simharness.sweep.scenario_targets import LoadedTest, SearchableTarget
-from simharness.sweep.target import REJECTED, Case, Row
+from simharness.sweep.target import REJECTED, Case, SweepRow
 
 if TYPE_CHECKING:
     from simharness.search.coverage.fault_list import FaultList
@@ -60,14 +60,14 @@ class ServiceTarget(SearchableTarget):
         """Return what each search has tried so far."""
         return [fault_coverage(listed) for listed in self._lists.values()]
 
-    def planned_row(self, seed: int, planned: PlannedExample, *, twice: bool) -> Row:
+    def planned_row(self, seed: int, planned: PlannedExample, *, twice: bool) -> SweepRow:
         """Run an example and judge it."""
         drawn, findings = self._run(seed, planned)
         if findings.is_rejected:
-            row: Row = {"seed": seed, "case": {}, "outcome": REJECTED, "digest": ""}
+            row: SweepRow = {"seed": seed, "case": {}, "outcome": REJECTED, "digest": ""}
         else:
             row = self._row_of(seed, {}, drawn, twice=twice)
-        planner_fields: Row = msgspec.json.decode(msgspec.json.encode({"trial": planned, "findings": findings}))
+        planner_fields: SweepRow = msgspec.json.decode(msgspec.json.encode({"trial": planned, "findings": findings}))
         return row | planner_fields
 
     def draw(self, seed: int, case: Case) -> DrawnExample:
@@ -81,7 +81,7 @@ class ServiceTarget(SearchableTarget):
                 return drawn
         raise ArgumentError(self.name, f"gave no example in {_ATTEMPTS} attempts; `assume` or a checker rejects all")
 
-    def _draw_again(self, row: Row) -> DrawnExample:
+    def _draw_again(self, row: SweepRow) -> DrawnExample:
         planned = planned_example_of(row)
         return super()._draw_again(row) if planned is None else self._run(row["seed"], planned)[0]
 
@@ -93,12 +93,12 @@ class ServiceTarget(SearchableTarget):
         return DrawnExample(example.run.scenario, example.limits, ran=example, origin=origin), findings
 
 
-def planned_example_of(row: Row) -> PlannedExample | None:
+def planned_example_of(row: SweepRow) -> PlannedExample | None:
     """Return the example of a row, if it has one. `RowForm` has checked the rows of a file."""
     return msgspec.convert(row["trial"], PlannedExample) if row.get("trial") else None
 
 
-def findings_of(row: Row) -> Findings:
+def findings_of(row: SweepRow) -> Findings:
     """Return what the example of a row has found.
 
     Raises:

@@ -19,7 +19,7 @@ from simharness.simulator.scenario.scenario import Scenario
 from simharness.support.safe_repr import printable
 from simharness.support.units import U63_MAX
 
-Row = dict[str, Any]
+SweepRow = dict[str, Any]
 """The result of one run, as a JSON object without floats. `RowForm` has its common fields."""
 Case = Mapping[str, str]
 """One of the runs of a seed, such as `{"strategy": "ring"}`. It is empty if a seed has one run."""
@@ -139,11 +139,11 @@ class SweepTarget:
     def check(self) -> None:
         """Raise an `InputError` if the sweep has invalid options, or an `OperationalError` if a library is missing."""
 
-    def run(self, seed: int, case: Case) -> Row:
+    def run(self, seed: int, case: Case) -> SweepRow:
         """Run once. Return `outcome`, `digest` and any further fields of `RowForm`."""
         raise NotImplementedError
 
-    def row(self, seed: int, case: Case, *, twice: bool = False) -> Row:
+    def row(self, seed: int, case: Case, *, twice: bool = False) -> SweepRow:
         """Return a run's row. With `twice`, its `outcome` is `Diverged` if a second run has a different digest."""
         row = {"seed": seed, "case": dict(case), **self.run(seed, case)}
         if twice and self.run(seed, case)["digest"] != row["digest"]:
@@ -159,22 +159,22 @@ class SweepTarget:
         """Return the goals that belong to no run."""
         return {}
 
-    def trace(self, row: Row) -> Iterable[str]:
+    def trace(self, row: SweepRow) -> Iterable[str]:
         """Return what happens in a run, for `--trace`."""
         del row
         return ()
 
-    def explain(self, row: Row) -> Iterable[str]:
+    def explain(self, row: SweepRow) -> Iterable[str]:
         """Return the lines to print below the first failure."""
         del row
         return ()
 
-    def file_of(self, row: Row) -> RunFile | None:
+    def file_of(self, row: SweepRow) -> RunFile | None:
         """Return a run as a scenario file; None if the target has no such files."""
         del row
         return None
 
-    def shrink(self, row: Row, progress: Callable[[int], None], check: str | None = None) -> RunFile | None:
+    def shrink(self, row: SweepRow, progress: Callable[[int], None], check: str | None = None) -> RunFile | None:
         """Return a smaller scenario file that reproduces a row's failure; None if the target cannot shrink.
 
         Args:
@@ -185,12 +185,12 @@ class SweepTarget:
         del row, progress, check
         return None
 
-    def replay_command(self, row: Row, file: str) -> str | None:
+    def replay_command(self, row: SweepRow, file: str) -> str | None:
         """Return the command that replays a row's failure from its file; None if a single run does not show it."""
         del row, file
         return None
 
-    def compare_processes(self, row: Row) -> Comparison:
+    def compare_processes(self, row: SweepRow) -> Comparison:
         """Return how a run differs between new processes."""
         del row
         return Comparison()
@@ -202,7 +202,7 @@ class SweepTarget:
         words = ["simharness", "sweep", self.name, "--seed", str(seed), *options, *self.overrides.words(), *more]
         return shlex.join(words)
 
-    def file_header(self, row: Row, *, fails: bool, label: str = "") -> str:
+    def file_header(self, row: SweepRow, *, fails: bool, label: str = "") -> str:
         """Return the header comment for a run's scenario file. `label` names the failure that pytest expects."""
         title = ", ".join([f"{row['seed']} of {self.name}", *row["case"].values()])
         expected = "fail-until-fix" if fails else "pass-now"
@@ -216,7 +216,7 @@ def case_name(case: Case) -> str:
     return " ".join(case.values())
 
 
-def describe(row: Row) -> str:
+def describe(row: SweepRow) -> str:
     """Return the first failure of a row in words, or else its outcome."""
     outcomes = {"Diverged": "two runs of it differ", "Inconclusive": "an Inconclusive verdict", "Pass": "a passing run"}
     return printable(outcomes.get(row["outcome"]) or (row.get("notes") or row.get("failed") or [row["outcome"]])[0])
@@ -225,7 +225,9 @@ def describe(row: Row) -> str:
 class Totals:
     """The results of a sweep so far. Rows are added in the order of seeds."""
 
-    def __init__(self, rows: Iterable[Row] = (), *, requires_effect: Callable[[str], bool] = lambda _: True) -> None:
+    def __init__(
+        self, rows: Iterable[SweepRow] = (), *, requires_effect: Callable[[str], bool] = lambda _: True
+    ) -> None:
         self._requires_effect = requires_effect
         self.seeds = self.runs = 0
         self.outcomes: Counter[str] = Counter()
@@ -239,17 +241,17 @@ class Totals:
         """The counters of each case, by `case_name`."""
         self.sums: Counter[str] = Counter()
         self.maxima: dict[str, int] = {}
-        self.first: Row | None = None
-        self.failing: list[Row] = []
+        self.first: SweepRow | None = None
+        self.failing: list[SweepRow] = []
         """The first few rows that are worse than Inconclusive."""
-        self.undecided: Row | None = None
+        self.undecided: SweepRow | None = None
         """The first row that is Inconclusive."""
         self._digest = 0
         self._last_seed: int | None = None
         for row in rows:
             self.add(row)
 
-    def add(self, row: Row) -> None:
+    def add(self, row: SweepRow) -> None:
         """Count one row."""
         seed, case, outcome = row["seed"], case_name(row["case"]), row["outcome"]
         self.runs += 1

@@ -179,7 +179,7 @@ def test_a_template_for_the_quiet_phase_is_judged_after_it():
     def bind(facts):
         return [] if facts.quiet_from_ns is None else [NeverLate()]
 
-    run = Simulation(ticker(), KINDS, (sim.extension.Template(bind),))
+    run = Simulation(ticker(), KINDS, (sim.extension.AssertionTemplate(bind),))
     run.advance(2 * S)
     assert run.newly_failed() is None
     run.heal_all(S)

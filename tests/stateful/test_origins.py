@@ -13,7 +13,7 @@ from simharness.cli.main import main
 from simharness.search.session_options import FIX
 from simharness.search.shrink.shrinker import Shrinker
 from simharness.search.shrink.signature import first_failure
-from simharness.simulator.checks.templates import Facts, Template
+from simharness.simulator.checks.templates import AssertionTemplate, Facts
 from simharness.simulator.plugins.registry import KINDS
 from simharness.simulator.scenario.assertions import Assertion
 from simharness.simulator.scenario.links import LinkRef
@@ -199,7 +199,7 @@ def test_a_fault_stays_if_an_assertion_is_made_from_it() -> None:
 
     class Resumes(OddRings):
         faults = sim.faults(sim.PEER_PAUSE, events=None)
-        assertions = (Template(after_a_pause),)
+        assertions = (AssertionTemplate(after_a_pause),)
 
     assert [type(mutation) for mutation in shrunk_again(file_of(Resumes)).mutations] == [PeerPause]
 

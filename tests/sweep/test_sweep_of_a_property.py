@@ -17,7 +17,7 @@ from simharness.support.errors import InputError
 from simharness.sweep.row_file import Header, RowFile
 from simharness.sweep.run_seeds import RunId, resumed_rows
 from simharness.sweep.scenario_targets import ExampleTarget
-from simharness.sweep.target import Row
+from simharness.sweep.target import SweepRow
 from tests.cli.support import Terminal
 from tests.stateful.running import project, run_pytest
 
@@ -324,8 +324,8 @@ def test_an_interrupted_shrink_keeps_its_result(simharness: Terminal, monkeypatc
 def test_failing_rows_of_fixed_code_are_refused(tmp_path: Path) -> None:
     """The fix changes the first row, and not the last one."""
 
-    def sweep(*outcomes: str) -> list[Row]:
-        def row(run: RunId) -> Row:
+    def sweep(*outcomes: str) -> list[SweepRow]:
+        def row(run: RunId) -> SweepRow:
             return {"seed": run.seed, "case": {}, "digest": "", "outcome": outcomes[run.seed]}
 
         runs = iter([RunId(0, {}), RunId(1, {})])

@@ -32,7 +32,7 @@ from simharness.support.units import NS_PER_S, U63_MAX
 from simharness.sweep.row_file import RowFile
 from simharness.sweep.run_seeds import RunId, Task, merged_rows, rows
 from simharness.sweep.service_target import ServiceTarget
-from simharness.sweep.target import FILE_MARK, Row, RunFile, ShrinkInterrupted, SweepTarget, Totals, describe
+from simharness.sweep.target import FILE_MARK, RunFile, ShrinkInterrupted, SweepRow, SweepTarget, Totals, describe
 
 _HEADLINES: Final = {"Diverged": "lost determinism", "Fail": "violation", "Abort": "abort"}
 """From the worst outcome on."""
@@ -207,7 +207,7 @@ def _compare_processes(target: SweepTarget, totals: Totals) -> Comparison:
     return comparison._replace(lines=lines and (f"{_title(row)}: {lines[0]}", *lines[1:]))
 
 
-def _emit(target: SweepTarget, row: Row, path: Path) -> None:
+def _emit(target: SweepTarget, row: SweepRow, path: Path) -> None:
     file = target.file_of(row)
     if file is None:
         raise UsageError("--emit", f"{target.name} has no scenario files")
@@ -330,14 +330,14 @@ def _counts(counts: Mapping[str, int]) -> str:
     return ", ".join(f"{count} {name}" for name, count in sorted(counts.items()))
 
 
-def _title(row: Row) -> str:
+def _title(row: SweepRow) -> str:
     return str(RunId(row["seed"], row["case"]))
 
 
 # --- the files of a failure ------------------------------------------------------------------------------------------
 
 
-def _reproduce(args: argparse.Namespace, target: SweepTarget, row: Row, comparison: Comparison) -> dict[str, str]:
+def _reproduce(args: argparse.Namespace, target: SweepTarget, row: SweepRow, comparison: Comparison) -> dict[str, str]:
     """Write the file of a failing run, shrunk on request. Return the lines that show the failure again, by their label."""
     file = target.file_of(row)
     path = "" if file is None else _write(target, row, file)
@@ -368,7 +368,7 @@ def _size(file: RunFile) -> str:
     return formatting.describe_size(file.scenario)
 
 
-def _shrink(args: argparse.Namespace, target: SweepTarget, row: Row) -> RunFile | None:
+def _shrink(args: argparse.Namespace, target: SweepTarget, row: SweepRow) -> RunFile | None:
     with progress.bar("shrinking", hidden=args.json) as show:
         try:
             return target.shrink(row, lambda runs: show(runs, f"{runs} runs"))
@@ -377,7 +377,7 @@ def _shrink(args: argparse.Namespace, target: SweepTarget, row: Row) -> RunFile 
             raise
 
 
-def _write(target: SweepTarget, row: Row, file: RunFile, suffix: str = "") -> str:
+def _write(target: SweepTarget, row: SweepRow, file: RunFile, suffix: str = "") -> str:
     """Write the file of a run, and return its path."""
     is_registered = registry.plugin_with("targets", target.name) or registry.plugin_with("properties", target.name)
     parts = [target.name if is_registered else default_name(target.name), str(row["seed"]), *row["case"].values()]
@@ -386,7 +386,7 @@ def _write(target: SweepTarget, row: Row, file: RunFile, suffix: str = "") -> st
     return str(path)
 
 
-def _inspection(row: Row, path: str) -> str:
+def _inspection(row: SweepRow, path: str) -> str:
     """Return the commands that help with a failure that one run of its file does not show."""
     if row["outcome"] == "Fail":
         return f"{shlex.join(['simharness', 'view', path])}  (the run until the assert)"

@@ -7,7 +7,7 @@ import msgspec
 
 OBSERVED: Final = "observe"
 """The names of the tables that hold the result of `observe` begin with this."""
-Row = dict[str, Any]
+TableRow = dict[str, Any]
 """The JSON value of each column; None for NULL."""
 
 
@@ -17,8 +17,8 @@ class TableChanges(msgspec.Struct, frozen=True, kw_only=True):
     An updated row is in `removed` with its old values, and in `added` with its new ones.
     """
 
-    removed: list[Row] = []
-    added: list[Row] = []
+    removed: list[TableRow] = []
+    added: list[TableRow] = []
     key: list[str] = []
     """The columns of the primary key, if it has one."""
     row_numbers: dict[str, str] = {}

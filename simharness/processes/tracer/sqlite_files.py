@@ -16,7 +16,7 @@ from tempfile import TemporaryDirectory
 from typing import Any, Final, NamedTuple
 
 from simharness.processes.disk.disk_calls import PROJECT_CHANGES
-from simharness.processes.shared.table_changes import Row, SqliteReply, State, TableChanges
+from simharness.processes.shared.table_changes import SqliteReply, State, TableChanges, TableRow
 from simharness.processes.tracer.shared.peer_disk import PeerDisk, walk
 from simharness.processes.tracer.shared.protocol import HOME, AskSqlite
 from simharness.support.safe_repr import printable
@@ -149,7 +149,7 @@ def _changes(files: Mapping[str, tuple[dict[str, _Table], dict[str, _Table]]]) -
     return SqliteReply(changes=state, tables=names)
 
 
-def _only_in(table: _Table, other: _Table) -> list[Row]:
+def _only_in(table: _Table, other: _Table) -> list[TableRow]:
     rows = Counter(table.rows) - Counter(other.rows if other.columns == table.columns else ())
     return [dict(zip(table.columns, map(_as_json, row), strict=True)) for row in rows.elements()]
 

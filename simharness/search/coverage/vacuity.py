@@ -22,7 +22,7 @@ from simharness.search.faults.state import FaultState
 from simharness.simulator.checks.counts import EventCount, EventRate
 from simharness.simulator.checks.histories.operations import INVOKE, read_operations
 from simharness.simulator.checks.named_check import NamedCheck
-from simharness.simulator.checks.templates import Facts, Template
+from simharness.simulator.checks.templates import AssertionTemplate, Facts
 from simharness.simulator.checks.typo_hint import recordable
 from simharness.simulator.engine.records import ENGINE_EVENTS, OPERATION, EventRecord
 from simharness.simulator.hosts.kind import KindRegistry
@@ -196,7 +196,7 @@ def goals_of_templates(declared: Iterable[Declared], facts: Facts) -> Goals:
     """Return whether each template gives an assertion for a run."""
     goals: Goals = {}
     for index, item in enumerate(declared):
-        if isinstance(item, Template):
+        if isinstance(item, AssertionTemplate):
             name = item.bind.__qualname__.partition(".<locals>")[0]
             goals[Goal(GoalKind.TEMPLATE, f"{name} (assertions[{index}])")] = any(True for _ in item(facts))
     return goals

@@ -9,7 +9,7 @@ from typing import Any, Final, NamedTuple
 import msgspec
 
 from simharness.processes.shared.table_changes import State
-from simharness.services.consistency.recorder import Recorder
+from simharness.services.consistency.request_recorder import RequestRecorder
 from simharness.services.consistency.states import Mask, differences, matching_patterns, without_ignored
 from simharness.services.shared.consistency_script import (
     CHECK,
@@ -70,7 +70,7 @@ class Observation:
     options: CheckOptions | None = None
     """None if the test has not entered a block."""
     requests: dict[int, HttpRequest] = field(default_factory=dict)
-    """This and the next field are those of `Recorder`."""
+    """This and the next field are those of `RequestRecorder`."""
     other_servers: list[str] = field(default_factory=list)
     answers: list[HttpAnswer] = field(default_factory=list)
     states: list[State] = field(default_factory=list)
@@ -151,7 +151,7 @@ class Conductor:
 
     script: Script | None = None
     cut_at: int | None = None
-    """As in `Recorder`."""
+    """As in `RequestRecorder`."""
     reads: int = 1
     """How often the state is read. With an oracle, so many reads in a row must be allowed."""
     oracle: Oracle | None = None
@@ -161,7 +161,7 @@ class Conductor:
     """Whether the requests of a saved trial have no effect any more, as after a failed login. That is not a fix."""
 
     def __post_init__(self) -> None:
-        self._recorder, self._seen = Recorder(self.cut_at), Observation()
+        self._recorder, self._seen = RequestRecorder(self.cut_at), Observation()
         self.forward = self._recorder.forward
         self._allowed_in_a_row = 0
         self._inconsistency: Inconsistency | None = None

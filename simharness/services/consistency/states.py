@@ -19,7 +19,7 @@ from typing import Any, Final, NamedTuple
 
 from msgspec.structs import replace
 
-from simharness.processes.shared.table_changes import Row, State, TableChanges
+from simharness.processes.shared.table_changes import State, TableChanges, TableRow
 from simharness.simulator.process_formats.consistency import RowDifference
 
 _MASKED: Final = "\0masked"
@@ -65,7 +65,7 @@ def without_ignored(state: State, ignore: Sequence[str]) -> State:
     def is_kept(name: str) -> bool:
         return not any(fnmatchcase(name, pattern) for pattern in ignore)
 
-    def count(table: str, rows: Iterable[Row]) -> Counter[str]:
+    def count(table: str, rows: Iterable[TableRow]) -> Counter[str]:
         kept = ({name: _decoded(value) for name, value in row.items() if is_kept(f"{table}.{name}")} for row in rows)
         return Counter(map(json.dumps, kept))
 
@@ -84,14 +84,14 @@ def matching_patterns(state: State, ignore: Sequence[str]) -> list[str]:
     return [pattern for pattern in ignore if any(fnmatchcase(name, pattern) for name in (*state, *columns))]
 
 
-def _with_old_rows(changes: TableChanges) -> Iterator[tuple[Row, Row]]:
+def _with_old_rows(changes: TableChanges) -> Iterator[tuple[TableRow, TableRow]]:
     """Yield each added row with the row that it has replaced, which is empty for an insert."""
     old = {_text([row.get(column) for column in changes.key]): row for row in changes.removed if changes.key}
     for row in changes.added:
         yield row, old.get(_text([row.get(column) for column in changes.key]), {})
 
 
-def _written(changes: TableChanges) -> list[Row]:
+def _written(changes: TableChanges) -> list[TableRow]:
     """Return the new values of each added row."""
     return [
         {column: value for column, value in row.items() if column not in old or old[column] != value}
@@ -132,7 +132,7 @@ def adds_up(once: State, twice: State, mask: Mask) -> bool:
     return abs(increase(twice, mask) - 2 * step) * 10**6 < abs(step)
 
 
-def _masks_of_fields(path: Mask, first: list[Row], second: list[Row]) -> Iterator[Mask]:
+def _masks_of_fields(path: Mask, first: list[TableRow], second: list[TableRow]) -> Iterator[Mask]:
     for name in dict.fromkeys(name for fields in first for name in fields):
         values = [[fields[name] for fields in side if fields.get(name) is not None] for side in (first, second)]
         yield from _masks_of_values((*path, name), *values)
@@ -180,8 +180,8 @@ def unstable_tables(first: State, second: State, masks: Collection[Mask]) -> lis
 
 
 class _Row(NamedTuple):
-    compared: Row
-    raw: Row
+    compared: TableRow
+    raw: TableRow
 
 
 def differences(actual: State, expected: State, masks: Collection[Mask]) -> list[RowDifference]:
@@ -203,7 +203,7 @@ def differences(actual: State, expected: State, masks: Collection[Mask]) -> list
 def _rows(table: str, own: TableChanges, other: TableChanges, masks: Collection[Mask]) -> list[_Row]:
     """Return the rows that one state has added, and the earlier rows that the other has removed."""
 
-    def compared(row: Row, old: Row) -> Row:
+    def compared(row: TableRow, old: TableRow) -> TableRow:
         kept = [column for column, value in row.items() if column in old and old[column] == value]
         return {name: _masked(value, (table, name), () if name in kept else masks) for name, value in row.items()}
 

@@ -11,7 +11,7 @@ from simharness.simulator.checks.checker import (
     int_field,
     recorded_mutation,
 )
-from simharness.simulator.checks.templates import Facts, Template
+from simharness.simulator.checks.templates import AssertionTemplate, Facts
 from simharness.simulator.scenario.assertions import Assertion, SafetyAssertion
 from simharness.simulator.scenario.scenario import Scenario
 
@@ -58,14 +58,14 @@ class RelayQueueDepthBounded(SafetyAssertion, frozen=True, kw_only=True, tag="re
     window_end_ns: int | None = None
 
     @staticmethod
-    def each_relay(*, max_bytes: int) -> Template:
-        """Return a `Template` for a property, with one such assertion for each relay, over the whole run."""
+    def each_relay(*, max_bytes: int) -> AssertionTemplate:
+        """Return a `AssertionTemplate` for a property, with one such assertion for each relay, over the whole run."""
 
         def bind(facts: Facts) -> Iterator[Assertion]:
             for relay in facts.scenario.relays:
                 yield RelayQueueDepthBounded(relay=relay.id, max_bytes=max_bytes)
 
-        return Template(bind)
+        return AssertionTemplate(bind)
 
     def checker(self, scenario: Scenario) -> Checker:
         """Return a new checker for one run.

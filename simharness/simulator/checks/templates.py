@@ -19,7 +19,7 @@ FOREVER_NS: Final = U63_MAX
 
 
 class Facts(msgspec.Struct, frozen=True, kw_only=True):
-    """The facts about a run from which a `Template` creates assertions.
+    """The facts about a run from which a `AssertionTemplate` creates assertions.
 
     Example:
         >>> facts = sim.extension.Facts(scenario=scenario, end_ns=scenario.duration_ns)
@@ -47,7 +47,7 @@ class Facts(msgspec.Struct, frozen=True, kw_only=True):
 Binder = Callable[[Facts], Iterator[Assertion]]
 
 
-class Template(msgspec.Struct, frozen=True):
+class AssertionTemplate(msgspec.Struct, frozen=True):
     """A factory for each example's assertions, such as one per peer. `bind` takes `Facts` and yields them.
 
     Example:
@@ -55,7 +55,7 @@ class Template(msgspec.Struct, frozen=True):
         ...     for peer in facts.peers(CLIENT.kind_tag):
         ...         yield sim.EventCount(event_kind="Stored", peer=peer, max=0)
         >>> class ClientsStoreNothing(Store):
-        ...     assertions = (sim.extension.Template(for_each_client),)
+        ...     assertions = (sim.extension.AssertionTemplate(for_each_client),)
     """
 
     bind: Binder

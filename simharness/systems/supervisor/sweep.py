@@ -9,7 +9,7 @@ import tomli_w
 
 from simharness.support.process_state import rare_collections
 from simharness.support.units import NS_PER_S
-from simharness.sweep.target import Case, Row, RunFile, SweepTarget, Totals
+from simharness.sweep.target import Case, RunFile, SweepRow, SweepTarget, Totals
 from simharness.systems.supervisor.config import SupervisorBug
 from simharness.systems.supervisor.world import runner
 from simharness.systems.supervisor.world.causes import CauseLog
@@ -32,10 +32,10 @@ class Worlds(SweepTarget):
     """Invariants that are not judged."""
 
     @rare_collections()
-    def run(self, seed: int, case: Case) -> Row:
+    def run(self, seed: int, case: Case) -> SweepRow:
         """Run one world to its end, or to the first violation."""
         result = self.run_world(seed, case)
-        row: Row = {
+        row: SweepRow = {
             "outcome": "Pass",
             "digest": result.trace_hash,
             "counters": dict.fromkeys(sorted(result.seen), 1),
@@ -70,18 +70,18 @@ class Worlds(SweepTarget):
             for name in missing(totals.counters[shape], shape, common_only=common_only)
         ]
 
-    def trace(self, row: Row) -> list[str]:
+    def trace(self, row: SweepRow) -> list[str]:
         """Return the events, calls and faults of a run."""
         causes = CauseLog()
         self.run_world(row["seed"], row["case"], causes=causes)
         return list(causes.lines)
 
-    def explain(self, row: Row) -> Iterable[str]:
+    def explain(self, row: SweepRow) -> Iterable[str]:
         """Return the end of the trace, and the command that prints all of it."""
         lines = [f"    {line}" for line in last_lines(self.trace(row))]
         return [*lines, f"trace        {self.sweep_command(row['seed'], row['case'], '--trace')}"]
 
-    def file_of(self, row: Row) -> RunFile:
+    def file_of(self, row: SweepRow) -> RunFile:
         """Return a scenario with the parameters of the world. Its schedule is drawn again from the seed."""
         result = self.run_world(row["seed"], row["case"])
         config = {**table(result.profile), "bugs": list(self.bugs)}
@@ -89,13 +89,13 @@ class Worlds(SweepTarget):
         header = self.file_header(row, fails=result.violated is not None)
         return RunFile(header + text, result.steps)
 
-    def shrink(self, row: Row, progress: Callable[[int], None], check: str | None = None) -> RunFile:
+    def shrink(self, row: SweepRow, progress: Callable[[int], None], check: str | None = None) -> RunFile:
         """Return the smallest schedule that breaks the same invariant, as a regression scenario without the bugs."""
         del progress, check  # it takes seconds, and a run ends at its first violation
         small = minimise(self.run_world(row["seed"], row["case"], keep=True), bugs=self._bug_set, skip=self.skip)
         return RunFile(regression(small, found_with=self.bugs)[1], small.size)
 
-    def replay_command(self, row: Row, file: str) -> str | None:
+    def replay_command(self, row: SweepRow, file: str) -> str | None:
         """Return the command that runs the file with the bugs."""
         words = ["simharness", "supervisor", "replay", "--from", file, *[f"--bug={name}" for name in self.bugs]]
         return join(words) if row["outcome"] == "Fail" else None

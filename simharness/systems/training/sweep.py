@@ -16,7 +16,7 @@ from simharness.stateful.seeded_examples import DrawnExample
 from simharness.support.process_state import rare_collections
 from simharness.support.units import NS_PER_S
 from simharness.sweep.scenario_targets import ExampleTarget
-from simharness.sweep.target import Case, Row, Totals
+from simharness.sweep.target import Case, SweepRow, Totals
 from simharness.systems.training.assertions import TrainUpdateMatchesReference
 from simharness.systems.training.checkers.job_facts import job_of
 from simharness.systems.training.checkers.samples import orphans_in
@@ -57,12 +57,12 @@ class Jobs(ExampleTarget):
         return DrawnExample(scenario_of(job, Mix(max_workers=int(self.settings["max_workers"]))))
 
     @rare_collections()
-    def row(self, seed: int, case: Case, *, twice: bool = False) -> Row:
+    def row(self, seed: int, case: Case, *, twice: bool = False) -> SweepRow:
         """Run one job. The row also has the fields of the report's `SweepRow`."""
         replay = self.sweep_command(seed, case, "--trace")
         return with_figures({**super().row(seed, case, twice=twice), **case, "replay": replay})
 
-    def result_fields(self, run: Run, result: ExampleResult) -> Row:
+    def result_fields(self, run: Run, result: ExampleResult) -> SweepRow:
         """Return the result with the figures of the job, also of an aborted one."""
         row = super().result_fields(run, result) | figures_of(run)
         for field in (
@@ -84,18 +84,18 @@ class Jobs(ExampleTarget):
         """Return the required effects that no run had."""
         return coverage_gaps(totals)
 
-    def trace(self, row: Row) -> Iterator[str]:
+    def trace(self, row: SweepRow) -> Iterator[str]:
         """Return the timeline of a run."""
         return timeline(simulate(self.example(row["seed"], row["case"]).scenario, KINDS, catch_abort=True))
 
-    def explain(self, row: Row) -> Iterator[str]:
+    def explain(self, row: SweepRow) -> Iterator[str]:
         """Yield the command that traces the run, and what to do if a guard has aborted it."""
         yield f"trace        {self.sweep_command(row['seed'], row['case'], '--trace')}"
         if advice := advice_for(row.get("failed", ())):
             yield f"to go on     {advice}"
 
 
-def with_figures(row: Row) -> Row:
+def with_figures(row: SweepRow) -> SweepRow:
     """Return a row with the figures that `Totals` combines."""
     has_several = row["workers"] > 1
     sums = {
@@ -122,7 +122,7 @@ def coverage_gaps(totals: Totals) -> list[str]:
     return gaps
 
 
-def figures_of(run: Run) -> Row:
+def figures_of(run: Run) -> SweepRow:
     """Return the figures and the counters of a job. `ratio_ppm` is capped: a wrong weighting is 1e14 tolerances off."""
     scenario, checkers = run.scenario, run.evaluation.checkers
     (update,) = [checker for checker in checkers if isinstance(checker, TrainUpdateMatchesReferenceChecker)]

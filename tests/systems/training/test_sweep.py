@@ -17,7 +17,7 @@ from simharness.simulator.scenario.scenario import Scenario
 from simharness.simulator.scenario_files.emit import emit
 from simharness.simulator.scenario_files.loader import load, loads
 from simharness.support.canonical_json import parse
-from simharness.sweep.target import Row, Totals
+from simharness.sweep.target import SweepRow, Totals
 from simharness.systems.training import sweep
 from simharness.systems.training.assertions import TrainProgress
 from simharness.systems.training.checkers.update import JudgedStep, TrainUpdateMatchesReferenceChecker
@@ -154,7 +154,7 @@ def test_wrong_options(options: tuple[str, ...]) -> None:
     assert main(["sweep", *options, "--seed", "1"]) == 2
 
 
-def faked(strategy: str, **fields: Any) -> Row:
+def faked(strategy: str, **fields: Any) -> SweepRow:
     """A row of a good run."""
     row = {"seed": 1, "case": {"strategy": strategy, "policy": "own"}, "outcome": "Pass", "digest": "d", "workers": 3}
     row |= {"steps": 10, "discriminating": 4, "rollbacks": 1, "ratio_ppm": 5, "counters": dict.fromkeys(REQUIRED, 1)}
@@ -186,7 +186,7 @@ def test_coverage() -> None:
     ],
 )
 def test_coverage_is_required_of_enough_seeds(
-    simharness: Terminal, monkeypatch: pytest.MonkeyPatch, *, seeds: int, fields: Row, code: int, headline: str
+    simharness: Terminal, monkeypatch: pytest.MonkeyPatch, *, seeds: int, fields: SweepRow, code: int, headline: str
 ) -> None:
     """The first word says that a sweep is inconclusive, and another line says why."""
     monkeypatch.setattr(

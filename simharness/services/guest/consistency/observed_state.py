@@ -7,7 +7,7 @@ from typing import Any, Final
 
 import msgspec
 
-from simharness.processes.shared.table_changes import OBSERVED, Row, State, TableChanges
+from simharness.processes.shared.table_changes import OBSERVED, State, TableChanges, TableRow
 
 _ID: Final = re.compile(r"[\w-]*\d[\w-]*")
 
@@ -39,7 +39,7 @@ class ObservedState:
     def changes(self) -> State:
         """Call the function again, and return what has changed."""
 
-        def rows(counts: Counter[bytes]) -> list[Row]:
+        def rows(counts: Counter[bytes]) -> list[TableRow]:
             return [msgspec.json.decode(row) for row in counts.elements()]
 
         old, new = self._earlier, self._tables()

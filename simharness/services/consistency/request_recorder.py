@@ -36,7 +36,7 @@ class _Stream:
     is_cut: bool = False
 
 
-class Recorder:
+class RequestRecorder:
     """Follows the TCP connections that the test opens. The message with the number `cut_at` and all later ones are cut off."""
 
     def __init__(self, cut_at: int | None) -> None:
