@@ -6,7 +6,7 @@ from typing import Final
 
 from simharness.cli.default_paths import PICTURE_MARK, default_name
 from simharness.report.html.run_page import draw_run
-from simharness.report.story.run_view import RunView
+from simharness.report.story.run_report import RunReport
 from simharness.simulator.bundle.files import check_output_file, write_file
 from simharness.simulator.plugins.registry import Kinds
 from simharness.support.errors import EngineAbort, RefusedError, UsageError
@@ -31,7 +31,7 @@ def page_path(out: str | None, target: str, *others: str) -> Path:
     return path
 
 
-def write_failure_page(path: Path, record: Callable[[], RunView], kinds: Kinds) -> str:
+def write_failure_page(path: Path, record: Callable[[], RunReport], kinds: Kinds) -> str:
     """Write the page of a failed run, which `record` returns. Return the path, or why the page was not written."""
     try:
         _check_page(path)

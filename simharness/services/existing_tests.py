@@ -15,8 +15,8 @@ from simharness.search.draws.numbers import seeds
 from simharness.search.loop import Searchable
 from simharness.search.runner import search
 from simharness.search.settings import OwnSettings
+from simharness.services.known_failure_update import update_for_test
 from simharness.services.runtime import Runtime
-from simharness.services.saved_examples import update_for_test
 from simharness.services.scenarios import peers_of_pytest, services_of
 from simharness.services.search import Events, SearchableService
 from simharness.services.system.definitions import ServiceSystem

@@ -15,7 +15,7 @@ from simharness.search.settings import OwnSettings, SearchSettings, SettingError
 from simharness.simulator.engine.execution import Limits
 from simharness.stateful import _hypothesis
 from simharness.stateful.hypothesis_loop import ExampleRunner, Keep, SearchableProperty
-from simharness.stateful.saved_examples import update_for_property
+from simharness.stateful.known_failure_update import update_for_property
 from simharness.stateful.steps.rules_hold import reference_to
 from simharness.stateful.steps.runner import tracking_checkers
 

@@ -13,7 +13,7 @@ from simharness.report.html.charts import Palette
 from simharness.report.html.lanes import window_picture
 from simharness.report.html.run_page import render_page
 from simharness.report.html.templating import render
-from simharness.report.story.run_view import FailedCheck, FaultSpan, RunView, faults_of, record_run, seconds
+from simharness.report.story.run_report import FailedCheck, FaultSpan, RunReport, faults_of, record_run, seconds
 from simharness.report.story.states import SampledStates
 from simharness.report.story.timeline import Timeline
 from simharness.simulator.engine.call_trace import Call, Message
@@ -217,7 +217,7 @@ def test_names_are_text() -> None:
         source="a", target="b", wire=Wire(evil, b""), kind=KIND, sent_at_ns=1, sent_by=0, ended_at_ns=9, lost=evil
     )
     failure = FailedCheck(evil, evil, 5, [line])
-    view = RunView(Trace(scenario, [line]), [Call("a", 5, ())], [message], {0: 0}, [failure], 10, evil)
+    view = RunReport(Trace(scenario, [line]), [Call("a", 5, ())], [message], {0: 0}, [failure], 10, evil)
     samples = SampledStates([0, 5], {"a": {0: {evil: evil}, 5: {evil: "x", "view": {"b": evil}}}}, 10)
     timeline = Timeline(view)
     window = timeline.around(None, None)

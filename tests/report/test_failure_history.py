@@ -4,7 +4,7 @@ from msgspec.structs import replace
 
 import simharness as sim
 from simharness.report.story.failure_history import failure_history, peer_names
-from simharness.report.story.run_view import FailedCheck, RunView
+from simharness.report.story.run_report import FailedCheck, RunReport
 from simharness.report.story.states import SampledStates
 from simharness.report.story.timeline import Timeline
 from simharness.simulator.engine.call_trace import Call
@@ -21,7 +21,7 @@ def test_a_drop_at_another_server_is_listed() -> None:
         ("a", {"kind": "Answered", "order": "a-7"}),
     ]
     lines = [Event(at, at, host, event["kind"], event) for at, (host, event) in enumerate(said)]
-    view = RunView(
+    view = RunReport(
         trace=Trace(sim.load(ROOT / "scenarios/raft/healthy.toml"), lines),
         calls=[Call(host, at, (0,) if at == 3 else ()) for at, (host, _) in enumerate(said)],
         messages=(),
@@ -39,7 +39,7 @@ def test_rare_events_are_listed_among_many_later_ones() -> None:
     said = [{"kind": "Elected", "term": 1}, {"kind": "Elected", "term": 2}]
     said += [{"kind": "Wrote", "key": "k" * length} for length in range(1, 60)]
     lines = [Event(at, at, "a", event["kind"], event) for at, event in enumerate(said)]
-    view = RunView(
+    view = RunReport(
         trace=Trace(sim.load(ROOT / "scenarios/raft/healthy.toml"), lines),
         calls=[Call("a", at, (at - 1,) if at else ()) for at in range(len(lines))],
         messages=(),

@@ -5,7 +5,7 @@ import pytest
 from simharness.processes.net.segments import ACK, FIN, RST, SYN, Segment
 from simharness.processes.protocols.connections import read_packets
 from simharness.report.html.run_page import history_of
-from simharness.report.story.run_view import FailedCheck, RunView
+from simharness.report.story.run_report import FailedCheck, RunReport
 from simharness.simulator.plugins.registry import KINDS
 from simharness.simulator.scenario.checks import Event, Trace
 from tests.processes.executable.support import scenario_of
@@ -24,7 +24,7 @@ def half_open(messages, killed=""):
     kill = {"kind": "Mutation", "mutation": {"kind": "peer_kill", "at_ns": S, "peer": killed}}
     events = [Event(0, S, None, "Mutation", kill)] if killed else []
     trace = Trace(scenario_of({peer: {"entry": "os:getpid"} for peer in "ab"}, seconds=10), events)
-    run = RunView(trace, [], messages, {}, [FailedCheck("a0", "claim", 9 * S, [])], 10 * S, "")
+    run = RunReport(trace, [], messages, {}, [FailedCheck("a0", "claim", 9 * S, [])], 10 * S, "")
     return [(row.at_ns // S, row.where, row.text) for row in history_of(run, KINDS).rows if _GONE in row.text]
 
 

@@ -3,7 +3,7 @@
 from simharness.processes.program.kind import KIND
 from simharness.report.html.run_page import draw_run, history_of
 from simharness.report.story.failure_history import history_lines
-from simharness.report.story.run_view import FailedCheck, RunView
+from simharness.report.story.run_report import FailedCheck, RunReport
 from simharness.report.story.timeline import Timeline
 from simharness.simulator.engine.call_trace import Message, Reading, Request
 from simharness.simulator.hosts.host import Wire
@@ -43,7 +43,7 @@ def run_of(requests):
         for one in sorted(requests, key=lambda one: one.sent_at_ns)
     ]
     trace = Trace(scenario, [Event(0, 5_000 * MS, None, "Mutation", _FAULT), failed])
-    return RunView(trace, [], messages, {}, [FailedCheck("a0", "claim", failed.at_ns, [failed])], 61_000 * MS, "")
+    return RunReport(trace, [], messages, {}, [FailedCheck("a0", "claim", failed.at_ns, [failed])], 61_000 * MS, "")
 
 
 def story(requests):

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 import simharness as sim
 from simharness.report.html.run_page import draw_run
-from simharness.report.story.run_view import FailedCheck, record_run
+from simharness.report.story.run_report import FailedCheck, record_run
 from simharness.simulator.plugins.registry import Kinds
 from simharness.support.units import NS_PER_S
 from tests.chromium import Visit

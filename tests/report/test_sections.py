@@ -4,7 +4,7 @@ import re
 
 import simharness as sim
 from simharness.report.html.run_page import render_page
-from simharness.report.story.run_view import FailedCheck, RunView
+from simharness.report.story.run_report import FailedCheck, RunReport
 from simharness.report.story.states import SampledStates
 from simharness.report.story.timeline import Timeline
 from simharness.simulator.scenario.checks import Event, Trace
@@ -17,7 +17,7 @@ def drawn(*only: str) -> str:
     """Return the page of a run in which every peer changes its mind about every other, and stage-2 fails for stage-1."""
     scenario = sim.load(ROOT / "scenarios/reproduction/gossip_flap.toml")
     line = Event(0, 5, "stage-2", "SwimTransition", {"kind": "SwimTransition", "peer": "stage-1", "to": "Suspect"})
-    view = RunView(Trace(scenario, [line]), (), (), {}, [FailedCheck("a0", "", 5, [line])], 10, "")
+    view = RunReport(Trace(scenario, [line]), (), (), {}, [FailedCheck("a0", "", 5, [line])], 10, "")
     views = {
         host: {
             at: {"view": {peer: state for peer in ALL if peer != host}} for at, state in ((0, "Alive"), (5, "Suspect"))
@@ -46,7 +46,7 @@ def operations_section(*fields: dict[str, object]) -> str:
     """Return the section on the operations of a client, whose first event is the evidence of a failure."""
     scenario = sim.load(ROOT / "scenarios/raft/healthy.toml")
     events = [Event(at, at, "a", "Operation", {"kind": "Operation"} | event) for at, event in enumerate(fields)]
-    timeline = Timeline(RunView(Trace(scenario, events), (), (), {}, [FailedCheck("a0", "", 0, events[:1])], 10, ""))
+    timeline = Timeline(RunReport(Trace(scenario, events), (), (), {}, [FailedCheck("a0", "", 0, events[:1])], 10, ""))
     page = render_page(timeline, timeline.around(None, None), SampledStates([], {}, 10), {})
     return page.partition("Client operations")[2]
 

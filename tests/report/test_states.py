@@ -3,7 +3,7 @@
 from typing import Any
 
 import simharness as sim
-from simharness.report.story.run_view import RunView
+from simharness.report.story.run_report import RunReport
 from simharness.report.story.states import SampledStates, states_of
 from simharness.simulator.plugins.registry import Kinds
 from simharness.simulator.scenario.checks import Event, Trace
@@ -23,7 +23,7 @@ def test_only_a_restart_is_called_one() -> None:
 def strips(scenario: str, *events: tuple[str | None, dict[str, Any]]) -> dict[str, list[tuple[int, int, str]]]:
     """Return the states of a run that recorded an event each nanosecond."""
     lines = [Event(at, at, host, event["kind"], event) for at, (host, event) in enumerate(events)]
-    view = RunView(Trace(sim.load(ROOT / scenario), lines), (), (), {}, (), len(lines), "")
+    view = RunReport(Trace(sim.load(ROOT / scenario), lines), (), (), {}, (), len(lines), "")
     return {peer: [*map(tuple, spans)] for peer, spans in states_of(view, Kinds(), SampledStates([], {}, 0)).items()}
 
 

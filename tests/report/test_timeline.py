@@ -1,7 +1,7 @@
 """The ranking of what can have influenced a failure."""
 
 import simharness as sim
-from simharness.report.story.run_view import FailedCheck, RunView
+from simharness.report.story.run_report import FailedCheck, RunReport
 from simharness.report.story.timeline import rank_influences
 from simharness.simulator.engine.call_trace import Call
 from simharness.simulator.scenario.checks import Event, Trace
@@ -17,7 +17,7 @@ def test_rare_records_come_before_periodic_ones() -> None:
     ]
     events.append({"kind": "Lost", "index": 3})
     lines = [Event(at, at, "a", str(event["kind"]), event) for at, event in enumerate(events)]
-    view = RunView(
+    view = RunReport(
         trace=Trace(sim.load(ROOT / "scenarios/raft/healthy.toml"), lines),
         calls=[Call("a", at, (at - 1,) if at else ()) for at in range(len(lines))],
         messages=(),
@@ -36,7 +36,7 @@ def test_sizes_and_durations_never_go_back() -> None:
     """They fall all the time, so only the term is worth a remark."""
     amounts = ("payload_bytes", "item_count", "size", "budget_ticks")
     lines = [Event(at, at, "a", "Got", {"kind": "Got", **dict.fromkeys((*amounts, "term"), 9 - at)}) for at in range(2)]
-    view = RunView(
+    view = RunReport(
         trace=Trace(sim.load(ROOT / "scenarios/raft/healthy.toml"), lines),
         calls=[Call("a", 0, ()), Call("a", 1, (0,))],
         messages=(),

@@ -11,7 +11,7 @@ from simharness.processes.program.host import ProgramHost
 from simharness.processes.program.template_process import TemplateKey, warm_template
 from simharness.report.html.run_page import history_of
 from simharness.report.story.failure_history import fault_lines
-from simharness.report.story.run_view import record_run
+from simharness.report.story.run_report import record_run
 from simharness.search.coverage.counters import count
 from simharness.search.faults.effects import Effects
 from simharness.search.result import SearchResult

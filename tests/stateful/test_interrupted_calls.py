@@ -6,7 +6,7 @@ import pytest
 
 import simharness as sim
 from simharness.report.html.run_page import history_of
-from simharness.report.story.run_view import record_run
+from simharness.report.story.run_report import record_run
 from simharness.search.judge_run import judge_example, run_example
 from simharness.simulator.plugins.registry import Kinds
 from simharness.simulator.scenario_files.loader import loads

@@ -10,7 +10,7 @@ from simharness.cli.view_files import page_path
 from simharness.report.html.run_page import draw_run, history_of
 from simharness.report.story.causes import certainty_of, needed_faults, seeds_of, unneeded_faults
 from simharness.report.story.failure_history import history_lines
-from simharness.report.story.run_view import record_run
+from simharness.report.story.run_report import record_run
 from simharness.search.shrink.causes import explain
 from simharness.simulator.bundle.files import write_file
 from simharness.simulator.plugins.registry import Kinds

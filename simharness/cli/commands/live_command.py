@@ -88,7 +88,7 @@ def run(args: argparse.Namespace) -> int:
 
 def _view(result: LiveResult, scenario: Scenario, kinds: Kinds) -> str:
     from simharness.cli.view_files import write_failure_page  # noqa: PLC0415  # slow to import, and needed only here
-    from simharness.report.story.run_view import read_live_run  # noqa: PLC0415  # as above
+    from simharness.report.story.run_report import read_live_run  # noqa: PLC0415  # as above
 
     bundle = result.bundle
     command = shlex.join(("simharness", "live", printable(f"{bundle}/scenario.toml")))

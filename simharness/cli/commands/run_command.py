@@ -376,12 +376,12 @@ def _show_page(
     from simharness.cli.view_files import write_failure_page  # noqa: PLC0415  # slow to import, and needed only here
     from simharness.report.html.run_page import history_of  # noqa: PLC0415  # as above
     from simharness.report.story.failure_history import fault_lines, history_lines  # noqa: PLC0415  # as above
-    from simharness.report.story.run_view import RunView, record_run  # noqa: PLC0415  # as above
+    from simharness.report.story.run_report import RunReport, record_run  # noqa: PLC0415  # as above
 
     seed = () if rerun[0] == "replay" or args.seed is None else ("--seed", str(args.seed))
     replay = shlex.join(("simharness", *rerun, *seed))
 
-    def record() -> RunView:
+    def record() -> RunReport:
         run_view, _ = from_recording(recording, lambda: record_run(scenario, kinds, replay))
         if any(peer.kind in PROCESS_KINDS for peer in scenario.peers):
             history = history_of(run_view, kinds)

@@ -12,7 +12,7 @@ from simharness.cli import arguments, formatting, progress
 from simharness.cli.default_paths import default_name
 from simharness.cli.exit_codes import INCONCLUSIVE, PASSED
 from simharness.cli.view_files import write_failure_page
-from simharness.report.story.run_view import record_run
+from simharness.report.story.run_report import record_run
 from simharness.search.shrink.shrinker import Progress, Shrinker, Shrunk
 from simharness.search.workers import Workers, available_cores
 from simharness.simulator.bundle.files import check_output_file, write_file

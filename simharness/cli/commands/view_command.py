@@ -11,7 +11,7 @@ from simharness.cli.exit_codes import PASSED
 from simharness.cli.formatting import print_json
 from simharness.cli.view_files import page_path
 from simharness.report.html.run_page import draw_run
-from simharness.report.story.run_view import RunView, read_live_run, record_run, seconds
+from simharness.report.story.run_report import RunReport, read_live_run, record_run, seconds
 from simharness.simulator.bundle.files import write_file
 from simharness.simulator.bundle.reader import open_checked
 from simharness.simulator.plugins.registry import Kinds
@@ -80,7 +80,7 @@ def _within(start_ns: int | None, end_ns: int | None, last_ns: int) -> tuple[int
     return start_ns, None if end_ns is None else min(end_ns, last_ns)
 
 
-def _check_peers(peers: Sequence[str], run_view: RunView) -> None:
+def _check_peers(peers: Sequence[str], run_view: RunReport) -> None:
     known = [peer.id for peer in run_view.trace.scenario.peers]
     for peer in peers:
         if peer not in known:
@@ -88,7 +88,7 @@ def _check_peers(peers: Sequence[str], run_view: RunView) -> None:
             raise UsageError("--peer", rule)
 
 
-def _record_target(target: str, kinds: Kinds) -> RunView:
+def _record_target(target: str, kinds: Kinds) -> RunReport:
     """Run a scenario file, or the scenario of a bundle.
 
     Raises:

@@ -4,7 +4,7 @@ from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Final, NamedTuple
 
-from simharness.report.story.run_view import RunView, seconds
+from simharness.report.story.run_report import RunReport, seconds
 from simharness.report.story.states import StateRow, StateSpan
 from simharness.report.story.timeline import TimeWindow
 from simharness.simulator.checks.histories.operations import EVENT, read_operations
@@ -111,7 +111,9 @@ class BarChart(NamedTuple):
     has_marks: bool = False
 
 
-def state_chart(run: RunView, rows: Sequence[StateRow], palette: Palette, *, width: int, description: str) -> BarChart:
+def state_chart(
+    run: RunReport, rows: Sequence[StateRow], palette: Palette, *, width: int, description: str
+) -> BarChart:
     """Return a chart of the whole run, with a coloured bar for each time in which a value stays the same."""
     omitted_rows, rows = max(0, len(rows) - _MAX_STATE_ROWS), rows[:_MAX_STATE_ROWS]
     left = 16 + 7 * min(_MAX_LABEL_CHARS, max(len(row.label) for row in rows))
@@ -142,7 +144,7 @@ def state_chart(run: RunView, rows: Sequence[StateRow], palette: Palette, *, wid
     )
 
 
-def operation_chart(run: RunView, window: TimeWindow, *, width: int) -> BarChart | None:
+def operation_chart(run: RunReport, window: TimeWindow, *, width: int) -> BarChart | None:
     """Return a chart of the operations around the first contradiction, or else in the window; None without operations.
 
     Operations that have no valid order are marked. Those without an end are dashed: their client does not know the outcome.

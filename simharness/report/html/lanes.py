@@ -16,7 +16,7 @@ from typing import Final, NamedTuple
 from simharness.report.html.charts import RIGHT_MARGIN, Palette, TimeAxis
 from simharness.report.html.templating import render
 from simharness.report.story.requests import without_columns
-from simharness.report.story.run_view import (
+from simharness.report.story.run_report import (
     NOT_DRAWN_AS_POINTS,
     FailedCheck,
     FaultSpan,

@@ -9,7 +9,7 @@ from simharness.report.html.templating import render
 from simharness.report.story import causes
 from simharness.report.story.failure_history import LISTED_INFLUENCES, History, failure_history, peer_names
 from simharness.report.story.requests import describe_request, requests_of
-from simharness.report.story.run_view import RunView, describe_event, faults_of, is_command, seconds
+from simharness.report.story.run_report import RunReport, describe_event, faults_of, is_command, seconds
 from simharness.report.story.states import SampledStates, StateSpan, sample_states, states_of
 from simharness.report.story.timeline import Timeline, TimeWindow
 from simharness.report.story.trial_report import trial_report
@@ -27,7 +27,7 @@ _MAX_REQUESTS: Final = 2_000
 
 
 def draw_run(
-    run: RunView,
+    run: RunReport,
     kinds: KindRegistry,
     *,
     start_ns: int | None = None,
@@ -67,7 +67,7 @@ def draw_run(
     return render_page(timeline, window, samples, states, fields, explanation, span=span)
 
 
-def history_of(run: RunView, kinds: KindRegistry) -> History:
+def history_of(run: RunReport, kinds: KindRegistry) -> History:
     """Return what the page lists under "What led to it". It is empty if nothing has failed."""
     if run.first_failure is None:
         return History()
@@ -133,7 +133,7 @@ def render_page(
     )
 
 
-def _summarise(run: RunView) -> str:
+def _summarise(run: RunReport) -> str:
     """Return the run in one line."""
     scenario = run.trace.scenario
     counts = {

@@ -5,7 +5,7 @@ from typing import Final
 
 import msgspec
 
-from simharness.report.story.run_view import fault_label, seconds
+from simharness.report.story.run_report import fault_label, seconds
 from simharness.search.shrink.causes import REDRAWN_RUNS, SEEDS, Cause, Explanation, Needed
 from simharness.simulator.scenario.mutations import Triggered, mutation_of
 

@@ -11,13 +11,13 @@ from typing import Final, Literal, NamedTuple
 from simharness.report.story.half_open import half_open_connections
 from simharness.report.story.relevance import Ranked, Relevance, rank_requests
 from simharness.report.story.requests import MIN_REPEATS, Group, abbreviated, groups_of, requests_of
-from simharness.report.story.run_view import (
+from simharness.report.story.run_report import (
     CRASH_LABELS,
     CRASHED_RECEIVER,
     MESSAGE_EVENTS,
     FailedCheck,
     FaultSpan,
-    RunView,
+    RunReport,
     content_of,
     describe_event,
     ends_of,
@@ -413,14 +413,14 @@ def _lost_rows(timeline: Timeline, failure: FailedCheck, failed_ns: int) -> Iter
         yield HistoryRow(message.ended_at_ns, -1, " to ".join(ends_of(message)), text)
 
 
-def _faults(run: RunView, failed_ns: int) -> list[FaultSpan]:
+def _faults(run: RunReport, failed_ns: int) -> list[FaultSpan]:
     """Return the faults without the stalls that have an event, which says more."""
     stalled = {event.host for event in run.trace.of_kind(PROGRAM_STALLED) if event.at_ns <= failed_ns}
     faults = faults_of(run.trace, run.end_ns)
     return [fault for fault in faults if not (fault.label == "stall" and fault.peer in stalled)]
 
 
-def _fault_rows(run: RunView, failed_ns: int) -> Iterator[HistoryRow]:
+def _fault_rows(run: RunReport, failed_ns: int) -> Iterator[HistoryRow]:
     for fault in nsmallest(
         _MAX_FAULTS, _faults(run, failed_ns), key=lambda fault: _distance_ns(failed_ns, fault.start_ns, fault.end_ns)
     ):
@@ -437,7 +437,7 @@ def _fault_rows(run: RunView, failed_ns: int) -> Iterator[HistoryRow]:
             yield HistoryRow(event.at_ns, event.number, str(event.host), describe_event(event), "fault")
 
 
-def _place_among_files(run: RunView, fault: FaultSpan) -> str:
+def _place_among_files(run: RunReport, fault: FaultSpan) -> str:
     """Return the change of a file at which a process has died; an empty text for other faults. Its time does not show that."""
     aimed = [entry.after.site for entry in run.trace.scenario.triggered if not entry.after.delay_ns]
     if fault.label not in CRASH_LABELS or not any(site and site.is_file for site in aimed):

@@ -9,7 +9,7 @@ from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
 from simharness.report.story.requests import abbreviated, requests_of, without_columns
-from simharness.report.story.run_view import RunView
+from simharness.report.story.run_report import RunReport
 from simharness.simulator.engine.call_trace import Message, Reading, Request
 
 
@@ -26,7 +26,7 @@ class _Packet(NamedTuple):
     reading: Reading
 
 
-def half_open_connections(run: RunView, failed_ns: int) -> list[HalfOpen]:
+def half_open_connections(run: RunReport, failed_ns: int) -> list[HalfOpen]:
     """Return the connections that are half-open at a failure. Those with a waiting request or an open transaction come first."""
     connections: dict[int, list[_Packet]] = {}
     for message in run.messages:

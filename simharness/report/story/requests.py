@@ -7,7 +7,7 @@ import re
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Final, NamedTuple
 
-from simharness.report.story.run_view import seconds
+from simharness.report.story.run_report import seconds
 from simharness.simulator.engine.call_trace import Message, Request
 from simharness.simulator.process_formats.interactions import RequestEffect
 from simharness.support.units import NS_PER_MS

@@ -6,10 +6,10 @@ from collections.abc import Iterator, Mapping, Sequence
 from typing import Final, NamedTuple
 
 from simharness.report.story.requests import requests_of
-from simharness.report.story.run_view import (
+from simharness.report.story.run_report import (
     MESSAGE_EVENTS,
     FaultSpan,
-    RunView,
+    RunReport,
     calls_before,
     content_of,
     describe_event,
@@ -59,7 +59,7 @@ class Influence(NamedTuple):
         return self.record.at_ns if isinstance(self.record, Event) else self.record.ended_at_ns
 
 
-def rank_influences(run: RunView, messages: Sequence[Message], events: Sequence[Event]) -> list[Influence]:
+def rank_influences(run: RunReport, messages: Sequence[Message], events: Sequence[Event]) -> list[Influence]:
     """Return the evidence of the first failure, requests that write or fail, rare events, and a few whose numbers went back.
 
     The last record of each kind follows, then the last but one, and so on. Records are of one kind if they have the same words,
@@ -126,7 +126,7 @@ def _rare_events(ranked: Sequence[Influence]) -> list[Influence]:
     return [group[index] for index in range(_MAX_RARE_OF_A_KIND) for group in rare if index < len(group)][:_MAX_RARE]
 
 
-def _past(run: RunView, messages: Sequence[Message], events: Sequence[Event]) -> Iterator[Influence]:
+def _past(run: RunReport, messages: Sequence[Message], events: Sequence[Event]) -> Iterator[Influence]:
     calls = calls_before(run)
     yield from (Influence(message) for message in messages if message.received_by in calls)
     for event in events:
@@ -172,7 +172,7 @@ class Timeline:
     Messages that carry nothing of interest are left out, unless `segments` is true.
     """
 
-    def __init__(self, run: RunView, only: Sequence[str] = (), *, segments: bool = False) -> None:
+    def __init__(self, run: RunReport, only: Sequence[str] = (), *, segments: bool = False) -> None:
         self.run, self.only = run, only
         self.messages = [
             message

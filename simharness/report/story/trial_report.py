@@ -10,7 +10,7 @@ from typing import Final, NamedTuple
 import msgspec
 
 from simharness.report.story.requests import abbreviated, requests_of
-from simharness.report.story.run_view import CRASH_LABELS, RunView, faults_of
+from simharness.report.story.run_report import CRASH_LABELS, RunReport, faults_of
 from simharness.report.story.short_text import COLUMNS, clipped, cut, height
 from simharness.report.story.trial_rows import UNRELATED, ReportRow, rows_of, sqlite_calls
 from simharness.search.program_report import failure_title
@@ -173,7 +173,7 @@ def named_requests(sent: list[Request], trial: ConsistencyTrial, found: Inconsis
     return {f"request {number}": request for number, request in enumerate(sent, 1)}
 
 
-def trial_report(run: RunView) -> TrialReport | None:
+def trial_report(run: RunReport) -> TrialReport | None:
     """Return the report of a run; None if no trial has begun in it."""
     trace = run.trace
     began_ns = next((event.at_ns for event in trace.of_kind(FAULTS_BEGAN)), None)

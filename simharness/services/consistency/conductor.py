@@ -146,7 +146,7 @@ class Oracle(NamedTuple):
 
 
 @dataclass(kw_only=True)
-class Conductor:
+class TrialConductor:
     """Records the block of one run. With a script, it also cuts the function off, and takes the states that follow."""
 
     script: Script | None = None

@@ -19,7 +19,7 @@ from msgspec.structs import replace
 
 from simharness.processes.protocols import http
 from simharness.search.coverage.fault_variant import FaultVariant
-from simharness.services.consistency.conductor import MAX_READS, Allowed, Conductor, Observation, Oracle, Visit
+from simharness.services.consistency.conductor import MAX_READS, Allowed, Observation, Oracle, TrialConductor, Visit
 from simharness.services.consistency.states import Mask, adds_up, increase, learn_masks, unstable_tables
 from simharness.services.faults.variant_faults import faults_for, variants_at
 from simharness.services.shared.consistency_script import (
@@ -45,7 +45,7 @@ from simharness.support.run_context.recording import Recording, current_recordin
 from simharness.support.run_context.source_watch import cached_runs
 from simharness.support.units import NS_PER_MS
 
-RunWith = Callable[[Scenario, Conductor], Sequence[Record]]
+RunWith = Callable[[Scenario, TrialConductor], Sequence[Record]]
 """Runs a scenario, and returns its records."""
 _MARGIN_MS: Final = 200
 """A hold lasts this much longer than the other request should need."""
@@ -84,7 +84,7 @@ _DELAYS_MS: Final = {
 class Prepared(NamedTuple):
     """All that a run of a trial needs."""
 
-    conductor: Conductor
+    conductor: TrialConductor
     faults: tuple[Triggered, ...] = ()
 
 
@@ -126,7 +126,7 @@ class SerialRuns:
     @cached_property
     def baseline(self) -> Observation:
         """The run of the whole function."""
-        return self._observe((), Variation.NONE, lambda: Prepared(Conductor()))
+        return self._observe((), Variation.NONE, lambda: Prepared(TrialConductor()))
 
     @property
     def options(self) -> CheckOptions:
@@ -141,7 +141,7 @@ class SerialRuns:
     def _recorded(self, variation: Variation) -> Mapping[int, HttpRequest]:
         if not variation.is_reseeded:
             return self.baseline.requests
-        other = self._observe((), variation, lambda: Prepared(Conductor()))
+        other = self._observe((), variation, lambda: Prepared(TrialConductor()))
         if other.failure:
             raise ArgumentError(CHECK, f"with another seed, the test fails without any fault: {other.failure}")
         ours, theirs = [[request.method for request in seen.requests.values()] for seen in (self.baseline, other)]
@@ -196,7 +196,7 @@ class SerialRuns:
             cut_at, script = self._script(order, variation)
             announce(f"running {names} without faults", in_each_run=True)
             reads = MAX_READS if len(order) == 1 and variation is Variation.NONE else 1 + is_spaced
-            return Prepared(Conductor(script=replace(script, is_spaced=is_spaced), cut_at=cut_at, reads=reads))
+            return Prepared(TrialConductor(script=replace(script, is_spaced=is_spaced), cut_at=cut_at, reads=reads))
 
         seen = self._observe((order, is_spaced), variation, prepare)
         if seen.failure or not seen.states:
@@ -285,7 +285,7 @@ class SerialRuns:
             halfway_ms = self.serial((position,)).answers[0].after_ms // 2
             at_ms, faults = self._triggered((position,), hold, _PROBE_MS) if hold else (halfway_ms, ())
             script = replace(script, requests=[first, probe], overlap_ms=at_ms)
-            return Prepared(Conductor(script=script, cut_at=cut_at), faults)
+            return Prepared(TrialConductor(script=script, cut_at=cut_at), faults)
 
         answers = self._observe(position, Variation.NONE, prepare).answers
         return bool(answers) and answers[1].after_ms < answers[0].after_ms
@@ -293,11 +293,11 @@ class SerialRuns:
     def prepare(self, trial: ConsistencyTrial) -> Prepared:
         """Return the conductor and the faults of a trial. If the test fails or lacks its requests, the function runs normally."""
         if self.baseline.failure:
-            return Prepared(Conductor(is_trial=True))
+            return Prepared(TrialConductor(is_trial=True))
         positions = {name: position for position, name in self.names.items()}
         order = tuple([positions.get(name, 0) for name in trial.names]) or trial.requests
         if any(position not in self.names for position in order):
-            return Prepared(Conductor(is_trial=True))
+            return Prepared(TrialConductor(is_trial=True))
         trial = replace(trial, requests=order)
         if (saved := trial.fault) and saved not in (points := self.fault_points(order, saved.kind)):
             # An edit has changed the statements, and may only have moved the bug.
@@ -324,7 +324,7 @@ class SerialRuns:
         is_vacuous = not (trial.screening or any(state for _, state in oracle.allowed))
         # After a fault, a job may be delivered again when its lease expires.
         reads = 1 if is_race else MAX_READS - 1
-        conductor = Conductor(
+        conductor = TrialConductor(
             script=script, cut_at=cut_at, oracle=oracle, reads=reads, is_trial=True, is_vacuous=is_vacuous
         )
         return Prepared(conductor, faults)

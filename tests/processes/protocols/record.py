@@ -8,7 +8,7 @@ from pathlib import Path
 
 from properties.real.libraries.postgresql import postgres
 from simharness.processes.protocols.connections import _connections
-from simharness.report.story.run_view import record_run
+from simharness.report.story.run_report import record_run
 from simharness.simulator.plugins.registry import KINDS
 from tests.processes.executable.support import python, scenario_of
 

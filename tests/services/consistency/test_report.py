@@ -8,7 +8,7 @@ from simharness.report.story.short_text import height
 from simharness.report.story.trial_report import TrialReport, named_requests, trial_report
 from simharness.report.story.trial_rows import ReportRow, short_sql, sqlite_calls, steps_of
 from simharness.search.program_report import ignored_errors
-from simharness.services.consistency.conductor import Conductor, Oracle
+from simharness.services.consistency.conductor import Oracle, TrialConductor
 from simharness.services.consistency.survey import survey
 from simharness.simulator.engine.call_trace import Request
 from simharness.simulator.process_formats.consistency import (
@@ -183,7 +183,7 @@ def test_a_serial_error_excuses_no_other_caller_of_its_line():
         text = f'  File "app.py", line {caller}, in view\n  File "app.py", line 2, in query\nKeyError: {row}'
         return {"kind": "ProgramFailed", "signature": "KeyError at app.py:2", "traceback": text}
 
-    serial, trial = Conductor(), Conductor()
+    serial, trial = TrialConductor(), TrialConductor()
     serial._recorder.has_cut = trial._recorder.has_cut = True
     serial.review("web", failure(10, row=1))
     trial.oracle = Oracle("", [], None, [], {}, serial.observation([]).errors)

@@ -73,7 +73,7 @@ class FailedCheck(NamedTuple):
         return [event for event in self.evidence if self.at_ns is None or event.at_ns <= self.at_ns]
 
 
-class RunView(NamedTuple):
+class RunReport(NamedTuple):
     """The data of a run that its page shows."""
 
     trace: Trace
@@ -97,7 +97,7 @@ class RunView(NamedTuple):
 
 def record_run(
     scenario: Scenario, kinds: KindRegistry, replay: str, limits: Limits = DEFAULT_LIMITS
-) -> tuple[RunView, str]:
+) -> tuple[RunReport, str]:
     """Run a scenario; return what happened, and the digest of its events.
 
     Raises:
@@ -120,10 +120,10 @@ def record_run(
         failures.insert(0, FailedCheck("aborted", str(run.abort), end_ns, ()))
     messages = read_messages(calls.messages, scenario)
     trace = Trace(run.scenario, run.events)
-    return RunView(trace, calls.calls, messages, call_of, failures, end_ns, replay), run.digest
+    return RunReport(trace, calls.calls, messages, call_of, failures, end_ns, replay), run.digest
 
 
-def calls_before(run: RunView) -> set[int]:
+def calls_before(run: RunReport) -> set[int]:
     """Return the calls that show the first failure, and all earlier ones that can have influenced them.
 
     That is Lamport's happens-before ("Time, Clocks, and the Ordering of Events in a Distributed System", 1978): a call follows the
@@ -227,7 +227,7 @@ def _cited_event(item: Evidence, events: Sequence[Event]) -> Event:
     return Event(-1, item.virtual_time_ns, host, kind, {})
 
 
-def _last_calls(run: RunView, failure: FailedCheck) -> Iterable[int]:
+def _last_calls(run: RunReport, failure: FailedCheck) -> Iterable[int]:
     """Return the calls that show a failure: those of its events, and for a snapshot the last one of its host before it."""
     if failure.steps:  # a step may have read any host
         return {
@@ -313,7 +313,7 @@ def seconds(at_ns: int) -> str:
     return f"{ms // 1000}.{ms % 1000:03} s"
 
 
-def read_live_run(bundle: Bundle, scenario: Scenario, command: str) -> RunView:
+def read_live_run(bundle: Bundle, scenario: Scenario, command: str) -> RunReport:
     """Return what happened in a live run, from its bundle alone: it cannot be repeated. `command` runs its scenario again.
 
     Raises:
@@ -340,7 +340,7 @@ def read_live_run(bundle: Bundle, scenario: Scenario, command: str) -> RunView:
     calls, numbers = _live_calls(events, sent)
     messages = [_live_message(line, numbers, end_ns) for line in sent]
     call_of = {event.number: numbers[event.host, event.at_ns] for event in events if event.host is not None}
-    return RunView(Trace(scenario, events), calls, messages, call_of, failures, end_ns, command, snapshots)
+    return RunReport(Trace(scenario, events), calls, messages, call_of, failures, end_ns, command, snapshots)
 
 
 def _live_calls(events: Sequence[Event], sent: Sequence[MessageLine]) -> tuple[list[Call], dict[tuple[str, int], int]]:

@@ -5,7 +5,7 @@ from collections.abc import Mapping
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
-from simharness.search.saved_examples import OutdatedError, choices_of, nearest, redrawn
+from simharness.search.known_failure_update import OutdatedError, choices_of, nearest, redrawn
 from simharness.search.service_rules.long_faults import timeout_ns
 from simharness.search.shrink import passes
 from simharness.search.shrink.origin import Provenance
@@ -20,7 +20,7 @@ def update_for_test(
     saved: Scenario,
     then: Provenance | None,
 ) -> Scenario:
-    """Return a saved example with the current services, timeout and parameters. Only a run shows which faults are still allowed.
+    """Return the scenario of a known failure with the current services, timeout and parameters. Only a run shows which faults are still allowed.
 
     An argument keeps its value if its strategy in `drawn` still draws it, or if no choices were saved to check that.
 

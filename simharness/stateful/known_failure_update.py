@@ -6,7 +6,7 @@ from msgspec.structs import replace
 
 from simharness.search.declared_assertions import bound
 from simharness.search.example.step import TEARDOWN, ErrorSignature
-from simharness.search.saved_examples import OutdatedError, choices_of, nearest, redrawn
+from simharness.search.known_failure_update import OutdatedError, choices_of, nearest, redrawn
 from simharness.search.shrink import passes
 from simharness.search.shrink.origin import Provenance, fingerprint
 from simharness.search.shrink.signature import identity_of
@@ -25,7 +25,7 @@ from simharness.stateful.steps.rules_hold import RulesHold
 
 
 def update_for_property(machine: Property, saved: Scenario, then: Provenance | None) -> Scenario:
-    """Return a saved example with the current settings, fault kinds and assertions of a property. Its steps stay.
+    """Return the scenario of a known failure with the current settings, fault kinds and assertions of a property. Its steps stay.
 
     Raises:
         OutdatedError: If its faults or its times do not fit the property any more.

@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 
 import simharness as sim
-from simharness.report.story.run_view import FailedCheck, RunView, calls_before, read_live_run, record_run
+from simharness.report.story.run_report import FailedCheck, RunReport, calls_before, read_live_run, record_run
 from simharness.simulator.bundle.manifest import MESSAGES
 from simharness.simulator.bundle.reader import Bundle
 from simharness.simulator.engine.call_trace import Call
@@ -26,7 +26,7 @@ def test_many_ways_to_the_same_call() -> None:
         Call(name, at_ns, (2 * at_ns - 2, 2 * at_ns - 1) if at_ns else ()) for at_ns in range(500) for name in names
     ]
     shown = Event(0, 499, "a", "Failed", {"kind": "Failed"})
-    view = RunView(
+    view = RunReport(
         trace=Trace(sim.load(ROOT / "scenarios/raft/healthy.toml"), [shown]),
         calls=calls,
         messages=(),

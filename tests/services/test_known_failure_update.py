@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 import simharness as sim
 from simharness.search.draws._hypothesis import draw_from
-from simharness.search.saved_examples import read_saved, redrawn
+from simharness.search.known_failure_update import read_saved, redrawn
 from simharness.search.service_rules.fault_blocks import forbidden_faults
 from simharness.search.shrink import passes
 from simharness.search.shrink.origin import Origin
