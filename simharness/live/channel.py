@@ -115,7 +115,7 @@ class FinalReport(msgspec.Struct, frozen=True, tag=True):
 
 _Command = TypeVar("_Command", SetupCommand, StartCommand)
 
-Report = ReadyReport | EventReport | SnapshotReport | ActivityReport | HaltReport | FailureReport | FinalReport
+NodeReport = ReadyReport | EventReport | SnapshotReport | ActivityReport | HaltReport | FailureReport | FinalReport
 """A message from a process to its coordinator."""
 
 
@@ -151,9 +151,9 @@ class ReportReader:
 
     def __init__(self) -> None:
         self._rest = b""
-        self._decode = msgspec.json.Decoder(Report).decode
+        self._decode = msgspec.json.Decoder(NodeReport).decode
 
-    def feed(self, data: bytes) -> list[Report]:
+    def feed(self, data: bytes) -> list[NodeReport]:
         """Return every complete report. An incomplete one of a killed process is never returned."""
         *lines, self._rest = (self._rest + data).split(b"\n")
         return [self._decode(line) for line in lines]

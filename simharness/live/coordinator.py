@@ -22,8 +22,8 @@ from simharness.live.channel import (
     FailureReport,
     FinalReport,
     HaltReport,
+    NodeReport,
     ReadyReport,
-    Report,
     ReportReader,
     SetupCommand,
     SnapshotReport,
@@ -76,7 +76,7 @@ class NodeHandle:
         loop: asyncio.AbstractEventLoop,
         setup: SetupCommand,
         bound: socket.socket,
-        on_report: Callable[["NodeHandle", Report | None], object],
+        on_report: Callable[["NodeHandle", NodeReport | None], object],
     ) -> None:
         self.subject, self.instance = setup.subject, setup.instance
         self.ready = self.done = self.expected_to_die = False
@@ -389,7 +389,7 @@ class Coordinator:
 
     # --- reports ---------------------------------------------------------------------------------------------------
 
-    def _on_report(self, child: NodeHandle, report: Report | None) -> None:
+    def _on_report(self, child: NodeHandle, report: NodeReport | None) -> None:
         match report:
             case EventReport():
                 self._events.append(report)

@@ -18,7 +18,7 @@ from simharness.search.settings import OwnSettings
 from simharness.services.known_failure_update import update_for_test
 from simharness.services.runtime import Runtime
 from simharness.services.scenarios import peers_of_pytest, services_of
-from simharness.services.search import Events, SearchableService
+from simharness.services.search import EventsByKind, SearchableService
 from simharness.services.system.definitions import ServiceSystem
 from simharness.simulator.engine.records import EventRecord
 from simharness.simulator.process_formats.program_events import (
@@ -75,7 +75,7 @@ def search_existing(test: ExistingTest, on_unexpected_pass: Callable[[str], obje
     """
     __tracebackhide__ = True
 
-    def check(run: Run, events: Events) -> Events:
+    def check(run: Run, events: EventsByKind) -> EventsByKind:
         if not faults_of(run.scenario) and (reason := _why_no_verdict(run)):
             raise CannotSimulate(reason)
         for event in events[TEST_REJECTED]:
@@ -116,7 +116,7 @@ def _runtime() -> Runtime:
     return Runtime(EXECUTABLE_KIND, "an existing test may start processes")
 
 
-def _searchable(test: ExistingTest, check: Callable[[Run, Events], Events]) -> Searchable:
+def _searchable(test: ExistingTest, check: Callable[[Run, EventsByKind], EventsByKind]) -> Searchable:
     runtime, name = _runtime(), test.name.partition("[")[0].rpartition("::")[2]
     name = "".join(char if char.isascii() and char.isalnum() else "_" for char in name) or "test"
     declared = ServiceTestDecl(

@@ -26,7 +26,7 @@ _SUFFIXES: Final = (".py", ".so", ".toml", ".json", ".yaml", ".yml", ".ini", ".c
 """Code and settings. Other files are left out, because logs and results often lie beside them."""
 
 
-class Header(msgspec.Struct, frozen=True, kw_only=True):
+class RowFileHeader(msgspec.Struct, frozen=True, kw_only=True):
     """The first line of a row file: everything on which its rows depend, except the seeds."""
 
     sweep: str
@@ -39,7 +39,7 @@ class Header(msgspec.Struct, frozen=True, kw_only=True):
     installed: str = ""
     """With `sources`, the result of `code_digests`."""
 
-    def without_code(self) -> "Header":
+    def without_code(self) -> "RowFileHeader":
         """Return the header without the digests of the code."""
         return replace(self, sources="", installed="")
 
@@ -55,7 +55,7 @@ class RowFile:
         InputError: If the file cannot be written, is not a regular file, or another command is writing it.
     """
 
-    def __init__(self, path: Path, header: Header) -> None:
+    def __init__(self, path: Path, header: RowFileHeader) -> None:
         self._path, self._size = path, 0
         self.rows_read = 0
         with structured_io(path):
@@ -112,7 +112,7 @@ class RowFile:
             self.rows_read += 1
             yield number, row
 
-    def _check_header(self, header: Header) -> None:
+    def _check_header(self, header: RowFileHeader) -> None:
         if header.without_code() != self._header.without_code():
             raise self.foreign(1, "its target, options or shard differ")
         if header != self._header:
@@ -146,7 +146,7 @@ class RowFile:
         return InputError(file=str(self._path), field="--out", rule=rule)
 
 
-def read_rows(path: Path) -> tuple[Header, Iterator[tuple[int, SweepRow]]]:
+def read_rows(path: Path) -> tuple[RowFileHeader, Iterator[tuple[int, SweepRow]]]:
     """Return the header of a finished file, and its rows with their line numbers.
 
     Raises:
@@ -173,13 +173,13 @@ def read_rows(path: Path) -> tuple[Header, Iterator[tuple[int, SweepRow]]]:
         raise refusal(1, text_of(error)) from None
 
 
-def _encode_header(header: Header) -> bytes:
+def _encode_header(header: RowFileHeader) -> bytes:
     return canonical_json.compact(msgspec.to_builtins(header)) + b"\n"
 
 
-def _decode_header(line: bytes) -> Header:
+def _decode_header(line: bytes) -> RowFileHeader:
     try:
-        return msgspec.convert(canonical_json.parse(line), Header)
+        return msgspec.convert(canonical_json.parse(line), RowFileHeader)
     except (ValueError, msgspec.ValidationError):
         raise ValueError("it is not a sweep header") from None
 

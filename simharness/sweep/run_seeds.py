@@ -19,7 +19,7 @@ from simharness.support.run_context.source_watch import SourceWatch, watching_so
 from simharness.support.safe_repr import printable
 from simharness.sweep import dask_cluster
 from simharness.sweep.process_pool import parallel_map
-from simharness.sweep.row_file import Header, RowFile, read_rows
+from simharness.sweep.row_file import RowFile, RowFileHeader, read_rows
 from simharness.sweep.scenario_targets import FileTarget, PropertyTarget, load_test
 from simharness.sweep.service_target import ServiceTarget, findings_of, planned_example_of
 from simharness.sweep.target import Case, SweepRow, SweepTarget
@@ -70,10 +70,10 @@ class Task(NamedTuple):
         """Return the target. Each process reads it once."""
         return _target(self)
 
-    def header(self, shard: tuple[int, int] = (0, 1)) -> Header:
+    def header(self, shard: tuple[int, int] = (0, 1)) -> RowFileHeader:
         """Return the first line of the row file."""
         bugs = self.target().overrides.bugs
-        return Header(sweep=printable(self.name), bugs=bugs, options=self.options, twice=self.twice, shard=shard)
+        return RowFileHeader(sweep=printable(self.name), bugs=bugs, options=self.options, twice=self.twice, shard=shard)
 
     def runs(self, seeds: range) -> Iterator[RunId]:
         """Yield the runs of some seeds, in the order of their rows."""

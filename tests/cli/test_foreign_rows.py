@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from simharness.cli.stdio import Output
-from simharness.sweep.row_file import Header, RowFile
+from simharness.sweep.row_file import RowFile, RowFileHeader
 from tests.cli.support import HOLDS, Terminal
 from tests.cli.test_foreign_bundles import COMMANDS, reseal
 
@@ -32,7 +32,7 @@ def test_a_row_of_another_form_is_refused(simharness: Terminal, changed: dict[st
     # The first load of the target in a process changes the digest of the code. So it comes before the header is made.
     Path("other").write_text("no header\n", "ascii")
     assert simharness("sweep", "gossip_flap", "--seeds", "0..1", "--out", "other").code == 2
-    with RowFile(Path("rows"), Header(sweep="gossip_flap")) as file:
+    with RowFile(Path("rows"), RowFileHeader(sweep="gossip_flap")) as file:
         file.append(ROW | changed)
     said = simharness("sweep", "gossip_flap", "--seeds", "0..1", "--out", "rows")
     assert (said.code, said.err.splitlines()[:2]) == (2, ["file: rows", "field: --out"])

@@ -8,7 +8,7 @@ import pytest
 from simharness.cli.default_paths import default_name
 from simharness.simulator.bundle.reader import Bundle
 from simharness.support.errors import InputError
-from simharness.sweep.row_file import Header, RowFile
+from simharness.sweep.row_file import RowFile, RowFileHeader
 from tests.cli.support import BREAKS, HOLDS, Terminal, command, environment
 from tests.documents import ROOT
 
@@ -80,14 +80,14 @@ def test_default_names() -> None:
 def test_two_sweeps_do_not_share_a_row_file(simharness: Terminal) -> None:
     """The second is told so before it runs anything; the file stays the first one's."""
     file = simharness.write("x.toml", HOLDS)
-    held = RowFile(Path("rows.ndjson"), Header(sweep="x"))
+    held = RowFile(Path("rows.ndjson"), RowFileHeader(sweep="x"))
     said = simharness("sweep", file, "--seeds", "0..2", "--jobs", "1", "--out", "rows.ndjson")
     assert (said.code, "another sweep is writing this file" in said.err) == (2, True)
     held.close()
     assert not Path("rows.ndjson").exists()
     assert simharness("sweep", file, "--seeds", "0..2", "--jobs", "1", "--out", "rows.ndjson").code == 0
     with pytest.raises(InputError, match="not a directory"):
-        RowFile(Path("rows.ndjson/rows"), Header(sweep="x"))
+        RowFile(Path("rows.ndjson/rows"), RowFileHeader(sweep="x"))
 
 
 def test_a_sweep_that_is_interrupted_leaves_no_empty_file(

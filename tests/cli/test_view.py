@@ -16,7 +16,7 @@ from simharness.report.html.templating import render
 from simharness.report.story.run_report import FailedCheck, FaultSpan, RunReport, faults_of, record_run, seconds
 from simharness.report.story.states import SampledStates
 from simharness.report.story.timeline import Timeline
-from simharness.simulator.engine.call_trace import Call, Message
+from simharness.simulator.engine.call_trace import HostCall, Message
 from simharness.simulator.hosts.host import Wire
 from simharness.simulator.plugins.registry import Kinds
 from simharness.simulator.scenario.checks import Event, Trace
@@ -217,7 +217,7 @@ def test_names_are_text() -> None:
         source="a", target="b", wire=Wire(evil, b""), kind=KIND, sent_at_ns=1, sent_by=0, ended_at_ns=9, lost=evil
     )
     failure = FailedCheck(evil, evil, 5, [line])
-    view = RunReport(Trace(scenario, [line]), [Call("a", 5, ())], [message], {0: 0}, [failure], 10, evil)
+    view = RunReport(Trace(scenario, [line]), [HostCall("a", 5, ())], [message], {0: 0}, [failure], 10, evil)
     samples = SampledStates([0, 5], {"a": {0: {evil: evil}, 5: {evil: "x", "view": {"b": evil}}}}, 10)
     timeline = Timeline(view)
     window = timeline.around(None, None)

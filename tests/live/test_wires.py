@@ -13,8 +13,8 @@ from simharness.live.channel import (
     EventReport,
     FinalReport,
     HaltReport,
+    NodeReport,
     ReadyReport,
-    Report,
     ReportReader,
     SetupCommand,
     SnapshotReport,
@@ -29,7 +29,7 @@ from tests.live.support import MESH, head, loaded, mutation, swim
 U64 = st.integers(0, 2**64 - 1)
 PLACE = st.integers(0, 2**16 - 1)
 TEXT = st.text(max_size=8)
-REPORTS: list[Report] = [
+REPORTS: list[NodeReport] = [
     ReadyReport(),
     HaltReport(),
     FinalReport(2**63, 2),
@@ -45,7 +45,7 @@ REPORTS: list[Report] = [
     cuts=st.lists(st.integers(0, 900), max_size=6),
     torn=st.integers(0, 3),
 )
-def test_reports_survive_every_cut(reports: list[Report], cuts: list[int], torn: int) -> None:
+def test_reports_survive_every_cut(reports: list[NodeReport], cuts: list[int], torn: int) -> None:
     """However the pipe cuts the stream, the same reports come out; what a killed process left unfinished does not."""
     stream = b"".join(map(encode_message, reports)) + encode_message(ReadyReport())[:torn]
     places = sorted({0, *(min(cut, len(stream)) for cut in cuts), len(stream)})

@@ -7,7 +7,7 @@ from simharness.report.story.failure_history import failure_history, peer_names
 from simharness.report.story.run_report import FailedCheck, RunReport
 from simharness.report.story.states import SampledStates
 from simharness.report.story.timeline import Timeline
-from simharness.simulator.engine.call_trace import Call
+from simharness.simulator.engine.call_trace import HostCall
 from simharness.simulator.scenario.checks import Event, Trace
 from tests.documents import ROOT
 
@@ -23,7 +23,7 @@ def test_a_drop_at_another_server_is_listed() -> None:
     lines = [Event(at, at, host, event["kind"], event) for at, (host, event) in enumerate(said)]
     view = RunReport(
         trace=Trace(sim.load(ROOT / "scenarios/raft/healthy.toml"), lines),
-        calls=[Call(host, at, (0,) if at == 3 else ()) for at, (host, _) in enumerate(said)],
+        calls=[HostCall(host, at, (0,) if at == 3 else ()) for at, (host, _) in enumerate(said)],
         messages=(),
         call_of={at: at for at in range(len(lines))},
         failures=[FailedCheck("a0", "", 3, lines[-1:])],
@@ -41,7 +41,7 @@ def test_rare_events_are_listed_among_many_later_ones() -> None:
     lines = [Event(at, at, "a", event["kind"], event) for at, event in enumerate(said)]
     view = RunReport(
         trace=Trace(sim.load(ROOT / "scenarios/raft/healthy.toml"), lines),
-        calls=[Call("a", at, (at - 1,) if at else ()) for at in range(len(lines))],
+        calls=[HostCall("a", at, (at - 1,) if at else ()) for at in range(len(lines))],
         messages=(),
         call_of={at: at for at in range(len(lines))},
         failures=[FailedCheck("a0", "", len(lines) - 1, lines[-1:])],

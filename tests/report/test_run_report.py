@@ -8,7 +8,7 @@ import simharness as sim
 from simharness.report.story.run_report import FailedCheck, RunReport, calls_before, read_live_run, record_run
 from simharness.simulator.bundle.manifest import MESSAGES
 from simharness.simulator.bundle.reader import Bundle
-from simharness.simulator.engine.call_trace import Call
+from simharness.simulator.engine.call_trace import HostCall
 from simharness.simulator.plugins.registry import Kinds
 from simharness.simulator.run import run_to_bundle
 from simharness.simulator.scenario.checks import Event, Trace
@@ -23,7 +23,7 @@ def test_many_ways_to_the_same_call() -> None:
     """Each call counts once, although the number of ways to it doubles with each step."""
     names = ("a", "b")
     calls = [
-        Call(name, at_ns, (2 * at_ns - 2, 2 * at_ns - 1) if at_ns else ()) for at_ns in range(500) for name in names
+        HostCall(name, at_ns, (2 * at_ns - 2, 2 * at_ns - 1) if at_ns else ()) for at_ns in range(500) for name in names
     ]
     shown = Event(0, 499, "a", "Failed", {"kind": "Failed"})
     view = RunReport(

@@ -3,7 +3,7 @@
 import simharness as sim
 from simharness.report.story.run_report import FailedCheck, RunReport
 from simharness.report.story.timeline import rank_influences
-from simharness.simulator.engine.call_trace import Call
+from simharness.simulator.engine.call_trace import HostCall
 from simharness.simulator.scenario.checks import Event, Trace
 from tests.documents import ROOT
 
@@ -19,7 +19,7 @@ def test_rare_records_come_before_periodic_ones() -> None:
     lines = [Event(at, at, "a", str(event["kind"]), event) for at, event in enumerate(events)]
     view = RunReport(
         trace=Trace(sim.load(ROOT / "scenarios/raft/healthy.toml"), lines),
-        calls=[Call("a", at, (at - 1,) if at else ()) for at in range(len(lines))],
+        calls=[HostCall("a", at, (at - 1,) if at else ()) for at in range(len(lines))],
         messages=(),
         call_of={at: at for at in range(len(lines))},
         failures=[FailedCheck("a0", "", lines[-1].at_ns, lines[-1:])],
@@ -38,7 +38,7 @@ def test_sizes_and_durations_never_go_back() -> None:
     lines = [Event(at, at, "a", "Got", {"kind": "Got", **dict.fromkeys((*amounts, "term"), 9 - at)}) for at in range(2)]
     view = RunReport(
         trace=Trace(sim.load(ROOT / "scenarios/raft/healthy.toml"), lines),
-        calls=[Call("a", 0, ()), Call("a", 1, (0,))],
+        calls=[HostCall("a", 0, ()), HostCall("a", 1, (0,))],
         messages=(),
         call_of={0: 0, 1: 1},
         failures=[FailedCheck("a0", "", 1, lines[-1:])],

@@ -14,7 +14,7 @@ from simharness.simulator.scenario.checks import CheckResult, Trace, check, uniq
 from simharness.simulator.scenario_files.emit import emit
 from simharness.stateful.seeded_examples import SeededExamples
 from simharness.support.errors import InputError
-from simharness.sweep.row_file import Header, RowFile
+from simharness.sweep.row_file import RowFile, RowFileHeader
 from simharness.sweep.run_seeds import RunId, resumed_rows
 from simharness.sweep.scenario_targets import ExampleTarget
 from simharness.sweep.target import SweepRow
@@ -195,7 +195,7 @@ def test_rows_of_other_code_are_refused(simharness: Terminal, changed: str) -> N
 
 
 def test_a_row_file_may_be_deleted_during_the_sweep(tmp_path: Path) -> None:
-    with RowFile(tmp_path / "rows", Header(sweep="x")) as file:
+    with RowFile(tmp_path / "rows", RowFileHeader(sweep="x")) as file:
         file.append({"seed": 0})
         tmp_path.joinpath("rows").unlink()
     assert list(tmp_path.iterdir()) == []
@@ -329,7 +329,7 @@ def test_failing_rows_of_fixed_code_are_refused(tmp_path: Path) -> None:
             return {"seed": run.seed, "case": {}, "digest": "", "outcome": outcomes[run.seed]}
 
         runs = iter([RunId(0, {}), RunId(1, {})])
-        with RowFile(tmp_path / "rows", Header(sweep="x")) as file:
+        with RowFile(tmp_path / "rows", RowFileHeader(sweep="x")) as file:
             resumed = list(resumed_rows(file, runs, row))
             for run in runs:
                 file.append(row(run))

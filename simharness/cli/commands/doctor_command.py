@@ -50,7 +50,7 @@ _VERSION_SECONDS: Final = 30
 DiagnosisStatus = Literal["ok", "warning", "failed"]
 
 
-class Check(NamedTuple):
+class Diagnosis(NamedTuple):
     """The result of one attempt. Only `failed` keeps executables from running."""
 
     name: str
@@ -88,7 +88,7 @@ def run(args: argparse.Namespace) -> int:
     return PASSED if can_run else BAD_INPUT
 
 
-def _lines(checks: Sequence[Check], servers: Sequence[Server]) -> Iterator[str]:
+def _lines(checks: Sequence[Diagnosis], servers: Sequence[Server]) -> Iterator[str]:
     yield ""
     for check in checks:
         yield f"{check.status:<9}{check.name}"
@@ -99,7 +99,7 @@ def _lines(checks: Sequence[Check], servers: Sequence[Server]) -> Iterator[str]:
         yield f"{'found' if server.path else 'missing':<9}{server.preset:<9} {found}"
 
 
-def _checks_of_executables() -> list[Check]:
+def _checks_of_executables() -> list[Diagnosis]:
     """Try each stage, unless an earlier one has failed. Its failure would only repeat that problem."""
     checks = [_attempt("system and processor", require_platform, "failed")]
     if checks[0].problem:
@@ -117,11 +117,11 @@ def _checks_of_executables() -> list[Check]:
     return checks
 
 
-def _check(name: str, problem: str, on_failure: DiagnosisStatus) -> Check:
-    return Check(name, on_failure if problem else "ok", problem)
+def _check(name: str, problem: str, on_failure: DiagnosisStatus) -> Diagnosis:
+    return Diagnosis(name, on_failure if problem else "ok", problem)
 
 
-def _attempt(name: str, function: Callable[[], object], on_failure: DiagnosisStatus) -> Check:
+def _attempt(name: str, function: Callable[[], object], on_failure: DiagnosisStatus) -> Diagnosis:
     try:
         function()
     except (SimharnessError, OSError) as error:

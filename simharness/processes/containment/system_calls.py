@@ -73,7 +73,7 @@ def need_of_open(flags: int) -> Need:
     return Need.CREATE if flags & os.O_CREAT else Need.WRITE
 
 
-class Caller(NamedTuple):
+class CallingThread(NamedTuple):
     """A thread that waits in a system call."""
 
     pid: int

@@ -10,7 +10,7 @@ from collections.abc import Callable  # loaded anyway
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from simharness.processes.containment.system_calls import Caller, SystemCall
+from simharness.processes.containment.system_calls import CallingThread, SystemCall
 from simharness.processes.disk.power_loss import UndoLog
 from simharness.processes.shared.outside import require_space
 from simharness.simulator.disk.interface import SyncFailedError
@@ -37,7 +37,7 @@ class FileChange(NamedTuple):
     path: str
     """As the process sees it, from its working directory if it is below that. Of a rename, the new one. Empty without a name."""
     is_scheduled: bool
-    """See `Caller`."""
+    """See `CallingThread`."""
     is_temporary: bool
     """Whether the file was created with `O_EXCL`. All makers of temporary files do that, and their names are random."""
 
@@ -79,7 +79,7 @@ class ProgramDisk:
         name = name.encode("ascii", "replace").decode()  # a name need not be UTF-8
         self.before_change(FileChange(kind, name, self._is_scheduled, real in self.temporary_paths))
 
-    def before_path_call(self, call: SystemCall, caller: Caller, paths: list[str]) -> None:
+    def before_path_call(self, call: SystemCall, caller: CallingThread, paths: list[str]) -> None:
         """Prepare for a call with these paths, which have no symbolic links.
 
         Raises:
@@ -108,7 +108,7 @@ class ProgramDisk:
             elif flags & os.O_TRUNC and not flags & os.O_EXCL and os.path.isfile(own[0]):  # noqa: PTH113  # as above
                 self._resize(own[0], 0)
 
-    def before_descriptor_call(self, call: SystemCall, caller: Caller) -> bool:
+    def before_descriptor_call(self, call: SystemCall, caller: CallingThread) -> bool:
         """Prepare for a call on an open file. Return whether the call is done: no real sync is needed.
 
         Raises:
@@ -149,7 +149,7 @@ class ProgramDisk:
                 if path.is_file():
                     self.log.inode(path.stat()).before_map(path)
 
-    def _change(self, name: str, caller: Caller, descriptor: int, path: Path, status: os.stat_result) -> None:
+    def _change(self, name: str, caller: CallingThread, descriptor: int, path: Path, status: os.stat_result) -> None:
         with open(f"/proc/{caller.pid}/fdinfo/{descriptor}", "rb", buffering=0) as file:  # noqa: PTH123  # faster
             _, position, _, octal_flags, *_ = file.read(_FDINFO_BYTES).split()
         flags = int(octal_flags, 8)
@@ -163,7 +163,7 @@ class ProgramDisk:
         else:
             self._write(name, caller, path, int(position), flags)
 
-    def _write(self, name: str, caller: Caller, path: Path, position: int, flags: int) -> None:
+    def _write(self, name: str, caller: CallingThread, path: Path, position: int, flags: int) -> None:
         status, more_flags = path.stat(), caller.arguments[5] if name == "pwritev2" else 0
         start, length = _written_range(name, caller, position, status.st_size)
         if _is_empty_copy(name, caller) if name in _COPIES else not length:
@@ -209,7 +209,7 @@ class ProgramDisk:
                 raise
         self.log.sync_all()
 
-    def _mapped_file(self, caller: Caller) -> tuple[Path, int] | None:
+    def _mapped_file(self, caller: CallingThread) -> tuple[Path, int] | None:
         """Return the file of the peer at the address that is the first argument, and the offset in it."""
         for line in Path(f"/proc/{caller.pid}/maps").read_bytes().splitlines():
             addresses, _, offset, *_, name = line.split(maxsplit=5)
@@ -219,7 +219,7 @@ class ProgramDisk:
         return None
 
 
-def _is_empty_copy(name: str, caller: Caller) -> bool:
+def _is_empty_copy(name: str, caller: CallingThread) -> bool:
     """Tell whether one of `_COPIES` has a length of 0, or an empty file as its source."""
     if not caller.arguments[3 if name in {"sendfile", "fallocate"} else 4]:
         return True
@@ -227,7 +227,7 @@ def _is_empty_copy(name: str, caller: Caller) -> bool:
     return name != "fallocate" and source.is_file() and not source.stat().st_size
 
 
-def _written_range(name: str, caller: Caller, position: int, size: int) -> tuple[int, int]:
+def _written_range(name: str, caller: CallingThread, position: int, size: int) -> tuple[int, int]:
     """Return the offset and the length of a write. For a copy it is all that the file has, which includes what is overwritten."""
     if name in _COPIES:
         return 0, size

@@ -3,7 +3,7 @@
 from msgspec.structs import replace
 
 from simharness.processes.executable.tracer_process import TracerConnection, TracerProcess
-from simharness.processes.tracer.shared.client import Message, Request, TracerClient
+from simharness.processes.tracer.shared.client import TracerClient, TracerMessage, TracerRequest
 from simharness.processes.tracer.shared.protocol import Boot, Reply, Stop
 
 
@@ -27,11 +27,11 @@ class ColdRun(TracerClient):
         """Whether the run can take requests."""
         return self._connection.stop.alive
 
-    def exchange(self, message: Message) -> Reply:
+    def exchange(self, message: TracerMessage) -> Reply:
         """Send one message, and return the next reply."""
         return self._send(message)
 
-    def _send(self, message: Message) -> Reply:
+    def _send(self, message: TracerMessage) -> Reply:
         if isinstance(message, Boot):
             self._running[message.disk] = message
             if message.disk not in self._disks:
@@ -40,7 +40,7 @@ class ColdRun(TracerClient):
                 message = replace(message, unused_disks=self._root.take_unused_disks())
         elif isinstance(message, Stop):
             del self._running[message.disk]
-        if isinstance(message, Request):
+        if isinstance(message, TracerRequest):
             message = replace(message, disk=self._disks[message.disk])
         return self._connection.exchange(message)
 

@@ -7,7 +7,7 @@ import msgspec
 from msgspec.structs import replace
 
 from simharness.processes.executable.cold_run import ColdRun
-from simharness.processes.tracer.shared.client import Message, TracerClient
+from simharness.processes.tracer.shared.client import TracerClient, TracerMessage
 from simharness.processes.tracer.shared.protocol import Reply
 from simharness.support.run_context.recording import NotRecordedError, Recording
 
@@ -18,7 +18,7 @@ _encode_sorted = msgspec.msgpack.Encoder(order="deterministic").encode
 _decode = msgspec.msgpack.Decoder(Reply).decode
 
 
-def _hash_of(message: Message) -> bytes:
+def _hash_of(message: TracerMessage) -> bytes:
     return hashlib.sha256(_encode_sorted(message)).digest()
 
 
@@ -34,7 +34,7 @@ class RecordedRun(TracerClient):
         """Whether the run can take requests."""
         return self._run.is_alive
 
-    def exchange(self, message: Message) -> Reply:
+    def exchange(self, message: TracerMessage) -> Reply:
         """Send one message, and return the next reply."""
         reply = self._run.exchange(message)
         if self._bytes > _MAX_BYTES:
@@ -60,7 +60,7 @@ class ReplayedRun(TracerClient):
     def __init__(self, recording: Recording) -> None:
         self._steps, self.is_alive = iter(recording.steps), True
 
-    def exchange(self, message: Message) -> Reply:
+    def exchange(self, message: TracerMessage) -> Reply:
         """Return the next reply, or raise `NotRecordedError` if it belongs to another message."""
         expected, reply = next(self._steps, (b"", b""))
         if not self.is_alive or _hash_of(message) != expected:

@@ -18,7 +18,7 @@ from msgspec.structs import replace
 from simharness.processes.executable.cold_run import ColdRun
 from simharness.processes.executable.tracer_process import NotCopied, ProcessSnapshot, TracerProcess
 from simharness.processes.shared.process_protocol import DisconnectedError
-from simharness.processes.tracer.shared.client import Message, is_fatal, is_question
+from simharness.processes.tracer.shared.client import TracerMessage, is_fatal, is_question
 from simharness.processes.tracer.shared.input_recorder import stamp_of
 from simharness.processes.tracer.shared.protocol import AskPaths, Boot, Reply, Stop
 from simharness.support.run_context.process_snapshots import ProcessSnapshotUse, at_drop
@@ -48,7 +48,7 @@ class _Step:
 
     __slots__ = ("calls", "is_question", "message", "opened", "refusals", "reply")
 
-    def __init__(self, message: Message, reply: Reply) -> None:
+    def __init__(self, message: TracerMessage, reply: Reply) -> None:
         self.message, self.is_question = message, is_question(reply)
         self.calls = 0 if reply.end is None else reply.end.calls
         self.opened = [] if reply.end is None else reply.end.opened
@@ -155,7 +155,7 @@ class CachedRun(ColdRun):
         """Whether the run can take requests."""
         return not self._is_abandoned and super().is_alive
 
-    def exchange(self, message: Message) -> Reply:
+    def exchange(self, message: TracerMessage) -> Reply:
         """Return the reply to a message, from a record if one has it.
 
         Raises:
@@ -191,7 +191,7 @@ class CachedRun(ColdRun):
         self._steps.append(step)
         self._bytes += _STEP_BYTES + 2 * len(step.reply)  # each packet is in a later request too
 
-    def _follow_records(self, message: Message) -> _Step | None:
+    def _follow_records(self, message: TracerMessage) -> _Step | None:
         """Take the next step from the records that have this message. Return None if the run departs from all of them."""
         index = len(self._steps)
         self._matching = [
@@ -272,7 +272,7 @@ class CachedRun(ColdRun):
                 raise ReplyDiffersError(_difference(step, again))
             self._done += 1
 
-    def _send(self, message: Message) -> Reply:
+    def _send(self, message: TracerMessage) -> Reply:
         if isinstance(message, Stop):
             self._watch_files(message.disk)
         return super()._send(message)

@@ -19,7 +19,7 @@ from simharness.processes.containment import confinement
 from simharness.processes.host.helper_process import HelperProcess
 from simharness.processes.shared.module_search import search_path
 from simharness.processes.shared.process_protocol import Channel, DisconnectedError
-from simharness.processes.tracer.shared.client import Message, TracerClient, lost_tracer_error
+from simharness.processes.tracer.shared.client import TracerClient, TracerMessage, lost_tracer_error
 from simharness.processes.tracer.shared.protocol import Freeze, Reply
 from simharness.support.child_process import socket_pair
 from simharness.support.errors import OutsideError, UnavailableError
@@ -64,7 +64,7 @@ class TracerConnection(TracerClient):
             self.stop()
             raise
 
-    def exchange(self, message: Message | Freeze) -> Reply:
+    def exchange(self, message: TracerMessage | Freeze) -> Reply:
         """Send one message, and return the next reply."""
         if not self.stop.alive:
             raise DisconnectedError

@@ -10,7 +10,7 @@ from types import FrameType, TracebackType
 from typing import Any
 
 from simharness.processes.shared import frames
-from simharness.processes.shared.debugger_protocol import Action, DebuggerAnswer, DebuggerRequest
+from simharness.processes.shared.debugger_protocol import DebuggerAction, DebuggerAnswer, DebuggerRequest
 from simharness.processes.shared.frames import CodeOrigin, SourceLine
 
 Ask = Callable[[DebuggerRequest], DebuggerAnswer]
@@ -31,7 +31,7 @@ class _Terminal(io.TextIOBase):
     def readline(self, _size: int = -1) -> str:  # type: ignore[override]  # the base class has text too
         return self.send("prompt")
 
-    def send(self, action: Action) -> str:
+    def send(self, action: DebuggerAction) -> str:
         text, self._output = "".join(self._output), []
         return self._ask(DebuggerRequest(action, text.encode("utf-8", "backslashreplace").decode())).line
 

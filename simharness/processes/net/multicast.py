@@ -12,7 +12,7 @@ _REQUEST: Final = struct.Struct("4s4si")
 """`ip_mreqn`: a group, and the address and the index of an interface. `ip_mreq` lacks the index."""
 
 
-class Groups:
+class MulticastGroups:
     """The memberships of one machine. An interface is named by its address."""
 
     def __init__(self, address: str) -> None:

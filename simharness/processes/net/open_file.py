@@ -4,7 +4,7 @@ import errno
 from typing import Final
 
 from simharness.processes.net.errors import failure
-from simharness.processes.net.multicast import Groups
+from simharness.processes.net.multicast import MulticastGroups
 from simharness.processes.net.socket_options import pair_of, set_option, value_of
 from simharness.processes.net.tcp_options import SECOND
 
@@ -30,7 +30,7 @@ class OpenFile:
         self.timeouts_ns: dict[int, int] = {}
         """How long a blocking call waits for `READABLE` or `WRITABLE` (SO_RCVTIMEO, SO_SNDTIMEO); 0 for no limit."""
 
-    def set_option(self, name: str, value: int | bytes, groups: Groups) -> None:
+    def set_option(self, name: str, value: int | bytes, groups: MulticastGroups) -> None:
         """Set a socket option. `groups` are those of the machine.
 
         Raises:

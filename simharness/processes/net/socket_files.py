@@ -6,7 +6,7 @@ from typing import Final, Self
 
 from simharness.processes.net.bound_ports import Binding, DatagramPort, Listener, PortTable
 from simharness.processes.net.errors import failure
-from simharness.processes.net.multicast import Groups
+from simharness.processes.net.multicast import MulticastGroups
 from simharness.processes.net.names import (
     ANY,
     ANY6,
@@ -79,7 +79,7 @@ class InternetSocket(OpenFile):
         """Return the pending errno and clear it (SO_ERROR)."""
         return 0
 
-    def set_option(self, name: str, value: int | bytes, groups: Groups) -> None:
+    def set_option(self, name: str, value: int | bytes, groups: MulticastGroups) -> None:
         """Set an option, unless it is one of another protocol."""
         is_foreign = (
             self.family != real.AF_INET6

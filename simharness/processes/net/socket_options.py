@@ -6,7 +6,7 @@ import struct
 from typing import Final
 
 from simharness.processes.net.errors import failure
-from simharness.processes.net.multicast import Groups
+from simharness.processes.net.multicast import MulticastGroups
 from simharness.processes.net.names import pack_address
 from simharness.processes.net.tcp_options import SECOND, TcpOptions
 
@@ -80,7 +80,7 @@ _DEFAULTS: Final[dict[str, int | bytes]] = {
     "TCP_MAXSEG": 536,
     **ONLY_DEFAULT,
 }
-Options = dict[str, int | bytes]
+OptionValues = dict[str, int | bytes]
 """The options that a program has set, by name."""
 
 
@@ -109,7 +109,7 @@ def name_of(level: int, option: int, value: int | bytes | None = None) -> str:
     return name
 
 
-def set_option(socket: object, options: Options, name: str, value: int | bytes, groups: Groups) -> None:
+def set_option(socket: object, options: OptionValues, name: str, value: int | bytes, groups: MulticastGroups) -> None:
     """Set an option of a socket, whose machine has these `groups`.
 
     Raises:
@@ -146,17 +146,17 @@ def _number(value: int | bytes) -> int:
     return int(value if isinstance(value, int) else _INT.unpack_from(value.ljust(_INT.size, b"\0"))[0])
 
 
-def value_of(options: Options, name: str) -> int | bytes:
+def value_of(options: OptionValues, name: str) -> int | bytes:
     """Return the value of an option, or its default."""
     return options.get(name, _DEFAULTS.get(name, 0))
 
 
-def pair_of(options: Options, name: str) -> tuple[int, ...]:
+def pair_of(options: OptionValues, name: str) -> tuple[int, ...]:
     """Return the two numbers of a timeout or of SO_LINGER."""
     return _STRUCTS[name].unpack(bytes(value_of(options, name)))
 
 
-def tcp_options(options: Options) -> TcpOptions:
+def tcp_options(options: OptionValues) -> TcpOptions:
     """Return the options that concern a connection."""
     return TcpOptions(
         send_buffer=int(options.get("SO_SNDBUF", 0)),

@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import Final
 
 from simharness.processes.containment.permissions import Refusal, refusal_of
-from simharness.processes.containment.system_calls import MAX_PATH, Caller, Resource, SystemCall, calls_by_number
+from simharness.processes.containment.system_calls import MAX_PATH, CallingThread, Resource, SystemCall, calls_by_number
 from simharness.processes.containment.write_access import (
     DEVICES,
     MACHINE_REMEDY,
@@ -137,7 +137,9 @@ class CallMonitor:
             fcntl.ioctl(listener, _RECEIVE, notification)
             cookie, thread, _, number, _, _, *arguments = _NOTIFICATION.unpack(notification)
             is_main = thread in self._access or thread == self._template_pid
-            caller = Caller(thread, thread, tuple(arguments)) if is_main else _other_thread(thread, tuple(arguments))
+            caller = (
+                CallingThread(thread, thread, tuple(arguments)) if is_main else _other_thread(thread, tuple(arguments))
+            )
             try:
                 error = self._decide(self._calls[number], caller)
             except EscapeError as escape:
@@ -158,7 +160,7 @@ class CallMonitor:
                 error = errno.EFAULT  # an argument points to no readable memory
             fcntl.ioctl(listener, _SEND, _RESPONSE.pack(cookie, 0, -max(error, 0), 0 if error else _CONTINUE))
 
-    def _decide(self, call: SystemCall, caller: Caller) -> int:
+    def _decide(self, call: SystemCall, caller: CallingThread) -> int:
         """Return 0 if the call may run, `_DONE`, or the error with which it fails without a report.
 
         Raises:
@@ -181,7 +183,7 @@ class CallMonitor:
         remedy = PROCESS_REMEDY if call.resource is Resource.NEW_PROCESS else MACHINE_REMEDY
         raise EscapeError(f"the system call {call.name}", remedy)
 
-    def _check_files(self, call: SystemCall, caller: Caller) -> int:
+    def _check_files(self, call: SystemCall, caller: CallingThread) -> int:
         """Decide about a change of files, as `_decide` does."""
         access = self._access.get(caller.pid) or WriteAccess(caller.pid, self._template_paths)
         targets = []
@@ -205,7 +207,7 @@ class CallMonitor:
         return 0
 
 
-def _check_network(call: SystemCall, caller: Caller) -> int:
+def _check_network(call: SystemCall, caller: CallingThread) -> int:
     """Decide about a call on a real socket, as `CallMonitor._decide` does."""
     if call.target is None:
         raise EscapeError(f"the system call {call.name}", NETWORK_REMEDY)
@@ -233,11 +235,11 @@ def _check_network(call: SystemCall, caller: Caller) -> int:
     raise EscapeError(f"the system call {call.name}({address_text})", NETWORK_REMEDY)
 
 
-def _other_thread(thread: int, arguments: tuple[int, ...]) -> Caller:
+def _other_thread(thread: int, arguments: tuple[int, ...]) -> CallingThread:
     """Return a caller that is not the main thread of its process. See `sandbox.mark_as_scheduled` for its name."""
     status = Path(f"/proc/{thread}/status").read_bytes()
     pid = int(status.partition(b"\nTgid:")[2].split()[0])
-    return Caller(pid, thread, arguments, is_scheduled=status.startswith(b"Name:\t%d\n" % thread))
+    return CallingThread(pid, thread, arguments, is_scheduled=status.startswith(b"Name:\t%d\n" % thread))
 
 
 def _has_running_threads(pid: int) -> bool:

@@ -11,7 +11,7 @@ from dataclasses import dataclass, field
 from itertools import takewhile
 from typing import Final
 
-from simharness.processes.protocols.amqp_frames import HEADER, Channel, Method, MethodReader
+from simharness.processes.protocols.amqp_frames import HEADER, AmqpChannel, Method, MethodReader
 from simharness.processes.protocols.exchange import Describe, Exchange, Intent, ServerMessage, WireProtocol
 from simharness.processes.protocols.payloads import PayloadFrame
 from simharness.simulator.process_formats.interactions import RequestEffect
@@ -82,7 +82,7 @@ class _Session:
     """Pairs the methods of both ends. The result is the same if all methods of the client come first."""
 
     def __init__(self) -> None:
-        self._channels = defaultdict[Channel, _ChannelState](_ChannelState)
+        self._channels = defaultdict[AmqpChannel, _ChannelState](_ChannelState)
 
     def sent(self, method: Method) -> _Call:
         """Note a method of the client, and return it as a request."""

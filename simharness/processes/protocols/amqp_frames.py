@@ -22,7 +22,7 @@ _WITH_CONTENT: Final = ("basic.publish", "basic.return", "basic.deliver", "basic
 _NEW_WORD: Final = re.compile(r"(?<=[a-z])(?=[A-Z])")
 
 
-class Channel(NamedTuple):
+class AmqpChannel(NamedTuple):
     """One use of the number of a channel. When a number is opened again, its delivery tags begin at 1 again."""
 
     number: int
@@ -32,7 +32,7 @@ class Channel(NamedTuple):
 class Method(NamedTuple):
     """A method with its content. A heartbeat and the protocol header count as methods without fields."""
 
-    channel: Channel
+    channel: AmqpChannel
     name: str
     """As in the specification, such as `basic.get-ok`."""
     fields: dict[str, Any]
@@ -70,7 +70,7 @@ class MethodReader:
             ValueError: If the frame is malformed.
         """
         if data.startswith(HEADER, at):
-            return Method(Channel(0, 0), "protocol header", {}), len(HEADER)
+            return Method(AmqpChannel(0, 0), "protocol header", {}), len(HEADER)
         if len(data) <= at + _FRAME.size:
             return None, 0
         type_, number, size = _FRAME.unpack_from(data, at)
@@ -88,7 +88,7 @@ class MethodReader:
 
     def _add(self, type_: int, number: int, payload: bytes) -> Method | None:
         if type_ == _HEARTBEAT:
-            return Method(Channel(0, 0), "heartbeat", {})
+            return Method(AmqpChannel(0, 0), "heartbeat", {})
         if type_ == _METHOD:
             method = self._method(number, payload)
             if method.name not in _WITH_CONTENT:
@@ -113,7 +113,7 @@ class MethodReader:
         fields = dict(_fields([(field, spec.amqp_type(field)) for field in spec.attributes()], payload[4:]))
         self._uses[number] += name in ("channel.open", "channel.open-ok")
         is_synchronous = spec.synchronous and not fields.get("nowait")
-        return Method(Channel(number, self._uses[number]), name, fields, spec.index, is_synchronous)
+        return Method(AmqpChannel(number, self._uses[number]), name, fields, spec.index, is_synchronous)
 
 
 def _fields(types: Iterable[tuple[str, str]], data: bytes) -> Iterator[tuple[str, Any]]:

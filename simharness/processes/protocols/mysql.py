@@ -5,7 +5,14 @@ from collections.abc import Iterator
 from typing import Final
 
 from simharness.processes.protocols.exchange import Describe, Exchange, Intent, ServerMessage, WireProtocol
-from simharness.processes.protocols.mysql_session import LOGIN, Command, Result, Session, SessionStatus, packet_at
+from simharness.processes.protocols.mysql_session import (
+    LOGIN,
+    MysqlCommand,
+    MysqlResult,
+    MysqlSession,
+    SessionStatus,
+    packet_at,
+)
 from simharness.processes.protocols.mysql_values import row_values
 from simharness.processes.protocols.payloads import PayloadFrame
 from simharness.processes.protocols.sql import (
@@ -32,8 +39,8 @@ class _Reader:
     """Reads the statements of a client while the run goes on. Only the server says which id a prepared statement has."""
 
     def __init__(self) -> None:
-        self._session, self._transaction = Session(), Transaction()
-        self._intents: dict[Command, Intent] = {}
+        self._session, self._transaction = MysqlSession(), Transaction()
+        self._intents: dict[MysqlCommand, Intent] = {}
         """Those of the commands that wait for a reply."""
 
     def take(self, data: bytes) -> tuple[Intent | None, int]:
@@ -66,14 +73,14 @@ class _Reader:
         return packet_at(data)
 
 
-def _routine(command: Command) -> Intent:
+def _routine(command: MysqlCommand) -> Intent:
     return Intent(command.name, RequestEffect.ROUTINE)
 
 
 def _exchanges(sent: bytes, received: bytes, describe: Describe) -> Iterator[Exchange]:
     """Yield the commands of a session with their results. An encrypted or compressed session has only its start."""
     del describe
-    session, at, reply_at, transactions = Session(), 0, 0, 0
+    session, at, reply_at, transactions = MysqlSession(), 0, 0, 0
 
     def next_reply() -> PayloadFrame | None:
         nonlocal reply_at
@@ -132,7 +139,7 @@ def _standard(sql: str) -> str:
     return _QUOTED_OR_PARAMETER.sub(requoted, sql)
 
 
-def _text(command: Command) -> str:
+def _text(command: MysqlCommand) -> str:
     """Return a command, with its parameters in place."""
     values = iter(command.parameters)
     sql = _QUOTED_OR_PARAMETER.sub(
@@ -141,16 +148,16 @@ def _text(command: Command) -> str:
     return f"{'connect' if command.name == LOGIN else command.name} {sql}".strip() or "(empty statement)"
 
 
-def _effect(sql: str, command: Command) -> RequestEffect:
-    is_unchanged = _CHANGES_ROWS.match(sql) and command.results == [Result()] and len(statements_of(sql)) == 1
+def _effect(sql: str, command: MysqlCommand) -> RequestEffect:
+    is_unchanged = _CHANGES_ROWS.match(sql) and command.results == [MysqlResult()] and len(statements_of(sql)) == 1
     return RequestEffect.READ if is_unchanged else effect_of(sql)
 
 
-def _reply_text(command: Command) -> str:
+def _reply_text(command: MysqlCommand) -> str:
     return "; ".join(_result_text(result, command) for result in command.results) or "OK"
 
 
-def _result_text(result: Result, command: Command) -> str:
+def _result_text(result: MysqlResult, command: MysqlCommand) -> str:
     rows = f"{result.row_count} {'row' if result.row_count == 1 else 'rows'}"
     if result.error:
         return result.error

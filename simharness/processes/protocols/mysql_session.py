@@ -54,7 +54,7 @@ class SessionStatus(IntFlag):
     HAS_CURSOR = 64
 
 
-class Result(NamedTuple):
+class MysqlResult(NamedTuple):
     """An error, the number of changed rows, or a set of rows."""
 
     error: str = ""
@@ -66,7 +66,7 @@ class Result(NamedTuple):
 
 
 @dataclass
-class Statement:
+class PreparedStatement:
     """A prepared statement. An execution may leave out what the one before has said about its types and columns."""
 
     sql: str
@@ -78,7 +78,7 @@ class Statement:
 
 
 @dataclass(eq=False)
-class Command:
+class MysqlCommand:
     """A request of the client."""
 
     name: str = ""
@@ -88,7 +88,7 @@ class Command:
     is_binary: bool = False
     """Whether its rows have the binary format."""
     expects_reply: bool = True
-    results: list[Result] = field(default_factory=list)
+    results: list[MysqlResult] = field(default_factory=list)
 
 
 _Reply = Generator[None, bytes, None]
@@ -107,7 +107,7 @@ def packet_at(data: bytes | bytearray, at: int = 0) -> tuple[bytes, int]:
             return b"".join(data[start:end] for start, end in parts), end - at
 
 
-class Session:
+class MysqlSession:
     """Follows one connection. Each method raises `ValueError` on a packet that it cannot read, as after the start of TLS."""
 
     def __init__(self) -> None:
@@ -116,11 +116,11 @@ class Session:
         """Whether the next packets are neither encrypted nor compressed."""
         self._capabilities = _Capability(0)
         self._is_logging_in, self._has_capabilities, self._sends_file = True, False, False
-        self._statements: dict[int, Statement] = {}
-        self._waiting: deque[tuple[Command, _Reply]] = deque()
-        self._expect(Command(LOGIN), self._greeting())
+        self._statements: dict[int, PreparedStatement] = {}
+        self._waiting: deque[tuple[MysqlCommand, _Reply]] = deque()
+        self._expect(MysqlCommand(LOGIN), self._greeting())
 
-    def sent(self, packet: bytes) -> Command | None:
+    def sent(self, packet: bytes) -> MysqlCommand | None:
         """Return the command in a packet of the client; None for a part of a file."""
         if self._sends_file:
             self._sends_file = bool(packet)
@@ -135,15 +135,15 @@ class Session:
                 raise ValueError("not a client of MySQL")
             if _Capability.SSL in self._capabilities:
                 self.is_readable = False
-                return Command("ask for encryption", expects_reply=False)
-        return self._expect(Command(LOGIN), self._login())
+                return MysqlCommand("ask for encryption", expects_reply=False)
+        return self._expect(MysqlCommand(LOGIN), self._login())
 
-    def received(self, packet: bytes) -> Command | None:
+    def received(self, packet: bytes) -> MysqlCommand | None:
         """Return the command whose reply a packet of the server completes. An error without a command ends the session."""
         if packet.startswith(_PROGRESS):
             return None
         if not self._waiting:
-            return Command("disconnect", expects_reply=False, results=[_error(packet)])
+            return MysqlCommand("disconnect", expects_reply=False, results=[_error(packet)])
         command, reply = self._waiting[0]
         if packet.startswith(_ERROR):  # it ends any reply, and no other packet begins with this byte
             command.results.append(_error(packet))
@@ -156,43 +156,43 @@ class Session:
                 return None
         return self._waiting.popleft()[0]
 
-    def _expect(self, command: Command, reply: _Reply) -> Command:
+    def _expect(self, command: MysqlCommand, reply: _Reply) -> MysqlCommand:
         next(reply)
         self._waiting.append((command, reply))
         return command
 
-    def _command(self, body: Body) -> Command:
+    def _command(self, body: Body) -> MysqlCommand:
         code = body.number(1)
         if code == _QUERY:
             if _Capability.QUERY_ATTRIBUTES in self._capabilities:
                 count, _ = body.count(), body.count()
-                self._parameters(body, Statement(""), count)
-            command = Command(sql=body.read().decode(errors="replace"))
-            return self._expect(command, self._results(command, Statement("")))
+                self._parameters(body, PreparedStatement(""), count)
+            command = MysqlCommand(sql=body.read().decode(errors="replace"))
+            return self._expect(command, self._results(command, PreparedStatement("")))
         if code == _PREPARE:
-            statement = self._statements[_LAST_PREPARED] = Statement(body.read().decode(errors="replace"))
-            return self._expect(Command("prepare", statement.sql), self._prepared(statement))
+            statement = self._statements[_LAST_PREPARED] = PreparedStatement(body.read().decode(errors="replace"))
+            return self._expect(MysqlCommand("prepare", statement.sql), self._prepared(statement))
         if code == _CHANGE_USER:
             self._is_logging_in = True
-            return self._expect(Command(LOGIN), self._login())
+            return self._expect(MysqlCommand(LOGIN), self._login())
         if code in _SIMPLE:
-            return self._expect(Command(_SIMPLE[code]), self._one_packet())
+            return self._expect(MysqlCommand(_SIMPLE[code]), self._one_packet())
         if code in (_EXECUTE, _BULK, _FETCH, _LONG_DATA, _CLOSE):
             return self._statement_command(code, body)
         if code in _ONE_WAY:
-            return Command(_ONE_WAY[code], expects_reply=False)
+            return MysqlCommand(_ONE_WAY[code], expects_reply=False)
         raise ValueError("not a known command of MySQL")  # such as those of replication
 
-    def _statement_command(self, code: int, body: Body) -> Command:
+    def _statement_command(self, code: int, body: Body) -> MysqlCommand:
         number = body.number(4)
-        statement = self._statements.get(number) or Statement("EXECUTE an unknown statement")
+        statement = self._statements.get(number) or PreparedStatement("EXECUTE an unknown statement")
         if code == _CLOSE:
             self._statements.pop(number, None)
         elif code == _LONG_DATA:
             statement.long_parameters.append(body.number(2))
         if code in _ONE_WAY:
-            return Command(_ONE_WAY[code], expects_reply=False)
-        command = Command(sql="FETCH" if code == _FETCH else statement.sql, is_binary=True)
+            return MysqlCommand(_ONE_WAY[code], expects_reply=False)
+        command = MysqlCommand(sql="FETCH" if code == _FETCH else statement.sql, is_binary=True)
         if code == _FETCH:
             return self._expect(command, self._rows(command, statement.columns))
         if code == _EXECUTE:
@@ -202,7 +202,7 @@ class Session:
             command.parameters = self._parameters(body, statement, count)
         return self._expect(command, self._results(command, statement))
 
-    def _parameters(self, body: Body, statement: Statement, count: int) -> list[str]:
+    def _parameters(self, body: Body, statement: PreparedStatement, count: int) -> list[str]:
         """Return the parameters of a command as literals."""
         if not count:
             return []
@@ -240,7 +240,7 @@ class Session:
         if (packet := (yield)).startswith(_OK):
             self._ok(packet)
 
-    def _prepared(self, statement: Statement) -> _Reply:
+    def _prepared(self, statement: PreparedStatement) -> _Reply:
         body = Body((yield)[1:])
         number, columns, statement.parameter_count = body.number(4), body.number(2), body.number(2)
         self._statements[number] = statement
@@ -249,7 +249,7 @@ class Session:
         if columns:
             statement.columns = yield from self._columns(columns)
 
-    def _results(self, command: Command, statement: Statement) -> _Reply:
+    def _results(self, command: MysqlCommand, statement: PreparedStatement) -> _Reply:
         """Read the results of a query. Several statements, or a stored procedure, have more than one."""
         while True:
             if (packet := (yield)).startswith(_ASKS_FOR_FILE):
@@ -276,13 +276,13 @@ class Session:
             self._end((yield))
         return columns
 
-    def _rows(self, command: Command, columns: Sequence[Column]) -> _Reply:
+    def _rows(self, command: MysqlCommand, columns: Sequence[Column]) -> _Reply:
         rows, count = list[bytes](), 0
         while not ((packet := (yield)).startswith(_EOF) and len(packet) < _MAX_PAYLOAD):  # or a value of 16 MB begins
             count += 1
             rows += [packet] if count <= MAX_ROWS else []
         self._end(packet)
-        command.results.append(Result(row_count=count, columns=columns, rows=rows))
+        command.results.append(MysqlResult(row_count=count, columns=columns, rows=rows))
 
     def _end(self, packet: bytes) -> None:
         """Note the status in the packet that ends a list of columns or rows."""
@@ -291,17 +291,17 @@ class Session:
         else:
             self.status = SessionStatus(Body(packet[3:]).number(2))
 
-    def _ok(self, packet: bytes) -> Result:
+    def _ok(self, packet: bytes) -> MysqlResult:
         body = Body(packet[1:])
-        result = Result(row_count=body.count(), insert_id=body.count())
+        result = MysqlResult(row_count=body.count(), insert_id=body.count())
         self.status = SessionStatus(body.number(2))
         return result
 
 
-def _error(packet: bytes) -> Result:
+def _error(packet: bytes) -> MysqlResult:
     if not packet.startswith(_ERROR):
         raise ValueError("a packet of MySQL without a command")
     body = Body(packet[1:])
     code, text = body.number(2), body.read().decode(errors="replace")
     state = f" ({text[1:6]})" if text.startswith("#") else ""
-    return Result(error=f"ERROR {code}{state}: {text[6:] if state else text}")
+    return MysqlResult(error=f"ERROR {code}{state}: {text[6:] if state else text}")

@@ -4,14 +4,14 @@ from typing import Literal
 
 import msgspec
 
-Action = Literal["at_breakpoint", "at_line", "at_error", "prompt", "resume", "quit"]
+DebuggerAction = Literal["at_breakpoint", "at_line", "at_error", "prompt", "resume", "quit"]
 """The first three ask whether a debugger opens. `prompt` asks for a line. With the last two the debugger closes."""
 
 
 class DebuggerRequest(msgspec.Struct, array_like=True, frozen=True):
     """A request in the middle of a turn."""
 
-    action: Action
+    action: DebuggerAction
     text: str = ""
     """The signature for `at_error`, the place for `at_breakpoint`; else what the debugger has printed."""
 

@@ -37,7 +37,7 @@ _USED_PAGES: Final = re.compile(rb"[\x40-\xff]+")
 """In the last byte of an entry of `/proc/PID/pagemap`, the two highest bits say that the page is present or swapped."""
 
 
-class State(NamedTuple):
+class CycleState(NamedTuple):
     """The part of a thread's state that is cheap to read. The smallest of a cycle is in its outermost function."""
 
     depth: int
@@ -49,11 +49,11 @@ class State(NamedTuple):
 class Cycle(NamedTuple):
     """One round. The thread is at its last state."""
 
-    states: list[State]
+    states: list[CycleState]
     increments: dict[int, int]
     """By how much each counter grows, by its address."""
 
-    def first_state(self) -> State:
+    def first_state(self) -> CycleState:
         """Return a state that does not depend on where the round begins."""
         return min(state for state, count in Counter(self.states).items() if count == 1)
 
@@ -62,11 +62,11 @@ class NoCycleError(Exception):
     """The thread is in no cycle, or steps cannot follow it. It may go on as if it had run at full speed."""
 
 
-def state_of(thread: Thread) -> State:
+def state_of(thread: Thread) -> CycleState:
     """Return the state of a stopped thread."""
     registers = thread.registers
     stack = _read(thread, registers[STACK] - _STACK_BYTES, 2 * _STACK_BYTES)
-    return State(-registers[STACK], registers[INSTRUCTION], comparable(registers), stack)
+    return CycleState(-registers[STACK], registers[INSTRUCTION], comparable(registers), stack)
 
 
 class Stepper:
@@ -114,7 +114,7 @@ class Stepper:
             raise NoCycleError
         return Cycle(states, self._find_counters(pages, states) if pages else {})
 
-    def _run_round(self) -> list[State]:
+    def _run_round(self) -> list[CycleState]:
         """Step until the present state returns. Return the state after each step."""
         start, states = state_of(self._thread), []
         for _ in range(_MAX_STEPS):
@@ -124,7 +124,7 @@ class Stepper:
                 return states
         raise NoCycleError
 
-    def _find_counters(self, pages: list[int], states: list[State]) -> dict[int, int]:
+    def _find_counters(self, pages: list[int], states: list[CycleState]) -> dict[int, int]:
         """Return the increments of the numbers that a round changes in these pages, if all of them are counters."""
         thread = self._thread
         words = [address for page in pages for address in range(page, page + PAGESIZE, ULONG.size)]
@@ -181,7 +181,7 @@ class Stepper:
 
 
 class _Moment(NamedTuple):
-    state: State
+    state: CycleState
     registers: list[int]
     extended: list[bytes]
     values: list[int]

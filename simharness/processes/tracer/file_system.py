@@ -10,13 +10,13 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Final, NamedTuple, NoReturn
 
 from simharness.processes.containment.permissions import Need, Refusal, refusal_of
-from simharness.processes.containment.system_calls import Caller, calls_by_number
+from simharness.processes.containment.system_calls import CallingThread, calls_by_number
 from simharness.processes.containment.write_access import DEVICES, Change, EscapeError, WriteAccess
 from simharness.processes.net.errors import failure
 from simharness.processes.tracer import system_files
 from simharness.processes.tracer.abi.fcntl import AT_FDCWD
 from simharness.processes.tracer.abi.native import ARCHITECTURE, NUMBER
-from simharness.processes.tracer.calls.action import RUN, RUN_FREE, Action
+from simharness.processes.tracer.calls.action import RUN, RUN_FREE, CallAction
 from simharness.processes.tracer.shared import site_hook
 from simharness.processes.tracer.shared.input_recorder import InputRecorder
 from simharness.processes.tracer.shared.overlay import Overlay
@@ -323,7 +323,7 @@ class FileSystem:
         """Tell the disk of the current call."""
         self._disk.calls.before_path_call(CHANGING_CALLS[thread.registers[NUMBER]], _caller(thread), targets)
 
-    def before_descriptor_call(self, thread: Thread, link: str) -> int | Action:
+    def before_descriptor_call(self, thread: Thread, link: str) -> int | CallAction:
         """Handle a call that writes or syncs an open file."""
         is_sync = thread.call_name in _SYNCS
         if link.startswith(self._files):
@@ -371,5 +371,5 @@ class FileSystem:
             self._disk.note_created(path, self._machine.wall_ns())
 
 
-def _caller(thread: Thread) -> Caller:
-    return Caller(thread.tid, thread.tid, tuple([argument % 2**64 for argument in thread.arguments]))
+def _caller(thread: Thread) -> CallingThread:
+    return CallingThread(thread.tid, thread.tid, tuple([argument % 2**64 for argument in thread.arguments]))

@@ -22,7 +22,7 @@ _PATH_ARGUMENTS: Final = {
 }
 
 
-class Output:
+class GuestOutput:
     """Passes the output of the guests to the log, and records the failures that the tracer sees."""
 
     def __init__(self, log: EventLog, tolerate: tuple[str, ...]) -> None:

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple, NoReturn
 
 import msgspec
 
-from simharness.processes.shared.debugger_protocol import Action, DebuggerAnswer, DebuggerRequest
+from simharness.processes.shared.debugger_protocol import DebuggerAction, DebuggerAnswer, DebuggerRequest
 from simharness.processes.shared.process_protocol import ALONE_NS, MAX_TURNS_ALONE, Statement, TurnStart
 from simharness.processes.tracer import system_files
 from simharness.processes.tracer.abi.native import CALL_NAMES, NUMBER
@@ -205,7 +205,7 @@ class PythonGuests:
         start = self._machine.start
         return start.debug_at_ns is not None and self._machine.scheduler.now_ns + start.boot_ns >= start.debug_at_ns
 
-    def ask_engine(self, _thread: Thread, action: Action, text: str) -> None:
+    def ask_engine(self, _thread: Thread, action: DebuggerAction, text: str) -> None:
         """Pass a request of a debugger on. Its answer needs a request of its own, because one with a long answer is repeated."""
         self._debugger_answer = self._shared.ask_for_debugger(DebuggerRequest(action, text))
 

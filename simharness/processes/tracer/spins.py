@@ -9,7 +9,7 @@ from contextlib import suppress
 from typing import Final
 
 from simharness.processes.tracer.abi.c_types import ULONG
-from simharness.processes.tracer.cycles import MAX_INCREMENT, NoCycleError, State, Stepper, state_of
+from simharness.processes.tracer.cycles import MAX_INCREMENT, CycleState, NoCycleError, Stepper, state_of
 from simharness.processes.tracer.ptrace import CALL_STOP, INTERRUPT_STOP
 from simharness.processes.tracer.threads import Spin, Thread
 
@@ -60,7 +60,7 @@ class SpinWatch:
 
     def follow(self, thread: Thread, stop: int) -> int:
         """Run a watched thread until it stops by itself, and return that stop. If it spins, set `thread.spin` instead."""
-        samples: dict[State, None] = {}
+        samples: dict[CycleState, None] = {}
         while stop == INTERRUPT_STOP:
             state = state_of(thread)
             self.address = state.address

@@ -14,7 +14,7 @@ from simharness.processes.tracer.threads import Process
 _FILE_MAPPING: Final = re.compile(rb"^(\w+)-(\w+) \S+ (\w+) \S+ \d+ +(/.*)", re.MULTILINE)
 
 
-class Function(NamedTuple):
+class FunctionSymbol(NamedTuple):
     """A function and its place in its file. A name of C++ is mangled."""
 
     name: str
@@ -22,7 +22,7 @@ class Function(NamedTuple):
     size: int
 
 
-def functions_of(file: Path) -> Iterator[Function]:
+def functions_of(file: Path) -> Iterator[FunctionSymbol]:
     """Yield the functions that a file names, the exported ones first. Yield none if it is gone or has another format."""
     with (
         suppress(OSError, ValueError, IndexError),
@@ -38,7 +38,7 @@ def functions_of(file: Path) -> Iterator[Function]:
                 if symbol.info % 16 == STT_FUNC and symbol.size and symbol.shndx:
                     code, name_at = sections[symbol.shndx], sections[table.sh_link].sh_offset + symbol.name
                     name = data[name_at : data.find(b"\0", name_at)].decode(errors="replace")
-                    yield Function(name, symbol.value - code.sh_addr + code.sh_offset, symbol.size)
+                    yield FunctionSymbol(name, symbol.value - code.sh_addr + code.sh_offset, symbol.size)
 
 
 def describe_address(process: Process, address: int) -> str:

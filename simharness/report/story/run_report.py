@@ -11,7 +11,14 @@ from simharness.simulator.bundle.manifest import MESSAGES
 from simharness.simulator.bundle.reader import Bundle, MessageLine
 from simharness.simulator.checks.claims import claim_of, explanation_of, forbids_program_failures, steps_of
 from simharness.simulator.checks.post_run import evaluate
-from simharness.simulator.engine.call_trace import UNDECODABLE, Call, CallTrace, Message, decoded_content, read_messages
+from simharness.simulator.engine.call_trace import (
+    UNDECODABLE,
+    CallTrace,
+    HostCall,
+    Message,
+    decoded_content,
+    read_messages,
+)
 from simharness.simulator.engine.execution import DEFAULT_LIMITS, Limits
 from simharness.simulator.engine.records import COMMAND_ID, OPERATION
 from simharness.simulator.hosts.host import Wire
@@ -77,7 +84,7 @@ class RunReport(NamedTuple):
     """The data of a run that its page shows."""
 
     trace: Trace
-    calls: Sequence[Call]
+    calls: Sequence[HostCall]
     messages: Sequence[Message]
     """Every message, in the order of their sending."""
     call_of: Mapping[int, int]
@@ -343,7 +350,9 @@ def read_live_run(bundle: Bundle, scenario: Scenario, command: str) -> RunReport
     return RunReport(Trace(scenario, events), calls, messages, call_of, failures, end_ns, command, snapshots)
 
 
-def _live_calls(events: Sequence[Event], sent: Sequence[MessageLine]) -> tuple[list[Call], dict[tuple[str, int], int]]:
+def _live_calls(
+    events: Sequence[Event], sent: Sequence[MessageLine]
+) -> tuple[list[HostCall], dict[tuple[str, int], int]]:
     """Return the calls of the hosts, and the number of each by host and time: a process handles one input at a time."""
     causes: dict[tuple[str, int], list[tuple[str, int]]] = {
         (event.host, event.at_ns): [] for event in events if event.host is not None
@@ -353,13 +362,13 @@ def _live_calls(events: Sequence[Event], sent: Sequence[MessageLine]) -> tuple[l
         if message.outcome == "delivered" and message.at_ns is not None:
             causes.setdefault((message.target, message.at_ns), []).append((message.source, message.sent_at_ns))
     numbers = {call: number for number, call in enumerate(sorted(causes, key=lambda call: (call[1], call[0])))}
-    calls: list[Call] = []
+    calls: list[HostCall] = []
     latest: dict[str, int] = {}
     for (host, at_ns), number in numbers.items():
         after = [numbers[cause] for cause in causes[host, at_ns]]
         if host in latest:
             after.append(latest[host])
-        calls.append(Call(host, at_ns, tuple(dict.fromkeys(after))))
+        calls.append(HostCall(host, at_ns, tuple(dict.fromkeys(after))))
         latest[host] = number
     return calls, numbers
 

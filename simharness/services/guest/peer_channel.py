@@ -12,8 +12,8 @@ from simharness.processes.guest.stall_points import visited_lines
 from simharness.processes.guest.unmocked import protect_logger, protect_modules
 from simharness.services.shared.world_requests import (
     REQUEST,
-    Envelope,
     GetMore,
+    RequestEnvelope,
     WorldRequest,
 )
 from simharness.simulator.process_formats.service_test import (
@@ -50,7 +50,7 @@ def call(request: WorldRequest, reply_type: Any = Any) -> Any:
         channel.bind(("", 0))
         reply, has_more = b"", True
         while has_more:
-            envelope = Envelope(channel.getsockname()[1], GetMore() if reply else request)
+            envelope = RequestEnvelope(channel.getsockname()[1], GetMore() if reply else request)
             record(REQUEST, **msgspec.to_builtins(envelope))
             datagram = channel.recv(65_536)
             reply, has_more = reply + datagram[1:], bool(datagram[0])

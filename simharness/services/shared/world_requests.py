@@ -159,7 +159,7 @@ WorldRequest = (
 )
 
 
-class Envelope(msgspec.Struct, frozen=True):
+class RequestEnvelope(msgspec.Struct, frozen=True):
     """The fields of the log record."""
 
     port: int

@@ -16,7 +16,7 @@ UNDECODABLE: Final = object()
 """The content of a message that its codec refuses."""
 
 
-class Call(NamedTuple):
+class HostCall(NamedTuple):
     """A call of a host that had a cause or an effect."""
 
     host: str
@@ -115,7 +115,7 @@ class CallTrace:
         self.max_messages = max_messages
         self.is_too_long = False
         """Whether the run had more messages."""
-        self.calls: list[Call] = []
+        self.calls: list[HostCall] = []
         self.messages: list[Message] = []
         self.call_of_record: dict[int, int] = {}
         """The call that wrote a record, by the sequence number of the record."""

@@ -27,7 +27,7 @@ from simharness.simulator.engine.queue import (
     TICK,
     TIMER,
     WAKE,
-    Entry,
+    QueueEntry,
     Tick,
     band,
     deliveries,
@@ -369,7 +369,7 @@ class Engine(HostRuntime):
         per_instant, check_at = self._max_same_instant + 1, self._next_limit_check()
         stop_at = self._before_this_instant + per_instant
         first_tick = ticks[0] if ticks else None
-        entry: Entry = ()
+        entry: QueueEntry = ()
         while True:  # CPython 3.11 does not specialise a running loop that has a condition
             tick = first_tick
             if heap:
@@ -460,7 +460,7 @@ class Engine(HostRuntime):
         budget = NEVER if self._max_dispatches is None else self._max_dispatches
         return budget if self._max_pending is None else min(budget, (self._dispatches | _LIMIT_CHECK_MASK) + 1)
 
-    def _abort_if_over_limits(self, entry: Entry) -> None:
+    def _abort_if_over_limits(self, entry: QueueEntry) -> None:
         """Abort a run that makes no progress or exceeds its limits (rulings E20, E26). The error names the host of `entry`."""
         if self._dispatches - self._before_this_instant > self._max_same_instant:
             rule, detail = "same-instant-loop", f"{self._max_same_instant} dispatches without the clock moving"

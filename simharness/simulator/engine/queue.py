@@ -45,7 +45,7 @@ START: Final = 9
 DIAL: Final = 10
 ENVELOPE: Final = 11
 
-Entry = tuple[Any, ...]
+QueueEntry = tuple[Any, ...]
 """(virtual time in ns, sequence, operation, operands...): plain tuples, because heap comparisons take most of the time.
 
 Two entries never share a sequence number, so no comparison reaches the operands. These are:
@@ -87,33 +87,33 @@ class Tick:
     def __init__(self, at_ns: int, sequence: int, peer: PeerState) -> None:
         self.at_ns, self.sequence, self.peer, self.life = at_ns, sequence, peer, peer.life
 
-    def entry(self) -> Entry:
+    def entry(self) -> QueueEntry:
         """Return its entry for the heap."""
         return self.at_ns, self.sequence, TICK, self.peer, self
 
 
-def start_entry(peer: PeerState, now_ns: int) -> Entry:
+def start_entry(peer: PeerState, now_ns: int) -> QueueEntry:
     """Return the entry of a host's `start`."""
     return now_ns, 0, START, peer
 
 
-def operation_of(entry: Entry) -> int:
+def operation_of(entry: QueueEntry) -> int:
     """Return the operation of an entry."""
     operation: int = entry[2]
     return operation
 
 
-def operands_of(entry: Entry) -> Entry:
+def operands_of(entry: QueueEntry) -> QueueEntry:
     """Return the operands of an entry."""
     return entry[3:]
 
 
-def deliveries(entries: Iterable[Entry]) -> list[DeliveryEntry]:
+def deliveries(entries: Iterable[QueueEntry]) -> list[DeliveryEntry]:
     """Return the deliveries among some entries, in their order."""
     return [DeliveryEntry(*entry) for entry in entries if operation_of(entry) == DELIVER]
 
 
-def mutations_in(entries: Iterable[Entry]) -> list[Mutation]:
+def mutations_in(entries: Iterable[QueueEntry]) -> list[Mutation]:
     """Return the mutations of the MUTATE entries."""
     return [operands_of(entry)[0] for entry in entries if operation_of(entry) == MUTATE]
 

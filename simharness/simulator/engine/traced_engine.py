@@ -4,10 +4,10 @@ from collections.abc import Sequence
 from typing import Any
 
 from simharness.simulator.disk.interface import DISK_FAULT_ERRORS
-from simharness.simulator.engine.call_trace import Call, CallTrace, Message
+from simharness.simulator.engine.call_trace import CallTrace, HostCall, Message
 from simharness.simulator.engine.engine import Engine
 from simharness.simulator.engine.peer_state import PeerState
-from simharness.simulator.engine.queue import Entry
+from simharness.simulator.engine.queue import QueueEntry
 from simharness.simulator.engine.records import Record
 from simharness.simulator.hosts.host import Action, HostMessage, ScheduleTimer, Send, TimerFired
 from simharness.simulator.network.results import Arrive, Drop, Notice, SendOutcome
@@ -59,7 +59,7 @@ class MessageTracingEngine(Engine):
             self._in_flight.clear()
         return sent
 
-    def _deliver(self, entry: Entry) -> None:
+    def _deliver(self, entry: QueueEntry) -> None:
         _, _, _, _, _, _, arrival, _ = entry  # a `Delivery`, which is too slow to build for each message
         message_id = arrival.message_id
         self._received = self._in_flight.get(message_id)
@@ -110,7 +110,7 @@ class CallTracingEngine(MessageTracingEngine):
             previous = self._last_call.get(peer.id)
             after = dict.fromkeys(call for call in (cause, previous) if call is not None)
             self._call = self._last_call[peer.id] = len(self._trace.calls)
-            self._trace.calls.append(Call(peer.id, self._now_ns, tuple(after)))
+            self._trace.calls.append(HostCall(peer.id, self._now_ns, tuple(after)))
         super()._perform(peer, actions, in_recv)
         self._call = -1
 
@@ -123,7 +123,7 @@ class CallTracingEngine(MessageTracingEngine):
         self._timers[peer.id, peer.instance, timer.token] = self._call
         super()._schedule(peer, timer)
 
-    def _deliver_envelope(self, peer: PeerState, envelope: HostMessage, entry: Entry) -> None:
+    def _deliver_envelope(self, peer: PeerState, envelope: HostMessage, entry: QueueEntry) -> None:
         if isinstance(envelope, TimerFired):
             self._cause = self._timers.get((peer.id, peer.instance, envelope.token))
         try:

@@ -55,7 +55,7 @@ class Tail:
         ends[index:stop] = (end_ns,)
 
 
-class Occupancy:
+class BufferedBytes:
     """The number of bytes that a relay buffers at each time from now on. Each message counts in [arrival, egress end) (ruling R2).
 
     It is a list of changes in time order, with a cursor after the last requested arrival. Arrivals come nearly in order, so the

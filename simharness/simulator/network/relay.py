@@ -4,7 +4,7 @@ from typing import Final
 
 import msgspec
 
-from simharness.simulator.network.queues import Occupancy, Tail
+from simharness.simulator.network.queues import BufferedBytes, Tail
 from simharness.simulator.scenario.links import RelayDecl
 from simharness.simulator.scenario.mutations import RelayCapacityChange
 from simharness.support.units import transmission_ns
@@ -39,7 +39,7 @@ class Relay:
     def _empty(self) -> None:
         self._ingress_tail = Tail()
         self._egress_tails: dict[str, Tail] = {}
-        self._occupancy = Occupancy()
+        self._occupancy = BufferedBytes()
         self._pending: list[tuple[int, int]] = []  # (end of its pending relay notices, message id)
         self._pending_limit = _FEW
 

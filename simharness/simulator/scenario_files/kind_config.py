@@ -11,7 +11,7 @@ import msgspec
 
 from simharness.simulator.hosts.kind import ConfigError, Kind, PeerFacts, Validated
 from simharness.simulator.scenario_files.error_text import key_shown, type_word
-from simharness.simulator.scenario_files.schema import Check, Field, Spec, array, choice, integer, of_type, read
+from simharness.simulator.scenario_files.schema import Field, Spec, Validator, array, choice, integer, of_type, read
 from simharness.support.units import U63_MAX
 
 _table: Final = of_type(dict)
@@ -101,7 +101,7 @@ def _alternatives(annotation: Any) -> list[Any]:
     return [member for member in get_args(annotation) if member is not NoneType] if is_union else [annotation]
 
 
-def _check(annotation: Any, meta: msgspec.Meta = _NO_META) -> tuple[type | None, Check]:
+def _check(annotation: Any, meta: msgspec.Meta = _NO_META) -> tuple[type | None, Validator]:
     """Return the Python type that a TOML value of this annotation has, if there is just one, and the check of the value."""
     origin, arguments = get_origin(annotation), get_args(annotation)
     if origin is Annotated:
@@ -128,7 +128,7 @@ def _check(annotation: Any, meta: msgspec.Meta = _NO_META) -> tuple[type | None,
     return None, lambda _: None  # `msgspec.convert` checks the other types
 
 
-def _any_of(members: Sequence[tuple[type | None, Check]]) -> Check:
+def _any_of(members: Sequence[tuple[type | None, Validator]]) -> Validator:
     """Check a union. The type of the value selects the member."""
     checks = dict(members)
     if len(members) == 1:
@@ -144,12 +144,12 @@ def _any_of(members: Sequence[tuple[type | None, Check]]) -> Check:
     return check
 
 
-def _with_hint(check: Check, description: str) -> Check:
+def _with_hint(check: Validator, description: str) -> Validator:
     """Add the description of a field to each of its mistakes."""
     return lambda value: [(suffix, f"{rule}; write {description}") for suffix, rule in check(value) or ()] or None
 
 
-def _table_of(check: Check) -> Check:
+def _table_of(check: Validator) -> Validator:
     """Check a table with any keys."""
 
     def errors(table: dict[str, Any]) -> list[tuple[str, str]] | None:

@@ -26,7 +26,7 @@ Complain = Callable[[str, str], None]
 """A function that reports a mistake: it takes a field, relative to the current table, and the rule that it breaks."""
 
 _Mistakes = Sequence[tuple[str, str]]
-Check = Callable[[Any], _Mistakes | None]
+Validator = Callable[[Any], _Mistakes | None]
 """Returns None for a valid value, else its mistakes: (suffix of the field, rule)."""
 
 _POSITIVE: Final = (
@@ -53,7 +53,7 @@ class Field(NamedTuple):
     """One key of a table."""
 
     attr: str
-    check: Check
+    check: Validator
     convert: Callable[[Any], Any] | None = None
 
 
@@ -67,7 +67,7 @@ class Spec(NamedTuple):
 # --- single values -------------------------------------------------------------------------------------------------
 
 
-def integer(low: int, high: int) -> Check:
+def integer(low: int, high: int) -> Validator:
     """Check an integer in [low, high]."""
     rule = f"must be an integer from {low} to {high}"
     errors = [("", rule)]
@@ -90,7 +90,7 @@ def _bounds(name: str) -> tuple[int, int]:
     return int(name in _POSITIVE), U64_MAX
 
 
-def of_type(kind: type) -> Check:
+def of_type(kind: type) -> Validator:
     """Check a value of one type."""
     word = type_word(kind())
 
@@ -103,7 +103,7 @@ def of_type(kind: type) -> Check:
 _string = of_type(str)
 
 
-def choice(options: Sequence[str], also: Mapping[str, str]) -> Check:
+def choice(options: Sequence[str], also: Mapping[str, str]) -> Validator:
     """Check one of some words, or of their other spellings."""
 
     def check(value: Any) -> _Mistakes | None:
@@ -118,7 +118,7 @@ def _text(value: Any) -> _Mistakes | None:
     return [("", "must not be empty")] if value == "" else _string(value)
 
 
-def array(check_item: Check, *, may_be_empty: bool = False) -> Check:
+def array(check_item: Validator, *, may_be_empty: bool = False) -> Validator:
     """Check a list. An empty one is refused by default, because a fault or an assertion without a subject is a mistake."""
 
     def check(value: Any) -> _Mistakes | None:
@@ -139,7 +139,7 @@ def _json_value(value: Any) -> _Mistakes | None:
     return None if reason is None else [("", reason)]
 
 
-def _table(kind: type[msgspec.Struct]) -> Check:
+def _table(kind: type[msgspec.Struct]) -> Validator:
     """Check a table inside another one."""
 
     def check(value: Any) -> _Mistakes | None:

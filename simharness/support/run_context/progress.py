@@ -5,14 +5,14 @@ from contextlib import contextmanager
 from contextvars import ContextVar
 from typing import Final
 
-Listener = Callable[[str, bool], None]
+ProgressListener = Callable[[str, bool], None]
 """Takes the text of a step, and whether each run repeats that step."""
-_LISTENER: Final[ContextVar[Listener | None]] = ContextVar("simharness_progress", default=None)
+_LISTENER: Final[ContextVar[ProgressListener | None]] = ContextVar("simharness_progress", default=None)
 _CHECKPOINT: Final[ContextVar[Callable[[str], None] | None]] = ContextVar("simharness_checkpoint", default=None)
 
 
 @contextmanager
-def listening(listener: Listener) -> Iterator[None]:
+def listening(listener: ProgressListener) -> Iterator[None]:
     """Pass the steps of a block to a listener."""
     token = _LISTENER.set(listener)
     try:
@@ -32,7 +32,7 @@ def stage(name: str) -> Iterator[None]:
     """Put a name, such as a count, before each step of a block. If it were a step itself, the next one would replace it."""
     outer = _LISTENER.get()
 
-    def prefixed(text: str, in_each_run: bool) -> None:  # noqa: FBT001  # a `Listener`
+    def prefixed(text: str, in_each_run: bool) -> None:  # noqa: FBT001  # a `ProgressListener`
         if outer is not None:
             outer(text and f"{name}; {text}", in_each_run)
 

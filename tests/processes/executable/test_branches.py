@@ -16,7 +16,7 @@ from simharness.processes.executable.cold_run import ColdRun
 from simharness.processes.executable.tracer_process import NotCopied, ProcessSnapshot, TracerProcess, tracer
 from simharness.processes.shared.process_protocol import DisconnectedError
 from simharness.processes.tracer.abi.native import CALL_NUMBERS
-from simharness.processes.tracer.shared.client import Message
+from simharness.processes.tracer.shared.client import TracerMessage
 from simharness.processes.tracer.shared.protocol import Reply, Turn
 from simharness.simulator.scenario.mutations import PeerKill, PeerResurrect
 from simharness.support.errors import EngineAbort, OutsideError
@@ -39,7 +39,7 @@ class FreezingRun(ColdRun):
         self.snapshots: list[ProcessSnapshot] = []
         self.refusals: list[str] = []
 
-    def exchange(self, message: Message) -> Reply:
+    def exchange(self, message: TracerMessage) -> Reply:
         if isinstance(message, Turn) and self._times_ns and message.start.now_ns >= self._times_ns[0]:
             del self._times_ns[0]
             self._freeze()

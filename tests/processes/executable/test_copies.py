@@ -9,7 +9,7 @@ import pytest
 from msgspec.structs import replace
 
 from simharness.processes.executable.tracer_process import NotCopied, TracerConnection, tracer
-from simharness.processes.tracer.shared.client import Message
+from simharness.processes.tracer.shared.client import TracerMessage
 from simharness.processes.tracer.shared.protocol import Boot, Reply, Stop, Turn
 from simharness.simulator.scenario import mutations as fault
 from tests.documents import ROOT
@@ -27,11 +27,11 @@ class ColdRun:
     """The messages of one run, with disks that the tracer has not seen yet."""
 
     def __init__(self, peers: Mapping[str, Mapping[str, Any]], **options: Any) -> None:
-        self.exchanges: list[tuple[Message, Reply]] = []
+        self.exchanges: list[tuple[TracerMessage, Reply]] = []
         self.disks: dict[int, int] = {}
         exchange = TracerConnection.exchange
 
-        def record(connection: TracerConnection, message: Message) -> Reply:
+        def record(connection: TracerConnection, message: TracerMessage) -> Reply:
             reply = exchange(connection, message)
             if isinstance(message, Boot):
                 self.disks[message.disk] = self.disks.get(message.disk) or tracer().new_disk(self)

@@ -16,7 +16,7 @@ from simharness.processes.disk.disk_calls import FileChange
 from simharness.processes.executable.run_cache import MAX_SNAPSHOTS, MAX_STARTS, MIN_CALLS, ReplyDiffersError, begin_run
 from simharness.processes.executable.tracer_process import NotCopied
 from simharness.processes.shared.process_protocol import DisconnectedError, TurnEnd, TurnStart
-from simharness.processes.tracer.shared.client import Message, TracerClient
+from simharness.processes.tracer.shared.client import TracerClient, TracerMessage
 from simharness.processes.tracer.shared.protocol import AskPaths, Boot, DiskAnswer, Image, Reply, Stop, Template, Turn
 from simharness.simulator.disk.interface import DiskFullError
 from simharness.support.run_context.process_snapshots import (
@@ -70,7 +70,7 @@ class FakeTracer(TracerClient):
     def abandon(self) -> None:
         self.stop()
 
-    def exchange(self, message: Message) -> Reply:
+    def exchange(self, message: TracerMessage) -> Reply:
         assert self.stop.alive
         assert self.parent is None or self.parent.is_open
         assert isinstance(message, DiskAnswer) == (self.asking is not None)

@@ -4,7 +4,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from simharness.simulator.network.queues import Occupancy, Tail
+from simharness.simulator.network.queues import BufferedBytes, Tail
 
 STEPS = st.lists(st.tuples(st.integers(0, 3), st.integers(0, 20), st.integers(0, 9), st.integers(1, 9)), max_size=25)
 
@@ -29,7 +29,7 @@ def test_tail_sees_the_latest_end_of_earlier_arrivals(steps: list[tuple[int, int
 @given(steps=STEPS, span=st.integers(0, 30))
 def test_occupancy_equals_a_scan(steps: list[tuple[int, int, int, int]], span: int) -> None:
     """The peak over a residence is the most that is held at its start or at an arrival in it (ruling R2)."""
-    occupancy, held, now = Occupancy(), [], 0
+    occupancy, held, now = BufferedBytes(), [], 0
     for gap, ahead, stay, size in steps:
         now += gap
         arrival = now + ahead
@@ -46,7 +46,7 @@ def test_past_entries_are_dropped(spread: int) -> None:
 
     Every message is told to wait for a slot that ends long after it came, so the last settled step goes on counting.
     """
-    tail, occupancy, given, longest = Tail(), Occupancy(), [(0, 0)], 0
+    tail, occupancy, given, longest = Tail(), BufferedBytes(), [(0, 0)], 0
     for now in range(0, 9_000, 3):
         arrival = now + 500 + now * 7919 % spread
         end = max(arrival, tail.seen_from(arrival)) + 2

@@ -33,7 +33,7 @@ _CONSTANTS: Final = {
 
 
 T = TypeVar("T")
-Ready = list[tuple[int, int]]
+ReadyDescriptors = list[tuple[int, int]]
 """Descriptors with their readiness flags."""
 
 
@@ -124,11 +124,11 @@ class Poll:
         """Stop watching a descriptor."""
         del self._registered[number_of(fd)]
 
-    def poll(self, timeout: float | None = None, /) -> Ready:
+    def poll(self, timeout: float | None = None, /) -> ReadyDescriptors:
         """Wait up to `timeout` milliseconds. Return the ready descriptors with their flags."""
         return _wait_for(self._ready, None if timeout is None or timeout < 0 else round(timeout * _MILLISECOND))
 
-    def _ready(self) -> Ready:
+    def _ready(self) -> ReadyDescriptors:
         ready = []
         for number, events in self._registered.items():
             try:
@@ -210,7 +210,7 @@ class Epoll(OpenFile):
         if self._registered.pop(number, None) is None:
             raise failure(errno.ENOENT)
 
-    def poll(self, timeout: float | None = None, maxevents: int = -1) -> Ready:
+    def poll(self, timeout: float | None = None, maxevents: int = -1) -> ReadyDescriptors:
         """Wait up to `timeout` seconds. Return the ready descriptors with their flags."""
         self._check_open()
         if maxevents < -1 or maxevents == 0:
@@ -228,7 +228,7 @@ class Epoll(OpenFile):
                 self._registered[number] = file, 0
         return ready
 
-    def _ready(self) -> Ready:
+    def _ready(self) -> ReadyDescriptors:
         ready = []
         for number, (file, events) in self._registered.items():
             if events and file.references and not (events == READABLE and file.is_quiet()):

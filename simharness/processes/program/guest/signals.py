@@ -14,7 +14,7 @@ from simharness.processes.program.guest.threads import deadline_of
 _IGNORED_BY_DEFAULT: Final = (_signal.SIGCHLD, _signal.SIGCONT, _signal.SIGURG, _signal.SIGWINCH)
 _NOT_HANDLED: Final = (_signal.SIGKILL, _signal.SIGSTOP)
 
-Handler = Callable[[int, Any], object] | int | None
+SignalHandler = Callable[[int, Any], object] | int | None
 
 
 def _run_handler(handler: Callable[[int, Any], object], signum: int) -> None:
@@ -36,7 +36,7 @@ class Signals:
         self._scheduler = scheduler
         self.pid = 1
         """The program's process id."""
-        self._handlers: dict[int, Handler] = {
+        self._handlers: dict[int, SignalHandler] = {
             _signal.SIGINT: _signal.default_int_handler,
             _signal.SIGPIPE: _signal.SIG_IGN,
         }
@@ -65,7 +65,7 @@ class Signals:
                 os.write(self._wakeup_descriptor, bytes((signum,)))
             self._scheduler.interrupts.append(lambda: _run_handler(handler, signum))
 
-    def signal(self, signum: int, handler: Handler) -> Handler:
+    def signal(self, signum: int, handler: SignalHandler) -> SignalHandler:
         """Set the handler of a signal, and return the previous one."""
         if self._scheduler.current is not self._scheduler.main:
             raise ValueError("signal only works in main thread of the main interpreter")
@@ -77,7 +77,7 @@ class Signals:
         self._handlers[int(signum)] = handler
         return before
 
-    def getsignal(self, signum: int) -> Handler:
+    def getsignal(self, signum: int) -> SignalHandler:
         """Return the handler of a signal."""
         return self._handlers.get(signum, _signal.SIG_DFL)
 

@@ -178,7 +178,7 @@ class ThreadHandle:
             block(self.is_done, deadline_of(Lock.scheduler, timeout))
 
 
-class Threads:
+class ThreadFunctions:
     """Replacements for the functions of `_thread`."""
 
     def __init__(self, scheduler: ThreadScheduler) -> None:
@@ -272,7 +272,7 @@ def install(scheduler: ThreadScheduler) -> None:
     Lock.scheduler = RLock.scheduler = scheduler
     for kind, name in ((Lock, "lock"), (RLock, "RLock"), (ThreadHandle, "_ThreadHandle")):
         kind.__module__, kind.__qualname__, kind.__name__ = "_thread", name, name
-    threads = Threads(scheduler)
+    threads = ThreadFunctions(scheduler)
     module = ModuleType("_thread", _thread.__doc__)
     replaced: dict[str, object] = {
         **dict.fromkeys(("allocate_lock", "allocate", "LockType", "lock"), Lock),

@@ -4,7 +4,7 @@ import enum
 from typing import Final
 
 
-class Action(enum.Enum):
+class CallAction(enum.Enum):
     """What happens to a call after its handler.
 
     A *free* call takes no virtual time and ends no time slice. Calls that read installed files are free, because their number
@@ -22,8 +22,8 @@ class Action(enum.Enum):
 
 
 # Each call needs one of these, and a global is several times faster than an attribute of an enum.
-RUN: Final = Action.RUN
-RUN_FREE: Final = Action.RUN_FREE
-DONE: Final = Action.DONE
-DONE_FREE: Final = Action.DONE_FREE
-RESTART: Final = Action.RESTART
+RUN: Final = CallAction.RUN
+RUN_FREE: Final = CallAction.RUN_FREE
+DONE: Final = CallAction.DONE
+DONE_FREE: Final = CallAction.DONE_FREE
+RESTART: Final = CallAction.RESTART

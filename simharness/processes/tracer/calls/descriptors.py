@@ -51,7 +51,7 @@ from simharness.processes.tracer.abi.socket import (
     MsgHdr,
 )
 from simharness.processes.tracer.calls import signals, sockets
-from simharness.processes.tracer.calls.action import DONE, RESTART, RUN, RUN_FREE, Action
+from simharness.processes.tracer.calls.action import DONE, RESTART, RUN, RUN_FREE, CallAction
 from simharness.processes.tracer.calls.handler import HandlerResult, NotSimulatedCallError, handles
 from simharness.processes.tracer.threads import Blocking, Thread, Wait, Waiting, Woken
 from simharness.processes.tracer.virtual_files import guest_socket, link_of
@@ -153,7 +153,7 @@ def _is_file(thread: Thread, descriptor: int, link: str) -> bool:
 
 def _receive_real(
     thread: Thread, descriptor: int, buffers: Buffers, flags: int, link: str, sender: "sockets.Sender | None"
-) -> Waiting[int | Action]:
+) -> Waiting[int | CallAction]:
     capacity = 0 if sender is None else sockets.capacity_of(thread, sender.name, sender.length)
     result = yield from _transfer(thread, descriptor, select.POLLIN, flags, link)
     if result is RESTART or result < 0:
@@ -236,7 +236,7 @@ def _sendmsg(thread: Thread, descriptor: Int, message: int, flags: Int) -> Handl
 
 
 @handles("sendmmsg", "recvmmsg")
-def _first_message(thread: Thread, descriptor: Int, messages: int, count: Int, flags: Int) -> Waiting[int | Action]:
+def _first_message(thread: Thread, descriptor: Int, messages: int, count: Int, flags: Int) -> Waiting[int | CallAction]:
     """Both calls may do less than they are asked for. So they transfer one message."""
     if thread.machine.virtual_files.find(thread, descriptor) is None:
         raise failure(errno.ENOSYS)  # callers then use `sendmsg`
@@ -265,7 +265,7 @@ def _send(thread: Thread, descriptor: int, buffers: Buffers, flags: int = 0, tar
     return _send_real(thread, descriptor, buffers, flags, link)
 
 
-def _send_to_name(thread: Thread, descriptor: int, flags: int, target: bytes) -> Waiting[int | Action]:
+def _send_to_name(thread: Thread, descriptor: int, flags: int, target: bytes) -> Waiting[int | CallAction]:
     """Send a datagram to a named Unix socket. No descriptor of the sender shows when that has room."""
     name, length = sockets.store_real_name(thread, target)
     if thread.call_name == "sendto":
@@ -290,7 +290,7 @@ def _send_real(thread: Thread, descriptor: int, buffers: Buffers, flags: int, li
 
 
 @handles("sendfile")
-def _sendfile(thread: Thread, target: Int, source: Int, offset_at: int, size: int) -> Waiting[int | Action]:
+def _sendfile(thread: Thread, target: Int, source: Int, offset_at: int, size: int) -> Waiting[int | CallAction]:
     link = link_of(thread, target)
     virtual, stream = thread.machine.virtual_files.by_link.get(link), thread.machine.streams.get(link)
     if stream is None and _is_file(thread, target, link):
@@ -346,7 +346,7 @@ def _epoll_wait(
     return _wait_for_events(thread, descriptor, deadline_ns)
 
 
-def _wait_for_events(thread: Thread, descriptor: int, deadline_ns: int | None) -> Waiting[int | Action]:
+def _wait_for_events(thread: Thread, descriptor: int, deadline_ns: int | None) -> Waiting[int | CallAction]:
     """Wait before the call and not after an attempt. That saves two of three stops in each turn of an event loop."""
     while True:
         poll = select.poll()
@@ -361,12 +361,14 @@ def _wait_for_events(thread: Thread, descriptor: int, deadline_ns: int | None) -
             return (yield from _block(thread, ((descriptor, select.POLLIN),), deadline_ns))
 
 
-def _block(thread: Thread, descriptors: Sequence[tuple[int, int]], deadline_ns: int | None) -> Waiting[int | Action]:
+def _block(
+    thread: Thread, descriptors: Sequence[tuple[int, int]], deadline_ns: int | None
+) -> Waiting[int | CallAction]:
     return thread.block(descriptors, deadline_ns, on_timeout=0)
 
 
 @handles("poll", "ppoll")
-def _poll(thread: Thread, address: int, count: Int, timeout: int) -> Waiting[int | Action]:
+def _poll(thread: Thread, address: int, count: Int, timeout: int) -> Waiting[int | CallAction]:
     thread.machine.virtual_files.update()
     if thread.call_name == "poll":
         timeout_ms, timeout = as_int(timeout), 0  # it is no pointer, so no remaining time is stored
@@ -386,7 +388,9 @@ def _poll(thread: Thread, address: int, count: Int, timeout: int) -> Waiting[int
 
 
 @handles("select", "pselect6")
-def _select(thread: Thread, count: Int, reading: int, writing: int, urgent: int, timeout: int) -> Waiting[int | Action]:
+def _select(
+    thread: Thread, count: Int, reading: int, writing: int, urgent: int, timeout: int
+) -> Waiting[int | CallAction]:
     thread.machine.virtual_files.update()
     unit_ns = _MICROSECOND if thread.call_name == "select" else 1
     timeout_ns = thread.read_time(timeout, unit_ns) if timeout else None
@@ -403,7 +407,7 @@ def _select(thread: Thread, count: Int, reading: int, writing: int, urgent: int,
         bits = int.from_bytes(thread.read(address, size), "little")
         descriptors += [(number, event) for number in range(min(bits.bit_length(), count)) if bits >> number & 1]
     deadline_ns = thread.deadline_after(timeout_ns)
-    result: int | Action | None = thread.attempt()
+    result: int | CallAction | None = thread.attempt()
     if result is None:
         # `poll` reports each hangup, but `select` only as readable. Waiting for such a descriptor would end at once, for ever.
         descriptors = [pair for pair in descriptors if pair[1] == select.POLLIN or not _is_ready(thread, *pair)]

@@ -10,12 +10,12 @@ from typing import Any, Final, TypeAlias, TypeVar
 
 from simharness.processes.tracer.abi.c_types import Int
 from simharness.processes.tracer.abi.native import ARGUMENTS, CALL_NUMBERS
-from simharness.processes.tracer.calls.action import Action
+from simharness.processes.tracer.calls.action import CallAction
 from simharness.processes.tracer.shared.guest_script import REQUEST_CALL
 from simharness.processes.tracer.threads import Waiting
 
-HandlerResult: TypeAlias = int | Action | Waiting[int | Action]
-"""A handler returns the result of the call, an `Action`, or a generator that waits and then returns one of these.
+HandlerResult: TypeAlias = int | CallAction | Waiting[int | CallAction]
+"""A handler returns the result of the call, an `CallAction`, or a generator that waits and then returns one of these.
 
 A handler may raise OSError, which fails the call.
 """
@@ -31,7 +31,7 @@ class NotSimulatedCallError(OSError):
 
 
 @dataclass(frozen=True, slots=True)  # each stop reads its fields, and slots are faster than those of a named tuple
-class Handler:
+class CallHandler:
     """The function for one call."""
 
     name: str
@@ -41,7 +41,7 @@ class Handler:
     """`pick(unpack(registers))` are its arguments."""
 
 
-HANDLERS: Final[dict[int, Handler]] = {}
+HANDLERS: Final[dict[int, CallHandler]] = {}
 """By the number of the call."""
 _NUMBERS: Final = {**CALL_NUMBERS, "request": REQUEST_CALL}
 
@@ -64,7 +64,7 @@ def handles(*names: str) -> Callable[[_Function], _Function]:
         pick: Any = itemgetter(*map(sorted(codes).index, codes)) if len(codes) > 1 else tuple
         for name in filter(_NUMBERS.__contains__, names):  # arm64 lacks the older calls
             assert _NUMBERS[name] not in HANDLERS, name
-            HANDLERS[_NUMBERS[name]] = Handler(name, function, unpack, pick)
+            HANDLERS[_NUMBERS[name]] = CallHandler(name, function, unpack, pick)
         return function
 
     return register

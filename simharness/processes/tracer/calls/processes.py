@@ -31,7 +31,7 @@ from simharness.processes.tracer.abi.sched import (
     CSIGNAL,
 )
 from simharness.processes.tracer.calls import children, futexes, signals
-from simharness.processes.tracer.calls.action import DONE, Action
+from simharness.processes.tracer.calls.action import DONE, CallAction
 from simharness.processes.tracer.calls.handler import HandlerResult, NotSimulatedCallError, handles
 from simharness.processes.tracer.ptrace import EXEC_STOP, EXIT_STOP, system_call
 from simharness.processes.tracer.threads import INIT_ID, Process, Thread, Wait, Waiting
@@ -231,7 +231,7 @@ def fork_template(thread: Thread, machine: "ExecutableMachine") -> Thread:
 
 
 @handles("clone", "fork", "vfork")
-def _clone(thread: Thread, flags: int) -> Waiting[int | Action]:
+def _clone(thread: Thread, flags: int) -> Waiting[int | CallAction]:
     flags = {"fork": signal.SIGCHLD, "vfork": CLONE_VM | CLONE_VFORK | signal.SIGCHLD}.get(thread.call_name, flags)
     if flags & _NAMESPACES:
         raise failure(errno.EPERM)
@@ -269,7 +269,7 @@ def execute(thread: Thread, name: str, arguments: list[int]) -> None:
 
 
 @handles("exit")
-def _exit(thread: Thread) -> Waiting[Action]:
+def _exit(thread: Thread) -> Waiting[CallAction]:
     process = thread.process
     if thread.tid == process.pid and len(process.threads) > 1:
         # Linux would report the end of the main thread only after the others, so it stays.
@@ -280,7 +280,7 @@ def _exit(thread: Thread) -> Waiting[Action]:
 
 
 @handles("exit_group")
-def _exit_now(thread: Thread) -> Action:
+def _exit_now(thread: Thread) -> CallAction:
     thread.resume()  # it raises ThreadEndedError
     return DONE
 

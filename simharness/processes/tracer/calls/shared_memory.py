@@ -31,7 +31,7 @@ def new_segment(size: int) -> tuple[int, int]:
         system_call("shmctl", real_id, IPC_RMID)
 
 
-class Segment(NamedTuple):
+class MemorySegment(NamedTuple):
     """A segment, and the address at which the tracer has attached it."""
 
     key: int
@@ -44,17 +44,17 @@ class SharedMemory:
     """The segments of one machine, by the ids that guests know."""
 
     def __init__(self, first_id: int) -> None:
-        self.segments: dict[int, Segment] = {}
+        self.segments: dict[int, MemorySegment] = {}
         self._last_id = first_id
 
     def create(self, key: int, size: int) -> int:
         """Return the id of a new segment."""
         real_id, address = new_segment(size)
         self._last_id += 1
-        self.segments[self._last_id] = Segment(key, size, real_id, address)
+        self.segments[self._last_id] = MemorySegment(key, size, real_id, address)
         return self._last_id
 
-    def segment(self, number: int) -> Segment:
+    def segment(self, number: int) -> MemorySegment:
         """Return a segment, or raise EINVAL."""
         if number not in self.segments:
             raise failure(errno.EINVAL)

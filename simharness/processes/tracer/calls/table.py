@@ -30,7 +30,7 @@ class Support(enum.Enum):
     """It always fails, in a way that a program must expect on Linux too. So the run goes on."""
 
 
-class Call(NamedTuple):
+class CallRule(NamedTuple):
     """One row of the table."""
 
     runner: Runner
@@ -45,20 +45,20 @@ class Call(NamedTuple):
         return Support.REFUSED if self.error else Support.PARTLY if self.note else Support.SUPPORTED
 
 
-def _partly(note: str) -> Call:
-    return Call(Runner.HANDLER, note)
+def _partly(note: str) -> CallRule:
+    return CallRule(Runner.HANDLER, note)
 
 
-def _ignored(note: str) -> Call:
-    return Call(Runner.FILTER, note)
+def _ignored(note: str) -> CallRule:
+    return CallRule(Runner.FILTER, note)
 
 
-def _refused(error: int, note: str) -> Call:
-    return Call(Runner.FILTER, note, error)
+def _refused(error: int, note: str) -> CallRule:
+    return CallRule(Runner.FILTER, note, error)
 
 
-_KERNEL: Final = Call(Runner.KERNEL)
-_HANDLER: Final = Call(Runner.HANDLER)
+_KERNEL: Final = CallRule(Runner.KERNEL)
+_HANDLER: Final = CallRule(Runner.HANDLER)
 
 _OLD_KERNEL: Final = _refused(errno.ENOSYS, "As on an older kernel. C libraries and runtimes do without these calls.")
 _NOT_ROOT: Final = _refused(errno.EPERM, "The user of a machine is not root, and may not trace processes.")
@@ -104,7 +104,7 @@ CALLS: Final = {
     "clock_settime": _NOT_ROOT,
     "clone": _partly("A new namespace fails with `EPERM`. `CLONE_PIDFD` and `CLONE_UNTRACED` fail the run."),
     "clone3": _OLD_KERNEL,
-    "close": Call(Runner.KERNEL, "Does not wait for `SO_LINGER`."),
+    "close": CallRule(Runner.KERNEL, "Does not wait for `SO_LINGER`."),
     "close_range": _KERNEL,
     "connect": _HANDLER,
     "copy_file_range": _OLD_KERNEL,
@@ -309,7 +309,7 @@ CALLS: Final = {
     ),
     "sendto": _NO_URGENT_DATA,
     "set_mempolicy": _OLD_KERNEL,
-    "set_robust_list": Call(Runner.KERNEL, "Only a thread that waits notices that the owner of a mutex has died."),
+    "set_robust_list": CallRule(Runner.KERNEL, "Only a thread that waits notices that the owner of a mutex has died."),
     "set_tid_address": _HANDLER,
     "setdomainname": _NOT_ROOT,
     "setfsgid": _HANDLER,

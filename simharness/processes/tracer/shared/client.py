@@ -12,8 +12,8 @@ from simharness.processes.tracer.shared.protocol import AskPaths, AskSqlite, Boo
 from simharness.simulator.disk.interface import DiskFullError, PowerLostError, SyncFailedError
 from simharness.support.errors import OutsideError
 
-Request = Boot | Turn | Stop | AskPaths | AskSqlite
-Message = Request | DiskAnswer | DebuggerAnswer
+TracerRequest = Boot | Turn | Stop | AskPaths | AskSqlite
+TracerMessage = TracerRequest | DiskAnswer | DebuggerAnswer
 
 
 def is_question(reply: Reply) -> bool:
@@ -39,7 +39,7 @@ class TracerClient(ABC):
     """The fault that has ended the last request."""
 
     @abstractmethod
-    def exchange(self, message: Message) -> Reply:
+    def exchange(self, message: TracerMessage) -> Reply:
         """Send one message, and return the next reply."""
 
     @abstractmethod
@@ -48,7 +48,7 @@ class TracerClient(ABC):
 
     def ask(
         self,
-        request: Request,
+        request: TracerRequest,
         before_change: BeforeChange | None = None,
         answer_debugger: Callable[[DebuggerRequest], DebuggerAnswer] = lambda _: DebuggerAnswer(),
     ) -> Reply:

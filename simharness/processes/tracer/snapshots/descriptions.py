@@ -52,7 +52,7 @@ class Rebuild(NamedTuple):
         return descriptor
 
 
-class Found(NamedTuple):
+class FoundFile(NamedTuple):
     """An open file of a machine."""
 
     machine: "ExecutableMachine"
@@ -96,7 +96,7 @@ class Description:
     can_become_ready = True
     """Whether `made_ready` works."""
 
-    def __init__(self, found: Found) -> None:
+    def __init__(self, found: FoundFile) -> None:
         self.machine, self.process, self.descriptor, self.link = found
         """`descriptor` is that of the original until `release`, and that of the copy after `create`."""
         self.status = os.fstat(self.descriptor)
@@ -211,12 +211,14 @@ def _empty_tree(disk: PeerDisk, path: Path) -> Iterator[None]:
         aside.rename(top)
 
 
-class PipeEnd(Description):
+class SavedPipeEnd(Description):
     """An end of a pipe, or of a named pipe. The first end has the unread data."""
 
     def relate(self, others: list[Description]) -> None:
         """Find the other ends."""
-        self._ends = [end for end in others if isinstance(end, PipeEnd) and key_of(end.status) == key_of(self.status)]
+        self._ends = [
+            end for end in others if isinstance(end, SavedPipeEnd) and key_of(end.status) == key_of(self.status)
+        ]
         if self.flags & os.O_DIRECT:
             self.refuse("has a pipe in packet mode")
         has_writer = any(end.flags & os.O_ACCMODE != os.O_RDONLY for end in self._ends)
@@ -329,7 +331,7 @@ def set_signal_mask(descriptor: int, mask: int) -> int:
 class VirtualEnd(Description):
     """The guest's end of a `VirtualFile`."""
 
-    def __init__(self, found: Found) -> None:
+    def __init__(self, found: FoundFile) -> None:
         super().__init__(found)
         self._virtual = self.machine.virtual_files.by_link[self.link]
         self._marks, self._has_error = queued(self.descriptor), bool(readiness(self.descriptor) & select.POLLERR)

@@ -21,7 +21,7 @@ _restored: Final[WeakKeyDictionary[PeerDisk, dict[int, Content]]] = WeakKeyDicti
 """The contents from which this branch has begun, by mark. A snapshot in the branch shares those that are unchanged."""
 
 
-class Entry(NamedTuple):
+class SavedPath(NamedTuple):
     """One path. Those with one key are hard links."""
 
     key: FileKey
@@ -39,7 +39,7 @@ class SavedDisk:
 
     def __init__(self, disk: PeerDisk) -> None:
         self.disk = disk
-        self.entries: dict[str, Entry] = {}
+        self.entries: dict[str, SavedPath] = {}
         """By real path, parents first."""
         self.programs: dict[str, None] = {}
         """Files that the originals map privately. Each copy inherits these mappings, so the files must stay as they are."""
@@ -49,7 +49,7 @@ class SavedDisk:
             if stat.S_ISDIR(status.st_mode) and not os.access(path, os.R_OK | os.X_OK):
                 raise CannotCopyError(f"the mode of the directory {self._guest_path(path)} forbids listing it")
             target = os.readlink(path) if stat.S_ISLNK(status.st_mode) else ""
-            self.entries[path] = Entry(key_of(status), status.st_mode, target)
+            self.entries[path] = SavedPath(key_of(status), status.st_mode, target)
 
     def _guest_path(self, path: str) -> str:
         return path[len(str(self.disk.files)) :]
@@ -114,7 +114,7 @@ class SavedDisk:
                 present[path] = status
         return present
 
-    def _restore_file(self, path: str, entry: Entry, status: os.stat_result | None) -> os.stat_result:
+    def _restore_file(self, path: str, entry: SavedPath, status: os.stat_result | None) -> os.stat_result:
         mode = entry.mode | stat.S_IRWXU if stat.S_ISDIR(entry.mode) else entry.mode
         if status is None:
             if stat.S_ISLNK(mode):

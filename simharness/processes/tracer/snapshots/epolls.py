@@ -60,7 +60,7 @@ def _event(events: int, data: int) -> EpollEvent:
     return EpollEvent(events=events, data=tuple(ULONG.pack(data)))
 
 
-class Epoll(Description):
+class SavedEpoll(Description):
     """An `epoll` set."""
 
     items: list[_Item]
@@ -76,7 +76,7 @@ class Epoll(Description):
             if not found:
                 self.refuse("watches a closed descriptor with epoll")
             file = tables[found[0]][number]
-            if isinstance(file, Epoll):
+            if isinstance(file, SavedEpoll):
                 self.refuse("watches one epoll set with another")
             if isinstance(file, SignalFile) and (len(holders) > 1 or not events & _POLL_EVENTS):
                 self.refuse("watches a signalfd with EPOLLONESHOT, or in an epoll set of several processes")
@@ -108,7 +108,7 @@ class Epoll(Description):
 
 
 @contextmanager
-def ready_lists_saved(epolls: list[Epoll]) -> Iterator[None]:
+def ready_lists_saved(epolls: list[SavedEpoll]) -> Iterator[None]:
     """Read the ready lists. The block must make all other files ready, so that stale items show too.
 
     An item of the tracer marks the present end of each list.
@@ -131,7 +131,7 @@ def ready_lists_saved(epolls: list[Epoll]) -> Iterator[None]:
     os.close(last)
 
 
-def fill(epolls: list[Epoll]) -> None:
+def fill(epolls: list[SavedEpoll]) -> None:
     """Add the items to the new sets. Linux lists an item if its file is ready then, and unlists an edge when it reports it."""
     fired = {epoll: [item for item in epoll.items if not item.events & _POLL_EVENTS] for epoll in epolls}
     listed = {epoll: [item for item in epoll.listed if item not in fired[epoll]] for epoll in epolls}

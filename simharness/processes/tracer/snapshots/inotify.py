@@ -20,7 +20,7 @@ from simharness.processes.tracer.abi.inotify import (
 )
 from simharness.processes.tracer.ptrace import system_call
 from simharness.processes.tracer.snapshots.contents import Store
-from simharness.processes.tracer.snapshots.descriptions import Description, Found, Rebuild, queued
+from simharness.processes.tracer.snapshots.descriptions import Description, FoundFile, Rebuild, queued
 from simharness.processes.tracer.snapshots.disks import SavedDisk
 
 LINK: Final = "anon_inode:inotify"
@@ -46,7 +46,7 @@ class Inotify(Description):
 
     can_become_ready = False
 
-    def __init__(self, found: Found, disk: SavedDisk) -> None:
+    def __init__(self, found: FoundFile, disk: SavedDisk) -> None:
         super().__init__(found)
         if [int(part) for part in re.findall(r"\d+", os.uname().release)] < _SHOWS_FLAGS:
             self.refuse("uses inotify on Linux before 5.19")

@@ -26,18 +26,18 @@ from simharness.processes.tracer.snapshots.descriptions import (
     MEMFD,
     Description,
     EventFile,
-    Found,
+    FoundFile,
     NamedFile,
     NamelessFile,
-    PipeEnd,
     Rebuild,
+    SavedPipeEnd,
     SignalFile,
     VirtualEnd,
     own_path,
 )
 from simharness.processes.tracer.snapshots.disks import SavedDisk
 from simharness.processes.tracer.snapshots.guest_calls import BUFFER, CannotCopyError, call_in
-from simharness.processes.tracer.snapshots.unix_sockets import UnixSocket
+from simharness.processes.tracer.snapshots.unix_sockets import SavedUnixSocket
 from simharness.processes.tracer.threads import Process
 
 if TYPE_CHECKING:
@@ -45,7 +45,7 @@ if TYPE_CHECKING:
 
 _ANONYMOUS: Final[dict[str, type[Description]]] = {
     "anon_inode:[eventfd]": EventFile,
-    "anon_inode:[eventpoll]": epolls.Epoll,
+    "anon_inode:[eventpoll]": epolls.SavedEpoll,
     "anon_inode:[signalfd]": SignalFile,
 }
 _LOCK: Final = re.compile(r"lock:\s*\d+: (\w+) +\w+ +(\w+) \S+ \S+ (\d+) (\w+)")
@@ -152,7 +152,7 @@ class SavedFiles:
                 self._own[number] = file
         for file in self.files:
             file.relate(self.files)
-        self._epolls = [file for file in self.files if isinstance(file, epolls.Epoll)]
+        self._epolls = [file for file in self.files if isinstance(file, epolls.SavedEpoll)]
         for epoll in self._epolls:
             epoll.find_items({process: table.files for process, table in self._tables.items()})
         by_pid = {process.pid: process for process in self._tables}
@@ -188,12 +188,12 @@ class SavedFiles:
 
     def _add(self, process: Process, descriptor: int, link: str) -> Description:
         self._originals.callback(os.close, descriptor)
-        file = self._describe(Found(self._machine, process, descriptor, link))
+        file = self._describe(FoundFile(self._machine, process, descriptor, link))
         self.files.append(file)
         self._by_link.setdefault(link, []).append(file)
         return file
 
-    def _describe(self, found: Found) -> Description:
+    def _describe(self, found: FoundFile) -> Description:
         """Choose the class of an open file. One of an unknown kind is refused."""
         link, plain = found.link, Description(found)
         mode, is_path = plain.status.st_mode, plain.flags & os.O_PATH
@@ -204,15 +204,15 @@ class SavedFiles:
         if link == inotify.LINK and not is_path:
             return inotify.Inotify(found, self._disk)
         if link.startswith("socket:") and not is_path:
-            return UnixSocket(found, self._disk)
+            return SavedUnixSocket(found, self._disk)
         if link.startswith("pipe:") and not is_path:
-            return PipeEnd(found)
+            return SavedPipeEnd(found)
         is_private = link.startswith((f"{self._disk.disk.root}/", MEMFD))
         if link.startswith("/") and not link.startswith("/proc/") and _is_named(link, plain.status):
             if is_path or not stat.S_ISFIFO(mode):
                 return NamedFile(found)
             if is_private:
-                return PipeEnd(found)
+                return SavedPipeEnd(found)
         if is_private and stat.S_ISREG(mode) and not plain.status.st_nlink:
             return NamelessFile(found)
         return plain.refuse(f"has {self._machine.files.guest_path(link)} open")
@@ -239,7 +239,7 @@ class SavedFiles:
         """Make the new descriptions."""
         self._machine.virtual_files.renew_ends()
         self._machine.files.peer_ids.clear()
-        for file in sorted(self.files, key=lambda file: not (isinstance(file, UnixSocket) and file.is_listener)):
+        for file in sorted(self.files, key=lambda file: not (isinstance(file, SavedUnixSocket) and file.is_listener)):
             file.descriptor = file.create(rebuild)
         for file in self.files:
             status = os.fstat(file.descriptor)

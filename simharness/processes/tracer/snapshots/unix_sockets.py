@@ -20,7 +20,7 @@ from simharness.processes.tracer.snapshots.contents import Store
 from simharness.processes.tracer.snapshots.descriptions import (
     BYTE,
     Description,
-    Found,
+    FoundFile,
     Rebuild,
     borrowed,
     own_path,
@@ -58,10 +58,10 @@ def _diagnose(inode: int) -> dict[int, bytes] | None:
     return attributes
 
 
-class UnixSocket(Description):
+class SavedUnixSocket(Description):
     """A Unix socket: unconnected, listening, or one end of a connection."""
 
-    def __init__(self, found: Found, disk: SavedDisk) -> None:
+    def __init__(self, found: FoundFile, disk: SavedDisk) -> None:
         super().__init__(found)
         attributes = _diagnose(self.status.st_ino)
         if attributes is None:
@@ -118,7 +118,7 @@ class UnixSocket(Description):
         """Find the other end, and the listener that has given the connection its name."""
         if self._peer_inode is None:
             return
-        sockets = [other for other in others if isinstance(other, UnixSocket)]
+        sockets = [other for other in others if isinstance(other, SavedUnixSocket)]
         self._peer = next((other for other in sockets if other.status.st_ino == self._peer_inode), None)
         self._is_first = self._peer is None or sockets.index(self) < sockets.index(self._peer)
         name = self._name or self._peer_name
