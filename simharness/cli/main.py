@@ -126,8 +126,8 @@ def _find_command(name: str) -> Subcommand | None:
     """Return the command of a name. A system cannot replace one of the harness."""
     if name in COMMANDS:
         return COMMANDS[name]
-    system = plugin_with("commands", name)
-    return None if system is None else system.commands[name]
+    plugin = plugin_with("commands", name)
+    return None if plugin is None else plugin.commands[name]
 
 
 def _run_command(argv: Sequence[str]) -> int:

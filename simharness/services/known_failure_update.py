@@ -20,8 +20,9 @@ def update_for_test(
     saved: Scenario,
     then: Provenance | None,
 ) -> Scenario:
-    """Return the scenario of a known failure with the current services, timeout and parameters. Only a run shows which faults are still allowed.
+    """Return the scenario of a known failure with the current services, timeout and parameters.
 
+    Only a run shows which faults are still allowed.
     An argument keeps its value if its strategy in `drawn` still draws it, or if no choices were saved to check that.
 
     Raises:

@@ -39,7 +39,7 @@ from simharness.simulator.scenario_files.kind_config import resolve_config
 from simharness.support import canonical_json
 
 HostInput = tuple[int, HostMessage | None]
-"""(nanoseconds since the step before, what reaches `recv`, or None for a tick)."""
+"""(nanoseconds since the input before, what reaches `recv`, or None for a tick)."""
 
 
 class HostKindConformance:
@@ -133,7 +133,7 @@ class HostKindConformance:
         assert wrong is None, wrong
         return host
 
-    def steps(self) -> st.SearchStrategy[list[HostInput]]:
+    def inputs(self) -> st.SearchStrategy[list[HostInput]]:
         """Return a strategy for call sequences: ticks, messages, timers, failures and slowdowns, at increasing times."""
         arriving: st.SearchStrategy[HostMessage | None] = st.one_of(
             *([st.none()] if self.kind.ticks else []),
@@ -145,12 +145,12 @@ class HostKindConformance:
             arriving = st.one_of(arriving, st.builds(SlowedDown, st.sampled_from((100, 50, 300, 2_000))))
         return st.lists(st.tuples(st.sampled_from((0, 1, self.tick_period_ns)), arriving), max_size=12)
 
-    def drive(self, host: Host, steps: Sequence[HostInput]) -> list[list[Action]]:
+    def drive(self, host: Host, inputs: Sequence[HostInput]) -> list[list[Action]]:
         """Make the calls and return the actions of each, without the final state snapshot."""
         now_ns, answers = 0, []
         if hasattr(host, "start"):
             answers.append(list(host.start(now_ns)))
-        for gap_ns, message in steps:
+        for gap_ns, message in inputs:
             now_ns += gap_ns
             answers.append(list(host.tick(now_ns) if message is None else host.recv(message, now_ns)))
         return answers
@@ -181,15 +181,15 @@ class HostKindConformance:
 
     def law_host_determinism(self, data: st.DataObject) -> None:
         """§6.4 Host determinism: same configuration, seed and calls give the same actions and the same snapshot."""
-        steps, seed = data.draw(self.steps()), data.draw(st.integers(0, 3))
+        inputs, seed = data.draw(self.inputs()), data.draw(st.integers(0, 3))
         first, second = self.build(seed), self.build(seed)
-        assert self.drive(first, steps) == self.drive(second, steps)
+        assert self.drive(first, inputs) == self.drive(second, inputs)
         assert first.snapshot() == second.snapshot()
 
     def law_actions_are_well_formed(self, data: st.DataObject) -> None:
         """Every returned action follows §4.6: events can be written, targets are known, and encodings match the codec."""
         host = self.build()
-        for action in (item for answer in self.drive(host, data.draw(self.steps())) for item in answer):
+        for action in (item for answer in self.drive(host, data.draw(self.inputs())) for item in answer):
             assert type(action) in (Send, RecordEvent, ScheduleTimer, Halt), action
             if isinstance(action, RecordEvent):
                 assert next(iter(action.event)) == "kind"

@@ -538,10 +538,10 @@ def property_named(name: str) -> type[SimulationMachine]:
     Raises:
         InputError: If there is none, or if it cannot be loaded.
     """
-    system = registry.plugin_with("properties", choose(name, registry.names("properties"), what="property"))
-    assert system is not None
-    machine = load_reference(system.properties[name], field=f"property {name}")
+    plugin = registry.plugin_with("properties", choose(name, registry.names("properties"), what="property"))
+    assert plugin is not None
+    machine = load_reference(plugin.properties[name], field=f"property {name}")
     if not (isinstance(machine, type) and issubclass(machine, SimulationMachine)):
         rule = "must be a subclass of SimulationMachine"
-        raise InputError(file=system.properties[name], field=f"property {name}", rule=rule)
+        raise InputError(file=plugin.properties[name], field=f"property {name}", rule=rule)
     return machine

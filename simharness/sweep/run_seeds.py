@@ -109,8 +109,8 @@ def _source_watch(_task: Task) -> SourceWatch:
 @lru_cache(maxsize=1)
 def _target(task: Task) -> SweepTarget:
     name = task.name
-    if (system := registry.plugin_with("targets", name)) is not None:
-        return _registered_target(task, system)
+    if (plugin := registry.plugin_with("targets", name)) is not None:
+        return _registered_target(task, plugin)
     overrides = Overrides.parse(task.bugs, task.options)
     if SEPARATOR in name or registry.plugin_with("properties", name) is not None:
         test = load_test(name, overrides)
@@ -125,9 +125,9 @@ def _target(task: Task) -> SweepTarget:
     return FileTarget(name, overrides, load(name, registry.KINDS, reconfigure=overrides.reconfigure).scenario)
 
 
-def _registered_target(task: Task, system: Plugin) -> SweepTarget:
+def _registered_target(task: Task, plugin: Plugin) -> SweepTarget:
     """Build a target of a system. It gets its own options; all others must be options of its system."""
-    reference = system.targets[task.name]
+    reference = plugin.targets[task.name]
     target_class = load_reference(reference, field=f"target {task.name}")
     if not (isinstance(target_class, type) and issubclass(target_class, SweepTarget)):
         rule = "must be a subclass of simharness.extension.SweepTarget"
@@ -138,7 +138,7 @@ def _registered_target(task: Task, system: Plugin) -> SweepTarget:
     for text in task.options:
         key, _, value = text.partition("=")
         owner, _, option = key.partition(".")
-        if owner != task.name or option in system.options:
+        if owner != task.name or option in plugin.options:
             others.append(text)
             continue
         choose(option, known, what=f"option of {owner}", field="--option")
@@ -147,7 +147,7 @@ def _registered_target(task: Task, system: Plugin) -> SweepTarget:
             raise UsageError("--option", f"{key} takes one value")
     overrides = Overrides.parse(task.bugs, others)
     for index, group in enumerate(overrides.settings):
-        if not any(setting.option in system.options.values() for setting in group):
+        if not any(setting.option in plugin.options.values() for setting in group):
             field = "--bug" if index < len(overrides.bugs) else "--option"
             raise UsageError(field, f"{group[0].value} does not apply to {task.name}")
     return target_class(task.name, overrides, chosen)

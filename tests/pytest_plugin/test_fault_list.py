@@ -52,7 +52,7 @@ def site(summary: str) -> Site:
 
 def test_faults_without_an_effect_are_not_tried() -> None:
     entries = [
-        Entry(site("COMMIT"), nth, outcome, is_write=True) for outcome in list(FaultVariant)[:2] for nth in (1, 2)
+        Entry(site("COMMIT"), nth, variant, is_write=True) for variant in list(FaultVariant)[:2] for nth in (1, 2)
     ]
     listed = FaultList(entries, arguments={"orders": "[1]"}, examples=9)
     entries[0].mark_tried(2)
@@ -77,9 +77,9 @@ def test_the_gaps_are_those_of_the_search() -> None:
 
 
 def test_a_pass_names_the_outcomes_that_it_has_not_reached() -> None:
-    entries = [Entry(site("COMMIT"), nth, outcome) for outcome in list(FaultVariant)[:3] for nth in (1, 2)]
+    entries = [Entry(site("COMMIT"), nth, variant) for variant in list(FaultVariant)[:3] for nth in (1, 2)]
     entries[0].mark_tried(2)
-    assert list(not_tried(FaultList(entries))) == ['"the caller dies after it" and 1 other outcome of the list']
+    assert list(not_tried(FaultList(entries))) == ['"the caller dies after it" and 1 other variant of the list']
 
 
 def test_a_setting_is_suggested_only_where_it_is_missing() -> None:

@@ -43,7 +43,7 @@ def baseline_of(test):
     return base, run.trace.of_kind("FaultsBegan")[0].event, visits
 
 
-def with_outcome(test, variant: FaultVariant, site_type: str, word: str, nth: int = 1) -> sim.Scenario:
+def with_variant(test, variant: FaultVariant, site_type: str, word: str, nth: int = 1) -> sim.Scenario:
     base, block, visits = baseline_of(test)
     visit = next(visit for visit in visits if visit.site.type == site_type and word in visit.site.summary)
     assert variant in variants_at(visit, block, base)
@@ -65,8 +65,8 @@ def with_outcome(test, variant: FaultVariant, site_type: str, word: str, nth: in
     ],
 )
 def test_one_saved_fault_tells_a_bug_from_its_fix(name: str, fault: tuple, error: str, tmp_path) -> None:
-    assert error in errors_of(sim.simulate(with_outcome(getattr(cases, name), *fault)))
-    scenario = with_outcome(getattr(cases, f"{name}_fixed"), *fault)
+    assert error in errors_of(sim.simulate(with_variant(getattr(cases, name), *fault)))
+    scenario = with_variant(getattr(cases, f"{name}_fixed"), *fault)
     tmp_path.joinpath("test.toml").write_text(emit(scenario), "utf-8")
     run = sim.simulate(tmp_path / "test.toml")
     assert (errors_of(run), forbidden_in(run)) == ("", [])
@@ -76,23 +76,23 @@ def test_one_saved_fault_tells_a_bug_from_its_fix(name: str, fault: tuple, error
 
 
 def test_a_caller_with_power_loss_gets_more_than_a_crash() -> None:
-    assert not errors_of(sim.simulate(with_outcome(planned.keeps_its_job, FaultVariant.DIES_AFTER, "reply", "COUNT")))
-    scenario = with_outcome(planned.keeps_its_job, FaultVariant.CALLER_LOSES_POWER, "reply", "COUNT")
+    assert not errors_of(sim.simulate(with_variant(planned.keeps_its_job, FaultVariant.DIES_AFTER, "reply", "COUNT")))
+    scenario = with_variant(planned.keeps_its_job, FaultVariant.CALLER_LOSES_POWER, "reply", "COUNT")
     assert "an acknowledged job is lost" in errors_of(sim.simulate(scenario))
 
 
 def test_a_sender_dies_between_two_datagrams() -> None:
-    scenario = with_outcome(planned.gets_both_datagrams, FaultVariant.DIES_AFTER, "request", "DEBIT")
+    scenario = with_variant(planned.gets_both_datagrams, FaultVariant.DIES_AFTER, "request", "DEBIT")
     assert "debited twice" in errors_of(sim.simulate(scenario))
 
 
 def test_a_block_waits_for_the_grace_period_of_a_signal_that_is_yet_to_come() -> None:
-    run = sim.simulate(with_outcome(planned.ends_its_block_at_once, FaultVariant.OTHER_STOPPED, "request", "READ"))
+    run = sim.simulate(with_variant(planned.ends_its_block_at_once, FaultVariant.OTHER_STOPPED, "request", "READ"))
     assert (errors_of(run), run.termination.at_ns > 10 * sim.NS_PER_S) == ("", True)
 
 
 def test_limits_allow_for_the_backoff_of_tcp() -> None:
-    run = sim.simulate(with_outcome(cases.cut_off, FaultVariant.LONG_OUTAGE, "request", "READ"))
+    run = sim.simulate(with_variant(cases.cut_off, FaultVariant.LONG_OUTAGE, "request", "READ"))
     assert not errors_of(run)
     assert run.termination.at_ns > 100 * sim.NS_PER_S
 
@@ -108,7 +108,7 @@ def test_limits_allow_for_the_backoff_of_tcp() -> None:
     ],
 )
 def test_a_shutdown_may_be_slow_but_must_end(name: str, label: str, seconds: int, fails: bool, tmp_path) -> None:
-    scenario = with_outcome(getattr(cases, name), FaultVariant.CALLER_STOPPED, "reply", "done")
+    scenario = with_variant(getattr(cases, name), FaultVariant.CALLER_STOPPED, "reply", "done")
     tmp_path.joinpath("test.toml").write_text(emit(scenario), "utf-8")
     run = sim.simulate(tmp_path / "test.toml")
     assert "pass `stop_grace_seconds=10`" in report_of(run) if fails else not errors_of(run)
@@ -137,21 +137,21 @@ def test_the_last_simple_command_replaces_the_shell(script: str) -> None:
 
 @needs_tracer
 def test_a_shell_does_not_hide_a_hung_shutdown() -> None:
-    run = sim.simulate(with_outcome(cases.deaf_in_shell, FaultVariant.CALLER_STOPPED, "reply", "done"))
+    run = sim.simulate(with_variant(cases.deaf_in_shell, FaultVariant.CALLER_STOPPED, "reply", "done"))
     assert "has not returned after 40 s" in errors_of(run)
     assert "time.sleep(3_600)" in report_of(run).partition("after its stop signal, and waits in:")[2]
 
 
 @pytest.mark.parametrize("site_type", ["request", "reply"])
 def test_a_known_failure_gets_the_current_grace_period(site_type: str) -> None:
-    saved = with_outcome(cases.deaf_without_grace, FaultVariant.CALLER_STOPPED, site_type, "done")
+    saved = with_variant(cases.deaf_without_grace, FaultVariant.CALLER_STOPPED, site_type, "done")
     updated = cases.deaf.searchable().update_saved(saved, None)
     assert updated.triggered[0].mutation.grace_ns == 10 * sim.NS_PER_S
     assert cases.deaf_without_grace.searchable().update_saved(updated, None).triggered == saved.triggered
 
 
 def test_sigkill_follows_a_single_sigterm_if_the_block_allows_crashes() -> None:
-    scenario = with_outcome(cases.deaf, FaultVariant.CALLER_STOPPED, "reply", "done")
+    scenario = with_variant(cases.deaf, FaultVariant.CALLER_STOPPED, "reply", "done")
     first = scenario.triggered[0]
     second = replace(first, after=replace(first.after, delay_ns=sim.NS_PER_S))
     run = sim.simulate(replace(scenario, triggered=(*scenario.triggered, second)))
@@ -159,14 +159,14 @@ def test_sigkill_follows_a_single_sigterm_if_the_block_allows_crashes() -> None:
     (ended,) = [event for event in run.trace.of_kind("ProgramEnded") if event.host == "worker"]
     assert (errors_of(run), ended.event["signal"], ended.at_ns - printed.at_ns) == ("", 9, 10 * sim.NS_PER_S)
 
-    gentle = with_outcome(cases.deaf_without_crashes, FaultVariant.CALLER_STOPPED, "reply", "done")
+    gentle = with_variant(cases.deaf_without_crashes, FaultVariant.CALLER_STOPPED, "reply", "done")
     assert "has got its stop signal, and has not ended" in errors_of(sim.simulate(gentle))
     assert forbidden_in(sim.simulate(replace(gentle, triggered=scenario.triggered))) == [first]
 
 
 @needs_tracer
 def test_no_other_fault_excuses_a_killed_child() -> None:
-    run = sim.simulate(with_outcome(cases.own_kill, FaultVariant.REPLY_LOST, "reply", "READ"))
+    run = sim.simulate(with_variant(cases.own_kill, FaultVariant.REPLY_LOST, "reply", "READ"))
     assert run.trace.of_kind("ProgramFailed")[0].event["not_excused"] == "connection_reset causes no lost child process"
 
 
@@ -184,6 +184,6 @@ def test_a_block_decides_the_kinds_and_the_longest_fault() -> None:
         alone = {**block, "faults": [kind]}
         faults = [faults_for(variant, at, 1, alone, base) for at in visits for variant in variants_at(at, alone, base)]
         assert {kind_of(fault.mutation) for fault, *_ in faults} == {kind}
-    long = with_outcome(cases.outage, FaultVariant.LONG_OUTAGE, "request", "READ").triggered
+    long = with_variant(cases.outage, FaultVariant.LONG_OUTAGE, "request", "READ").triggered
     assert forbidden_in(sim.simulate(replace(base, triggered=long))) == [long[0]]
     assert "must be a number from 10" in errors_of(sim.simulate(scenario_of(cases.too_short)))

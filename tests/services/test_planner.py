@@ -69,17 +69,19 @@ def findings_of(planned: PlannedExample, visits: list[Interaction]) -> Findings:
 
 
 def plan(run: Callable[[PlannedExample], Findings], examples: int, **options) -> tuple[FaultList, list[PlannedExample]]:
-    planner, trials = BaselinePlanner(0, **options), []
+    planner, planned_examples = BaselinePlanner(0, **options), []
     for _ in range(examples):
-        trials.append(next(planner.examples()))
-        planner.tell(run(trials[-1]))
-    return planner.fault_list, trials
+        planned_examples.append(next(planner.examples()))
+        planner.tell(run(planned_examples[-1]))
+    return planner.fault_list, planned_examples
 
 
 def test_guesses_order_the_list_and_drop_nothing() -> None:
     visits = [request("start", RequestEffect.ROUTINE), request("SELECT", RequestEffect.READ), *[request("INSERT")] * 4]
-    listed, (baseline, *trials) = plan(lambda planned: findings_of(planned, visits), 20)
-    faults = [fault for planned in trials if planned.draw_seed == baseline.draw_seed for fault in planned.faults]
+    listed, (baseline, *planned_examples) = plan(lambda planned: findings_of(planned, visits), 20)
+    faults = [
+        fault for planned in planned_examples if planned.draw_seed == baseline.draw_seed for fault in planned.faults
+    ]
     order = [f"{fault.visit.site.summary} {fault.nth}" for fault in faults if fault.variant is FaultVariant.REPLY_LOST]
     assert order == ["INSERT 1", "SELECT 1", "INSERT 4", "INSERT 2", "INSERT 3", "start 1"]
     assert (baseline.is_baseline, faults[0].variant) == (True, FaultVariant.REPLY_LOST)
@@ -93,16 +95,22 @@ def test_the_list_is_that_of_the_largest_of_the_first_baselines() -> None:
         size = {"0 1": 1, "0 4": 3, "0 5": 2}.get(planned.draw_seed, 9)
         return findings_of(planned, [request(f"{planned.draw_seed}/{number}") for number in range(size)])
 
-    listed, trials = plan(run, 40, has_arguments=True)
-    assert [len(planned.faults) for planned in trials[:6]] == [0, 1, 1, 0, 0, 1]
+    listed, planned_examples = plan(run, 40, has_arguments=True)
+    assert [len(planned.faults) for planned in planned_examples[:6]] == [0, 1, 1, 0, 0, 1]
     assert [(entry.site.summary[:3], entry.status) for entry in listed.entries] == [("0 4", EntryStatus.TRIED)] * 6
-    assert all(fault.visit.site.summary.startswith(planned.draw_seed) for planned in trials for fault in planned.faults)
-    assert listed.tried_elsewhere == sum(len(planned.faults) for planned in trials) - 6 > 2
+    assert all(
+        fault.visit.site.summary.startswith(planned.draw_seed)
+        for planned in planned_examples
+        for fault in planned.faults
+    )
+    assert listed.tried_elsewhere == sum(len(planned.faults) for planned in planned_examples) - 6 > 2
 
 
 def test_a_later_baseline_replaces_an_empty_one() -> None:
-    listed, trials = plan(lambda planned: findings_of(planned, [request("COMMIT")] * (planned.draw_seed != "0 1")), 20)
-    assert (trials[1].has_random_faults, listed.count(EntryStatus.TRIED)) == (True, 2)
+    listed, planned_examples = plan(
+        lambda planned: findings_of(planned, [request("COMMIT")] * (planned.draw_seed != "0 1")), 20
+    )
+    assert (planned_examples[1].has_random_faults, listed.count(EntryStatus.TRIED)) == (True, 2)
 
 
 @pytest.mark.parametrize(
@@ -114,7 +122,7 @@ def test_a_fault_is_tried_only_with_an_effect_and_a_verdict(findings: Findings, 
     assert ([entry.status for entry in listed.entries], listed.tried_elsewhere) == ([status] * 2, 0)
 
 
-def test_a_block_limits_the_outcomes() -> None:
+def test_a_block_limits_the_variants() -> None:
     ((scenario, _),) = draw_from(scenarios_of(sends_two_commands.service_test, {}), ())
 
     def variants(visit: Interaction, kinds: tuple[str, ...], exposed: str) -> set[FaultVariant]:

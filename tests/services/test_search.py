@@ -278,8 +278,8 @@ def test_arguments_do_not_depend_on_the_imported_modules(monkeypatch: pytest.Mon
     monkeypatch.setattr(cases, "temporary", test, raising=False)
     searchable = test.searchable()
     monkeypatch.delattr("hypothesis.internal.conjecture.providers._get_local_constants")
-    trials = [PlannedExample(str(seed), str(seed)) for seed in range(10)]
-    assert [*map(searchable.draw, trials)] == [*map(searchable.draw, trials)]
+    planned_examples = [PlannedExample(str(seed), str(seed)) for seed in range(10)]
+    assert [*map(searchable.draw, planned_examples)] == [*map(searchable.draw, planned_examples)]
 
 
 def test_strategies_without_a_value_are_refused(monkeypatch: pytest.MonkeyPatch) -> None:

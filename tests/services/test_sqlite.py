@@ -60,11 +60,11 @@ def test_statements_interleave_and_a_fault_comes_before_one(start: str) -> None:
     ]
     block = run.trace.of_kind("FaultsBegan")[0].event
     assert variants_at(own[1], block, scenario) == [FaultVariant.HELD_BRIEFLY, FaultVariant.DIES_BEFORE]
-    for outcome, visit, nth, names in [
+    for variant, visit, nth, names in [
         (FaultVariant.HELD_BRIEFLY, own[1], 1, [second, first]),
         (FaultVariant.DIES_BEFORE, own[3], 2, [first]),
     ]:
-        faulty = replace(scenario, triggered=faults_for(outcome, visit, nth, block, scenario))
+        faulty = replace(scenario, triggered=faults_for(variant, visit, nth, block, scenario))
         with using_snapshots() as use:
             assert added_in(sim.simulate(read_resolved(emit(faulty)))) == [*names, "after"]
         assert use.is_reused

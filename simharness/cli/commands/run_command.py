@@ -382,15 +382,15 @@ def _show_page(
     replay = shlex.join(("simharness", *rerun, *seed))
 
     def record() -> RunReport:
-        run_view, _ = from_recording(recording, lambda: record_run(scenario, kinds, replay))
+        run_report, _ = from_recording(recording, lambda: record_run(scenario, kinds, replay))
         if any(peer.kind in PROCESS_KINDS for peer in scenario.peers):
-            history = history_of(run_view, kinds)
+            history = history_of(run_report, kinds)
             if history.trial:
                 print("\n  ".join(["what the trial did:", *history.trial.lines(_TRIAL_ROWS)]))
             else:
                 formatting.print_list("faults", fault_lines(history))
                 formatting.print_list("led to it", history_lines(history))
-        return run_view
+        return run_report
 
     page = write_failure_page(Path(f"{bundle}.html"), record, kinds)
     print(f"view         {page}")

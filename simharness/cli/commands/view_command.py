@@ -53,16 +53,16 @@ def run(args: argparse.Namespace) -> int:
     if args.field and out.suffix == ".svg":
         raise UsageError("--field", "needs the .html page")
     kinds = Kinds()
-    run_view = _record_target(args.target, kinds)
-    _check_peers(args.peer, run_view)
-    start_ns, end_ns = _within(args.start, args.end, run_view.end_ns)
+    run_report = _record_target(args.target, kinds)
+    _check_peers(args.peer, run_report)
+    start_ns, end_ns = _within(args.start, args.end, run_report.end_ns)
     selection = {"only": args.peer, "start_ns": start_ns, "end_ns": end_ns, "segments": args.segments}
-    content = draw_run(run_view, kinds, fields=args.field, alone=out.suffix == ".svg", **selection)
+    content = draw_run(run_report, kinds, fields=args.field, alone=out.suffix == ".svg", **selection)
     write_file(out, content.encode())
     if args.open:
         webbrowser.open(out.resolve().as_uri())
     if args.json:
-        print_json({"view": printable(str(out)), "failures": len(run_view.failures)})
+        print_json({"view": printable(str(out)), "failures": len(run_report.failures)})
     else:
         print(f"view         {printable(str(out))}")
     return PASSED
@@ -80,8 +80,8 @@ def _within(start_ns: int | None, end_ns: int | None, last_ns: int) -> tuple[int
     return start_ns, None if end_ns is None else min(end_ns, last_ns)
 
 
-def _check_peers(peers: Sequence[str], run_view: RunReport) -> None:
-    known = [peer.id for peer in run_view.trace.scenario.peers]
+def _check_peers(peers: Sequence[str], run_report: RunReport) -> None:
+    known = [peer.id for peer in run_report.trace.scenario.peers]
     for peer in peers:
         if peer not in known:
             rule = f"{peer!r} is unknown; choose from {', '.join(known)}"
@@ -101,7 +101,7 @@ def _record_target(target: str, kinds: Kinds) -> RunReport:
     scenario = load(bundle.root / "scenario.toml", kinds).scenario
     if bundle.manifest["termination"].get("source") == "live":
         return read_live_run(bundle, scenario, shlex.join(("simharness", "live", f"{target}/scenario.toml")))
-    run_view, digest = record_run(scenario, kinds, shlex.join(("simharness", "replay", target)))
+    run_report, digest = record_run(scenario, kinds, shlex.join(("simharness", "replay", target)))
     if digest != bundle.manifest["events_ndjson_sha256"]:
         if bundle.manifest["termination"]["reason"] == "aborted":
             view_command = shlex.join(("simharness", "view", f"{target}/scenario.toml"))
@@ -112,4 +112,4 @@ def _record_target(target: str, kinds: Kinds) -> RunReport:
             f"its scenario now gives different events: the code or the bundle changed. `{replay_command}` shows where"
         )
         raise InputError(file=target, field="events_ndjson_sha256", rule=rule)
-    return run_view
+    return run_report

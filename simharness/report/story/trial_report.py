@@ -96,7 +96,7 @@ class TrialReport(NamedTuple):
             rows = [rows[index] for index in sorted(ranked[:fitting]) if rows[index].rank < UNRELATED]
         width = max((len(row.sender) for row in rows), default=0)
         chars = 4 * COLUMNS if room is None else COLUMNS - width - 6
-        lines = [f"  {step.sender:<{width}}  {_fitted(row, chars)}" for row in rows]
+        lines = [f"  {row.sender:<{width}}  {_fitted(row, chars)}" for row in rows]
         lines += [f"  ({len(self.rows) - len(rows)} more on the run page)"] * (len(rows) < len(self.rows))
         return [*map(printable, start), *["what happened, in order:"] * bool(lines), *lines, *end]
 

@@ -38,8 +38,8 @@ _FIRST_START_EXAMPLES: Final = 16
 class Planner(ABC):
     """Yields the examples of one search, and is told what each has found.
 
-    It plans only when it is told a result, and then a fixed number of examples ahead. So the examples depend neither on the number of
-    cores nor on the length of the search.
+    It plans only when it is told a result, and then a fixed number of examples ahead. So the examples depend neither on the
+    number of cores nor on the length of the search.
 
     Args:
         seed: The seed of the search.

@@ -115,7 +115,7 @@ def option_warnings(scenario: Scenario) -> list[str]:
         (option, value)
         for peer in scenario.peers
         if (system := owners[peer.kind]) is not None
-        for option in system.options.values()
+        for option in plugin.options.values()
         for value in _values(option, peer.kind, peer.kind_config)
     )
 
@@ -135,8 +135,8 @@ def without_bugs(kind: str, config: Mapping[str, Any]) -> Mapping[str, Any]:
 
 
 def _bug_option(kind: str) -> Option:
-    system = plugin_with("kinds", kind)
-    return system.options[BUG] if system is not None and BUG in system.options else Option({}, ())
+    plugin = plugin_with("kinds", kind)
+    return plugin.options[BUG] if plugin is not None and BUG in plugin.options else Option({}, ())
 
 
 def _locate(option: Option, kind: str, config: Mapping[str, Any]) -> tuple[Mapping[str, Any] | None, str]:
