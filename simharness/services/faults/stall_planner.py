@@ -48,7 +48,7 @@ class StallPlanner(Planner):
     def _next_example(self, baseline: PlannedExample) -> PlannedExample:
         if not self.fault_list.examples:
             return baseline
-        is_random = not self._lines or self._planned % 4 in ((0, 2) if self.fault_list.is_done else (2,))
+        is_random = not self._lines or self._planned_count % 4 in ((0, 2) if self.fault_list.is_done else (2,))
         count = 1 if is_random else max(_MIN_STALLS, min(len(self._lines), _BATCH) // _EXAMPLES_PER_BATCH)
         # Until a line has stalled, it waits only for visits that each example had. Every other repetition may wait longer.
         stalls = [
@@ -63,7 +63,9 @@ class StallPlanner(Planner):
             text = line.entry.site.summary
             rounds = len(line.entry.examples) + running[text] + line.failed_attempts // 2 + place // _BATCH
             # A stall lets other threads finish, and so hides a race in the lines after it. So each example has another order.
-            keys.append((rounds, line.rank, hashlib.sha256(f"{self._planned + 1} {text}".encode()).digest(), text))
+            keys.append(
+                (rounds, line.rank, hashlib.sha256(f"{self._planned_count + 1} {text}".encode()).digest(), text)
+            )
         return [self._lines[text] for *_, text in sorted(keys)]
 
     def _enter(self, planned: PlannedExample, findings: Findings, example: int) -> None:

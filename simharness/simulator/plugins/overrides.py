@@ -114,7 +114,7 @@ def option_warnings(scenario: Scenario) -> list[str]:
     return _warnings(
         (option, value)
         for peer in scenario.peers
-        if (system := owners[peer.kind]) is not None
+        if (plugin := owners[peer.kind]) is not None
         for option in plugin.options.values()
         for value in _values(option, peer.kind, peer.kind_config)
     )

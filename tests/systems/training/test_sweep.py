@@ -24,7 +24,7 @@ from simharness.systems.training.checkers.update import JudgedStep, TrainUpdateM
 from simharness.systems.training.config import STRATEGIES
 from simharness.systems.training.coverage import REQUIRED
 from simharness.systems.training.reference.update import Worst
-from simharness.systems.training.report.report_schema import MAX_RATIO_PPM, SweepRow
+from simharness.systems.training.report.report_schema import MAX_RATIO_PPM, TrainingRow
 from simharness.systems.training.report.step_table import step_of
 from simharness.systems.training.schedules import KINDS as FAULTS
 from simharness.systems.training.schedules import MAX_WORKERS, JobSeed, Mix, scenario_of
@@ -101,7 +101,7 @@ def test_a_row_is_its_seeds() -> None:
     assert JOBS.row(4, SERVER) == row
     assert row["outcome"] == "Pass"
     assert row["steps"] > 50
-    read = msgspec.convert(row, SweepRow)
+    read = msgspec.convert(row, TrainingRow)
     assert (read.seed, read.strategy, read.policy, read.digest) == (4, "ps", "own", row["digest"])
     assert 0 < read.ratio < 1
 
@@ -225,7 +225,7 @@ def test_a_gross_bug_is_a_row(simharness: Terminal, monkeypatch: pytest.MonkeyPa
     written = Path("rows").read_bytes()
     row = parse(written.splitlines()[1])
     assert (row["outcome"], row["failed"][0]) == ("Fail", "train_update_matches_reference")
-    assert msgspec.convert({**row}, SweepRow).ratio_words == "at least 9.22e+12"
+    assert msgspec.convert({**row}, TrainingRow).ratio_words == "at least 9.22e+12"
     assert simharness(*words, "--json").json["maxima"]["ratio_ppm"] == MAX_RATIO_PPM == 2**63 - 1
     assert Path("rows").read_bytes() == written
 

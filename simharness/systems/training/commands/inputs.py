@@ -15,7 +15,7 @@ from simharness.support.errors import InputError, Problem, RefusedError, Scenari
 from simharness.support.safe_repr import printable, text_of
 from simharness.sweep.planted_bugs import BugRow
 from simharness.sweep.row_file import read_rows
-from simharness.systems.training.report.report_schema import SweepRow
+from simharness.systems.training.report.report_schema import TrainingRow
 from simharness.systems.training.report.runner import File, reference_job
 
 SCENARIOS: Final = Path("scenarios", "training")
@@ -94,16 +94,16 @@ def _load(path: Path, kinds: Kinds, reconfigure: Reconfigure | None) -> Loaded:
 # --- rows that a report includes -------------------------------------------------------------------------------------
 
 
-def sweep_rows(name: str) -> tuple[SweepRow, ...]:
+def sweep_rows(name: str) -> tuple[TrainingRow, ...]:
     """Read the rows that `sweep training --out` has written.
 
     Raises:
         InputError: If there is none, or one is cut off, malformed or there twice.
     """
-    by_key: dict[tuple[int, str, str], SweepRow] = {}
+    by_key: dict[tuple[int, str, str], TrainingRow] = {}
     for number, plain in read_rows(Path(name))[1]:
         line = f"line {number}"
-        row = _decoded(name, line, msgspec.json.encode(plain), SweepRow)
+        row = _decoded(name, line, msgspec.json.encode(plain), TrainingRow)
         key = row.seed, row.strategy, row.policy
         if key in by_key:
             rule = f"seed {row.seed}, {row.strategy}, {row.policy} stands in a line before"

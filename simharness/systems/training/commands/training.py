@@ -30,7 +30,7 @@ from simharness.systems.training.kind import require_numpy
 from simharness.systems.training.report import page, report
 from simharness.systems.training.report.bench import bench
 from simharness.systems.training.report.first_failure import advice_for
-from simharness.systems.training.report.report_schema import Finding, Report, ReportedRun, SweepRow
+from simharness.systems.training.report.report_schema import Finding, Report, ReportedRun, TrainingRow
 from simharness.systems.training.report.runner import (
     BUG_NAMES,
     File,
@@ -273,14 +273,14 @@ def _by_name(files: Sequence[File]) -> dict[str, File]:
     return by_name
 
 
-def _swept(seeds: int) -> tuple[SweepRow, ...]:
+def _swept(seeds: int) -> tuple[TrainingRow, ...]:
     """Run the first seeds of the sweep under both strategies and both data policies."""
     jobs = Jobs("training")
     rows = []
     for seed in range(seeds):
         progress.step(f"seed {seed} of {seeds}")
         rows += [jobs.row(seed, case, twice=seed % TWICE_EVERY == 0) for case in jobs.cases]
-    return tuple(msgspec.convert(rows, list[SweepRow]))
+    return tuple(msgspec.convert(rows, list[TrainingRow]))
 
 
 # --- the other parts -------------------------------------------------------------------------------------------------

@@ -8,7 +8,14 @@ from typing import Any, Final
 from simharness.report.html import plotting
 from simharness.support.units import NS_PER_MS
 from simharness.systems.training.report.first_failure import when_it_fails
-from simharness.systems.training.report.report_schema import Bench, Invisible, Pair, ReportedRun, ReportedStep, SweepRow
+from simharness.systems.training.report.report_schema import (
+    Bench,
+    Invisible,
+    Pair,
+    ReportedRun,
+    ReportedStep,
+    TrainingRow,
+)
 
 MARKS: Final = {
     "epoch_end": ("epoch ends", "line-ns-open", "|", "#52606d", 0),
@@ -242,7 +249,7 @@ def invisible_figure(invisible: Invisible, div_id: str) -> str:
     return plotting.html(figure, div_id)
 
 
-def sweep_figure(rows: Sequence[SweepRow], div_id: str) -> str:
+def sweep_figure(rows: Sequence[TrainingRow], div_id: str) -> str:
     """Draw every seed by its number of workers; hovering gives the line that replays it.
 
     The run of one policy is a full sign, that of the other an open one around it: they have one seed and so many workers.
@@ -282,9 +289,9 @@ def sweep_figure(rows: Sequence[SweepRow], div_id: str) -> str:
     return plotting.html(figure, div_id)
 
 
-def _by_replay(rows: Iterable[SweepRow]) -> dict[str, list[SweepRow]]:
+def _by_replay(rows: Iterable[TrainingRow]) -> dict[str, list[TrainingRow]]:
     """Return the rows by the line that replays them, the seed left open: a drawing of thousands holds it once."""
-    groups: dict[str, list[SweepRow]] = {}
+    groups: dict[str, list[TrainingRow]] = {}
     for row in rows:
         groups.setdefault(row.replay.replace(f"--seed {row.seed} ", "--seed %{x} "), []).append(row)
     return groups

@@ -21,7 +21,7 @@ from simharness.systems.training.report.report_schema import (
     Pair,
     Report,
     ReportedRun,
-    SweepRow,
+    TrainingRow,
 )
 from simharness.systems.training.sweep import MIN_SEEDS, coverage_gaps, with_figures
 
@@ -141,14 +141,14 @@ def clean_fails(invisible: Invisible) -> str:
     return f"the clean run itself fails ({when_it_fails(invisible.clean)}): neither loss is the right one"
 
 
-def sweep_line(rows: Sequence[SweepRow]) -> str:
+def sweep_line(rows: Sequence[TrainingRow]) -> str:
     """Return the totals of a sweep."""
     failing = [row for row in rows if row.failing]
     summary = f"{len(rows)} runs, {sum(row.steps for row in rows)} steps, {len(failing)} failing"
     return f"{summary}; first: {failing[0].replay}" if failing else f"{summary}; {coverage_line(rows)}"
 
 
-def _uncovered(rows: Sequence[SweepRow]) -> list[str] | None:
+def _uncovered(rows: Sequence[TrainingRow]) -> list[str] | None:
     """Return the gaps in the coverage of a sweep; None if it has too few seeds to require coverage."""
     if len({row.seed for row in rows}) < MIN_SEEDS:
         return None
@@ -156,7 +156,7 @@ def _uncovered(rows: Sequence[SweepRow]) -> list[str] | None:
     return coverage_gaps(Totals(plain))
 
 
-def coverage_line(rows: Sequence[SweepRow]) -> str:
+def coverage_line(rows: Sequence[TrainingRow]) -> str:
     """Return the coverage of a sweep in words."""
     gaps = _uncovered(rows)
     if gaps is None:

@@ -187,7 +187,7 @@ class Invisible(Form, frozen=True, kw_only=True):
         return self.largest_difference <= self.largest_noise
 
 
-class SweepRow(Seeded, frozen=True, kw_only=True):
+class TrainingRow(Seeded, frozen=True, kw_only=True):
     """One seed under one strategy."""
 
     workers: Count
@@ -294,7 +294,7 @@ class Report(Form, frozen=True, kw_only=True):
     quick: bool
     pairs: tuple[Pair, ...]
     invisible: tuple[Invisible, ...]
-    sweep: tuple[SweepRow, ...] = ()
+    sweep: tuple[TrainingRow, ...] = ()
     bugs: tuple[BugRow, ...] = ()
     bench: Bench | None = None
     findings: tuple[Finding, ...] = ()

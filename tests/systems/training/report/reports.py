@@ -17,7 +17,7 @@ from simharness.systems.training.report.report_schema import (
     Pair,
     Report,
     ReportedRun,
-    SweepRow,
+    TrainingRow,
 )
 from simharness.systems.training.report.runner import File, bug_settings, invisible, run_file
 from tests.documents import ROOT
@@ -80,11 +80,11 @@ def bench() -> Bench:
     )
 
 
-def sweep_rows() -> tuple[SweepRow, ...]:
+def sweep_rows() -> tuple[TrainingRow, ...]:
     """The rows of a small sweep, one pair of them failed."""
     return tuple(
         [
-            SweepRow(
+            TrainingRow(
                 seed=400 * seed,
                 workers=1 + seed % 3,
                 strategy=strategy,
