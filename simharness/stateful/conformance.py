@@ -133,7 +133,7 @@ class HostKindConformance:
         assert wrong is None, wrong
         return host
 
-    def inputs(self) -> st.SearchStrategy[list[HostInput]]:
+    def steps(self) -> st.SearchStrategy[list[HostInput]]:
         """Return a strategy for call sequences: ticks, messages, timers, failures and slowdowns, at increasing times."""
         arriving: st.SearchStrategy[HostMessage | None] = st.one_of(
             *([st.none()] if self.kind.ticks else []),
@@ -181,7 +181,7 @@ class HostKindConformance:
 
     def law_host_determinism(self, data: st.DataObject) -> None:
         """§6.4 Host determinism: same configuration, seed and calls give the same actions and the same snapshot."""
-        inputs, seed = data.draw(self.inputs()), data.draw(st.integers(0, 3))
+        inputs, seed = data.draw(self.steps()), data.draw(st.integers(0, 3))
         first, second = self.build(seed), self.build(seed)
         assert self.drive(first, inputs) == self.drive(second, inputs)
         assert first.snapshot() == second.snapshot()
@@ -189,7 +189,7 @@ class HostKindConformance:
     def law_actions_are_well_formed(self, data: st.DataObject) -> None:
         """Every returned action follows §4.6: events can be written, targets are known, and encodings match the codec."""
         host = self.build()
-        for action in (item for answer in self.drive(host, data.draw(self.inputs())) for item in answer):
+        for action in (item for answer in self.drive(host, data.draw(self.steps())) for item in answer):
             assert type(action) in (Send, RecordEvent, ScheduleTimer, Halt), action
             if isinstance(action, RecordEvent):
                 assert next(iter(action.event)) == "kind"

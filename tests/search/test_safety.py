@@ -104,7 +104,7 @@ def test_a_violation_ends_the_example_at_its_step(claim, profile):
         assertions = (gets_done, sim.EventCount(event_kind="Done", min=1), claim)
 
         def check_invariants(self, *arguments):
-            times.append(0 if self._timeline_or_none is None else self.now_ns)
+            times.append(0 if self._stepper_or_none is None else self.now_ns)
             super().check_invariants(*arguments)
 
     stats, error = explore(Machine, profile=profile)

@@ -72,7 +72,7 @@ def test_one_saved_fault_tells_a_bug_from_its_fix(name: str, fault: tuple, error
     assert (errors_of(run), forbidden_in(run)) == ("", [])
     assert run.scenario.triggered == scenario.triggered
     assert len(faults_with_ends(scenario)) == 1
-    assert {verdict.variant for verdict in run.verdicts} == {"Pass"}
+    assert {verdict.outcome for verdict in run.verdicts} == {"Pass"}
 
 
 def test_a_caller_with_power_loss_gets_more_than_a_crash() -> None:

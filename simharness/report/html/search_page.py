@@ -27,7 +27,7 @@ class Cell(NamedTuple):
 
 def cell_of(entry: Entry, stats: SearchResult) -> Cell:
     """Return the result of a fault."""
-    label = entry.outcome.value
+    label = entry.variant.value
     if entry.status is EntryStatus.PENDING:
         return Cell("none", label)
     if entry.status is not EntryStatus.TRIED:

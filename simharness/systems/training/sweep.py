@@ -58,7 +58,7 @@ class Jobs(ExampleTarget):
 
     @rare_collections()
     def row(self, seed: int, case: Case, *, twice: bool = False) -> SweepRow:
-        """Run one job. The row also has the fields of the report's `SweepRow`."""
+        """Run one job. The row also has the fields of the report's `TrainingRow`."""
         replay = self.sweep_command(seed, case, "--trace")
         return with_figures({**super().row(seed, case, twice=twice), **case, "replay": replay})
 

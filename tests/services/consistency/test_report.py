@@ -6,7 +6,7 @@ import pytest
 
 from simharness.report.story.short_text import height
 from simharness.report.story.trial_report import TrialReport, named_requests, trial_report
-from simharness.report.story.trial_rows import ReportRow, short_sql, sqlite_calls, steps_of
+from simharness.report.story.trial_rows import ReportRow, rows_of, short_sql, sqlite_calls
 from simharness.search.program_report import ignored_errors
 from simharness.services.consistency.conductor import Oracle, TrialConductor
 from simharness.services.consistency.survey import survey
@@ -61,7 +61,7 @@ def finding(*requests):
 )
 def test_a_statement_names_its_request_only_without_doubt(calls, senders):
     sent = {"A": post(0, 100, "/a"), "B": post(10, 50, "/b")}
-    assert [step.sender for step in steps_of(calls, sent, ["t"], [])] == senders
+    assert [step.sender for step in rows_of(calls, sent, ["t"], [])] == senders
 
 
 def test_a_held_statement_of_sqlite_runs_after_its_hold():
@@ -80,7 +80,7 @@ def test_overlapping_transactions_show_their_conflict_on_another_table(start, is
 
     calls = transaction(1, "SELECT n FROM users", "SELECT n FROM parents", "INSERT INTO t VALUES (1)")
     calls += transaction(start, "SELECT n FROM users", "SELECT n FROM t", 'DELETE FROM "parents"')
-    text = str([step.text for step in steps_of(calls, {"A": post(0, 100, "/a")}, ["t"], [])])
+    text = str([step.text for step in rows_of(calls, {"A": post(0, 100, "/a")}, ["t"], [])])
     assert (text.count("parents"), text.count("users")) == (2 * is_shown, 0)
 
 
@@ -90,14 +90,14 @@ def test_a_short_report_shows_the_reads_before_a_rejected_write(error, room):
     texts = ["SELECT n FROM users", "UPDATE log SET n = 1"] * 9 + ["SELECT n FROM t", "INSERT INTO t VALUES (1)"] * 2
     calls = [call(n, n + 1, text=text) for n, text in enumerate(texts, 1)]
     calls[-1] = calls[-1]._replace(is_error=not error)
-    report = TrialReport(PAIR, None, steps=[*steps_of(calls, {"A": post(0, 100, "/a")}, [], [], error)])
+    report = TrialReport(PAIR, None, rows=[*rows_of(calls, {"A": post(0, 100, "/a")}, [], [], error)])
     assert [str(report.lines(room)).count(part) for part in ("FROM t", "INTO t", "users")] == [2, 2, 0]
     assert "users" in str(report.lines())
 
 
 def test_observe_shows_the_calls_that_are_not_sql():
     calls = [call(1, 2), call(3, 4, 1, "INCR n", "web redis")]
-    assert [step.text for step in steps_of(calls, {}, ["observe"], [])] == ["redis: INCR n -> 200 OK"]
+    assert [step.text for step in rows_of(calls, {}, ["observe"], [])] == ["redis: INCR n -> 200 OK"]
 
 
 def test_a_trial_that_fails_by_an_error_shows_its_statuses(monkeypatch):
@@ -137,13 +137,13 @@ def test_long_statements_keep_the_columns_that_differ(sql, short):
 @pytest.mark.parametrize("reply", ["", " -> ERROR 23505: duplicate key"])
 def test_a_cut_statement_keeps_its_table_and_the_start_of_its_error(start, reply):
     step = ReportRow(0, "web connection A", f"{start} {'t' * 24} {'x' * 90}{reply} {'y' * 90}", is_error=bool(reply))
-    line = TrialReport(PAIR, None, steps=[step]).lines(28)[-1]
+    line = TrialReport(PAIR, None, rows=[step]).lines(28)[-1]
     assert ("t" * 24 in line, reply in line, height([f"  {line}"])) == (True, True, 1)
 
 
 def test_a_short_report_keeps_the_important_step_and_the_whole_accept():
     steps = [*(ReportRow(n, "request 1", "y" * 500, rank=2) for n in range(50)), ReportRow(60, "request 2", "COMMIT")]
-    lines = TrialReport(PAIR, finding("POST /a", "POST /b"), steps=steps).lines(28)
+    lines = TrialReport(PAIR, finding("POST /a", "POST /b"), rows=steps).lines(28)
     assert height(f"  {line}" for line in lines) <= 28
     assert "  request 2  COMMIT" in lines
     assert lines[-1] == f'  accept=["{"x" * 300}"]'

@@ -10,6 +10,7 @@ from typing import Any
 from simharness import Scenario
 from simharness.extension import (
     Assertion,
+    AssertionTemplate,
     Checker,
     EvidenceRef,
     Facts,
@@ -17,7 +18,6 @@ from simharness.extension import (
     SafetyAssertion,
     SnapshotView,
     Subscription,
-    Template,
 )
 from simharness.systems.swim.assertions.cluster import ALIVE, Cluster, Views, single_peer
 
@@ -47,14 +47,14 @@ class AllAliveThroughout(SafetyAssertion, frozen=True, kw_only=True, tag="all_al
     peers: tuple[str, ...]
 
     @staticmethod
-    def all_peers(*, kind: str | None = None, from_ms: int = 0, until_ms: int | None = None) -> Template:
+    def all_peers(*, kind: str | None = None, from_ms: int = 0, until_ms: int | None = None) -> AssertionTemplate:
         """One over all peers, over a window of the run."""
 
         def bind(facts: Facts) -> Iterator[Assertion]:
             start, end = facts.window(from_ms, until_ms)
             yield AllAliveThroughout(peers=facts.peers(kind), window_start_ns=start, window_end_ns=end)
 
-        return Template(bind)
+        return AssertionTemplate(bind)
 
     @classmethod
     def parameter_errors(cls, values: Mapping[str, Any], *, complete: bool) -> Iterator[tuple[str, str]]:

@@ -10,6 +10,7 @@ from typing import Any
 from simharness import NS_PER_MS, Scenario, mutations
 from simharness.extension import (
     Assertion,
+    AssertionTemplate,
     Checker,
     EvidenceRef,
     Facts,
@@ -17,7 +18,6 @@ from simharness.extension import (
     SafetyAssertion,
     SnapshotView,
     Subscription,
-    Template,
 )
 from simharness.systems.swim.assertions.cluster import ALIVE, DEAD, UNKNOWN, Cluster, Lives, single_peer
 
@@ -33,7 +33,7 @@ class ConvergenceAfter(SafetyAssertion, frozen=True, kw_only=True, tag="converge
     peers: tuple[str, ...]
 
     @staticmethod
-    def in_quiet_phase(*, within_ms: int, kind: str | None = None) -> Template:
+    def in_quiet_phase(*, within_ms: int, kind: str | None = None) -> AssertionTemplate:
         """All peers agree within this time after the start of the quiet phase. None if there is no quiet phase."""
 
         def bind(facts: Facts) -> Iterator[Assertion]:
@@ -42,7 +42,7 @@ class ConvergenceAfter(SafetyAssertion, frozen=True, kw_only=True, tag="converge
                 within_ns = within_ms * NS_PER_MS
                 yield ConvergenceAfter(after_ns=after_ns, within_ns=within_ns, peers=facts.peers(kind))
 
-        return Template(bind)
+        return AssertionTemplate(bind)
 
     @classmethod
     def parameter_errors(cls, values: Mapping[str, Any], *, complete: bool) -> Iterator[tuple[str, str]]:
@@ -63,7 +63,7 @@ class PeerDetectedDeadWithin(SafetyAssertion, frozen=True, kw_only=True, tag="pe
     within_ns: int
 
     @staticmethod
-    def each_kill(*, within_ms: int) -> Template:
+    def each_kill(*, within_ms: int) -> AssertionTemplate:
         """One for each peer that was killed once and never restarted, starting at its kill."""
 
         def bind(facts: Facts) -> Iterator[Assertion]:
@@ -74,7 +74,7 @@ class PeerDetectedDeadWithin(SafetyAssertion, frozen=True, kw_only=True, tag="pe
                     within_ns = within_ms * NS_PER_MS
                     yield PeerDetectedDeadWithin(peer=kill.peer, after_ns=kill.at_ns, within_ns=within_ns)
 
-        return Template(bind)
+        return AssertionTemplate(bind)
 
     def presumed_peer(self) -> str:
         """Only a peer that was killed can be detected as dead."""

@@ -5,6 +5,7 @@ from collections.abc import Iterator
 from simharness import Scenario
 from simharness.extension import (
     Assertion,
+    AssertionTemplate,
     Checker,
     EvidenceRef,
     Facts,
@@ -12,7 +13,6 @@ from simharness.extension import (
     SafetyAssertion,
     SnapshotView,
     Subscription,
-    Template,
     int_field,
 )
 from simharness.systems.swim.assertions.cluster import Cluster
@@ -28,14 +28,14 @@ class SelfIncarnationBounded(SafetyAssertion, frozen=True, kw_only=True, tag="se
     max_value: int
 
     @staticmethod
-    def each_peer(*, max_value: int, kind: str | None = None) -> Template:
+    def each_peer(*, max_value: int, kind: str | None = None) -> AssertionTemplate:
         """One for each peer."""
 
         def bind(facts: Facts) -> Iterator[Assertion]:
             for peer in facts.peers(kind):
                 yield SelfIncarnationBounded(peer=peer, max_value=max_value)
 
-        return Template(bind)
+        return AssertionTemplate(bind)
 
     def checker(self, scenario: Scenario) -> Checker:
         """Return a new checker for one run."""

@@ -15,13 +15,13 @@ from typing import Final
 from simharness import Scenario
 from simharness.extension import (
     Assertion,
+    AssertionTemplate,
     Checker,
     EvidenceRef,
     Facts,
     Payload,
     SafetyAssertion,
     Subscription,
-    Template,
 )
 from simharness.systems.swim.assertions.cluster import ALIVE, DEAD, SUSPECT, Cluster, Lives
 
@@ -36,7 +36,7 @@ class _WhileProbesOk(SafetyAssertion, frozen=True, kw_only=True):
     window_end_ns: int
 
     @classmethod
-    def each_peer(cls, *, kind: str | None = None, from_ms: int = 0, until_ms: int | None = None) -> Template:
+    def each_peer(cls, *, kind: str | None = None, from_ms: int = 0, until_ms: int | None = None) -> AssertionTemplate:
         """One for each peer, over a window of the run."""
 
         def bind(facts: Facts) -> Iterator[Assertion]:
@@ -44,7 +44,7 @@ class _WhileProbesOk(SafetyAssertion, frozen=True, kw_only=True):
             for peer in facts.peers(kind):
                 yield cls(peer=peer, window_start_ns=start, window_end_ns=end)
 
-        return Template(bind)
+        return AssertionTemplate(bind)
 
 
 class NoFlapWhileProbesOk(_WhileProbesOk, frozen=True, kw_only=True, tag="no_flap_while_probes_ok"):

@@ -5,13 +5,13 @@ from collections.abc import Iterator
 from simharness import NS_PER_MS, Scenario
 from simharness.extension import (
     Assertion,
+    AssertionTemplate,
     Checker,
     Facts,
     Payload,
     SafetyAssertion,
     SnapshotView,
     Subscription,
-    Template,
 )
 from simharness.systems.swim.assertions.cluster import ALIVE, DEAD, Cluster, Views
 
@@ -27,7 +27,7 @@ class DeadPeerResurrectsWithin(SafetyAssertion, frozen=True, kw_only=True, tag="
     within_ns: int
 
     @staticmethod
-    def in_quiet_phase(*, within_ms: int, kind: str | None = None) -> Template:
+    def in_quiet_phase(*, within_ms: int, kind: str | None = None) -> AssertionTemplate:
         """One for each peer, starting with the quiet phase. None if there is no quiet phase."""
 
         def bind(facts: Facts) -> Iterator[Assertion]:
@@ -36,7 +36,7 @@ class DeadPeerResurrectsWithin(SafetyAssertion, frozen=True, kw_only=True, tag="
                 for peer in facts.peers(kind):
                     yield DeadPeerResurrectsWithin(peer=peer, after_ns=after_ns, within_ns=within_ms * NS_PER_MS)
 
-        return Template(bind)
+        return AssertionTemplate(bind)
 
     def checker(self, scenario: Scenario) -> Checker:
         """Return a new checker for one run."""

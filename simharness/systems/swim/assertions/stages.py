@@ -5,6 +5,7 @@ from collections.abc import Iterator
 from simharness import NS_PER_MS, Scenario
 from simharness.extension import (
     Assertion,
+    AssertionTemplate,
     Checker,
     EvidenceRef,
     Facts,
@@ -12,7 +13,6 @@ from simharness.extension import (
     SafetyAssertion,
     SnapshotView,
     Subscription,
-    Template,
     recorded_mutation,
 )
 
@@ -25,7 +25,7 @@ class WorkerAliveThroughout(SafetyAssertion, frozen=True, kw_only=True, tag="wor
     window_end_ns: int
 
     @staticmethod
-    def each_peer(*, kind: str = "stage", from_ms: int = 0, until_ms: int | None = None) -> Template:
+    def each_peer(*, kind: str = "stage", from_ms: int = 0, until_ms: int | None = None) -> AssertionTemplate:
         """One for each stage, over a window of the run."""
 
         def bind(facts: Facts) -> Iterator[Assertion]:
@@ -33,7 +33,7 @@ class WorkerAliveThroughout(SafetyAssertion, frozen=True, kw_only=True, tag="wor
             for peer in facts.peers(kind):
                 yield WorkerAliveThroughout(peer=peer, window_start_ns=start, window_end_ns=end)
 
-        return Template(bind)
+        return AssertionTemplate(bind)
 
     def checker(self, scenario: Scenario) -> Checker:
         """Return a new checker for one run."""
@@ -50,7 +50,7 @@ class NameResolvesWithin(SafetyAssertion, frozen=True, kw_only=True, tag="name_r
     from_ns: int
 
     @staticmethod
-    def everywhere(*, name: str, within_ms: int, from_ms: int = 0, kind: str | None = None) -> Template:
+    def everywhere(*, name: str, within_ms: int, from_ms: int = 0, kind: str | None = None) -> AssertionTemplate:
         """Every peer of the kind shows the name in time."""
 
         def bind(facts: Facts) -> Iterator[Assertion]:
@@ -61,7 +61,7 @@ class NameResolvesWithin(SafetyAssertion, frozen=True, kw_only=True, tag="name_r
                 from_ns=from_ms * NS_PER_MS,
             )
 
-        return Template(bind)
+        return AssertionTemplate(bind)
 
     def checker(self, scenario: Scenario) -> Checker:
         """Return a new checker for one run."""

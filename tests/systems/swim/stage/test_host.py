@@ -52,7 +52,7 @@ class TestStage(HostKindConformance):
     def messages(self) -> st.SearchStrategy[Any]:
         return MESSAGES
 
-    def inputs(self) -> st.SearchStrategy[list[HostInput]]:
+    def steps(self) -> st.SearchStrategy[list[HostInput]]:
         arriving: st.SearchStrategy[HostMessage | None] = st.one_of(
             st.none(), EXITS, st.builds(TimerFired, st.integers(0, 7))
         )

@@ -56,7 +56,7 @@ class TestStageWithNode(HostKindConformance):
     def messages(self) -> st.SearchStrategy[Any]:
         return MESSAGES
 
-    def inputs(self) -> st.SearchStrategy[list[HostInput]]:
+    def steps(self) -> st.SearchStrategy[list[HostInput]]:
         arriving: st.SearchStrategy[HostMessage | None] = st.one_of(
             st.none(),
             self.messages().map(Received),
