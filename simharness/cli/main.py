@@ -17,62 +17,77 @@ from simharness.support.process_state import ended_by_signals
 from simharness.support.safe_repr import describe_exception, printable, responsible_frame
 from simharness.support.version import VERSION
 
-COMMANDS: Final = {
-    "new": Subcommand("simharness.cli.commands.new_command", "create an example project with a planted bug", WRITTEN),
-    "run": Subcommand(
-        "simharness.cli.commands.run_command", "run scenarios and print their verdicts", f"{JUDGED}, 4 run aborted"
-    ),
-    "live": Subcommand(
-        "simharness.cli.commands.live_command",
-        "run a scenario in real time, with processes and UDP sockets",
-        f"{JUDGED} or late ticks, 4 a process failed",
-    ),
-    "check": Subcommand(
-        "simharness.cli.commands.check_command", "validate scenario files without running them", "0 valid, 2 bad input"
-    ),
-    "eval": Subcommand("simharness.cli.commands.eval_command", "re-evaluate a bundle's assertions", JUDGED),
-    "replay": Subcommand(
-        "simharness.cli.commands.replay_command",
-        "rerun a bundle's scenario and compare digests",
-        "0 equal, 1 different, 2 bad input, 4 run aborted",
-    ),
-    "diff": Subcommand(
-        "simharness.cli.commands.diff_command",
-        "show the first difference between two bundles",
-        "0 equal, 1 different, 2 bad input",
-    ),
-    "shrink": Subcommand(
-        "simharness.cli.commands.shrink_command",
-        "minimise a failing scenario",
-        "0 minimal, 2 bad input or no failure, 3 --max-runs reached",
-    ),
-    "explain": Subcommand(
-        "simharness.cli.commands.explain_command",
-        "show which faults cause a failure",
-        "0 explained, 2 bad input or no failure",
-    ),
-    "sweep": Subcommand(
-        "simharness.cli.commands.sweep_command",
-        "run a scenario or a property with many seeds",
-        "0 Pass, 1 Fail or nondeterminism, 2 bad input, 3 Inconclusive or untested, 4 run aborted",
-    ),
-    "bugs": Subcommand(
-        "simharness.cli.commands.bugs_command",
-        "check that the tests find each planted bug",
-        "0 all found, 1 a bug was missed or wrongly shrunk, 2 bad input",
-    ),
-    "view": Subcommand("simharness.cli.commands.view_command", "write an HTML page of a run", WRITTEN),
-    "watch": Subcommand(
-        "simharness.cli.commands.watch_command",
-        "rerun a scenario or a property after each edit",
-        "2 bad input, 130 interrupted",
-    ),
-    "doctor": Subcommand(
-        "simharness.cli.commands.doctor_command",
-        "check that executables can run, and list installed servers",
-        "0 executables can run, 2 bad input or they cannot",
-    ),
+_COMMANDS_BY_PURPOSE: Final = {
+    "get started": {
+        "new": Subcommand(
+            "simharness.cli.commands.new_command", "create an example project with a planted bug", WRITTEN
+        ),
+        "doctor": Subcommand(
+            "simharness.cli.commands.doctor_command",
+            "check that executables can run, and list installed servers",
+            "0 executables can run, 2 bad input or they cannot",
+        ),
+    },
+    "run scenarios": {
+        "run": Subcommand(
+            "simharness.cli.commands.run_command", "run scenarios and print their verdicts", f"{JUDGED}, 4 run aborted"
+        ),
+        "check": Subcommand(
+            "simharness.cli.commands.check_command",
+            "validate scenario files without running them",
+            "0 valid, 2 bad input",
+        ),
+        "watch": Subcommand(
+            "simharness.cli.commands.watch_command",
+            "rerun a scenario or a property after each edit",
+            "2 bad input, 130 interrupted",
+        ),
+        "live": Subcommand(
+            "simharness.cli.commands.live_command",
+            "run a scenario in real time, with processes and UDP sockets",
+            f"{JUDGED} or late ticks, 4 a process failed",
+        ),
+    },
+    "search for failures": {
+        "sweep": Subcommand(
+            "simharness.cli.commands.sweep_command",
+            "run a scenario or a property with many seeds",
+            "0 Pass, 1 Fail or nondeterminism, 2 bad input, 3 Inconclusive or untested, 4 run aborted",
+        ),
+        "bugs": Subcommand(
+            "simharness.cli.commands.bugs_command",
+            "check that the tests find each planted bug",
+            "0 all found, 1 a bug was missed or wrongly shrunk, 2 bad input",
+        ),
+    },
+    "understand a failure": {
+        "view": Subcommand("simharness.cli.commands.view_command", "write an HTML page of a run", WRITTEN),
+        "explain": Subcommand(
+            "simharness.cli.commands.explain_command",
+            "show which faults cause a failure",
+            "0 explained, 2 bad input or no failure",
+        ),
+        "shrink": Subcommand(
+            "simharness.cli.commands.shrink_command",
+            "minimise a failing scenario",
+            "0 minimal, 2 bad input or no failure, 3 --max-runs reached",
+        ),
+    },
+    "work with saved runs (bundles)": {
+        "replay": Subcommand(
+            "simharness.cli.commands.replay_command",
+            "rerun a bundle's scenario and compare digests",
+            "0 equal, 1 different, 2 bad input, 4 run aborted",
+        ),
+        "diff": Subcommand(
+            "simharness.cli.commands.diff_command",
+            "show the first difference between two bundles",
+            "0 equal, 1 different, 2 bad input",
+        ),
+        "eval": Subcommand("simharness.cli.commands.eval_command", "re-evaluate a bundle's assertions", JUDGED),
+    },
 }
+COMMANDS: Final = {name: command for group in _COMMANDS_BY_PURPOSE.values() for name, command in group.items()}
 """The commands of the harness. Systems add their own. Each command may also exit with 130."""
 _RUN_PROJECT_CODE: Final = ("run", "live", "check", "replay", "shrink", "explain", "sweep", "view", "watch")
 """The other commands may read a stranger's directory, which must not choose what they import."""
@@ -95,23 +110,52 @@ def main(argv: Sequence[str] | None = None) -> int:
         return INTERRUPTED
 
 
+class _RootParser(ArgumentParser):
+    """The parser of `simharness` itself. It lists the commands in groups, which argparse cannot do."""
+
+    def format_help(self) -> str:
+        """Return the usual help, followed by the commands."""
+        groups = dict(_COMMANDS_BY_PURPOSE)
+        if system_commands := _system_commands():
+            groups["commands of installed systems"] = system_commands
+        width = max(len(name) for commands in groups.values() for name in commands)
+        lines = [super().format_help()]
+        for heading, commands in groups.items():
+            lines.append(f"{heading}:")
+            lines.extend(f"  {name:{width}}  {command.summary}" for name, command in commands.items())
+            lines.append("")
+        return "\n".join(lines)
+
+
+def _system_commands() -> dict[str, Subcommand]:
+    """Return the commands that installed systems add."""
+    commands = {}
+    for name in names("commands"):
+        if name not in COMMANDS:
+            command = _find_command(name)
+            assert command is not None
+            commands[name] = command
+    return commands
+
+
 def build_parser(argv: Sequence[str]) -> ArgumentParser:
     """Return the parser for a command line. Only the command that `argv` names is imported, so that each starts fast.
 
     Raises:
         InputError: If the module of that command cannot be imported.
     """
-    root = ArgumentParser(prog="simharness", description="Deterministic simulation of distributed systems.")
+    root = _RootParser(prog="simharness", description="Deterministic simulation of distributed systems.")
     root.add_argument("--version", action="version", version=f"simharness {VERSION}")
     root.set_defaults(json=False)
-    subparsers = root.add_subparsers(dest="command", metavar="COMMAND", required=True)
-    is_known = bool(argv) and _find_command(argv[0]) is not None
-    for name in argv[:1] if is_known else dict.fromkeys([*COMMANDS, *names("commands")]):
-        command = _find_command(name)
-        assert command is not None
+    subparsers = root.add_subparsers(
+        dest="command", metavar="COMMAND", required=True, parser_class=ArgumentParser, help="one of the commands below"
+    )
+    chosen = _find_command(argv[0]) if argv else None
+    commands = COMMANDS | _system_commands() if chosen is None else {argv[0]: chosen}
+    for name, command in commands.items():
         epilog = f"exit codes: {command.exit_codes}"
-        parser = subparsers.add_parser(name, help=command.summary, description=command.summary, epilog=epilog)
-        if is_known:
+        parser = subparsers.add_parser(name, description=command.summary, epilog=epilog)
+        if chosen is not None:
             try:
                 module = import_module(command.module)
             except Exception as error:

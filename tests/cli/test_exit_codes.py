@@ -203,7 +203,7 @@ def test_version_and_help(simharness: Terminal) -> None:
 def test_help_names_the_codes_that_can_happen(simharness: Terminal) -> None:
     """Every command says how it may end, and none names a code that it never gives."""
     said = simharness("--help").out
-    commands = re.findall(r"^    ([a-z]+) ", said, re.MULTILINE)
+    commands = re.findall(r"^  ([a-z]+) ", said, re.MULTILINE)
     assert {"run", "live", "swim", "watch"} <= set(commands)
     codes = {}
     for command in (*commands, "swim export", "swim render"):

@@ -1,8 +1,12 @@
 """`--help`, and the reference pages that are generated from it."""
 
+import re
+
 import pytest
 
+from simharness.cli.main import COMMANDS, build_parser
 from simharness.search.session_options import PROFILES
+from simharness.simulator.plugins.registry import names
 from tests.documents import ROOT
 from tests.generated_pages import PAGES, PART, commands, help_texts, parts, pytest_options, regenerated
 
@@ -12,6 +16,16 @@ def test_each_help_text_is_one_short_line() -> None:
     for name, parser in (commands() | {"pytest": pytest_options()}).items():
         texts |= {(name, syntax): text for syntax, text in help_texts(parser).items()}
     assert {key: text for key, text in texts.items() if not 0 < len(text or "") <= 72} == {}
+
+
+def test_the_help_lists_each_command_once_under_its_purpose() -> None:
+    groups = {}
+    for section in build_parser(["--help"]).format_help().split("\n\n"):
+        heading, _, body = section.partition(":\n")
+        groups[heading] = re.findall(r"^  ([a-z]+) ", body, re.MULTILINE)
+    assert groups["understand a failure"] == ["view", "explain", "shrink"]
+    assert "swim" in groups["commands of installed systems"]
+    assert [name for group in groups.values() for name in group] == [*COMMANDS, *names("commands")]
 
 
 @pytest.mark.parametrize("page", PAGES)
