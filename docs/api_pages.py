@@ -45,8 +45,9 @@ _NAPOLEON = Config(napoleon_use_ivar=True, napoleon_use_rtype=False)
 
 
 def _listed(name: str) -> str:
-    """Return a name as the overview has it. Code and docstrings leave out `extension.`."""
-    return f"extension.{name}" if f"extension.{name.partition('.')[0]}" in LISTED else name
+    """Return a name as the overview has it. Code and docstrings may leave out the namespace."""
+    first, dot, member = name.partition(".")
+    return _FULL_NAMES.get(first, first).removeprefix("simharness.") + dot + member
 
 
 def _type(annotation: ast.expr, module: str) -> str:
@@ -142,10 +143,15 @@ def _links(text: str) -> str:
     """Turn the public classes and constants in backticks into links. Names in lower case may be parameters, and need `sim.`."""
 
     def link(match: re.Match[str]) -> str:
-        is_public = _listed(match[2]).partition(".")[0] in LISTED and (
-            match[1] or match[2][0].isupper() or "." in match[2]
-        )
-        return f":py:obj:`{match[0][1:-1]} <simharness.{_listed(match[2])}>`" if is_public else match[0]
+        prefix, name = match.groups()
+        target = _listed(name)
+        owner = target.rpartition(".")[0]
+        # `scenario.peers` is an attribute of a variable, although `scenario` is also a namespace.
+        is_member = owner in LISTED and isinstance(find(owner).node, ast.ClassDef)
+        may_be_parameter = not prefix and not name[0].isupper() and "." not in name
+        if may_be_parameter or not (target in LISTED or is_member):
+            return match[0]
+        return f":py:obj:`{match[0][1:-1]} <simharness.{target}>`"
 
     return re.sub(r"`(sim\.)?([\w.]+)`", link, text)
 
@@ -180,7 +186,7 @@ def link_overview(_app: Sphinx, page: str, source: list[str]) -> None:
     if page == _OVERVIEW:
         overview, heading, setup = source[0].partition("## Setup")
         pages = "\n".join(f"api/{name}" for name in _groups(overview))
-        overview = re.sub(r"`([A-Za-z][\w.]+)`", r"{py:obj}`~simharness.\1`", overview)
+        overview = re.sub(r"`([A-Za-z][\w.]+)`", r"{py:obj}`\1 <simharness.\1>`", overview)
         source[0] = f"{overview}(api-setup)=\n{heading}{setup}\n```{{toctree}}\n:hidden:\n\n{pages}\n```\n"
 
 

@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 import simharness as sim
-from simharness.support.public_names import origins
+from simharness.support.public_names import origins, public_modules
 
 ROOT = Path(__file__).parent.parent
 ITEM = re.compile(r"^- ([^:]+): (.*(?:\n  .*)*)", re.MULTILINE)
@@ -90,11 +90,9 @@ def top_level(module: str) -> dict[str, Definition]:
 
 def find(listed: str) -> Definition:
     """Return the definition of a name in the overview."""
-    submodules = {"mutations": sim.mutations.__name__, "extension": sim.extension.__name__}
-    if module := submodules.get(listed):
+    module = sim.mutations.__name__ if listed == "mutations" else f"simharness.{listed}"
+    if module in public_modules() or listed == "mutations":
         return Definition(listed, _tree(module), ast.get_docstring(_tree(module)), module)
-    prefix, _, name = listed.rpartition(".")
-    module = submodules.get(prefix, f"simharness.{prefix}".rstrip("."))
-    if prefix in {"", "extension"}:
-        module = origins(module)[name]
+    public_module, _, name = module.rpartition(".")
+    module = sim.mutations.__name__ if listed.startswith("mutations.") else origins(public_module)[name]
     return top_level(module).get(name) or top_level(getattr(import_module(module), name).__module__)[name]

@@ -18,6 +18,7 @@ from simharness.simulator.plugins.registry import KINDS
 from simharness.simulator.process_formats.service_test import TEST_RETURNED
 from simharness.simulator.scenario.assertions import worst_outcome
 from simharness.stateful.seeded_examples import SeededExamples
+from simharness.support.public_names import origins, public_modules
 from simharness.sweep.run_seeds import Task
 from tests.documents import block
 from tests.processes.executable.support import what_is_missing
@@ -30,8 +31,8 @@ MAIN_CLASSES = (
     "World",
     "Trace",
     "Run",
-    "HostContext",
-    "model.disk.Disk",
+    "host.HostContext",
+    "host.Disk",
     "extension.Kind",
 )
 
@@ -55,9 +56,9 @@ def test_the_page_lists_each_public_name_once() -> None:
         for name, item in top_level(sim.mutations.__name__).items()
         if item.is_public and type(item.node) is ast.ClassDef
     ]
-    in_submodules = [f"mutations.{name}" for name in classes] + [f"extension.{name}" for name in dir(sim.extension)]
-    not_exported = ["model.disk.Disk", "model.host.Clock"]
-    assert sorted(LISTED) == sorted([*sim.__all__, *in_submodules, *not_exported])
+    exported = [f"{module}.{name}" for module in public_modules() for name in origins(module)]
+    exported += [f"simharness.mutations.{name}" for name in classes]
+    assert sorted(f"simharness.{name}" for name in LISTED) == sorted(exported)
 
 
 def test_each_public_name_has_a_description_and_an_example() -> None:

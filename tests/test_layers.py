@@ -20,6 +20,7 @@ from typing import Final, NamedTuple
 import pytest
 
 import simharness as sim
+from simharness.support.public_names import public_modules
 from tests.lint.check import ROOT, package_files
 
 _TABLE: Final = tomllib.loads(Path(__file__).with_name("layers.toml").read_text("utf-8"))
@@ -74,7 +75,7 @@ def allowed(edge: Edge) -> bool:
     if first != "simharness":
         return True
     imported_part = target[0] if target else None
-    is_public_module = not inside or part == "api"
+    is_public_module = not inside
     if is_public_module:
         return imported_part != "systems"
     if "guest" in target and "guest" not in inside and edge.file != SANDBOX_PROBE:
@@ -90,7 +91,11 @@ def _allowed_in_system(first: str, target: list[str], *, system: str, modules: l
     if first != "simharness":
         return first in SYSTEMS["third_party_of_the_rest" if connects else "third_party_of_algorithms"]
     if target[:1] != ["systems"]:
-        is_public = not target or target[0] == "extension" or (len(target) == 1 and target[0] in sim.__all__)
+        is_public = (
+            not target
+            or f"simharness.{target[0]}" in public_modules()
+            or (len(target) == 1 and target[0] in sim.__all__)
+        )
         return connects and (is_public or set(SYSTEMS["uses_public_api"]).isdisjoint(modules))
     return target[1:2] == [system] and (connects or connecting.isdisjoint(target[2:]))
 

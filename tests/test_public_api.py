@@ -4,6 +4,7 @@ import inspect
 import re
 import subprocess
 import sys
+from importlib import import_module
 from pathlib import Path
 
 import pytest
@@ -12,12 +13,16 @@ import simharness as sim
 from simharness.search.faults.allowed import Faults
 from simharness.search.faults.kinds import _FaultOptions
 from simharness.stateful.strategies import _MeshOptions
+from simharness.support.public_names import origins, public_modules
 
 ROOT = Path(__file__).parent.parent
+NAMESPACES = [module for module in public_modules() if module != "simharness"]
 
 _PROJECT = """
 import msgspec
 import simharness as sim
+import simharness.extension
+from simharness.host import Send
 
 class Host:
     def __init__(self, context: sim.HostContext) -> None:
@@ -44,12 +49,17 @@ class Wrong(sim.extension.Kind):
     ticks = "no"  # assignment
 
 sim.faults(sim.RESTART, peers=[JSON], duration_ms=sim.ints(1, 2))
-sim.rings({JSON: 2, Mine(): sim.ints(1, 2)}, link=sim.links(latency_ms=3))
+sim.meshes({JSON: 2, Mine(): sim.ints(1, 2)}, shape="ring", link=sim.links(latency_ms=3))
 Wrong()  # abstract
 sim.RESTRAT  # attr-defined
 sim.faults(sim.RESTART, duration=sim.ints(1, 2))  # call-arg
 sim.meshes(JSON, peer=3)  # call-arg
-sim.rings(JSON, peer=3)  # call-arg
+sim.relayed(JSON, peer=3)  # call-arg
+sim.meshes(JSON, shape="rings")  # arg-type
+sim.host.Sned  # attr-defined
+simharness.Send  # attr-defined
+simharness.extension.Plugin(kind={})  # call-arg
+Send()  # call-arg
 sim.relayed(JSON, tick_ms="3")  # arg-type
 sim.links(latency=3)  # call-arg
 sim.scenarios(sim.meshes())  # arg-type
@@ -58,20 +68,35 @@ sim.scenarios(sim.meshes())  # arg-type
 
 def test_every_public_name_exists() -> None:
     """The list is read from the source, so a name that moved would fail only at its first use."""
-    assert {"Action", "HostMessage", "JsonKind", "RESTART"} < set(sim.__all__)
-    for name in sim.__all__:
-        getattr(sim, name)
-    for name in sim.extension.__all__:
-        getattr(sim.extension, name)
-        with pytest.raises(AttributeError, match=f"Use `simharness.extension.{name}`"):
+    assert {"JsonKind", "host", "extension"} < set(sim.__all__)
+    for module in public_modules():
+        assert origins(module)
+        for name in origins(module):
+            getattr(import_module(module), name)
+
+
+def test_each_top_level_module_is_a_namespace() -> None:
+    """Otherwise `sim.NAME` would work only after another module has imported it."""
+    modules = {f"simharness.{file.stem}" for file in ROOT.glob("simharness/[a-z]*.py")}
+    assert modules == set(NAMESPACES)
+
+
+@pytest.mark.parametrize("namespace", NAMESPACES)
+def test_the_error_for_a_name_in_a_namespace_says_where_it_is(namespace: str) -> None:
+    """The message names exactly one place, so no name is exported twice."""
+    for name in origins(namespace):
+        with pytest.raises(AttributeError, match=f"'{name}'. Use `{namespace}.{name}`$"):
             getattr(sim, name)
+
+
+def test_an_unknown_name_is_an_error() -> None:
     with pytest.raises(AttributeError, match="has no attribute 'RESTRAT'"):
         _ = sim.RESTRAT
 
 
 def test_the_names_of_a_host_load_neither_hypothesis_nor_the_engine() -> None:
     """`simharness check` imports the module of a user's kind."""
-    names = "sim.Send, sim.extension.Kind, sim.JsonKind, sim.check, sim.is_linearizable"
+    names = "sim.Send, sim.extension.Kind, sim.JsonKind, sim.check, sim.is_linearizable, sim.scenario, sim.errors"
     code = f"import sys, simharness as sim; {names}; print(*sys.modules)"
     loaded = subprocess.run([sys.executable, "-c", code], cwd=ROOT, capture_output=True, text=True, check=True).stdout
     assert not {"hypothesis", "simharness.simulator.engine"} & set(loaded.split())

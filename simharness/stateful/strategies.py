@@ -105,7 +105,8 @@ def meshes(
         initial_state: Their initial state.
         tick_ms: Their tick period.
         link: The link policy; `links()` if not given.
-        shape: The shape of the mesh: which peers have links.
+        shape: Which peers have links: all pairs (`"full"`), neighbours (`"ring"`, `"chain"`), or the first peer and
+            every other peer (`"star"`).
         via: A relay that every pair goes through, instead of direct links.
         snapshot_every_ms: The interval between state snapshots; None disables them.
         snapshots_until_ms: The time of the last one.
@@ -117,6 +118,9 @@ def meshes(
         >>> clusters = sim.meshes({SERVER: 1, CLIENT: sim.ints(1, 4)}, tick_ms=50)
         >>> [(peer.id, peer.kind) for peer in find(clusters, bool).peers]  # the simplest
         [('a', 'kv:SERVER'), ('b', 'kv:CLIENT')]
+        >>> ring = find(sim.meshes(SERVER, peers=4, shape="ring"), bool)
+        >>> [peer for peer in "bcd" if sim.extension.Topology(ring).route("a", peer)]
+        ['b', 'd']
     """
     numbers = kind if isinstance(kind, Mapping) else {kind: peers}
     counts = {use_kind(peer_kind): value_of(draw, number) for peer_kind, number in numbers.items()}
@@ -142,7 +146,7 @@ def meshes(
 
 
 class _MeshOptions(TypedDict, total=False):
-    """The arguments of `meshes` that every shape has."""
+    """The arguments of `meshes` that `relayed` passes on."""
 
     peers: Number
     config: Config | None
@@ -152,39 +156,6 @@ class _MeshOptions(TypedDict, total=False):
     via: st.SearchStrategy[RelayDecl] | None
     snapshot_every_ms: int | None
     snapshots_until_ms: int
-
-
-def rings(kind: PeerKinds = "echo", **options: Unpack[_MeshOptions]) -> st.SearchStrategy[Scenario]:
-    """Like `sim.meshes`, but each peer has links to its two neighbours in a ring.
-
-    Example:
-        >>> ring = sim.extension.Topology(find(sim.rings(SERVER, peers=4), bool))
-        >>> [peer for peer in "bcd" if ring.route("a", peer)]
-        ['b', 'd']
-    """
-    return meshes(kind, shape="ring", **options)
-
-
-def stars(kind: PeerKinds = "echo", **options: Unpack[_MeshOptions]) -> st.SearchStrategy[Scenario]:
-    """Like `sim.meshes`, but each peer has a link to the first peer only.
-
-    Example:
-        >>> star = sim.extension.Topology(find(sim.stars({SERVER: 1, CLIENT: 3}), bool))
-        >>> [peer for peer in "acd" if star.route("b", peer)]
-        ['a']
-    """
-    return meshes(kind, shape="star", **options)
-
-
-def chains(kind: PeerKinds = "echo", **options: Unpack[_MeshOptions]) -> st.SearchStrategy[Scenario]:
-    """Like `sim.meshes`, but each peer has links to the previous and the next peer only.
-
-    Example:
-        >>> chain = sim.extension.Topology(find(sim.chains(SERVER, peers=4), bool))
-        >>> [peer for peer in "bcd" if chain.route("a", peer)]
-        ['b']
-    """
-    return meshes(kind, shape="chain", **options)
 
 
 def relayed(kind: PeerKinds = "echo", **options: Unpack[_MeshOptions]) -> st.SearchStrategy[Scenario]:

@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 from hypothesis import strategies as st
 
-from simharness import LOSS_BURST, SimulationMachine, chains, faults, ints, links, meshes, relayed, rings, stars
+from simharness import LOSS_BURST, SimulationMachine, faults, ints, links, meshes, relayed
 from simharness.search.faults.kinds import FAULTS
 from simharness.search.session_options import FIX
 from simharness.simulator.checks.counts import EventCount
@@ -35,11 +35,11 @@ DIALLED = links(
 BASES = (
     meshes(peers=ints(2, 4), tick_ms=200, link=LINK),
     relayed(peers=ints(2, 4), tick_ms=200, link=LINK, via=relays(egress_bps=ints(500, 50_000), cold_start_ms=40)),
-    rings(peers=ints(3, 5), tick_ms=200, link=LINK, snapshot_every_ms=700),
-    stars(peers=ints(3, 4), tick_ms=200, link=LINK),
+    meshes(shape="ring", peers=ints(3, 5), tick_ms=200, link=LINK, snapshot_every_ms=700),
+    meshes(shape="star", peers=ints(3, 4), tick_ms=200, link=LINK),
     relayed(peers=ints(2, 4), tick_ms=200, link=DIALLED),
     meshes(kind=StoringKind(), peers=ints(2, 3), tick_ms=200, link=DIALLED),
-    chains(peers=ints(2, 4), tick_ms=200, link=LINK),
+    meshes(shape="chain", peers=ints(2, 4), tick_ms=200, link=LINK),
     meshes(kind=StoringKind(), peers=ints(2, 3), tick_ms=200, link=LINK),
     meshes(kind="stage", peers=2, initial_state="cold", config={"name": "s", "address": "x:1"}, tick_ms=200),
 )

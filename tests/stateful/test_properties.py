@@ -7,7 +7,7 @@ import pytest
 from hypothesis import find
 from msgspec.structs import replace
 
-from simharness import SimulationMachine, chains, meshes, relayed, rings, stars
+from simharness import SimulationMachine, meshes, relayed
 from simharness.simulator.engine.records import ENGINE_EVENTS, EventRecord
 from simharness.simulator.plugins import registry
 from simharness.simulator.plugins.registry import KINDS
@@ -142,7 +142,7 @@ def test_the_attributes_of_a_machine_are_documented() -> None:
 
 def test_strategies_take_the_kind_first() -> None:
     """As the document says: by place or by name; nothing else goes by place."""
-    for strategy in (meshes, rings, stars, chains, relayed):
+    for strategy in (meshes, relayed):
         scenario = find(strategy("parity_stub", peers=2), lambda _: True)
         assert [peer.kind for peer in scenario.peers] == ["parity_stub"] * 2
     with pytest.raises(InputError, match="3 is not a host kind"):

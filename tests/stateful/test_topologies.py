@@ -1,5 +1,7 @@
 """Scenario spaces: everything drawn passes the loader, and shrinks to the smallest scenario there is."""
 
+from functools import partial
+
 import pytest
 from hypothesis import find, given, settings
 from hypothesis import strategies as st
@@ -8,15 +10,12 @@ from simharness import (
     HEAL,
     PARTITION,
     PEER_KILL,
-    chains,
     faults,
     ints,
     links,
     meshes,
     relayed,
     relays,
-    rings,
-    stars,
 )
 from simharness.search import session_options
 from simharness.search.faults.kinds import FAULTS
@@ -35,7 +34,13 @@ from simharness.systems.swim.strategies import swim_meshes
 from tests.stateful.running import whole_scenarios
 from tests.stateful.toy import StreamKind
 
-SHAPES = {"full": meshes, "ring": rings, "star": stars, "chain": chains, "relayed": relayed}
+SHAPES = {
+    "full": meshes,
+    "ring": partial(meshes, shape="ring"),
+    "star": partial(meshes, shape="star"),
+    "chain": partial(meshes, shape="chain"),
+    "relayed": relayed,
+}
 
 
 @pytest.mark.parametrize("shape", SHAPES)

@@ -53,4 +53,4 @@ def _source(value: Any) -> str:
         return f"{value:_}" if type(value) is int else repr(value)
     given = [(field.name, getattr(value, field.name), field.default) for field in fields(value)]
     arguments = ", ".join(f"{name}={_source(item)}" for name, item, default in given if item != default)
-    return f"sim.{'' if isinstance(value, LinkRef) else 'mutations.'}{type(value).__name__}({arguments})"
+    return f"sim.{'scenario.' if isinstance(value, LinkRef) else 'mutations.'}{type(value).__name__}({arguments})"
