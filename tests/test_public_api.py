@@ -25,12 +25,12 @@ import simharness.extension
 from simharness.host import Send
 
 class Host:
-    def __init__(self, context: sim.HostContext) -> None:
+    def __init__(self, context: sim.host.HostContext) -> None:
         self.id, self.kind_tag = context.host_id, "mine"
-    def tick(self, now_ns: int) -> list[sim.Action]:
+    def tick(self, now_ns: int) -> list[sim.host.Action]:
         return []
-    def recv(self, message: sim.HostMessage, now_ns: int) -> list[sim.Action]:
-        return [sim.Send(message.sender, message.message)] if isinstance(message, sim.Received) else []
+    def recv(self, message: sim.host.HostMessage, now_ns: int) -> list[sim.host.Action]:
+        return [sim.host.Send(message.sender, message.message)] if isinstance(message, sim.host.Received) else []
     def snapshot(self) -> bytes:
         return b"{}"
 
@@ -42,7 +42,7 @@ class Mine(sim.extension.Kind):
     accepts = (*sim.extension.Kind.accepts, sim.PEER_SLOW)
     class Config(msgspec.Struct):
         quorum: int = 2
-    def new(self, context: sim.HostContext) -> sim.Host:
+    def new(self, context: sim.host.HostContext) -> sim.host.Host:
         return Host(context)
 
 class Wrong(sim.extension.Kind):
@@ -54,15 +54,15 @@ Wrong()  # abstract
 sim.RESTRAT  # attr-defined
 sim.faults(sim.RESTART, duration=sim.ints(1, 2))  # call-arg
 sim.meshes(JSON, peer=3)  # call-arg
-sim.relayed(JSON, peer=3)  # call-arg
+sim.strategies.relayed(JSON, peer=3)  # call-arg
 sim.meshes(JSON, shape="rings")  # arg-type
 sim.host.Sned  # attr-defined
 simharness.Send  # attr-defined
 simharness.extension.Plugin(kind={})  # call-arg
 Send()  # call-arg
-sim.relayed(JSON, tick_ms="3")  # arg-type
+sim.strategies.relayed(JSON, tick_ms="3")  # arg-type
 sim.links(latency=3)  # call-arg
-sim.scenarios(sim.meshes())  # arg-type
+sim.strategies.scenarios(sim.meshes())  # arg-type
 """
 
 
@@ -96,7 +96,7 @@ def test_an_unknown_name_is_an_error() -> None:
 
 def test_the_names_of_a_host_load_neither_hypothesis_nor_the_engine() -> None:
     """`simharness check` imports the module of a user's kind."""
-    names = "sim.Send, sim.extension.Kind, sim.JsonKind, sim.check, sim.is_linearizable, sim.scenario, sim.errors"
+    names = "sim.host.Send, sim.extension.Kind, sim.JsonKind, sim.check, sim.checks.is_linearizable, sim.scenario, sim.errors"
     code = f"import sys, simharness as sim; {names}; print(*sys.modules)"
     loaded = subprocess.run([sys.executable, "-c", code], cwd=ROOT, capture_output=True, text=True, check=True).stdout
     assert not {"hypothesis", "simharness.simulator.engine"} & set(loaded.split())

@@ -47,7 +47,7 @@ def _script(numbers: Numbers, ids: tuple[str, ...]) -> tuple[Mutation, ...]:
             for at_ns, bps, size in ((0, 30_000, 3_000), (end_ns, 100_000_000, 1_000_000))
         ]
     elif numbers["burst_ppm"]:
-        links = tuple(sim.LinkRef(source=source, target=target) for source, target in permutations(ids, 2))
+        links = tuple(sim.scenario.LinkRef(source=source, target=target) for source, target in permutations(ids, 2))
         script.append(LossBurst(at_ns=0, links=links, prob_ppm=numbers["burst_ppm"], duration_ns=end_ns))
     return tuple(script)
 

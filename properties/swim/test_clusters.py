@@ -36,8 +36,8 @@ class MessageSize(SwimProperty):
         names=range(1, 9),
     )
     assertions = (
-        sim.MessageSizeBounded(message_kind="Ping", max_bytes=MAX_BYTES),
-        sim.MessageSizeBounded(message_kind="Ack", max_bytes=MAX_BYTES),
+        sim.checks.MessageSizeBounded(message_kind="Ping", max_bytes=MAX_BYTES),
+        sim.checks.MessageSizeBounded(message_kind="Ack", max_bytes=MAX_BYTES),
     )
     max_examples = 6
 

@@ -178,7 +178,9 @@ class SlowHost(SwimProperty):
 
 def _delayed(numbers: Numbers) -> sim.Scenario:
     ids = peer_ids(numbers["peers"])
-    links = tuple(sim.LinkRef(source=source, target=target) for source in ids for target in ids if source != target)
+    links = tuple(
+        sim.scenario.LinkRef(source=source, target=target) for source in ids for target in ids if source != target
+    )
     end_ms = 2 * _OVERLOAD_MS
     spike = LatencySpike(at_ns=0, links=links, factor_x100=numbers["factor_x100"], duration_ns=end_ms * NS_PER_MS)
     return _cluster(numbers, end_ms, [spike], snapshots_ms=(0, end_ms))
@@ -209,7 +211,7 @@ def _behind_small_queue(numbers: Numbers) -> sim.Scenario:
     cluster = swim_cluster(
         numbers, duration_ms=15_000, occupancy="wire", timeout_ms=400, script=(death,), snapshots_ms=(_DEATH_MS, 15_000)
     )
-    relay = sim.RelayDecl(
+    relay = sim.scenario.RelayDecl(
         id=RELAY,
         ingress_capacity_bps=1_000_000,
         egress_capacity_bps_per_link=8_000,

@@ -48,8 +48,8 @@ class RelayHol(SwimProperty):
         egress_each_bps=range(7_000, 9_001, 500),
     )
     assertions = (
-        sim.MessageSizeBounded(message_kind="Ping", max_bytes=MAX_BYTES),
-        sim.MessageSizeBounded(message_kind="Ack", max_bytes=MAX_BYTES),
+        sim.checks.MessageSizeBounded(message_kind="Ping", max_bytes=MAX_BYTES),
+        sim.checks.MessageSizeBounded(message_kind="Ack", max_bytes=MAX_BYTES),
         RelayQueueDepthBounded(relay=RELAY, max_bytes=DEEPEST_BYTES),
         sim.EventCount(event_kind="SwimProbeTimedOut", max=0),
         sim.EventCount(event_kind="SwimTransition", max=0),

@@ -292,7 +292,7 @@ class SimulationMachine(RuleBasedStateMachine):
         if peer not in state.peers:
             rule = f"{shown(peer)} is not a peer; choose from {', '.join(state.peers)}"
         elif not state.accepts("command", peer):
-            rule = f'the kind of {peer} takes no commands; a kind whose hosts handle `sim.Command` has "command" in `accepts`'
+            rule = f'the kind of {peer} takes no commands; a kind whose hosts handle `sim.host.Command` has "command" in `accepts`'
         elif type(call) is not str:
             rule = f'a command name must be a string, not {shown(call)}; write `self.call(peer, "put", key, argument)`'
         elif (reason := unwritable({"key": key, "argument": argument})) is not None:

@@ -128,7 +128,7 @@ def scenarios(machine: type[SimulationMachine]) -> st.SearchStrategy[Scenario]:
     """Return a strategy for a property's complete scenarios, including its rules' faults. Use it with `@given`.
 
     Example:
-        >>> @given(sim.scenarios(Store))
+        >>> @given(sim.strategies.scenarios(Store))
         ... def test_a_run_is_deterministic(scenario):
         ...     assert sim.simulate(scenario).digest == sim.simulate(scenario).digest
     """

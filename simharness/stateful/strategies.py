@@ -33,9 +33,9 @@ def peer_ids(count: int) -> tuple[str, ...]:
     """Return the ids that `sim.meshes` gives to `count` peers: letters for up to 26 peers, otherwise numbers.
 
     Example:
-        >>> sim.peer_ids(3)
+        >>> sim.strategies.peer_ids(3)
         ('a', 'b', 'c')
-        >>> sim.peer_ids(200)[:2]
+        >>> sim.strategies.peer_ids(200)[:2]
         ('p000', 'p001')
     """
     if count <= len(LETTERS):
@@ -65,7 +65,7 @@ def relays(
         cold_start_ms: The extra delay of the first message after `RELAY_BOOT`.
 
     Example:
-        >>> small = sim.relays(queue_bytes=sim.ints(1_000, 8_000))
+        >>> small = sim.strategies.relays(queue_bytes=sim.ints(1_000, 8_000))
         >>> class BehindSmallRelay(Store):
         ...     scenarios = sim.meshes({SERVER: 1, CLIENT: 2}, via=small)
     """
@@ -159,11 +159,11 @@ class _MeshOptions(TypedDict, total=False):
 
 
 def relayed(kind: PeerKinds = "echo", **options: Unpack[_MeshOptions]) -> st.SearchStrategy[Scenario]:
-    """Like `sim.meshes`, but all messages pass through one relay. `via` is `sim.relays()` by default.
+    """Like `sim.meshes`, but all messages pass through one relay. `via` is `sim.strategies.relays()` by default.
 
     Example:
         >>> class SurvivesRelayOutage(Store):
-        ...     scenarios = sim.relayed({SERVER: 1, CLIENT: 2})
+        ...     scenarios = sim.strategies.relayed({SERVER: 1, CLIENT: 2})
         ...     faults = sim.faults(sim.RELAY_KILL, sim.RELAY_BOOT)
     """
     if options.get("via") is None:

@@ -45,7 +45,7 @@ class ScenarioError(RefusedError):
     Example:
         >>> try:
         ...     find(sim.meshes("echo", config={"payload_bytes": "large"}), bool)
-        ... except sim.ScenarioError as error:
+        ... except sim.errors.ScenarioError as error:
         ...     print([problem.field for problem in error.problems])
         ['peers[0].kind_config.payload_bytes']
     """
@@ -59,7 +59,7 @@ class InputError(RefusedError):
     Example:
         >>> try:
         ...     state.peers("swim")
-        ... except sim.InputError as error:
+        ... except sim.errors.InputError as error:
         ...     print(error)
         store.peers: no peer has the kind swim; choose from kv:SERVER, kv:CLIENT
     """
@@ -135,7 +135,7 @@ class EngineAbort(SimharnessError):  # noqa: N818  # the specification uses this
         ...         self.send("nobody", "hello")
         >>> try:
         ...     show(Broken)
-        ... except sim.EngineAbort as abort:
+        ... except sim.errors.EngineAbort as abort:
         ...     print(abort.rule, abort.host_id, abort.at_ns)
         unknown-destination a 0
     """

@@ -95,7 +95,7 @@ class SweepTarget:
         ...     case_options = {"latency_ms": ("1", "80")}
         ...
         ...     def run(self, seed, case):
-        ...         link = sim.LinkPolicy(latency_ns=int(case["latency_ms"]) * MS)
+        ...         link = sim.scenario.LinkPolicy(latency_ns=int(case["latency_ms"]) * MS)
         ...         run = sim.simulate(replace(scenario, seed=seed, default_link=link))
         ...         return {"outcome": run.verdicts[0].outcome, "digest": run.digest}
         >>> target = Latencies("latencies")

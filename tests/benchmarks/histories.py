@@ -3,7 +3,7 @@
 from statistics import median
 from time import process_time
 
-from simharness import Model, Operation, is_linearizable
+from simharness.checks import Model, Operation, is_linearizable
 from simharness.simulator.checks.histories.models import STRING
 from tests.benchmarks.measuring import Row, Scale
 from tests.simulator.checks.histories.generated import appended, played, with_stale_read, with_stale_reads

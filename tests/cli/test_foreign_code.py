@@ -12,7 +12,7 @@ from tests.cli.support import HOLDS, Terminal
 from tests.installed import install
 
 _KIND = """\
-from simharness import RecordEvent, Send
+from simharness.host import RecordEvent, Send
 from simharness.extension import Kind, Validated, Wire
 {head}
 class Host:

@@ -21,11 +21,11 @@ class Host:
 
     def start(self, now_ns):
         if self._sends:
-            return [sim.RecordEvent({{"kind": TEXT, TEXT: TEXT}}), sim.Send("b", {{TEXT: TEXT}})]
+            return [sim.host.RecordEvent({{"kind": TEXT, TEXT: TEXT}}), sim.host.Send("b", {{TEXT: TEXT}})]
         return []
 
     def recv(self, message, now_ns):
-        return [sim.RecordEvent({{"kind": "Got", "text": TEXT}})]
+        return [sim.host.RecordEvent({{"kind": "Got", "text": TEXT}})]
 
     def snapshot(self):
         return json.dumps({{TEXT: TEXT, "state": TEXT}}).encode()

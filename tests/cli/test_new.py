@@ -37,7 +37,7 @@ def test_the_project_finds_its_bug_and_passes_without_it(simharness: Terminal) -
 
     store = project / "my_project" / "store.py"
     text = store.read_text("utf-8")
-    repaired = text.replace("self.disk.write(", "sim.write_atomically(self.disk, ")
+    repaired = text.replace("self.disk.write(", "sim.host.write_atomically(self.disk, ")
     assert repaired != text
     store.write_text(repaired, "utf-8")
     passed = run("pytest", "-q", "--hypothesis-seed=1")

@@ -27,7 +27,7 @@ class Doubler:
         pass
 
     def tick(self, now_ns):
-        return [sim.RecordEvent({"kind": "Right" if double(1) == 2 else "Wrong"})]
+        return [sim.host.RecordEvent({"kind": "Right" if double(1) == 2 else "Wrong"})]
 
     def recv(self, message, now_ns):
         return []

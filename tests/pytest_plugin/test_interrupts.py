@@ -30,9 +30,9 @@ class Host:
         pass
 
     def recv(self, message: Any, now_ns: int) -> Iterator[Any]:
-        if isinstance(message, sim.Command):
+        if isinstance(message, sim.host.Command):
             strike("host")
-            yield sim.Answer(message.id, None)
+            yield sim.host.Answer(message.id, None)
 
 
 KIND = sim.JsonKind(f"{__name__}:KIND", Host)

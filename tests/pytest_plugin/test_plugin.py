@@ -401,7 +401,8 @@ def test_an_interrupted_session_leaves_nothing_half_written(tmp_path, how):
 
 
 ABSENT = """
-from simharness import EventCount, EventRate, SimulationMachine, meshes
+from simharness import EventCount, SimulationMachine, meshes
+from simharness.checks import EventRate
 from tests.stateful.toy import StreamKind
 
 

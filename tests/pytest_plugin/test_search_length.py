@@ -17,7 +17,7 @@ class Host:
         pass
 
     def start(self, now_ns):
-        return [sim.RecordEvent(dict(kind="Started"))]
+        return [sim.host.RecordEvent(dict(kind="Started"))]
 
     def recv(self, message, now_ns):
         return []

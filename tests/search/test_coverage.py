@@ -4,7 +4,7 @@ import msgspec
 import pytest
 from hypothesis import find
 
-from simharness import SimulationMachine, faults, ints, links, meshes, relays
+from simharness import SimulationMachine, faults, ints, links, meshes
 from simharness.pytest_plugin.summary import (
     table,
 )
@@ -48,6 +48,7 @@ from simharness.simulator.scenario.mutations import (
     WorkerExit,
     kind_of,
 )
+from simharness.strategies import relays
 from simharness.support.errors import InputError
 from simharness.support.units import NS_PER_MS, NS_PER_S
 from tests.stateful.running import explore

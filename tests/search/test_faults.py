@@ -9,7 +9,7 @@ from hypothesis import seed as with_seed
 from hypothesis import strategies as st
 from hypothesis.stateful import RULE_MARKER
 
-from simharness import SimulationMachine, faults, meshes, relayed
+from simharness import SimulationMachine, faults, meshes
 from simharness.search.faults.allowed import ENDS, Faults
 from simharness.search.faults.kinds import FAULTS
 from simharness.search.faults.state import FaultState
@@ -34,6 +34,7 @@ from simharness.simulator.scenario.mutations import (
 from simharness.simulator.scenario_files.emit import emit
 from simharness.simulator.scenario_files.loader import loads
 from simharness.stateful.seeded_examples import SeededExamples
+from simharness.strategies import relayed
 from simharness.support.errors import InputError
 from tests.documents import ROOT
 from tests.stateful.running import whole_scenarios

@@ -23,8 +23,8 @@ class Host:
 
     def start(self, now_ns):
         if os.environ.get("BROKEN"):
-            return [sim.RecordEvent(dict(kind="Other"))]
-        return [sim.RecordEvent(dict(kind="Lost"))] if self.is_unlucky else []
+            return [sim.host.RecordEvent(dict(kind="Other"))]
+        return [sim.host.RecordEvent(dict(kind="Lost"))] if self.is_unlucky else []
 
     def recv(self, message, now_ns):
         return []

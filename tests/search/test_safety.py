@@ -32,7 +32,7 @@ class Ticker:
         pass
 
     def tick(self, now_ns):
-        return [sim.RecordEvent({"kind": "Done" if now_ns >= 8 * S else "Late" if now_ns >= LATE_NS else "Early"})]
+        return [sim.host.RecordEvent({"kind": "Done" if now_ns >= 8 * S else "Late" if now_ns >= LATE_NS else "Early"})]
 
     def recv(self, message, now_ns):
         return []
@@ -82,7 +82,7 @@ def test_every_built_in_assertion_is_a_safety_assertion():
     """`rules_hold` is none: its steps end an example by their exception."""
     assert [cls for cls in ASSERTION_TYPES if not issubclass(cls, sim.extension.SafetyAssertion)] == [RulesHold]
     assert with_parameters(sim.linearizable).is_safety
-    assert not with_parameters(sim.sequentially_consistent).is_safety
+    assert not with_parameters(sim.checks.sequentially_consistent).is_safety
 
 
 @pytest.mark.parametrize("profile", [FIX, DEV], ids=["as found", "shrunk"])

@@ -15,7 +15,7 @@ class Idle:
         self.is_first = context.host_id == "a" and context.instance == 0
 
     def start(self, now_ns):
-        return [sim.RecordEvent({"kind": "Started"})] if self.is_first else []
+        return [sim.host.RecordEvent({"kind": "Started"})] if self.is_first else []
 
     def recv(self, message, now_ns):
         return []
@@ -96,11 +96,11 @@ def test_no_false_alarm(attributes):
         ({"assertions": (sim.EventCount(event_kind="Lost", max=5),)}, "no Lost occurred in any example"),
         ({"assertions": (sim.EventCount(event_kind="Lost", min=0, max=5),)}, "no Lost occurred in any example"),
         ({"assertions": (sim.EventCount(event_kind="Started", peer="b", max=5),)}, "no Started of b occurred"),
-        ({"assertions": (sim.EventRate(event_kind="Lost", window_ns=9, max_per_window=1),)}, "no Lost occurred"),
+        ({"assertions": (sim.checks.EventRate(event_kind="Lost", window_ns=9, max_per_window=1),)}, "no Lost occurred"),
         ({"assertions": (sim.EventCount(event_kind="Lots", max=0),)}, "no host records Lots"),
         ({"assertions": ()}, "there is no assertion"),
         (
-            {"assertions": tuple(sim.with_parameters(counted, event=kind) for kind in ("Started", "Lost"))},
+            {"assertions": tuple(sim.checks.with_parameters(counted, event=kind) for kind in ("Started", "Lost"))},
             "counted(event=Lost) is Inconclusive",
         ),
         (
@@ -138,7 +138,7 @@ def test_a_call_without_any_answer_is_named(server, reasons):
 def test_a_parameter_cannot_replace_its_check():
     """Both would be the field `kind` of the scenario file."""
     with pytest.raises(TypeError, match="rename it"):
-        sim.with_parameters(counted, kind="Lost")
+        sim.checks.with_parameters(counted, kind="Lost")
 
 
 MODULE = """

@@ -26,13 +26,13 @@ def program_of(service: sim.Service) -> str:
 @pytest.mark.parametrize("name", PRESETS)
 def test_a_missing_server_of_the_user_is_an_error_and_no_skip(name: str, tmp_path: Path) -> None:
     system = sim.system(db=getattr(sim, name)(server=tmp_path / "server"))
-    with pytest.raises(sim.InputError, match=f"there is no command '{tmp_path}/server'"):
+    with pytest.raises(sim.errors.InputError, match=f"there is no command '{tmp_path}/server'"):
         peers_of_pytest(system, str(tmp_path), Runtime("executable", ""))
 
 
 @pytest.mark.parametrize("server", ["bin/postgres", "./postgres", "~/postgres", "", "/", 17])
 def test_a_server_is_an_absolute_path_or_a_name(server) -> None:
-    with pytest.raises(sim.InputError, match="absolute path"):
+    with pytest.raises(sim.errors.InputError, match="absolute path"):
         sim.postgres(server=server)
 
 

@@ -125,7 +125,7 @@ def test_a_system_that_differs_in_the_peer_is_refused(options, message: str, mon
     """SV8."""
     monkeypatch.setenv("SHELL_ONLY", "")
     monkeypatch.setattr(cases, "reads_the_shell", cases.with_options(**options))
-    with pytest.raises(sim.InputError, match=message):
+    with pytest.raises(sim.errors.InputError, match=message):
         cases.reads_the_shell()
 
 
@@ -184,13 +184,13 @@ def test_a_plain_fixture_crosses_into_the_peer() -> None:
 
 @pytest.mark.parametrize("value", [len, object()])
 def test_another_fixture_is_refused_by_name(value) -> None:
-    with pytest.raises(sim.InputError, match=r"\(value\): .*cannot be passed to the test peer"):
+    with pytest.raises(sim.errors.InputError, match=r"\(value\): .*cannot be passed to the test peer"):
         cases.takes_a_fixture(value=value)
 
 
 def test_a_strategy_of_other_values_is_refused_before_the_search() -> None:
     test = sim.test(cases.ONE, path=st.lists(st.none() | st.functions()))(cases.takes_a_path)
-    with mock.patch.object(cases, "temporary", test, create=True), pytest.raises(sim.InputError) as raised:
+    with mock.patch.object(cases, "temporary", test, create=True), pytest.raises(sim.errors.InputError) as raised:
         test.searchable()
     assert "cannot be imported" in str(raised.value)
 
@@ -285,11 +285,11 @@ def test_arguments_do_not_depend_on_the_imported_modules(monkeypatch: pytest.Mon
 def test_strategies_without_a_value_are_refused(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("simharness.services.search._MAX_DRAWS", 3)
     monkeypatch.setattr(cases, "temporary", sim.test(cases.ONE, path=st.nothing())(cases.takes_a_path), raising=False)
-    with pytest.raises(sim.InputError, match="no arguments in 3 attempts"):
+    with pytest.raises(sim.errors.InputError, match="no arguments in 3 attempts"):
         cases.temporary()
 
 
 def test_a_search_that_rejects_each_example_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("simharness.services.search._MAX_REJECTED", 2)
-    with pytest.raises(sim.InputError, match="rejected 2 of 2 examples"):
+    with pytest.raises(sim.errors.InputError, match="rejected 2 of 2 examples"):
         cases.rejects_all()

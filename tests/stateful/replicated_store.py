@@ -24,18 +24,18 @@ class Replica:
     def tick(self, now_ns):
         for index, (_, _, lacking) in self.waiting.items():
             for peer in lacking:
-                yield sim.Send(peer, {"kind": "copy", "index": index, "entry": self.log[index]})
+                yield sim.host.Send(peer, {"kind": "copy", "index": index, "entry": self.log[index]})
 
     def recv(self, message, now_ns):
-        if isinstance(message, sim.Command):
+        if isinstance(message, sim.host.Command):
             if message.call == "fetch":
-                yield sim.Answer(message.id, self.values(message.key))
+                yield sim.host.Answer(message.id, self.values(message.key))
             elif self.me == self.ids[0]:
                 yield from self.append(message.id, self.me, [message.call, message.key, message.argument])
             else:
                 entry = [message.call, message.key, message.argument]
-                yield sim.Send(self.ids[0], {"kind": "write", "id": message.id, "entry": entry})
-        elif isinstance(message, sim.Received):
+                yield sim.host.Send(self.ids[0], {"kind": "write", "id": message.id, "entry": entry})
+        elif isinstance(message, sim.host.Received):
             yield from self.handle(message.sender, message.message)
 
     def append(self, command, client, entry):
@@ -52,16 +52,20 @@ class Replica:
                 if message["index"] == len(self.log):
                     self.log.append(message["entry"])
                 if message["index"] < len(self.log):
-                    yield sim.Send(sender, {"kind": "has", "index": message["index"]})
+                    yield sim.host.Send(sender, {"kind": "has", "index": message["index"]})
             case "has" if message["index"] in self.waiting:
                 command, client, lacking = self.waiting[message["index"]]
                 lacking = [peer for peer in lacking if peer != sender]
                 self.waiting[message["index"]] = command, client, lacking
                 if not lacking or self.bug == "one_ack":
                     del self.waiting[message["index"]]
-                    yield sim.Answer(command) if client == self.me else sim.Send(client, {"kind": "ok", "id": command})
+                    yield (
+                        sim.host.Answer(command)
+                        if client == self.me
+                        else sim.host.Send(client, {"kind": "ok", "id": command})
+                    )
             case "ok":
-                yield sim.Answer(message["id"])
+                yield sim.host.Answer(message["id"])
 
 
 REPLICA = sim.JsonKind("tests.stateful.replicated_store:REPLICA", Replica)

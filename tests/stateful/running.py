@@ -91,4 +91,4 @@ TestNoGap = NoGap.TestCase
 
 def whole_scenarios(base, **attributes):
     """Return the scenarios of a property with these attributes."""
-    return sim.scenarios(type("Drawn", (sim.SimulationMachine,), {"scenarios": base, **attributes}))
+    return sim.strategies.scenarios(type("Drawn", (sim.SimulationMachine,), {"scenarios": base, **attributes}))

@@ -13,7 +13,7 @@ FIRST, SECOND = (sim.JsonKind("twin", sim.Node) for _ in range(2))
 
 
 def test_two_kinds_of_a_scenario_need_two_names() -> None:
-    with pytest.raises(sim.ScenarioError, match="two host kinds have the name 'twin'"):
+    with pytest.raises(sim.errors.ScenarioError, match="two host kinds have the name 'twin'"):
         sim.declare_peers({"a": (FIRST, {}), "b": (SECOND, {})}, tick_ns=1)
 
 

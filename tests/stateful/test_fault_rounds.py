@@ -39,7 +39,7 @@ class Caller(Sender):
 
     def tick(self, now_ns):
         """Begin an operation."""
-        return [sim.RecordEvent({"kind": "Operation", "id": now_ns, "type": "invoke", "call": "read", "key": "x"})]
+        return [sim.host.RecordEvent({"kind": "Operation", "id": now_ns, "type": "invoke", "call": "read", "key": "x"})]
 
 
 SERVER = sim.JsonKind("tests.stateful.test_fault_rounds:SERVER", Server)

@@ -16,7 +16,10 @@ class Sender:
 
     def tick(self, now_ns):
         """Send."""
-        return [sim.RecordEvent({"kind": "Sent"}), *(sim.Send(peer, {"kind": "hello"}) for peer in self.others)]
+        return [
+            sim.host.RecordEvent({"kind": "Sent"}),
+            *(sim.host.Send(peer, {"kind": "hello"}) for peer in self.others),
+        ]
 
     def recv(self, message, now_ns):
         """Ignore the message."""

@@ -74,10 +74,10 @@ class Receiver:
     def start(self, now_ns):
         if "log" in self.context.disk.list():
             raise ValueError("cannot recover")
-        return [sim.Send("b", {"kind": "store"})] if self.context.host_id == "a" else []
+        return [sim.host.Send("b", {"kind": "store"})] if self.context.host_id == "a" else []
 
     def recv(self, message, now_ns):
-        sim.write_atomically(self.context.disk, "log", b"x")
+        sim.host.write_atomically(self.context.disk, "log", b"x")
         return []
 
 

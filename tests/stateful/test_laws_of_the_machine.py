@@ -13,11 +13,12 @@ from pathlib import Path
 import pytest
 from hypothesis import strategies as st
 
-from simharness import LOSS_BURST, SimulationMachine, faults, ints, links, meshes, relayed
+from simharness import LOSS_BURST, SimulationMachine, faults, ints, links, meshes
 from simharness.search.faults.kinds import FAULTS
 from simharness.search.session_options import FIX
 from simharness.simulator.checks.counts import EventCount
 from simharness.stateful.strategies import relays
+from simharness.strategies import relayed
 from tests.stateful.running import REPO, STREAM_PROPERTY, explore, project, run_pytest
 from tests.stateful.toy import StoringKind, StreamHost, StreamKind
 

@@ -67,7 +67,7 @@ class Voter:
         if now_ns < self.next_ns:
             return []
         self.next_ns = now_ns + NS_PER_S if self.has_bug else 2**60
-        return [sim.RecordEvent({"kind": "Campaign"})]
+        return [sim.host.RecordEvent({"kind": "Campaign"})]
 
     def recv(self, message, now_ns: int) -> list:
         return []

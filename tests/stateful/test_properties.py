@@ -7,7 +7,7 @@ import pytest
 from hypothesis import find
 from msgspec.structs import replace
 
-from simharness import SimulationMachine, meshes, relayed
+from simharness import SimulationMachine, meshes
 from simharness.simulator.engine.records import ENGINE_EVENTS, EventRecord
 from simharness.simulator.plugins import registry
 from simharness.simulator.plugins.registry import KINDS
@@ -16,6 +16,7 @@ from simharness.simulator.scenario.checks import MARK, Event, Trace
 from simharness.simulator.scenario_files.loader import load
 from simharness.stateful.machine import property_named
 from simharness.stateful.seeded_examples import SeededExamples
+from simharness.strategies import relayed
 from simharness.support.errors import InputError
 from simharness.systems.swim import checks
 from simharness.systems.swim.strategies import swim_cluster

@@ -277,7 +277,7 @@ class Writer:
     def tick(self, now_ns):
         number = self.context.rng.u32()
         self.context.disk.write("log", b"%d " % number, append=True)
-        yield sim.RecordEvent({"kind": "Wrote", "number": number, "size": len(self.context.disk.read("log"))})
+        yield sim.host.RecordEvent({"kind": "Wrote", "number": number, "size": len(self.context.disk.read("log"))})
 
     def recv(self, message, now_ns):
         return []

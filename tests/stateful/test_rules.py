@@ -137,12 +137,12 @@ class Counter:
         self.items = []
 
     def recv(self, message, now_ns):
-        if isinstance(message, sim.Command) and message.call != "ignored":
+        if isinstance(message, sim.host.Command) and message.call != "ignored":
             self.items.append(message.argument)
             if isinstance(message.argument, int) and message.argument >= 90:
-                yield sim.RecordEvent({"kind": "Large"})
-            yield sim.Answer(message.id, message.argument)
-            yield sim.Answer(message.id, "a second answer does not count", "unknown")
+                yield sim.host.RecordEvent({"kind": "Large"})
+            yield sim.host.Answer(message.id, message.argument)
+            yield sim.host.Answer(message.id, "a second answer does not count", "unknown")
 
 
 COUNTER = sim.JsonKind("tests.stateful.test_rules:COUNTER", Counter, event_kinds=["Large"])
@@ -373,9 +373,9 @@ class Register:
         self.value = None
 
     def recv(self, message, now_ns):
-        if isinstance(message, sim.Command):
+        if isinstance(message, sim.host.Command):
             self.value = message.argument if message.call == "write" else self.value
-            yield sim.Answer(message.id, None if message.call == "write" else self.value)
+            yield sim.host.Answer(message.id, None if message.call == "write" else self.value)
 
 
 REGISTER = sim.JsonKind("tests.stateful.test_rules:REGISTER", Register)
@@ -453,7 +453,7 @@ class Pairs(_Small):
 
 
 def test_a_file_passes_although_the_fix_changes_the_values_of_a_bundle(monkeypatch):
-    monkeypatch.setattr(Counter, "recv", lambda _self, message, _now_ns: [sim.Answer(message.id, 5)])
+    monkeypatch.setattr(Counter, "recv", lambda _self, message, _now_ns: [sim.host.Answer(message.id, 5)])
     _, error = explore(Pairs)
     monkeypatch.undo()
     assert verdict_of_file(error).outcome == "Pass"

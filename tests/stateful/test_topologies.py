@@ -6,17 +6,7 @@ import pytest
 from hypothesis import find, given, settings
 from hypothesis import strategies as st
 
-from simharness import (
-    HEAL,
-    PARTITION,
-    PEER_KILL,
-    faults,
-    ints,
-    links,
-    meshes,
-    relayed,
-    relays,
-)
+from simharness import HEAL, PARTITION, PEER_KILL, faults, ints, links, meshes
 from simharness.search import session_options
 from simharness.search.faults.kinds import FAULTS
 from simharness.search.session_options import Options
@@ -27,6 +17,7 @@ from simharness.simulator.scenario.topology import Topology
 from simharness.simulator.scenario_files.emit import emit
 from simharness.simulator.scenario_files.loader import loads
 from simharness.stateful.strategies import peer_ids
+from simharness.strategies import relayed, relays
 from simharness.support.errors import InputError, ScenarioError
 from simharness.support.units import NS_PER_MS
 from simharness.systems.swim.assertions import NoFlapWhileProbesOk

@@ -18,15 +18,15 @@ class Server:
 
     def recv(self, message, now_ns):
         """Grant the lock if it is free, and extend the lease of its holder."""
-        if not isinstance(message, sim.Received) or message.message["kind"] != "acquire":
+        if not isinstance(message, sim.host.Received) or message.message["kind"] != "acquire":
             return []
         asker = message.message["from"]
         if self.holder != asker and now_ns < self.until_ns:
             return []
         self.holder, self.until_ns = asker, now_ns + LEASE_NS
         return [
-            sim.RecordEvent({"kind": "Granted", "to": asker}),
-            sim.Send(asker, {"kind": "granted", "round": message.message["round"]}),
+            sim.host.RecordEvent({"kind": "Granted", "to": asker}),
+            sim.host.Send(asker, {"kind": "granted", "round": message.message["round"]}),
         ]
 
 
@@ -47,15 +47,19 @@ class Worker:
         elif now_ns < self.asked_ns + 200_000_000:
             return []
         self.asked_ns = now_ns
-        return [sim.Send(self.server, {"kind": "acquire", "from": self.id, "round": self.round})]
+        return [sim.host.Send(self.server, {"kind": "acquire", "from": self.id, "round": self.round})]
 
     def recv(self, message, now_ns):
         """Hold the lock if the answer belongs to this round."""
-        if not isinstance(message, sim.Received) or self.since_ns is None or message.message["round"] != self.round:
+        if (
+            not isinstance(message, sim.host.Received)
+            or self.since_ns is None
+            or message.message["round"] != self.round
+        ):
             return []
         until_ns, self.since_ns = self.since_ns + LEASE_NS, None
         self.next_ns = until_ns + 500_000_000
-        return [sim.RecordEvent({"kind": "Held", "until_ns": until_ns})] if now_ns < until_ns else []
+        return [sim.host.RecordEvent({"kind": "Held", "until_ns": until_ns})] if now_ns < until_ns else []
 
 
 KIND = sim.JsonKind(

@@ -51,7 +51,8 @@ _MORE = """
 import os
 import pytest
 from hypothesis.stateful import invariant
-from simharness import CheckResult, MessageSizeBounded, check, space
+from simharness import CheckResult, check, space
+from simharness.checks import MessageSizeBounded
 from simharness.simulator.plugins.registry import Kinds
 from simharness.simulator.scenario_files.loader import load
 from tests.documents import ROOT

@@ -88,7 +88,7 @@ class Voter:
         self.votes, self.value = ["a"], (0, 0.5 if context.config else 0)
 
     def start(self, now_ns):
-        return [sim.RecordEvent({"kind": "Committed", "votes": self.votes, "value": self.value})]
+        return [sim.host.RecordEvent({"kind": "Committed", "votes": self.votes, "value": self.value})]
 
     def tick(self, now_ns):
         self.votes.append("b")

@@ -47,7 +47,7 @@ _MESSAGES: Final = {
     GoalKind.STEP: "{} never ran, so its `assert` tested nothing. Check its precondition and its bundles, or run more examples",
     GoalKind.ANSWER: (
         "no command {} got the answer `ok` in time. "
-        "Let the host return `sim.Answer`, or use `submit`, which does not wait"
+        "Let the host return `sim.host.Answer`, or use `submit`, which does not wait"
     ),
     GoalKind.OPERATION: (
         "no operation {} got the answer `ok`, so the history does not test it. "

@@ -137,7 +137,7 @@ def seeds() -> st.SearchStrategy[int]:
     """Return a strategy for scenario seeds, from 0 to 4095. It shrinks to 0.
 
     Example:
-        >>> @given(sim.seeds())
+        >>> @given(sim.strategies.seeds())
         ... def test_the_file_passes_with_any_seed(seed):
         ...     run = sim.simulate(sim.load("kv.toml", seed=seed))
         ...     assert run.verdicts[0].outcome == "Pass"

@@ -22,7 +22,7 @@ class MessageSizeBounded(SafetyAssertion, frozen=True, kw_only=True, tag="messag
     The message kind is a type tag or its last part (ruling B11).
 
     Example:
-        >>> small = sim.MessageSizeBounded(message_kind="put", max_bytes=50)
+        >>> small = sim.checks.MessageSizeBounded(message_kind="put", max_bytes=50)
         >>> sim.simulate(replace(scenario, assertions=(small,))).verdicts[0].outcome
         'Fail'
     """
@@ -47,7 +47,7 @@ class RelayQueueDepthBounded(SafetyAssertion, frozen=True, kw_only=True, tag="re
     `window_start_ns` and `window_end_ns` limit the claim to a part of the run.
 
     Example:
-        >>> shallow = sim.RelayQueueDepthBounded(relay="R", max_bytes=1_000)
+        >>> shallow = sim.checks.RelayQueueDepthBounded(relay="R", max_bytes=1_000)
         >>> sim.simulate(replace(scenario, assertions=(shallow,))).verdicts[0].outcome
         'Pass'
     """

@@ -54,7 +54,7 @@ class EventRate(SafetyAssertion, frozen=True, kw_only=True, tag="event_rate"):
     """No half-open window of `window_ns` that starts at an event `event_kind` contains more than `max_per_window` of them.
 
     Example:
-        >>> calm = sim.EventRate(event_kind="Stored", window_ns=S, max_per_window=10)
+        >>> calm = sim.checks.EventRate(event_kind="Stored", window_ns=S, max_per_window=10)
         >>> sim.simulate(replace(scenario, assertions=(calm,))).verdicts[0].outcome
         'Pass'
     """

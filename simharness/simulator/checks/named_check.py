@@ -91,7 +91,7 @@ def with_parameters(function: Callable[..., CheckResult], **parameters: Any) -> 
         TypeError: If a parameter is called `kind`. In a scenario file, that field names the check.
 
     Example:
-        >>> thorough = sim.with_parameters(sim.linearizable, max_steps=1_000_000)
+        >>> thorough = sim.checks.with_parameters(sim.linearizable, max_steps=1_000_000)
         >>> sim.simulate(replace(scenario, assertions=(thorough,))).verdicts[0].outcome
         'Pass'
     """

@@ -43,7 +43,7 @@ class DiskFullError(DiskError):
         ...     def on_start(self):
         ...         try:
         ...             self.disk.write("log", b"started")
-        ...         except sim.DiskFullError:
+        ...         except sim.host.DiskFullError:
         ...             self.record("ReadOnly")
         >>> show(Logger, mutations.DiskFull(at_ns=0, peer="a", duration_ns=S))
     """
@@ -63,7 +63,7 @@ class SyncFailedError(DiskError):
         ...         self.disk.write("log", b"started")
         ...         try:
         ...             self.disk.sync("log")
-        ...         except sim.SyncFailedError:
+        ...         except sim.host.SyncFailedError:
         ...             self.record("NotDurable")
         >>> show(Journal, mutations.DiskSyncFailure(at_ns=0, peer="a", duration_ns=S))
     """
@@ -201,7 +201,7 @@ def write_atomically(disk: Disk, name: str, data: bytes) -> None:
         >>> class Term(sim.Node):
         ...     def on_start(self):
         ...         term = int(self.disk.read("term")) + 1 if self.disk.list() else 1
-        ...         sim.write_atomically(self.disk, "term", b"%d" % term)
+        ...         sim.host.write_atomically(self.disk, "term", b"%d" % term)
         ...         self.record("Started", term=term)
         >>> show(Term, mutations.Restart(at_ns=100 * MS, peers=("a",), down_ns=100 * MS))
         0 ms, a: {'kind': 'Started', 'term': 1}
@@ -223,7 +223,7 @@ def append(disk: Disk, name: str, data: bytes) -> None:
     Example:
         >>> class WriteAheadLog(sim.Node):
         ...     def do_put(self, command):
-        ...         sim.append(self.disk, "wal", b"%d;" % command.argument)
+        ...         sim.host.append(self.disk, "wal", b"%d;" % command.argument)
         ...         self.disk.sync("wal")
         ...         self.disk.sync_dir()
         ...         self.answer(command)  # only now is the entry durable

@@ -18,8 +18,8 @@ class Received(msgspec.Struct, frozen=True, gc=False):
 
     Example:
         >>> def recv(self, message, now_ns):
-        ...     return [sim.Send(message.sender, {"kind": "pong"})]
-        >>> recv(None, sim.Received({"kind": "ping"}, sender="a"), now_ns=0)  # in a unit test
+        ...     return [sim.host.Send(message.sender, {"kind": "pong"})]
+        >>> recv(None, sim.host.Received({"kind": "ping"}, sender="a"), now_ns=0)  # in a unit test
         [Send(to='a', message={'kind': 'pong'}, wire=None)]
     """
 
@@ -34,8 +34,8 @@ class TimerFired(msgspec.Struct, frozen=True, gc=False):
 
     Example:
         >>> def recv(self, message, now_ns):
-        ...     if isinstance(message, sim.TimerFired) and message.token == self.latest_token:
-        ...         return [sim.RecordEvent({"kind": "TimedOut"})]
+        ...     if isinstance(message, sim.host.TimerFired) and message.token == self.latest_token:
+        ...         return [sim.host.RecordEvent({"kind": "TimedOut"})]
         ...     return []
     """
 
@@ -50,7 +50,7 @@ class SendFailed(msgspec.Struct, frozen=True, gc=False):
         ...     def do_send(self, command):
         ...         self.send("b", "hello")
         ...
-        ...     def handle_notice(self, notice: sim.SendFailed):
+        ...     def handle_notice(self, notice: sim.host.SendFailed):
         ...         self.record("NotSent", to=notice.to, reason=notice.reason)
         >>> cut = mutations.OneWayCut(at_ns=0, peers_a=("a",), peers_b=("b",))
         >>> show(Sender, cut, mutations.GiveCommand(at_ns=100 * MS, peer="a", call="send"))
@@ -67,7 +67,7 @@ class WorkerExited(msgspec.Struct, frozen=True, gc=False):
 
     Example:
         >>> class Agent(sim.Node):
-        ...     def handle_notice(self, notice: sim.WorkerExited):
+        ...     def handle_notice(self, notice: sim.host.WorkerExited):
         ...         self.record("JobFailed", reason=notice.reason)
         >>> AGENT = sim.JsonKind("example:AGENT", Agent)
         >>> AGENT.accepts += (sim.WORKER_EXIT,)
@@ -116,9 +116,9 @@ class ProcessExited(msgspec.Struct, frozen=True, gc=False):
 
     Example:
         >>> class Daemon(sim.Node):
-        ...     def handle_notice(self, notice: sim.ProcessExited):
+        ...     def handle_notice(self, notice: sim.host.ProcessExited):
         ...         self.record("Crashed")
-        ...         self.perform(sim.Halt())
+        ...         self.perform(sim.host.Halt())
         >>> DAEMON = sim.JsonKind("example:DAEMON", Daemon)
         >>> DAEMON.accepts += (sim.PROCESS_EXIT,)
         >>> show(DAEMON, mutations.ProcessExit(at_ns=100 * MS, peer="a"))
@@ -131,9 +131,9 @@ class TerminationRequested(msgspec.Struct, frozen=True, gc=False):
 
     Example:
         >>> class Member(sim.Node):
-        ...     def handle_notice(self, notice: sim.TerminationRequested):
+        ...     def handle_notice(self, notice: sim.host.TerminationRequested):
         ...         self.broadcast("leave")
-        ...         self.perform(sim.Halt())
+        ...         self.perform(sim.host.Halt())
         ...
         ...     def on_leave(self, sender):
         ...         self.record("Left", peer=sender)
@@ -177,10 +177,10 @@ HostMessage = (
 """Anything that `Host.recv` may receive: `Received`, `Command`, `TimerFired`, `SendFailed`, or a fault notice.
 
 Example:
-    >>> def recv(self, message: sim.HostMessage, now_ns: int) -> list[sim.Action]:
+    >>> def recv(self, message: sim.host.HostMessage, now_ns: int) -> list[sim.host.Action]:
     ...     match message:
-    ...         case sim.Received(message="ping", sender=sender):
-    ...             return [sim.Send(sender, "pong")]
+    ...         case sim.host.Received(message="ping", sender=sender):
+    ...             return [sim.host.Send(sender, "pong")]
     ...     return []
 """
 
@@ -211,7 +211,7 @@ class Send(msgspec.Struct, frozen=True, gc=False):
         >>> class Hello(sim.Node):
         ...     def on_start(self):
         ...         if self.id == "a":
-        ...             self.perform(sim.Send("b", {"kind": "hello"}))  # as `Node.send` does
+        ...             self.perform(sim.host.Send("b", {"kind": "hello"}))  # as `Node.send` does
         ...
         ...     def on_hello(self, sender):
         ...         self.record("Greeted", by=sender)
@@ -235,7 +235,7 @@ class RecordEvent(msgspec.Struct, frozen=True, gc=False):
         ...     def recv(self, message, now_ns): ...
         ...
         ...     def start(self, now_ns):
-        ...         return [sim.RecordEvent({"kind": "Started", "term": 1})]
+        ...         return [sim.host.RecordEvent({"kind": "Started", "term": 1})]
         >>> show(Starter)
         0 ms, a: {'kind': 'Started', 'term': 1}
         0 ms, b: {'kind': 'Started', 'term': 1}
@@ -252,10 +252,10 @@ class ScheduleTimer(msgspec.Struct, frozen=True, gc=False):
         ...     def __init__(self, context): ...
         ...
         ...     def start(self, now_ns):
-        ...         return [sim.ScheduleTimer(now_ns + 250 * MS, token=1)]
+        ...         return [sim.host.ScheduleTimer(now_ns + 250 * MS, token=1)]
         ...
         ...     def recv(self, message, now_ns):
-        ...         return [sim.RecordEvent({"kind": "Rang", "token": message.token})]
+        ...         return [sim.host.RecordEvent({"kind": "Rang", "token": message.token})]
         >>> show(Alarm)
         250 ms, a: {'kind': 'Rang', 'token': 1}
         250 ms, b: {'kind': 'Rang', 'token': 1}
@@ -277,7 +277,7 @@ class Halt(msgspec.Struct, frozen=True, gc=False):
         ...     def recv(self, message, now_ns): ...
         ...
         ...     def tick(self, now_ns):
-        ...         return [sim.RecordEvent({"kind": "Done"}), sim.Halt()]
+        ...         return [sim.host.RecordEvent({"kind": "Done"}), sim.host.Halt()]
         >>> show(Batch)
         16 ms, a: {'kind': 'Done'}
         26 ms, b: {'kind': 'Done'}
@@ -313,8 +313,8 @@ Action = Send | RecordEvent | Answer | ScheduleTimer | Halt
 """Anything that a `Host` may return: `Send`, `RecordEvent`, `Answer`, `ScheduleTimer` or `Halt`. Actions take effect in order.
 
 Example:
-    >>> def tick(self, now_ns: int) -> list[sim.Action]:
-    ...     return [sim.Send("b", "goodbye"), sim.RecordEvent({"kind": "Left"}), sim.Halt()]
+    >>> def tick(self, now_ns: int) -> list[sim.host.Action]:
+    ...     return [sim.host.Send("b", "goodbye"), sim.host.RecordEvent({"kind": "Left"}), sim.host.Halt()]
 """
 
 
@@ -343,10 +343,10 @@ class Host(Protocol):
         ...         self.news = ["rumour"] if context.host_id == "a" else []
         ...
         ...     def tick(self, now_ns):
-        ...         return [sim.Send("b", self.news.pop())] if self.news else []
+        ...         return [sim.host.Send("b", self.news.pop())] if self.news else []
         ...
         ...     def recv(self, message, now_ns):
-        ...         return [sim.RecordEvent({"kind": "Heard", "text": message.message})]
+        ...         return [sim.host.RecordEvent({"kind": "Heard", "text": message.message})]
         >>> show(Gossip)
         17 ms, b: {'kind': 'Heard', 'text': 'rumour'}
     """

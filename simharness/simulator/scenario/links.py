@@ -21,7 +21,7 @@ class LinkPolicy(msgspec.Struct, frozen=True, kw_only=True):
     The defaults match a scenario's `[default_link]`: a local network without faults.
 
     Example:
-        >>> wan = sim.LinkPolicy(latency_ns=80 * MS, occupancy="wire")
+        >>> wan = sim.scenario.LinkPolicy(latency_ns=80 * MS, occupancy="wire")
         >>> run = sim.simulate(replace(scenario, default_link=wan))
         >>> run.trace.of_kind("Stored")[0].at_ns // MS
         80
@@ -78,7 +78,7 @@ class LinkRef(msgspec.Struct, frozen=True, kw_only=True, order=True, rename={"so
     """Names the link from `source` to `target`, for a fault. For a pair with a relay, it means both legs (ruling N17).
 
     Example:
-        >>> sim.extension.Topology(scenario).legs_named(sim.LinkRef(source="c", target="a"))
+        >>> sim.extension.Topology(scenario).legs_named(sim.scenario.LinkRef(source="c", target="a"))
         (('c', 'R'), ('R', 'a'))
     """
 
@@ -87,7 +87,7 @@ class LinkRef(msgspec.Struct, frozen=True, kw_only=True, order=True, rename={"so
 
 
 class RelayDecl(msgspec.Struct, frozen=True, kw_only=True):
-    """A relay of a scenario, with its limits (§5A.2). `sim.relays` explains them, and draws relays.
+    """A relay of a scenario, with its limits (§5A.2). `sim.strategies.relays` explains them, and draws relays.
 
     Example:
         >>> tiny = replace(scenario.relays[0], queue_depth_bytes=10)

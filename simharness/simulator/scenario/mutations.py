@@ -51,7 +51,7 @@ class LatencySpike(_Mutation, frozen=True, kw_only=True, tag="latency_spike"):
     """Multiply the latency and the jitter of some links by `factor_x100 / 100` for `duration_ns` (§5.5).
 
     Example:
-        >>> links = (sim.LinkRef(source="b", target="a"),)
+        >>> links = (sim.scenario.LinkRef(source="b", target="a"),)
         >>> spike = mutations.LatencySpike(at_ns=0, links=links, factor_x100=9_000, duration_ns=S)
         >>> state.inject(spike)
         >>> state.call("b", "get", "x").ok, state.now_ns // MS
@@ -67,7 +67,7 @@ class LossBurst(_Mutation, frozen=True, kw_only=True, tag="loss_burst"):
     """Drop each message on some links with probability `prob_ppm` for `duration_ns` (§5.5).
 
     Example:
-        >>> replies = (sim.LinkRef(source="a", target="b"),)
+        >>> replies = (sim.scenario.LinkRef(source="a", target="b"),)
         >>> burst = mutations.LossBurst(at_ns=0, links=replies, prob_ppm=10**6, duration_ns=S)
         >>> state.inject(burst)
         >>> state.call("b", "put", "x", 7).outcome, state.call("c", "get", "x").result
@@ -90,7 +90,7 @@ class BandwidthDrop(_Mutation, frozen=True, kw_only=True, tag="bandwidth_drop"):
     """Divide the bandwidth of some links by `factor_x100 / 100` for `duration_ns`. At least one byte per second remains.
 
     Example:
-        >>> links = (sim.LinkRef(source="b", target="a"),)
+        >>> links = (sim.scenario.LinkRef(source="b", target="a"),)
         >>> drop = mutations.BandwidthDrop(at_ns=0, links=links, factor_x100=10**6, duration_ns=S)
         >>> state.inject(drop)
         >>> state.call("b", "put", "x", "large" * 1_000).ok, state.now_ns // MS
@@ -114,7 +114,7 @@ class RelayBuffer(_Mutation, frozen=True, kw_only=True, tag="relay_buffer"):
     """Delay each message on some links by at least `floor_ns` for `duration_ns` (§5.5). The links need no relay.
 
     Example:
-        >>> links = (sim.LinkRef(source="b", target="a"),)
+        >>> links = (sim.scenario.LinkRef(source="b", target="a"),)
         >>> held = mutations.RelayBuffer(at_ns=0, links=links, floor_ns=300 * MS, duration_ns=S)
         >>> state.inject(held)
         >>> state.call("b", "get", "x").ok, state.now_ns // MS
@@ -345,7 +345,7 @@ class DuplicateBurst(_Mutation, frozen=True, kw_only=True, tag="duplicate_burst"
     """Deliver each message on some links twice, with the probability `prob_ppm`, for `duration_ns` (ruling N24).
 
     Example:
-        >>> links = (sim.LinkRef(source="b", target="a"),)
+        >>> links = (sim.scenario.LinkRef(source="b", target="a"),)
         >>> twice = mutations.DuplicateBurst(at_ns=0, links=links, prob_ppm=10**6, duration_ns=S)
         >>> run = sim.simulate(replace(scenario, mutations=(twice, *scenario.mutations)))
         >>> len(run.trace.of_kind("Stored"))  # of one put

@@ -50,7 +50,7 @@ class MeshDecl(msgspec.Struct, frozen=True, kw_only=True):
     """Direct links in both directions among a group of peers. `peers` None means all peers. In a star, the first is the hub.
 
     Example:
-        >>> star = replace(scenario, meshes=(sim.MeshDecl(shape="star"),), links=())
+        >>> star = replace(scenario, meshes=(sim.scenario.MeshDecl(shape="star"),), links=())
         >>> [peer for peer in "ac" if sim.extension.Topology(star).route("b", peer)]
         ['a']
     """
@@ -64,7 +64,7 @@ class LinkDecl(msgspec.Struct, frozen=True, kw_only=True):
     """One directed link of a scenario, or a route from `source` to `target` through the relay `via`.
 
     Example:
-        >>> one_way = replace(scenario, links=(sim.LinkDecl(source="b", target="c"),))
+        >>> one_way = replace(scenario, links=(sim.scenario.LinkDecl(source="b", target="c"),))
         >>> topology = sim.extension.Topology(one_way)
         >>> bool(topology.route("b", "c")), bool(topology.route("c", "b"))
         (True, False)
@@ -80,7 +80,7 @@ class SnapshotDecl(msgspec.Struct, frozen=True, kw_only=True):
     """A request for a state snapshot of every live host at `at_ns`. Bundles store snapshots, and checkers may read them.
 
     Example:
-        >>> often = tuple(sim.SnapshotDecl(at_ns=at_ns) for at_ns in range(0, S, 250 * MS))
+        >>> often = tuple(sim.scenario.SnapshotDecl(at_ns=at_ns) for at_ns in range(0, S, 250 * MS))
         >>> run = sim.simulate(replace(scenario, snapshots=often))
     """
 

@@ -7,8 +7,8 @@ from typing import Annotated, Any, Final
 import msgspec
 import orjson
 
-from simharness import Action, Host, HostContext, HostMessage, Received, RecordEvent, Send, SendFailed
 from simharness.extension import Kind, PeerFacts, Validated, Wire
+from simharness.host import Action, Host, HostContext, HostMessage, Received, RecordEvent, Send, SendFailed
 
 _TAGS: Final = {"echo::Ping": False, "echo::Pong": True}
 _HEADER: Final = Struct(">QB")

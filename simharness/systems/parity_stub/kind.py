@@ -6,8 +6,8 @@ from typing import Any, Final
 import msgspec
 import orjson
 
-from simharness import Action, Host, HostContext, HostMessage, Received, RecordEvent, Send, SendFailed, TimerFired
 from simharness.extension import Kind, PeerFacts, Validated, Wire
+from simharness.host import Action, Host, HostContext, HostMessage, Received, RecordEvent, Send, SendFailed, TimerFired
 
 _TAG: Final = "parity::Bytes"
 

@@ -6,8 +6,10 @@ from typing import Annotated, Any, Final
 import msgspec
 import orjson
 
-from simharness import NS_PER_MS, Client, HostContext, Node, PeerDecl, Send
+from simharness import NS_PER_MS, Client, Node
 from simharness.extension import ConfigError, Kind, Wire
+from simharness.host import HostContext, Send
+from simharness.scenario import PeerDecl
 from simharness.systems.raft.bugs import Bug, with_bugs
 from simharness.systems.raft.messages import Message, Reply, Request
 from simharness.systems.raft.raft import Outgoing, Timing

@@ -4,7 +4,9 @@ from collections.abc import Sequence
 
 from hypothesis import strategies as st
 
-from simharness import NS_PER_MS, NS_PER_S, LinkPolicy, MeshDecl, Scenario, declare_peers, ints, links, seeds
+from simharness import NS_PER_MS, NS_PER_S, Scenario, declare_peers, ints, links
+from simharness.scenario import LinkPolicy, MeshDecl
+from simharness.strategies import seeds
 
 SERVERS = ("a", "b", "c")
 CLIENTS = ("x", "y")

@@ -10,8 +10,9 @@ from typing import Any, Final
 import msgspec
 import orjson
 
-from simharness import Action, EngineAbort, Halt, Host, HostContext, HostMessage, RecordEvent, ScheduleTimer, TimerFired
+from simharness.errors import EngineAbort
 from simharness.extension import ConfigError, Kind, PeerFacts, Validated, Wire
+from simharness.host import Action, Halt, Host, HostContext, HostMessage, RecordEvent, ScheduleTimer, TimerFired
 from simharness.systems.supervisor.config import SupervisorBug
 from simharness.systems.supervisor.world.fault_modes import KINDS
 from simharness.systems.supervisor.world.invariants import Violation

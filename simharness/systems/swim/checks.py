@@ -6,7 +6,8 @@ include one extra tick, because an event can occur while a tick is running.
 
 from collections import Counter
 
-from simharness import CheckResult, Event, PeerDecl, Scenario, Trace, check
+from simharness import CheckResult, Event, Scenario, Trace, check
+from simharness.scenario import PeerDecl
 
 _Probe = tuple[str | None, str, int]
 """A probe: observer, target, sequence number."""

@@ -5,14 +5,14 @@ from collections.abc import Iterable, Mapping, Sequence
 from functools import lru_cache
 from typing import Any, Final
 
-from simharness import (
-    NS_PER_MS,
+from simharness import NS_PER_MS
+from simharness.errors import EngineAbort
+from simharness.extension import IdleTicks, Wire
+from simharness.host import (
     Action,
     Answer,
     Command,
-    EngineAbort,
     HostMessage,
-    PeerDecl,
     Received,
     RecordEvent,
     ScheduleTimer,
@@ -21,7 +21,7 @@ from simharness import (
     SlowedDown,
     TimerFired,
 )
-from simharness.extension import IdleTicks, Wire
+from simharness.scenario import PeerDecl
 from simharness.systems.swim.assertions.model import RULE_BROKEN
 from simharness.systems.swim.bugs import node_class
 from simharness.systems.swim.config import config_from

@@ -6,8 +6,8 @@ from typing import TYPE_CHECKING, Annotated, Any, Final, Literal
 
 import msgspec
 
-from simharness import HostContext
 from simharness.extension import Kind, PeerFacts, Validated
+from simharness.host import HostContext
 from simharness.systems.swim.config import (
     MAX_INCARNATION,
     MAX_TEXT_BYTES,
@@ -20,8 +20,8 @@ from simharness.systems.swim.config import (
 )
 
 if TYPE_CHECKING:
-    from simharness import Host
     from simharness.extension import Codec
+    from simharness.host import Host
 
 EVENT_KINDS: Final = (
     *("Error", "GossipReceived", "MessageReceived", "MessageSent", "SwimIncarnationBumped", "SwimProbeAcked"),

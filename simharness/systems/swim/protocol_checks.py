@@ -3,7 +3,8 @@
 from collections import Counter
 from typing import Final
 
-from simharness import CheckResult, Event, PeerDecl, Trace, check
+from simharness import CheckResult, Event, Trace, check
+from simharness.scenario import PeerDecl
 from simharness.systems.swim.checks import swim_peers
 from simharness.systems.swim.config import SYNC_INTERVALS
 

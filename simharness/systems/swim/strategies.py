@@ -6,22 +6,10 @@ from typing import Any, Final
 import msgspec
 from hypothesis import strategies as st
 
-from simharness import (
-    NS_PER_MS,
-    LinkDecl,
-    LinkPolicy,
-    LinkRef,
-    MeshDecl,
-    RelayDecl,
-    Scenario,
-    SnapshotDecl,
-    declare_peers,
-    links,
-    meshes,
-    mutations,
-    peer_ids,
-)
+from simharness import NS_PER_MS, Scenario, declare_peers, links, meshes, mutations
 from simharness.extension import MeshShape, Number, Occupancy, value_of
+from simharness.scenario import LinkDecl, LinkPolicy, LinkRef, MeshDecl, RelayDecl, SnapshotDecl
+from simharness.strategies import peer_ids
 
 
 @st.composite

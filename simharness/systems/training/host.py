@@ -7,9 +7,10 @@ from typing import TYPE_CHECKING, Any, Final
 
 import orjson
 
-from simharness import (
+from simharness.errors import EngineAbort
+from simharness.extension import Wire
+from simharness.host import (
     Action,
-    EngineAbort,
     Halt,
     HostContext,
     HostMessage,
@@ -23,7 +24,6 @@ from simharness import (
     TerminationRequested,
     TimerFired,
 )
-from simharness.extension import Wire
 from simharness.systems.training import events, wire
 from simharness.systems.training.bugs.selection import JobWithBugs, with_bugs
 from simharness.systems.training.config import HUB_KIND, WORKER_KIND, TrainConfig, config_from

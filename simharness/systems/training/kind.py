@@ -4,14 +4,15 @@ from collections.abc import Mapping, Sequence
 from functools import cached_property
 from typing import TYPE_CHECKING, Any, Final
 
-from simharness import HostContext, PeerDecl
 from simharness.extension import ConfigError, Kind, PeerFacts, UnavailableError, Validated, resolve_config
+from simharness.host import HostContext
+from simharness.scenario import PeerDecl
 from simharness.systems.training.config import HUB_KIND, MAX_WORKERS, WORKER_KIND
 from simharness.systems.training.kind_config import TrainingTable, bug_errors, errors_in, group_rules, with_defaults
 
 if TYPE_CHECKING:
-    from simharness import Host
     from simharness.extension import Codec
+    from simharness.host import Host
 
 STATE: Final = "alive"
 

@@ -6,8 +6,10 @@ from typing import Any, Final
 import msgspec
 from hypothesis import strategies as st
 
-from simharness import NS_PER_MS, NS_PER_S, LinkPolicy, MeshDecl, Scenario, declare_peers, ints, mutations, seeds
+from simharness import NS_PER_MS, NS_PER_S, Scenario, declare_peers, ints, mutations
 from simharness.extension import Assertion, Number, value_of
+from simharness.scenario import LinkPolicy, MeshDecl
+from simharness.strategies import seeds
 from simharness.systems.training.assertions import (
     TRAINING_INVARIANTS,
 )

@@ -20,8 +20,8 @@ class Echo:
         pass
 
     def recv(self, message, now_ns):
-        if isinstance(message, sim.Command):
-            yield sim.Answer(message.id, message.argument)
+        if isinstance(message, sim.host.Command):
+            yield sim.host.Answer(message.id, message.argument)
 
 
 KIND = sim.JsonKind("test_ways:KIND", Echo)
@@ -60,7 +60,7 @@ def test_function_fails():
 
 @pytest.mark.parametrize("peers", [1, 2], ids=["passes", "fails"])
 @FEW
-@given(scenario=sim.scenarios(_Passes))
+@given(scenario=sim.strategies.scenarios(_Passes))
 def test_given(scenario, peers):
     assert len(sim.simulate(scenario).scenario.peers) == peers
 

@@ -29,7 +29,7 @@ class Node:
 
     def tick(self, now_ns):
         picks, self.picks = self.picks, []
-        return [sim.RecordEvent({{"kind": "Wrong" if {is_wrong} else "Right", "pick": pick}}) for pick in picks]
+        return [sim.host.RecordEvent({{"kind": "Wrong" if {is_wrong} else "Right", "pick": pick}}) for pick in picks]
 
     def recv(self, message, now_ns):
         return []

@@ -44,7 +44,7 @@ def counted():
 
 def through_disk(disk):
     from imported_late import Late
-    sim.write_atomically(disk, "entry", pickle.dumps((Entry(1), Late())))
+    sim.host.write_atomically(disk, "entry", pickle.dumps((Entry(1), Late())))
     return [isinstance(*pair) for pair in zip(pickle.loads(disk.read("entry")), (Entry, Late))]
 
 class Node:
@@ -55,11 +55,11 @@ class Node:
         self.other = next(peer.id for peer in context.peers if peer.id != context.host_id)
 
     def tick(self, now_ns):
-        yield sim.RecordEvent({{"kind": "Right", "value": {value}}})
-        yield sim.Send(self.other, [1])
+        yield sim.host.RecordEvent({{"kind": "Right", "value": {value}}})
+        yield sim.host.Send(self.other, [1])
 
     def recv(self, message, now_ns):
-        return [sim.RecordEvent({{"kind": "Got", "message": message.message}})] if isinstance(message, sim.Received) else []
+        return [sim.host.RecordEvent({{"kind": "Got", "message": message.message}})] if isinstance(message, sim.host.Received) else []
 
 NODE = sim.JsonKind("picking:NODE", Node, event_kinds=["Wrong", "Right", "Got"])
 """

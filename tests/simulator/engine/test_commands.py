@@ -11,14 +11,14 @@ from simharness.support.errors import EngineAbort, ScenarioError
 
 MS = sim.NS_PER_MS
 WRONG = {
-    "unknown id": (sim.Answer(7), "unknown-command"),
-    "id of another peer": (sim.Answer(0), "unknown-command"),
-    "text as id": (sim.Answer("1"), "unknown-command"),
-    "boolean as id": (sim.Answer(True), "unknown-command"),
-    "outcome": (sim.Answer(1, outcome="done"), "unknown-action"),
-    "outcome of another type": (sim.Answer(1, outcome=None), "unknown-action"),
-    "float": (sim.Answer(1, 0.5), "unwritable-event"),
-    "set": (sim.Answer(1, {1}), "unwritable-event"),
+    "unknown id": (sim.host.Answer(7), "unknown-command"),
+    "id of another peer": (sim.host.Answer(0), "unknown-command"),
+    "text as id": (sim.host.Answer("1"), "unknown-command"),
+    "boolean as id": (sim.host.Answer(True), "unknown-command"),
+    "outcome": (sim.host.Answer(1, outcome="done"), "unknown-action"),
+    "outcome of another type": (sim.host.Answer(1, outcome=None), "unknown-action"),
+    "float": (sim.host.Answer(1, 0.5), "unwritable-event"),
+    "set": (sim.host.Answer(1, {1}), "unwritable-event"),
 }
 
 
@@ -32,8 +32,8 @@ class Mirror:
         if message.call in WRONG:
             return [WRONG[message.call][0]]
         if message.call == "several":
-            return [sim.Answer(message.id, result, outcome) for outcome, result in message.argument]
-        return [sim.Answer(message.id, [message.key, message.argument])]
+            return [sim.host.Answer(message.id, result, outcome) for outcome, result in message.argument]
+        return [sim.host.Answer(message.id, [message.key, message.argument])]
 
 
 MIRROR = sim.JsonKind("tests.simulator.engine.test_commands:MIRROR", Mirror)

@@ -22,9 +22,9 @@ meshes = [{ shape = "full" }]
 def context_of(kinds):
     """Return the context of the first of some peers, which are given as id and kind."""
     peers = tuple(
-        sim.PeerDecl(id=peer, kind=kind, initial_state="ready", kind_config={}) for peer, kind in kinds.items()
+        sim.scenario.PeerDecl(id=peer, kind=kind, initial_state="ready", kind_config={}) for peer, kind in kinds.items()
     )
-    return sim.HostContext(
+    return sim.host.HostContext(
         host_id=peers[0].id,
         config={},
         initial_state="ready",

@@ -105,11 +105,11 @@ def test_a_restarted_client_ignores_a_reply_to_its_earlier_instance():
 def test_a_refusal_after_a_retry_is_unknown(ticks_ms, outcome):
     """Another server may execute the first copy."""
     client = Retrying(context_of({"x": "client", "a": "server"}))
-    client.recv(sim.Command(7, "put"), 0)
+    client.recv(sim.host.Command(7, "put"), 0)
     for tick_ms in ticks_ms:
         client.tick(tick_ms * MS)
-    refusal = sim.Received({"kind": "reply", "number": 1, "outcome": "fail"}, "a")
-    assert client.recv(refusal, 450 * MS) == [sim.Answer(7, None, outcome)]
+    refusal = sim.host.Received({"kind": "reply", "number": 1, "outcome": "fail"}, "a")
+    assert client.recv(refusal, 450 * MS) == [sim.host.Answer(7, None, outcome)]
 
 
 def test_a_workload_and_commands_are_one_history():

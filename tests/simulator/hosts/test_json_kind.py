@@ -28,7 +28,7 @@ class Echo:
 
     def recv(self, message: Any, now_ns: int) -> list[Any]:
         self.seen += 1
-        return [sim.Send("b", message.message)] if isinstance(message, sim.Received) else []
+        return [sim.host.Send("b", message.message)] if isinstance(message, sim.host.Received) else []
 
 
 KIND = JsonKind("tests.simulator.hosts.test_json_kind:KIND", Echo)
@@ -46,7 +46,7 @@ class TestEcho(sim.extension.HostKindConformance):
 def test_the_state_is_what_json_can_express() -> None:
     """No context, no float; `recv` changes it."""
     host = TestEcho().build()
-    host.recv(sim.TimerFired(1), 5)
+    host.recv(sim.host.TimerFired(1), 5)
     assert json.loads(host.snapshot()) == {"seen": 1, "names": ["a"], "id": host.id, "kind_tag": KIND.kind_tag}
 
 
@@ -92,13 +92,13 @@ class Greeter:
         self.name, self.peers = context.host_id, [peer.id for peer in context.peers]
 
     def start(self, now_ns: int) -> list[Any]:
-        return [sim.Send(peer, self.name) for peer in self.peers if peer != self.name]
+        return [sim.host.Send(peer, self.name) for peer in self.peers if peer != self.name]
 
     def recv(self, message: Any, now_ns: int) -> list[Any]:
-        return [sim.RecordEvent({"kind": "Got", "names": [message.message, message.sender]})]
+        return [sim.host.RecordEvent({"kind": "Got", "names": [message.message, message.sender]})]
 
 
-@pytest.mark.parametrize("topology", [sim.meshes, sim.relayed])
+@pytest.mark.parametrize("topology", [sim.meshes, sim.strategies.relayed])
 def test_a_message_names_its_sender(topology: Any) -> None:
     """The sender is the peer that sent it, not the relay that passed it on."""
     scenario = find(topology(JsonKind("greeter", Greeter), peers=3), lambda _: True)

@@ -84,10 +84,10 @@ def test_actions_before_a_crash_take_effect():
 
 class Mistaken(sim.Node):
     def on_returns(self, sender):
-        return [sim.Send(sender, "lost")]
+        return [sim.host.Send(sender, "lost")]
 
     def on_yields(self, sender):
-        yield sim.Send(sender, "lost")
+        yield sim.host.Send(sender, "lost")
 
     def on_waits(self, sender):
         self.after(0.5, self.on_tick)
@@ -99,15 +99,15 @@ class Mistaken(sim.Node):
 @pytest.mark.parametrize(
     ("message", "error"),
     [
-        (sim.Received({"kind": "vote", "term": 1}, "b"), r"from b; define `on_vote\(self, sender, term\)`"),
-        (sim.Received("psst", "b"), "has no `kind`"),
-        (sim.Received({"kind": "start"}, "b"), "`on_start` handles no messages"),
-        (sim.Received({"kind": "returns"}, "b"), "Mistaken.on_returns returns a value of type list"),
-        (sim.Received({"kind": "yields"}, "b"), "of type generator, which nothing uses"),
-        (sim.Received({"kind": "waits"}, "b"), "integer number of nanoseconds"),
-        (sim.Received({"kind": "renames"}, "b"), "rename the field"),
-        (sim.Command(0, "put"), r"define `do_put\(self, command\)`"),
-        (sim.SlowedDown(200), "define `handle_notice"),
+        (sim.host.Received({"kind": "vote", "term": 1}, "b"), r"from b; define `on_vote\(self, sender, term\)`"),
+        (sim.host.Received("psst", "b"), "has no `kind`"),
+        (sim.host.Received({"kind": "start"}, "b"), "`on_start` handles no messages"),
+        (sim.host.Received({"kind": "returns"}, "b"), "Mistaken.on_returns returns a value of type list"),
+        (sim.host.Received({"kind": "yields"}, "b"), "of type generator, which nothing uses"),
+        (sim.host.Received({"kind": "waits"}, "b"), "integer number of nanoseconds"),
+        (sim.host.Received({"kind": "renames"}, "b"), "rename the field"),
+        (sim.host.Command(0, "put"), r"define `do_put\(self, command\)`"),
+        (sim.host.SlowedDown(200), "define `handle_notice"),
     ],
 )
 def test_nothing_is_dropped_silently(message, error):

@@ -47,5 +47,5 @@ def test_a_malformed_message_is_reported(which: str) -> None:
     ("call", "argument"), [("fly", None), ("register", "db"), ("register", {"name": ""}), ("receive", "{}")]
 )
 def test_a_wrong_command_aborts_the_run(call: str, argument: object) -> None:
-    with pytest.raises(sim.EngineAbort, match=call):
+    with pytest.raises(sim.errors.EngineAbort, match=call):
         run(GiveCommand(at_ns=AT_NS, peer="a", call=call, argument=argument))

@@ -63,7 +63,7 @@ DEPLOYED = Options(seed=0, overrides=Overrides.parse(("COMBINED_PIGGYBACK",)))
 WIDE_BPS = 100_000_000
 
 
-def failed(verdicts: tuple[sim.Verdict, ...]) -> set[str]:
+def failed(verdicts: tuple[sim.checks.Verdict, ...]) -> set[str]:
     """Return the failed assertions: by message or event kind if there is one, else by assertion kind."""
     names = (
         verdict.parameters.get("message_kind") or verdict.parameters.get("event_kind") or verdict.kind

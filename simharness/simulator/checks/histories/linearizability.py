@@ -26,8 +26,8 @@ class Judgement(Struct, frozen=True):
     rejects the example, as `assume` does. In a property only the truth value does that, so an invariant can compare `outcome`.
 
     Example:
-        >>> write = sim.Operation(client="a", call="write", argument=1, start=0, end=1)
-        >>> judgement = sim.is_linearizable([write])
+        >>> write = sim.checks.Operation(client="a", call="write", argument=1, start=0, end=1)
+        >>> judgement = sim.checks.is_linearizable([write])
         >>> bool(judgement), judgement.outcome
         (False, 'Inconclusive')
         >>> judgement.note
@@ -94,9 +94,9 @@ def is_linearizable(
         ValueError: If an operation ends before it starts, or the model or a call is unknown.
 
     Example:
-        >>> write = sim.Operation(client="a", call="write", argument=1, start=0, end=1)
-        >>> stale = sim.Operation(client="b", call="read", result=None, start=2, end=3)
-        >>> print(sim.is_linearizable([write, stale]))
+        >>> write = sim.checks.Operation(client="a", call="write", argument=1, start=0, end=1)
+        >>> stale = sim.checks.Operation(client="b", call="read", result=None, start=2, end=3)
+        >>> print(sim.checks.is_linearizable([write, stale]))
         Fail: no valid order explains these operations
           a: write(1) -> None  [0 to 1]
           b: read() -> None  [2 to 3]
@@ -110,15 +110,15 @@ def is_sequentially_consistent(
 ) -> Judgement:
     """Check whether all clients could have seen a single order that preserves each client's own order.
 
-    Arguments, result and errors are as for `sim.is_linearizable`.
+    Arguments, result and errors are as for `sim.checks.is_linearizable`.
 
     Source: Lamport, "How to Make a Multiprocessor Computer That Correctly Executes Multiprocess Programs", 1979. A key that fails
     by itself fails the history. Otherwise all keys are judged together.
 
     Example:
-        >>> write = sim.Operation(client="a", call="write", argument=1, start=0, end=1)
-        >>> stale = sim.Operation(client="b", call="read", result=None, start=2, end=3)
-        >>> sim.is_sequentially_consistent([write, stale]).outcome  # b may lag behind
+        >>> write = sim.checks.Operation(client="a", call="write", argument=1, start=0, end=1)
+        >>> stale = sim.checks.Operation(client="b", call="read", result=None, start=2, end=3)
+        >>> sim.checks.is_sequentially_consistent([write, stale]).outcome  # b may lag behind
         'Pass'
     """
     operations = normalize_history(history)

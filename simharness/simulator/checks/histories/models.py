@@ -27,9 +27,9 @@ class Model(NamedTuple):
         >>> def count(total, operation):  # each call adds one and returns the new total
         ...     is_possible = operation.end is None or operation.result == total + 1
         ...     return [total + 1] if is_possible else []
-        >>> first = sim.Operation(client="a", call="add", result=1, start=0, end=2)
-        >>> lost = sim.Operation(client="b", call="add", result=1, start=1, end=3)
-        >>> sim.is_linearizable([first, lost], sim.Model(0, count)).outcome
+        >>> first = sim.checks.Operation(client="a", call="add", result=1, start=0, end=2)
+        >>> lost = sim.checks.Operation(client="b", call="add", result=1, start=1, end=3)
+        >>> sim.checks.is_linearizable([first, lost], sim.checks.Model(0, count)).outcome
         'Fail'
     """
 
@@ -153,7 +153,9 @@ def resolve_model(model: str | Model) -> Model:
     """
     found = (load_reference(model) if ":" in model else MODELS.get(model)) if isinstance(model, str) else model
     if not isinstance(found, Model):
-        raise ValueError(f"model: {shown(model)} is unknown; choose from {', '.join(MODELS)}, or give a sim.Model")  # noqa: TRY004  # mostly a misspelt name
+        raise ValueError(
+            f"model: {shown(model)} is unknown; choose from {', '.join(MODELS)}, or give a sim.checks.Model"
+        )  # noqa: TRY004  # mostly a misspelt name
     return found if isinstance(model, str) and model in MODELS else _validated(found)
 
 

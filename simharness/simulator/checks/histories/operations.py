@@ -32,9 +32,9 @@ class Operation(Struct, frozen=True, kw_only=True):
     """One operation by one client. Omit operations that definitely had no effect from the history.
 
     Example:
-        >>> timed_out = sim.Operation(client="a", call="put", argument=1, start=0.0, end=None)
-        >>> read = sim.Operation(client="b", call="get", result=1, start=5.0, end=5.2)
-        >>> sim.is_linearizable([timed_out, read]).outcome  # the put took effect
+        >>> timed_out = sim.checks.Operation(client="a", call="put", argument=1, start=0.0, end=None)
+        >>> read = sim.checks.Operation(client="b", call="get", result=1, start=5.0, end=5.2)
+        >>> sim.checks.is_linearizable([timed_out, read]).outcome  # the put took effect
         'Pass'
     """
 
@@ -67,7 +67,7 @@ def normalize_history(history: Iterable[Operation]) -> list[Operation]:
     item: object
     for index, item in enumerate(history):
         if not isinstance(item, Operation):
-            raise TypeError(f"history[{index}] is {shown(item)}; write sim.Operation(client=..., call=..., ...)")
+            raise TypeError(f"history[{index}] is {shown(item)}; write sim.checks.Operation(client=..., call=..., ...)")
         end = item.start if item.end is None else item.end
         if not (isinstance(item.start, Real) and isinstance(end, Real)):
             raise TypeError(f"history[{index}] has the times {shown(item.start)} and {shown(item.end)}; use numbers")

@@ -24,7 +24,7 @@ def linearizable(run: Trace, model: str = "register", max_steps: int = MAX_STEPS
     Example:
         >>> class Register(Store):
         ...     assertions = (sim.linearizable,)
-        >>> queue_check = sim.with_parameters(sim.linearizable, model="queue")
+        >>> queue_check = sim.checks.with_parameters(sim.linearizable, model="queue")
     """
     return _judge_run(run, is_linearizable, model, max_steps)
 
@@ -37,7 +37,7 @@ def sequentially_consistent(run: Trace, model: str = "register", max_steps: int 
 
     Example:
         >>> class ReadsMayLag(Store):
-        ...     assertions = (sim.sequentially_consistent,)
+        ...     assertions = (sim.checks.sequentially_consistent,)
     """
     return _judge_run(run, is_sequentially_consistent, model, max_steps)
 

@@ -6,10 +6,10 @@ from typing import Any, Final
 
 import orjson
 
-from simharness import (
-    NS_PER_MS,
+from simharness import NS_PER_MS
+from simharness.errors import EngineAbort
+from simharness.host import (
     Action,
-    EngineAbort,
     Halt,
     HostContext,
     HostMessage,

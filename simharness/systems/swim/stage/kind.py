@@ -6,15 +6,16 @@ from typing import TYPE_CHECKING, Annotated, Any, Final
 
 import msgspec
 
-from simharness import HostContext, mutations
+from simharness import mutations
 from simharness.extension import Kind, PeerFacts, Validated
+from simharness.host import HostContext
 from simharness.systems.swim.config import MAX_TEXT_BYTES
 from simharness.systems.swim.kind import EVENT_KINDS, SwimTable, fits, resolve_node
 from simharness.systems.swim.kind import KIND as SWIM
 
 if TYPE_CHECKING:
-    from simharness import Host
     from simharness.extension import Codec
+    from simharness.host import Host
 
 _Delay = Annotated[int, msgspec.Meta(ge=0)]
 

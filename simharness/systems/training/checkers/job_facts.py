@@ -4,8 +4,10 @@ from typing import Any, Final
 
 import msgspec
 
-from simharness import InputError, LinkPolicy, Scenario
+from simharness import Scenario
+from simharness.errors import InputError
 from simharness.extension import Topology
+from simharness.scenario import LinkPolicy
 from simharness.systems.training.checkers.record_fields import RecordedState, cursor_digest, digest, mask
 from simharness.systems.training.config import HUB_KIND, WORKER_KIND, per_worker
 from simharness.systems.training.kind import resolve

@@ -4,7 +4,7 @@ from random import Random
 
 from msgspec.structs import replace
 
-from simharness import Operation
+from simharness.checks import Operation
 
 
 def put(client, value, start, end, key="k"):

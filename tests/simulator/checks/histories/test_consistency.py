@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 
 import simharness as sim
-from simharness import Model, Operation, is_linearizable, is_sequentially_consistent
+from simharness.checks import Model, Operation, is_linearizable, is_sequentially_consistent
 from simharness.simulator.checks.histories.models import LIST, LOCK, QUEUE, REGISTER, STRING
 from tests.simulator.checks.histories.generated import (
     append,

@@ -14,12 +14,12 @@ def documented(name):
 
 
 def operation(call, start, **fields):
-    return sim.Operation(client="a", call=call, start=start, end=start + 1, **fields)
+    return sim.checks.Operation(client="a", call=call, start=start, end=start + 1, **fields)
 
 
 def test_a_plain_assert_shows_the_operations():
     with pytest.raises(AssertionError, match=r"<Fail: .*; a: put\(k, 1\) -> None \[0 to 1\]; b: get\(k\) -> None"):
-        assert sim.is_linearizable([put("a", 1, 0, 1), get("b", None, 2, 3)])
+        assert sim.checks.is_linearizable([put("a", 1, 0, 1), get("b", None, 2, 3)])
 
 
 def test_the_documented_recording():
@@ -32,16 +32,16 @@ def test_the_documented_recording():
 
     perform(history, 1, "write", write_and_time_out, "x", {"items": [1]})
     perform(history, 1, "read", store.get, "x")
-    assert sim.is_linearizable(history)
+    assert sim.checks.is_linearizable(history)
     store.clear()
     perform(history, 1, "read", store.get, "x")
-    assert sim.is_linearizable(history).outcome == "Fail"
+    assert sim.checks.is_linearizable(history).outcome == "Fail"
 
 
 @pytest.mark.parametrize(("total", "outcome"), [(3, "Pass"), (2, "Fail")])
 def test_the_documented_model(total, outcome):
     history = [operation("add", 0, argument=1), operation("add", 2, argument=2), operation("read", 4, result=total)]
-    assert sim.is_linearizable(history, documented("model")["COUNTER"]).outcome == outcome
+    assert sim.checks.is_linearizable(history, documented("model")["COUNTER"]).outcome == outcome
 
 
 @pytest.mark.parametrize(
@@ -50,10 +50,10 @@ def test_the_documented_model(total, outcome):
 def test_compare_and_set(expected, result, outcome):
     create = operation("cas", 0, argument=[None, 1], result=True)
     history = [create, operation("cas", 2, argument=[expected, 2], result=result)]
-    assert sim.is_linearizable(history).outcome == outcome
+    assert sim.checks.is_linearizable(history).outcome == outcome
 
 
-@pytest.mark.parametrize("judge", [sim.is_linearizable, sim.is_sequentially_consistent])
+@pytest.mark.parametrize("judge", [sim.checks.is_linearizable, sim.checks.is_sequentially_consistent])
 @pytest.mark.parametrize(
     "history",
     [
@@ -70,14 +70,14 @@ def test_a_history_without_an_answered_read_is_not_true(judge, history):
 
 @pytest.mark.parametrize(("seen", "outcome"), [({2, 1}, "Pass"), (frozenset({1, 2}), "Pass"), ({1}, "Fail")])
 def test_sets_are_values(seen, outcome):
-    assert sim.is_linearizable([put("a", [{1, 2}], 0, 1), get("b", [seen], 2, 3)]).outcome == outcome
+    assert sim.checks.is_linearizable([put("a", [{1, 2}], 0, 1), get("b", [seen], 2, 3)]).outcome == outcome
 
 
 def test_models_whose_calls_are_no_plain_reads():
     """A lock has no results. The other model raises an error for a result of another type."""
-    assert sim.is_linearizable([operation("acquire", 0), operation("release", 2)], "lock")
-    rising = sim.Model(0, lambda last, one: [one.result] if one.result > last else [])
-    assert sim.is_linearizable([operation("next", 0, result=1)], rising)
+    assert sim.checks.is_linearizable([operation("acquire", 0), operation("release", 2)], "lock")
+    rising = sim.checks.Model(0, lambda last, one: [one.result] if one.result > last else [])
+    assert sim.checks.is_linearizable([operation("next", 0, result=1)], rising)
 
 
 def test_the_check_of_a_run_takes_the_limit_of_steps():
@@ -93,16 +93,16 @@ def test_the_check_of_a_run_takes_the_limit_of_steps():
 @pytest.mark.parametrize(
     ("history", "model", "message"),
     [
-        ([{"call": "get"}], "register", r"history\[0\] is .* write sim.Operation"),
+        ([{"call": "get"}], "register", r"history\[0\] is .* write sim.checks.Operation"),
         ([get("a", 1, "9", "10")], "register", "use numbers"),
         ([get("a", 1, 0, 1), get("a", 1, 3, 2)], "register", r"history\[1\] starts at 3 and ends at 2"),
         ([get("a", 1, 0, float("nan"))], "register", "monotonic clock"),
         ([get("a", bytearray(b"x"), 0, 1)], "register", r"history\[0\] has a value .*'bytearray'"),
         ([get(["a"], 1, 0, 1)], "register", r"history\[0\] has a value .*'list'"),
         ([get("a", {1: 1, "a": 2}, 0, 1)], "register", "must be sortable"),
-        ([], sim.Model(set(), lambda state, _: [state]), "the initial state gives .* frozensets"),
-        ([get("a", 1, 0, 1)], sim.Model(0, lambda *_: [{1}]), r"a: get\(k\) -> 1 gives .* frozensets"),
-        ([get("a", 1, 0, 1)], sim.Model(0, lambda *_: None), "gives None; a step returns a list"),
+        ([], sim.checks.Model(set(), lambda state, _: [state]), "the initial state gives .* frozensets"),
+        ([get("a", 1, 0, 1)], sim.checks.Model(0, lambda *_: [{1}]), r"a: get\(k\) -> 1 gives .* frozensets"),
+        ([get("a", 1, 0, 1)], sim.checks.Model(0, lambda *_: None), "gives None; a step returns a list"),
         ([], "regsiter", "choose from register, string"),
         ([append("a", 1, 0, 1)], "register", "does not know the call 'append'"),
         ([append("a", 1, 0, 1)], "string", "cannot append"),
@@ -111,4 +111,4 @@ def test_the_check_of_a_run_takes_the_limit_of_steps():
 )
 def test_a_mistake_is_named(history, model, message):
     with pytest.raises((TypeError, ValueError), match=message):
-        sim.is_linearizable(history, model)
+        sim.checks.is_linearizable(history, model)

@@ -15,7 +15,7 @@ class Turnstile:
         if self.inside == min(self.limit, self.waiting):
             return []
         self.inside += 1
-        return [sim.RecordEvent({"kind": "Admitted", "inside": self.inside})]
+        return [sim.host.RecordEvent({"kind": "Admitted", "inside": self.inside})]
 
     def recv(self, message, now_ns):
         return []

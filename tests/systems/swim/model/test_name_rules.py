@@ -20,7 +20,7 @@ from simharness.systems.swim.outbox import Outbox
 from simharness.systems.swim.strategies import short_fault, swim_cluster
 from tests.systems.swim.model.lockstep import broken_rule
 
-FIRST, SECOND, THIRD = sim.peer_ids(3)
+FIRST, SECOND, THIRD = sim.strategies.peer_ids(3)
 
 
 def _own(peer: str) -> dict[str, Any]:
