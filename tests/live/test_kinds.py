@@ -26,7 +26,8 @@ class Counter:
     def start(self, now_ns):
         starts = int(self._disk.read("starts")) + 1 if "starts" in self._disk.list() else 1
         self._disk.write("starts", b"%d" % starts)
-        return [sim.host.RecordEvent({"kind": "Started", "starts": starts}), sim.host.Send(self._other, {"kind": "hello", "starts": starts})]
+        started = sim.host.RecordEvent({"kind": "Started", "starts": starts})
+        return [started, sim.host.Send(self._other, {"kind": "hello", "starts": starts})]
 
     def recv(self, message, now_ns):
         if isinstance(message, sim.host.Received):

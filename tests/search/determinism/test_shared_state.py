@@ -59,7 +59,9 @@ class Node:
         yield sim.host.Send(self.other, [1])
 
     def recv(self, message, now_ns):
-        return [sim.host.RecordEvent({{"kind": "Got", "message": message.message}})] if isinstance(message, sim.host.Received) else []
+        if not isinstance(message, sim.host.Received):
+            return []
+        return [sim.host.RecordEvent({{"kind": "Got", "message": message.message}})]
 
 NODE = sim.JsonKind("picking:NODE", Node, event_kinds=["Wrong", "Right", "Got"])
 """

@@ -153,9 +153,8 @@ def resolve_model(model: str | Model) -> Model:
     """
     found = (load_reference(model) if ":" in model else MODELS.get(model)) if isinstance(model, str) else model
     if not isinstance(found, Model):
-        raise ValueError(
-            f"model: {shown(model)} is unknown; choose from {', '.join(MODELS)}, or give a sim.checks.Model"
-        )  # noqa: TRY004  # mostly a misspelt name
+        message = f"model: {shown(model)} is unknown; choose from {', '.join(MODELS)}, or give a sim.checks.Model"
+        raise ValueError(message)  # noqa: TRY004  # mostly a misspelt name
     return found if isinstance(model, str) and model in MODELS else _validated(found)
 
 
