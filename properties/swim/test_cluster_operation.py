@@ -9,7 +9,7 @@ from hypothesis.stateful import precondition, rule
 
 import simharness as sim
 from simharness.search.draws.numbers import pick
-from simharness.simulator.checks.templates import Facts, Template
+from simharness.simulator.checks.templates import AssertionTemplate, Facts
 from simharness.simulator.scenario.assertions import Assertion
 from simharness.simulator.scenario.mutations import (
     GiveCommand,
@@ -47,7 +47,7 @@ def _script(numbers: Numbers, ids: tuple[str, ...]) -> tuple[Mutation, ...]:
             for at_ns, bps, size in ((0, 30_000, 3_000), (end_ns, 100_000_000, 1_000_000))
         ]
     elif numbers["burst_ppm"]:
-        links = tuple(sim.LinkRef(source=source, target=target) for source, target in permutations(ids, 2))
+        links = tuple(sim.scenario.LinkRef(source=source, target=target) for source, target in permutations(ids, 2))
         script.append(LossBurst(at_ns=0, links=links, prob_ppm=numbers["burst_ppm"], duration_ns=end_ns))
     return tuple(script)
 
@@ -163,7 +163,10 @@ class ClusterOperation(SwimProperty):
         preserve_state=st.just(value=False),  # else the process of a peer that has left could go on for ever
         events=None,
     )
-    assertions: ClassVar[tuple[Template, ...]] = (NoFlapWhileProbesOk.each_peer(), Template(_true_in_the_end))
+    assertions: ClassVar[tuple[AssertionTemplate, ...]] = (
+        NoFlapWhileProbesOk.each_peer(),
+        AssertionTemplate(_true_in_the_end),
+    )
     step_ms = st.sampled_from((1_000, 100, 300))
     max_duration_ms = _RULES_MS
     quiet_ms = _QUIET_MS

@@ -33,9 +33,9 @@ def peer_ids(count: int) -> tuple[str, ...]:
     """Return the ids that `sim.meshes` gives to `count` peers: letters for up to 26 peers, otherwise numbers.
 
     Example:
-        >>> sim.peer_ids(3)
+        >>> sim.strategies.peer_ids(3)
         ('a', 'b', 'c')
-        >>> sim.peer_ids(200)[:2]
+        >>> sim.strategies.peer_ids(200)[:2]
         ('p000', 'p001')
     """
     if count <= len(LETTERS):
@@ -65,7 +65,7 @@ def relays(
         cold_start_ms: The extra delay of the first message after `RelayBoot`.
 
     Example:
-        >>> small = sim.relays(queue_bytes=sim.ints(1_000, 8_000))
+        >>> small = sim.strategies.relays(queue_bytes=sim.ints(1_000, 8_000))
         >>> class BehindSmallRelay(Store):
         ...     scenarios = sim.meshes({SERVER: 1, CLIENT: 2}, via=small)
     """
@@ -105,7 +105,8 @@ def meshes(
         initial_state: Their initial state.
         tick_ms: Their tick period.
         link: The link policy; `links()` if not given.
-        shape: The shape of the mesh: which peers have links.
+        shape: Which peers have links: all pairs (`"full"`), neighbours (`"ring"`, `"chain"`), or the first peer and
+            every other peer (`"star"`).
         via: A relay that every pair goes through, instead of direct links.
         snapshot_every_ms: The interval between state snapshots; None disables them.
         snapshots_until_ms: The time of the last one.
@@ -117,6 +118,9 @@ def meshes(
         >>> clusters = sim.meshes({SERVER: 1, CLIENT: sim.ints(1, 4)}, tick_ms=50)
         >>> [(peer.id, peer.kind) for peer in find(clusters, bool).peers]  # the simplest
         [('a', 'kv:SERVER'), ('b', 'kv:CLIENT')]
+        >>> ring = find(sim.meshes(SERVER, peers=4, shape="ring"), bool)
+        >>> [peer for peer in "bcd" if sim.extension.Topology(ring).route("a", peer)]
+        ['b', 'd']
     """
     numbers = kind if isinstance(kind, Mapping) else {kind: peers}
     counts = {use_kind(peer_kind): value_of(draw, number) for peer_kind, number in numbers.items()}
@@ -142,7 +146,7 @@ def meshes(
 
 
 class _MeshOptions(TypedDict, total=False):
-    """The arguments of `meshes` that every shape has."""
+    """The arguments of `meshes` that `relayed` passes on."""
 
     peers: Number
     config: Config | None
@@ -154,45 +158,12 @@ class _MeshOptions(TypedDict, total=False):
     snapshots_until_ms: int
 
 
-def rings(kind: PeerKinds = "echo", **options: Unpack[_MeshOptions]) -> st.SearchStrategy[Scenario]:
-    """Like `sim.meshes`, but each peer has links to its two neighbours in a ring.
-
-    Example:
-        >>> ring = sim.extension.Topology(find(sim.rings(SERVER, peers=4), bool))
-        >>> [peer for peer in "bcd" if ring.route("a", peer)]
-        ['b', 'd']
-    """
-    return meshes(kind, shape="ring", **options)
-
-
-def stars(kind: PeerKinds = "echo", **options: Unpack[_MeshOptions]) -> st.SearchStrategy[Scenario]:
-    """Like `sim.meshes`, but each peer has a link to the first peer only.
-
-    Example:
-        >>> star = sim.extension.Topology(find(sim.stars({SERVER: 1, CLIENT: 3}), bool))
-        >>> [peer for peer in "acd" if star.route("b", peer)]
-        ['a']
-    """
-    return meshes(kind, shape="star", **options)
-
-
-def chains(kind: PeerKinds = "echo", **options: Unpack[_MeshOptions]) -> st.SearchStrategy[Scenario]:
-    """Like `sim.meshes`, but each peer has links to the previous and the next peer only.
-
-    Example:
-        >>> chain = sim.extension.Topology(find(sim.chains(SERVER, peers=4), bool))
-        >>> [peer for peer in "bcd" if chain.route("a", peer)]
-        ['b']
-    """
-    return meshes(kind, shape="chain", **options)
-
-
 def relayed(kind: PeerKinds = "echo", **options: Unpack[_MeshOptions]) -> st.SearchStrategy[Scenario]:
-    """Like `sim.meshes`, but all messages pass through one relay. `via` is `sim.relays()` by default.
+    """Like `sim.meshes`, but all messages pass through one relay. `via` is `sim.strategies.relays()` by default.
 
     Example:
         >>> class SurvivesRelayOutage(Store):
-        ...     scenarios = sim.relayed({SERVER: 1, CLIENT: 2})
+        ...     scenarios = sim.strategies.relayed({SERVER: 1, CLIENT: 2})
         ...     faults = sim.faults(sim.fault.RelayKill, sim.fault.RelayBoot)
     """
     if options.get("via") is None:

@@ -18,7 +18,7 @@ from simharness.support import canonical_json
 from simharness.support.errors import InputError
 from simharness.support.output_directory import ignore_in_git
 from simharness.support.safe_repr import printable, text_of
-from simharness.sweep.target import Row, RowForm
+from simharness.sweep.target import RowForm, SweepRow
 
 _PACKAGE: Final = Path(__file__).resolve().parents[1]
 _STANDARD_LIBRARY: Final = Path(os.__file__).resolve().parent
@@ -26,7 +26,7 @@ _SUFFIXES: Final = (".py", ".so", ".toml", ".json", ".yaml", ".yml", ".ini", ".c
 """Code and settings. Other files are left out, because logs and results often lie beside them."""
 
 
-class Header(msgspec.Struct, frozen=True, kw_only=True):
+class RowFileHeader(msgspec.Struct, frozen=True, kw_only=True):
     """The first line of a row file: everything on which its rows depend, except the seeds."""
 
     sweep: str
@@ -39,7 +39,7 @@ class Header(msgspec.Struct, frozen=True, kw_only=True):
     installed: str = ""
     """With `sources`, the result of `code_digests`."""
 
-    def without_code(self) -> "Header":
+    def without_code(self) -> "RowFileHeader":
         """Return the header without the digests of the code."""
         return replace(self, sources="", installed="")
 
@@ -55,7 +55,7 @@ class RowFile:
         InputError: If the file cannot be written, is not a regular file, or another command is writing it.
     """
 
-    def __init__(self, path: Path, header: Header) -> None:
+    def __init__(self, path: Path, header: RowFileHeader) -> None:
         self._path, self._size = path, 0
         self.rows_read = 0
         with structured_io(path):
@@ -88,7 +88,7 @@ class RowFile:
             self._path.unlink(missing_ok=True)
         self._file.close()
 
-    def read(self) -> Iterator[tuple[int, Row]]:
+    def read(self) -> Iterator[tuple[int, SweepRow]]:
         """Yield the complete rows, each with its line number. The file does not change until a row is added.
 
         Raises:
@@ -112,7 +112,7 @@ class RowFile:
             self.rows_read += 1
             yield number, row
 
-    def _check_header(self, header: Header) -> None:
+    def _check_header(self, header: RowFileHeader) -> None:
         if header.without_code() != self._header.without_code():
             raise self.foreign(1, "its target, options or shard differ")
         if header != self._header:
@@ -122,7 +122,7 @@ class RowFile:
             )
             raise InputError(file=str(self._path), field="--out", rule=rule)
 
-    def append(self, row: Row) -> None:
+    def append(self, row: SweepRow) -> None:
         """Add one row; a reader of the file sees it at once.
 
         Raises:
@@ -146,7 +146,7 @@ class RowFile:
         return InputError(file=str(self._path), field="--out", rule=rule)
 
 
-def read_rows(path: Path) -> tuple[Header, Iterator[tuple[int, Row]]]:
+def read_rows(path: Path) -> tuple[RowFileHeader, Iterator[tuple[int, SweepRow]]]:
     """Return the header of a finished file, and its rows with their line numbers.
 
     Raises:
@@ -156,7 +156,7 @@ def read_rows(path: Path) -> tuple[Header, Iterator[tuple[int, Row]]]:
     def refusal(line: int, rule: str) -> InputError:
         return InputError(file=printable(str(path)), field=f"line {line}", rule=rule)
 
-    def decode_rows() -> Iterator[tuple[int, Row]]:
+    def decode_rows() -> Iterator[tuple[int, SweepRow]]:
         for number, line in enumerate(lines[1:], 2):
             try:
                 yield number, _decode_row(line)
@@ -173,20 +173,20 @@ def read_rows(path: Path) -> tuple[Header, Iterator[tuple[int, Row]]]:
         raise refusal(1, text_of(error)) from None
 
 
-def _encode_header(header: Header) -> bytes:
+def _encode_header(header: RowFileHeader) -> bytes:
     return canonical_json.compact(msgspec.to_builtins(header)) + b"\n"
 
 
-def _decode_header(line: bytes) -> Header:
+def _decode_header(line: bytes) -> RowFileHeader:
     try:
-        return msgspec.convert(canonical_json.parse(line), Header)
+        return msgspec.convert(canonical_json.parse(line), RowFileHeader)
     except (ValueError, msgspec.ValidationError):
         raise ValueError("it is not a sweep header") from None
 
 
-def _decode_row(line: bytes) -> Row:
+def _decode_row(line: bytes) -> SweepRow:
     try:
-        row: Row = canonical_json.parse(line)
+        row: SweepRow = canonical_json.parse(line)
     except ValueError:
         raise ValueError("it is not JSON") from None
     try:

@@ -6,8 +6,8 @@ from functools import lru_cache
 from pathlib import Path
 from typing import Final, NamedTuple
 
+from simharness.services.faults.planned_example import PlannedExample
 from simharness.services.faults.planner import Planner
-from simharness.services.faults.trials import Trial
 from simharness.simulator.plugins import registry
 from simharness.simulator.plugins.overrides import Overrides
 from simharness.simulator.plugins.plugin import Plugin
@@ -19,10 +19,10 @@ from simharness.support.run_context.source_watch import SourceWatch, watching_so
 from simharness.support.safe_repr import printable
 from simharness.sweep import dask_cluster
 from simharness.sweep.process_pool import parallel_map
-from simharness.sweep.row_file import Header, RowFile, read_rows
+from simharness.sweep.row_file import RowFile, RowFileHeader, read_rows
 from simharness.sweep.scenario_targets import FileTarget, PropertyTarget, load_test
-from simharness.sweep.service_target import ServiceTarget, findings_of, trial_of
-from simharness.sweep.target import Case, Row, SweepTarget
+from simharness.sweep.service_target import ServiceTarget, findings_of, planned_example_of
+from simharness.sweep.target import Case, SweepRow, SweepTarget
 
 TWICE_EVERY: Final = 20
 """One seed in twenty runs twice, and both runs must have the same digest."""
@@ -35,16 +35,16 @@ class RunId(NamedTuple):
 
     seed: int
     case: Case
-    trial: Trial | None = None
+    planned: PlannedExample | None = None
     """For a service test: what its planner has chosen."""
 
     def __str__(self) -> str:
         """Return the seed and the values of the case."""
         return ", ".join([f"seed {self.seed}", *self.case.values()])
 
-    def has(self, row: Row) -> bool:
+    def has(self, row: SweepRow) -> bool:
         """Tell whether a row is that of this run."""
-        return (row["seed"], row["case"]) == self[:2] and self.trial in (None, trial_of(row))
+        return (row["seed"], row["case"]) == self[:2] and self.planned in (None, planned_example_of(row))
 
 
 class Task(NamedTuple):
@@ -70,35 +70,35 @@ class Task(NamedTuple):
         """Return the target. Each process reads it once."""
         return _target(self)
 
-    def header(self, shard: tuple[int, int] = (0, 1)) -> Header:
+    def header(self, shard: tuple[int, int] = (0, 1)) -> RowFileHeader:
         """Return the first line of the row file."""
         bugs = self.target().overrides.bugs
-        return Header(sweep=printable(self.name), bugs=bugs, options=self.options, twice=self.twice, shard=shard)
+        return RowFileHeader(sweep=printable(self.name), bugs=bugs, options=self.options, twice=self.twice, shard=shard)
 
     def runs(self, seeds: range) -> Iterator[RunId]:
         """Yield the runs of some seeds, in the order of their rows."""
         cases = self.target().cases
         return (RunId(seed, case) for seed in seeds for case in cases)
 
-    def row(self, run: RunId) -> Row:
+    def row(self, run: RunId) -> SweepRow:
         """Return the row of a run."""
         target, twice = self.target(), self.twice or run.seed % TWICE_EVERY == 0
         with watching_sources(_source_watch(self)):
-            if run.trial and isinstance(target, ServiceTarget):
-                return target.trial_row(run.seed, run.trial, twice=twice)
+            if run.planned and isinstance(target, ServiceTarget):
+                return target.planned_row(run.seed, run.planned, twice=twice)
             return target.row(run.seed, run.case, twice=twice)
 
 
 class _PlannedRuns(Iterator[RunId]):
-    """Gives each run its trial. It has no next run while that needs an earlier row, and resumes once the row is entered."""
+    """Gives each run its example. It has no next run while that needs an earlier row, and resumes once the row is entered."""
 
     def __init__(self, runs: Iterator[RunId], planner: Planner) -> None:
-        self._runs, self._trials = runs, planner.trials()
+        self._runs, self._examples = runs, planner.examples()
 
     def __next__(self) -> RunId:
-        if (trial := next(self._trials, None)) is None:
+        if (planned := next(self._examples, None)) is None:
             raise StopIteration
-        return next(self._runs)._replace(trial=trial)
+        return next(self._runs)._replace(planned=planned)
 
 
 @lru_cache(maxsize=1)
@@ -109,10 +109,10 @@ def _source_watch(_task: Task) -> SourceWatch:
 @lru_cache(maxsize=1)
 def _target(task: Task) -> SweepTarget:
     name = task.name
-    if (system := registry.system_with("targets", name)) is not None:
-        return _registered_target(task, system)
+    if (plugin := registry.plugin_with("targets", name)) is not None:
+        return _registered_target(task, plugin)
     overrides = Overrides.parse(task.bugs, task.options)
-    if SEPARATOR in name or registry.system_with("properties", name) is not None:
+    if SEPARATOR in name or registry.plugin_with("properties", name) is not None:
         test = load_test(name, overrides)
         return (ServiceTarget if hasattr(test.value, "service_test") else PropertyTarget)(name, overrides, test)
     if name.endswith(".py") or not (Path(name).exists() or name.endswith(".toml")):
@@ -125,9 +125,9 @@ def _target(task: Task) -> SweepTarget:
     return FileTarget(name, overrides, load(name, registry.KINDS, reconfigure=overrides.reconfigure).scenario)
 
 
-def _registered_target(task: Task, system: Plugin) -> SweepTarget:
+def _registered_target(task: Task, plugin: Plugin) -> SweepTarget:
     """Build a target of a system. It gets its own options; all others must be options of its system."""
-    reference = system.targets[task.name]
+    reference = plugin.targets[task.name]
     target_class = load_reference(reference, field=f"target {task.name}")
     if not (isinstance(target_class, type) and issubclass(target_class, SweepTarget)):
         rule = "must be a subclass of simharness.extension.SweepTarget"
@@ -138,7 +138,7 @@ def _registered_target(task: Task, system: Plugin) -> SweepTarget:
     for text in task.options:
         key, _, value = text.partition("=")
         owner, _, option = key.partition(".")
-        if owner != task.name or option in system.options:
+        if owner != task.name or option in plugin.options:
             others.append(text)
             continue
         choose(option, known, what=f"option of {owner}", field="--option")
@@ -147,13 +147,15 @@ def _registered_target(task: Task, system: Plugin) -> SweepTarget:
             raise UsageError("--option", f"{key} takes one value")
     overrides = Overrides.parse(task.bugs, others)
     for index, group in enumerate(overrides.settings):
-        if not any(setting.option in system.options.values() for setting in group):
+        if not any(setting.option in plugin.options.values() for setting in group):
             field = "--bug" if index < len(overrides.bugs) else "--option"
             raise UsageError(field, f"{group[0].value} does not apply to {task.name}")
     return target_class(task.name, overrides, chosen)
 
 
-def rows(task: Task, seeds: range, jobs: int, file: RowFile | None = None, dask: str | None = None) -> Generator[Row]:
+def rows(
+    task: Task, seeds: range, jobs: int, file: RowFile | None = None, dask: str | None = None
+) -> Generator[SweepRow]:
     """Yield the rows of some seeds, in order. Take the first ones from the file, and add the others to it.
 
     Args:
@@ -175,14 +177,14 @@ def rows(task: Task, seeds: range, jobs: int, file: RowFile | None = None, dask:
 
 
 def _planner(task: Task, seeds: range) -> Planner | None:
-    """Begin the search of a service test. Its first trial has no fault, so a single seed gets random faults instead."""
+    """Begin the search of a service test. Its first example has no fault, so a single seed gets random faults instead."""
     target = task.target()
     return target.begin_search(seeds[0]) if isinstance(target, ServiceTarget) and seeds[1:] else None
 
 
 def _rows(
     task: Task, seeds: range, runs: Iterator[RunId], jobs: int, file: RowFile | None, dask: str | None
-) -> Generator[Row]:
+) -> Generator[SweepRow]:
     if file is not None:
         yield from resumed_rows(file, runs, task.row)
     if dask is not None:
@@ -197,14 +199,14 @@ def _rows(
         yield row
 
 
-def resumed_rows(file: RowFile, runs: Iterator[RunId], compute: Callable[[RunId], Row]) -> Iterator[Row]:
+def resumed_rows(file: RowFile, runs: Iterator[RunId], compute: Callable[[RunId], SweepRow]) -> Iterator[SweepRow]:
     """Yield the rows that a file has, and take their runs from `runs`.
 
     The last row and the first failing one are computed again, because data files and environment variables are not in the
     digest of the code. A fix often changes only the failing runs.
     """
 
-    def repeat(line: int, run: RunId, row: Row) -> None:
+    def repeat(line: int, run: RunId, row: SweepRow) -> None:
         if compute(run) != row:
             raise file.foreign(line, "rerunning its seed gives a different row: the code or its inputs have changed")
 
@@ -223,13 +225,13 @@ def resumed_rows(file: RowFile, runs: Iterator[RunId], compute: Callable[[RunId]
         repeat(*last)
 
 
-def merged_rows(task: Task, seeds: range, paths: Sequence[Path]) -> Generator[Row]:
+def merged_rows(task: Task, seeds: range, paths: Sequence[Path]) -> Generator[SweepRow]:
     """Yield the rows of some seeds, in order, from the files of all shards.
 
     Raises:
         InputError: If the files are not all shards of this sweep, each complete and written by the same sources.
     """
-    shards: dict[int, tuple[Path, Iterator[tuple[int, Row]]]] = {}
+    shards: dict[int, tuple[Path, Iterator[tuple[int, SweepRow]]]] = {}
     sources = None
     for path in paths:
         header, shard_rows = read_rows(path)

@@ -32,7 +32,7 @@ class Ticker:
         pass
 
     def tick(self, now_ns):
-        return [sim.RecordEvent({"kind": "Done" if now_ns >= 8 * S else "Late" if now_ns >= LATE_NS else "Early"})]
+        return [sim.host.RecordEvent({"kind": "Done" if now_ns >= 8 * S else "Late" if now_ns >= LATE_NS else "Early"})]
 
     def recv(self, message, now_ns):
         return []
@@ -82,7 +82,7 @@ def test_every_built_in_assertion_is_a_safety_assertion():
     """`rules_hold` is none: its steps end an example by their exception."""
     assert [cls for cls in ASSERTION_TYPES if not issubclass(cls, sim.extension.SafetyAssertion)] == [RulesHold]
     assert with_parameters(sim.linearizable).is_safety
-    assert not with_parameters(sim.sequentially_consistent).is_safety
+    assert not with_parameters(sim.checks.sequentially_consistent).is_safety
 
 
 @pytest.mark.parametrize("profile", [FIX, DEV], ids=["as found", "shrunk"])
@@ -104,7 +104,7 @@ def test_a_violation_ends_the_example_at_its_step(claim, profile):
         assertions = (gets_done, sim.EventCount(event_kind="Done", min=1), claim)
 
         def check_invariants(self, *arguments):
-            times.append(0 if self._timeline_or_none is None else self.now_ns)
+            times.append(0 if self._stepper_or_none is None else self.now_ns)
             super().check_invariants(*arguments)
 
     stats, error = explore(Machine, profile=profile)
@@ -179,7 +179,7 @@ def test_a_template_for_the_quiet_phase_is_judged_after_it():
     def bind(facts):
         return [] if facts.quiet_from_ns is None else [NeverLate()]
 
-    run = Simulation(ticker(), KINDS, (sim.extension.Template(bind),))
+    run = Simulation(ticker(), KINDS, (sim.extension.AssertionTemplate(bind),))
     run.advance(2 * S)
     assert run.newly_failed() is None
     run.heal_all(S)

@@ -10,16 +10,22 @@ from msgspec.structs import replace
 import simharness as sim
 from simharness.search import session_options
 from simharness.search.coverage.fault_coverage import not_tried
-from simharness.search.coverage.fault_list import FaultList, Status
-from simharness.search.coverage.outcome import Outcome
+from simharness.search.coverage.fault_list import EntryStatus, FaultList
+from simharness.search.coverage.fault_variant import FaultVariant
 from simharness.search.draws._hypothesis import draw_from
 from simharness.search.failures import Failure, PropertyFailedError
 from simharness.search.shrink.passes import at_first_visits
-from simharness.services.faults.outcome_faults import outcomes_at
+from simharness.services.faults.planned_example import FaultPoint, Findings, PlannedExample
 from simharness.services.faults.planner import BaselinePlanner
-from simharness.services.faults.trials import FaultPoint, Findings, Trial
+from simharness.services.faults.variant_faults import variants_at
 from simharness.services.scenarios import scenarios_of
-from simharness.simulator.process_formats.interactions import INTERACTION, Effect, Interaction, Site, interaction_of
+from simharness.simulator.process_formats.interactions import (
+    INTERACTION,
+    Interaction,
+    RequestEffect,
+    Site,
+    interaction_of,
+)
 from simharness.simulator.scenario.mutations import After, PeerResurrect, ProcessExit, Stall, Triggered
 from simharness.simulator.scenario.scenario import Scenario
 from tests.services.apps import planned
@@ -48,86 +54,94 @@ def test_a_reply_is_named_by_its_request() -> None:
 # --- the list, without runs --------------------------------------------------------------------------------------------
 
 
-def request(summary: str, effect: Effect = Effect.WRITE, **fields) -> Interaction:
+def request(summary: str, effect: RequestEffect = RequestEffect.WRITE, **fields) -> Interaction:
     site = Site(service="api", type="request", other="db", summary=summary)
     return Interaction(site=site, peer="api", other_peer="db", effect=effect, **{"tcp_port": 1, **fields})
 
 
-def findings_of(trial: Trial, visits: list[Interaction]) -> Findings:
-    """Return the findings of a passing run with these visits. Each has a cheap outcome and a costly one."""
-    findings, counts = Findings(has_returned=True, has_effect=not trial.is_baseline, blocks=[{}]), Counter()
-    for visit in visits if trial.is_baseline else ():
+def findings_of(planned: PlannedExample, visits: list[Interaction]) -> Findings:
+    """Return the findings of a passing run with these visits. Each has a cheap variant and a costly one."""
+    findings, counts = Findings(has_returned=True, has_effect=not planned.is_baseline, blocks=[{}]), Counter()
+    for visit in visits if planned.is_baseline else ():
         nth = counts[visit.site] = counts[visit.site] + 1
-        findings.points.append(FaultPoint(visit, nth, nth, 0, (Outcome.HELD_LONG, Outcome.REPLY_LOST)))
+        findings.points.append(FaultPoint(visit, nth, nth, 0, (FaultVariant.HELD_LONG, FaultVariant.REPLY_LOST)))
     return findings
 
 
-def plan(run: Callable[[Trial], Findings], examples: int, **options) -> tuple[FaultList, list[Trial]]:
-    planner, trials = BaselinePlanner(0, **options), []
+def plan(run: Callable[[PlannedExample], Findings], examples: int, **options) -> tuple[FaultList, list[PlannedExample]]:
+    planner, planned_examples = BaselinePlanner(0, **options), []
     for _ in range(examples):
-        trials.append(next(planner.trials()))
-        planner.tell(run(trials[-1]))
-    return planner.fault_list, trials
+        planned_examples.append(next(planner.examples()))
+        planner.tell(run(planned_examples[-1]))
+    return planner.fault_list, planned_examples
 
 
 def test_guesses_order_the_list_and_drop_nothing() -> None:
-    visits = [request("start", Effect.ROUTINE), request("SELECT", Effect.READ), *[request("INSERT")] * 4]
-    listed, (baseline, *trials) = plan(lambda trial: findings_of(trial, visits), 20)
-    faults = [fault for trial in trials if trial.draw_seed == baseline.draw_seed for fault in trial.faults]
-    order = [f"{fault.visit.site.summary} {fault.nth}" for fault in faults if fault.outcome is Outcome.REPLY_LOST]
+    visits = [request("start", RequestEffect.ROUTINE), request("SELECT", RequestEffect.READ), *[request("INSERT")] * 4]
+    listed, (baseline, *planned_examples) = plan(lambda planned: findings_of(planned, visits), 20)
+    faults = [
+        fault for planned in planned_examples if planned.draw_seed == baseline.draw_seed for fault in planned.faults
+    ]
+    order = [f"{fault.visit.site.summary} {fault.nth}" for fault in faults if fault.variant is FaultVariant.REPLY_LOST]
     assert order == ["INSERT 1", "SELECT 1", "INSERT 4", "INSERT 2", "INSERT 3", "start 1"]
-    assert (baseline.is_baseline, faults[0].outcome) == (True, Outcome.REPLY_LOST)
-    assert len(faults) == len(listed.entries) == listed.count(Status.TRIED) == 12
+    assert (baseline.is_baseline, faults[0].variant) == (True, FaultVariant.REPLY_LOST)
+    assert len(faults) == len(listed.entries) == listed.count(EntryStatus.TRIED) == 12
 
 
 def test_the_list_is_that_of_the_largest_of_the_first_baselines() -> None:
     """Each baseline has sites of its own, as when a path contains a drawn name."""
 
-    def run(trial: Trial) -> Findings:
-        size = {"0 1": 1, "0 4": 3, "0 5": 2}.get(trial.draw_seed, 9)
-        return findings_of(trial, [request(f"{trial.draw_seed}/{number}") for number in range(size)])
+    def run(planned: PlannedExample) -> Findings:
+        size = {"0 1": 1, "0 4": 3, "0 5": 2}.get(planned.draw_seed, 9)
+        return findings_of(planned, [request(f"{planned.draw_seed}/{number}") for number in range(size)])
 
-    listed, trials = plan(run, 40, has_arguments=True)
-    assert [len(trial.faults) for trial in trials[:6]] == [0, 1, 1, 0, 0, 1]
-    assert [(entry.site.summary[:3], entry.status) for entry in listed.entries] == [("0 4", Status.TRIED)] * 6
-    assert all(fault.visit.site.summary.startswith(trial.draw_seed) for trial in trials for fault in trial.faults)
-    assert listed.tried_elsewhere == sum(len(trial.faults) for trial in trials) - 6 > 2
+    listed, planned_examples = plan(run, 40, has_arguments=True)
+    assert [len(planned.faults) for planned in planned_examples[:6]] == [0, 1, 1, 0, 0, 1]
+    assert [(entry.site.summary[:3], entry.status) for entry in listed.entries] == [("0 4", EntryStatus.TRIED)] * 6
+    assert all(
+        fault.visit.site.summary.startswith(planned.draw_seed)
+        for planned in planned_examples
+        for fault in planned.faults
+    )
+    assert listed.tried_elsewhere == sum(len(planned.faults) for planned in planned_examples) - 6 > 2
 
 
 def test_a_later_baseline_replaces_an_empty_one() -> None:
-    listed, trials = plan(lambda trial: findings_of(trial, [request("COMMIT")] * (trial.draw_seed != "0 1")), 20)
-    assert (trials[1].has_random_faults, listed.count(Status.TRIED)) == (True, 2)
+    listed, planned_examples = plan(
+        lambda planned: findings_of(planned, [request("COMMIT")] * (planned.draw_seed != "0 1")), 20
+    )
+    assert (planned_examples[1].has_random_faults, listed.count(EntryStatus.TRIED)) == (True, 2)
 
 
 @pytest.mark.parametrize(
     ("findings", "status"),
-    [(Findings(has_effect=True, is_rejected=True), Status.REJECTED), (Findings(), Status.NO_EFFECT)],
+    [(Findings(has_effect=True, is_rejected=True), EntryStatus.REJECTED), (Findings(), EntryStatus.NO_EFFECT)],
 )
-def test_a_fault_is_tried_only_with_an_effect_and_a_verdict(findings: Findings, status: Status) -> None:
-    listed, _ = plan(lambda trial: findings if trial.faults else findings_of(trial, [request("COMMIT")]), 20)
+def test_a_fault_is_tried_only_with_an_effect_and_a_verdict(findings: Findings, status: EntryStatus) -> None:
+    listed, _ = plan(lambda planned: findings if planned.faults else findings_of(planned, [request("COMMIT")]), 20)
     assert ([entry.status for entry in listed.entries], listed.tried_elsewhere) == ([status] * 2, 0)
 
 
-def test_a_block_limits_the_outcomes() -> None:
+def test_a_block_limits_the_variants() -> None:
     ((scenario, _),) = draw_from(scenarios_of(sends_two_commands.service_test, {}), ())
 
-    def outcomes(visit: Interaction, kinds: tuple[str, ...], exposed: str) -> set[Outcome]:
-        return set(outcomes_at(visit, {"faults": kinds, "peers": [exposed], "outage_ns": 0}, scenario))
+    def variants(visit: Interaction, kinds: tuple[str, ...], exposed: str) -> set[FaultVariant]:
+        return set(variants_at(visit, {"faults": kinds, "peers": [exposed], "outage_ns": 0}, scenario))
 
     kinds = sim.fault.ProcessExit.kind, sim.fault.ConnectionReset.kind
-    assert outcomes(request("COMMIT"), kinds, "db") == {
-        Outcome.REQUEST_LOST,
-        Outcome.TAKES_EFFECT_LATE,
-        Outcome.OTHER_EXITS,
+    assert variants(request("COMMIT"), kinds, "db") == {
+        FaultVariant.REQUEST_LOST,
+        FaultVariant.TAKES_EFFECT_LATE,
+        FaultVariant.OTHER_EXITS,
     }
-    assert outcomes(request("COMMIT"), kinds, "api") == {
-        Outcome.REQUEST_LOST,
-        Outcome.TAKES_EFFECT_LATE,
-        Outcome.DIES_BEFORE,
+    assert variants(request("COMMIT"), kinds, "api") == {
+        FaultVariant.REQUEST_LOST,
+        FaultVariant.TAKES_EFFECT_LATE,
+        FaultVariant.DIES_BEFORE,
     }
-    assert outcomes(request("COMMIT"), (sim.fault.ProcessExit.kind,), "api") == {Outcome.DIES_BEFORE}
-    assert outcomes(request("datagram", tcp_port=None), kinds, "api") == {Outcome.DIES_AFTER}
-    assert outcomes(request("COMMIT"), kinds, "worker") == set()
+    assert variants(request("COMMIT"), (sim.fault.ProcessExit.kind,), "api") == {FaultVariant.DIES_BEFORE}
+    assert variants(request("datagram", tcp_port=None), kinds, "api") == {FaultVariant.DIES_AFTER}
+    assert variants(request("COMMIT"), kinds, "worker") == set()
 
 
 # --- searches ----------------------------------------------------------------------------------------------------------
@@ -145,7 +159,7 @@ def search_of(test, profile=session_options.FIX, **options) -> tuple[FaultList, 
 @pytest.mark.slow
 def test_each_planned_fault_has_an_effect() -> None:
     listed, failure = search_of(planned.reads_again)
-    assert (failure, listed.count(Status.TRIED), listed.count(Status.NO_EFFECT)) == (None, 6, 0)
+    assert (failure, listed.count(EntryStatus.TRIED), listed.count(EntryStatus.NO_EFFECT)) == (None, 6, 0)
     assert listed.arguments != {"reads": "1"}
 
 

@@ -6,7 +6,7 @@ import pytest
 
 import simharness as sim
 from simharness.report.html.run_page import history_of
-from simharness.report.story.run_view import record_run
+from simharness.report.story.run_report import record_run
 from simharness.search.judge_run import judge_example, run_example
 from simharness.simulator.plugins.registry import Kinds
 from simharness.simulator.scenario_files.loader import loads
@@ -74,10 +74,10 @@ class Receiver:
     def start(self, now_ns):
         if "log" in self.context.disk.list():
             raise ValueError("cannot recover")
-        return [sim.Send("b", {"kind": "store"})] if self.context.host_id == "a" else []
+        return [sim.host.Send("b", {"kind": "store"})] if self.context.host_id == "a" else []
 
     def recv(self, message, now_ns):
-        sim.write_atomically(self.context.disk, "log", b"x")
+        sim.host.write_atomically(self.context.disk, "log", b"x")
         return []
 
 

@@ -1,10 +1,12 @@
 """Scenario spaces: everything drawn passes the loader, and shrinks to the smallest scenario there is."""
 
+from functools import partial
+
 import pytest
 from hypothesis import find, given, settings
 from hypothesis import strategies as st
 
-from simharness import chains, fault, faults, ints, links, meshes, relayed, relays, rings, stars
+from simharness import fault, faults, ints, links, meshes
 from simharness.search import session_options
 from simharness.search.session_options import Options
 from simharness.simulator.plugins.overrides import Overrides
@@ -14,6 +16,7 @@ from simharness.simulator.scenario.topology import Topology
 from simharness.simulator.scenario_files.emit import emit
 from simharness.simulator.scenario_files.loader import loads
 from simharness.stateful.strategies import peer_ids
+from simharness.strategies import relayed, relays
 from simharness.support.errors import InputError, ScenarioError
 from simharness.support.units import NS_PER_MS
 from simharness.systems.swim.assertions import NoFlapWhileProbesOk
@@ -21,7 +24,13 @@ from simharness.systems.swim.strategies import swim_meshes
 from tests.stateful.running import whole_scenarios
 from tests.stateful.toy import StreamKind
 
-SHAPES = {"full": meshes, "ring": rings, "star": stars, "chain": chains, "relayed": relayed}
+SHAPES = {
+    "full": meshes,
+    "ring": partial(meshes, shape="ring"),
+    "star": partial(meshes, shape="star"),
+    "chain": partial(meshes, shape="chain"),
+    "relayed": relayed,
+}
 
 
 @pytest.mark.parametrize("shape", SHAPES)

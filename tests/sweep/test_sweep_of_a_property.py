@@ -14,10 +14,10 @@ from simharness.simulator.scenario.checks import CheckResult, Trace, check, uniq
 from simharness.simulator.scenario_files.emit import emit
 from simharness.stateful.seeded_examples import SeededExamples
 from simharness.support.errors import InputError
-from simharness.sweep.row_file import Header, RowFile
+from simharness.sweep.row_file import RowFile, RowFileHeader
 from simharness.sweep.run_seeds import RunId, resumed_rows
 from simharness.sweep.scenario_targets import ExampleTarget
-from simharness.sweep.target import Row
+from simharness.sweep.target import SweepRow
 from tests.cli.support import Terminal
 from tests.stateful.running import project, run_pytest
 
@@ -51,7 +51,8 @@ _MORE = """
 import os
 import pytest
 from hypothesis.stateful import invariant
-from simharness import CheckResult, MessageSizeBounded, check, space
+from simharness import CheckResult, check, space
+from simharness.checks import MessageSizeBounded
 from simharness.simulator.plugins.registry import Kinds
 from simharness.simulator.scenario_files.loader import load
 from tests.documents import ROOT
@@ -195,7 +196,7 @@ def test_rows_of_other_code_are_refused(simharness: Terminal, changed: str) -> N
 
 
 def test_a_row_file_may_be_deleted_during_the_sweep(tmp_path: Path) -> None:
-    with RowFile(tmp_path / "rows", Header(sweep="x")) as file:
+    with RowFile(tmp_path / "rows", RowFileHeader(sweep="x")) as file:
         file.append({"seed": 0})
         tmp_path.joinpath("rows").unlink()
     assert list(tmp_path.iterdir()) == []
@@ -324,12 +325,12 @@ def test_an_interrupted_shrink_keeps_its_result(simharness: Terminal, monkeypatc
 def test_failing_rows_of_fixed_code_are_refused(tmp_path: Path) -> None:
     """The fix changes the first row, and not the last one."""
 
-    def sweep(*outcomes: str) -> list[Row]:
-        def row(run: RunId) -> Row:
+    def sweep(*outcomes: str) -> list[SweepRow]:
+        def row(run: RunId) -> SweepRow:
             return {"seed": run.seed, "case": {}, "digest": "", "outcome": outcomes[run.seed]}
 
         runs = iter([RunId(0, {}), RunId(1, {})])
-        with RowFile(tmp_path / "rows", Header(sweep="x")) as file:
+        with RowFile(tmp_path / "rows", RowFileHeader(sweep="x")) as file:
             resumed = list(resumed_rows(file, runs, row))
             for run in runs:
                 file.append(row(run))

@@ -12,7 +12,7 @@ from simharness.cli import arguments, formatting, progress
 from simharness.cli.default_paths import default_name
 from simharness.cli.exit_codes import INCONCLUSIVE, PASSED
 from simharness.cli.view_files import write_failure_page
-from simharness.report.story.run_view import record_run
+from simharness.report.story.run_report import record_run
 from simharness.search.shrink.shrinker import Progress, Shrinker, Shrunk
 from simharness.search.workers import Workers, available_cores
 from simharness.simulator.bundle.files import check_output_file, write_file
@@ -21,8 +21,8 @@ from simharness.simulator.scenario.scenario import Scenario, ShrinkLimits, mutat
 from simharness.simulator.scenario_files.emit import emit
 from simharness.simulator.scenario_files.loader import load
 from simharness.support.errors import InputError
+from simharness.support.run_context.process_snapshots import using_snapshots
 from simharness.support.run_context.recording import Recording, from_recording, using_recording
-from simharness.support.run_context.snapshots import using_snapshots
 from simharness.support.run_context.source_watch import watching_sources
 from simharness.support.safe_repr import printable
 

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple, NoReturn
 
 import msgspec
 
-from simharness.processes.shared.debugger_protocol import Action, DebuggerAnswer, DebuggerRequest
+from simharness.processes.shared.debugger_protocol import DebuggerAction, DebuggerAnswer, DebuggerRequest
 from simharness.processes.shared.process_protocol import ALONE_NS, MAX_TURNS_ALONE, Statement, TurnStart
 from simharness.processes.tracer import system_files
 from simharness.processes.tracer.abi.native import CALL_NAMES, NUMBER
@@ -29,7 +29,7 @@ from simharness.support.run_context.coverage_arc import Arc
 
 if TYPE_CHECKING:
     from simharness.processes.shared.stall_faults import StallHit
-    from simharness.processes.tracer.machine import Machine, Shared
+    from simharness.processes.tracer.machine import ExecutableMachine, Shared
 
 _SAME_ON_ALL_MACHINES: Final = frozenset(
     {
@@ -76,7 +76,7 @@ class _Point(NamedTuple):
 class PythonGuests:
     """Answers the requests of the Python processes of one machine. The first argument of each is the thread that asks."""
 
-    def __init__(self, machine: "Machine", shared: "Shared") -> None:
+    def __init__(self, machine: "ExecutableMachine", shared: "Shared") -> None:
         self._machine, self._shared = machine, shared
         self._debugger_answer = DebuggerAnswer()
         self.importing: Thread | None = None
@@ -205,7 +205,7 @@ class PythonGuests:
         start = self._machine.start
         return start.debug_at_ns is not None and self._machine.scheduler.now_ns + start.boot_ns >= start.debug_at_ns
 
-    def ask_engine(self, _thread: Thread, action: Action, text: str) -> None:
+    def ask_engine(self, _thread: Thread, action: DebuggerAction, text: str) -> None:
         """Pass a request of a debugger on. Its answer needs a request of its own, because one with a long answer is repeated."""
         self._debugger_answer = self._shared.ask_for_debugger(DebuggerRequest(action, text))
 

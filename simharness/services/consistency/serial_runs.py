@@ -18,10 +18,10 @@ from typing import Final, NamedTuple
 from msgspec.structs import replace
 
 from simharness.processes.protocols import http
-from simharness.search.coverage.outcome import Outcome
-from simharness.services.consistency.conductor import MAX_READS, Allowed, Conductor, Observation, Oracle, Visit
+from simharness.search.coverage.fault_variant import FaultVariant
+from simharness.services.consistency.conductor import MAX_READS, Allowed, Observation, Oracle, TrialConductor, Visit
 from simharness.services.consistency.states import Mask, adds_up, increase, learn_masks, unstable_tables
-from simharness.services.faults.outcome_faults import faults_for, outcomes_at
+from simharness.services.faults.variant_faults import faults_for, variants_at
 from simharness.services.shared.consistency_script import (
     CHECK,
     RETRY_PAUSES,
@@ -33,19 +33,19 @@ from simharness.services.shared.consistency_script import (
 )
 from simharness.simulator.engine.records import Record
 from simharness.simulator.process_formats.consistency import ConsistencyTrial, Disturbance, TrialFault
-from simharness.simulator.process_formats.interactions import Effect, Site
+from simharness.simulator.process_formats.interactions import RequestEffect, Site
 from simharness.simulator.process_formats.service_test import replica_ids
 from simharness.simulator.scenario.mutations import Triggered
 from simharness.simulator.scenario.scenario import Scenario
 from simharness.support.errors import ArgumentError
 from simharness.support.run_context.debugging import debugging
+from simharness.support.run_context.process_snapshots import using_snapshots
 from simharness.support.run_context.progress import announce
 from simharness.support.run_context.recording import Recording, current_recording, using_recording
-from simharness.support.run_context.snapshots import using_snapshots
 from simharness.support.run_context.source_watch import cached_runs
 from simharness.support.units import NS_PER_MS
 
-RunWith = Callable[[Scenario, Conductor], Sequence[Record]]
+RunWith = Callable[[Scenario, TrialConductor], Sequence[Record]]
 """Runs a scenario, and returns its records."""
 _MARGIN_MS: Final = 200
 """A hold lasts this much longer than the other request should need."""
@@ -84,7 +84,7 @@ _DELAYS_MS: Final = {
 class Prepared(NamedTuple):
     """All that a run of a trial needs."""
 
-    conductor: Conductor
+    conductor: TrialConductor
     faults: tuple[Triggered, ...] = ()
 
 
@@ -126,7 +126,7 @@ class SerialRuns:
     @cached_property
     def baseline(self) -> Observation:
         """The run of the whole function."""
-        return self._observe((), Variation.NONE, lambda: Prepared(Conductor()))
+        return self._observe((), Variation.NONE, lambda: Prepared(TrialConductor()))
 
     @property
     def options(self) -> CheckOptions:
@@ -141,7 +141,7 @@ class SerialRuns:
     def _recorded(self, variation: Variation) -> Mapping[int, HttpRequest]:
         if not variation.is_reseeded:
             return self.baseline.requests
-        other = self._observe((), variation, lambda: Prepared(Conductor()))
+        other = self._observe((), variation, lambda: Prepared(TrialConductor()))
         if other.failure:
             raise ArgumentError(CHECK, f"with another seed, the test fails without any fault: {other.failure}")
         ours, theirs = [[request.method for request in seen.requests.values()] for seen in (self.baseline, other)]
@@ -196,7 +196,7 @@ class SerialRuns:
             cut_at, script = self._script(order, variation)
             announce(f"running {names} without faults", in_each_run=True)
             reads = MAX_READS if len(order) == 1 and variation is Variation.NONE else 1 + is_spaced
-            return Prepared(Conductor(script=replace(script, is_spaced=is_spaced), cut_at=cut_at, reads=reads))
+            return Prepared(TrialConductor(script=replace(script, is_spaced=is_spaced), cut_at=cut_at, reads=reads))
 
         seen = self._observe((order, is_spaced), variation, prepare)
         if seen.failure or not seen.states:
@@ -237,15 +237,15 @@ class SerialRuns:
         for visit in seen.visits:
             site, delay_ms = visit.interaction.site, visit.after_ms - seen.answers[0].after_ms
             is_sql = site.type == "statement" or site.other in self.options.sql_servers
-            if is_sql and visit.interaction.effect is Effect.WRITE and 0 < delay_ms < self.options.settle_ms:
+            if is_sql and visit.interaction.effect is RequestEffect.WRITE and 0 < delay_ms < self.options.settle_ms:
                 first.setdefault(site, visit)
         return list(first.values())
 
-    def fault_points(self, order: tuple[int, ...], kind: Disturbance) -> dict[TrialFault, tuple[Outcome, Visit]]:
-        """Return where a kind of fault can hit the first of some requests, each with its outcome and its trigger."""
+    def fault_points(self, order: tuple[int, ...], kind: Disturbance) -> dict[TrialFault, tuple[FaultVariant, Visit]]:
+        """Return where a kind of fault can hit the first of some requests, each with its variant and its trigger."""
         # The second request may also race with the background work of the first.
         has_jobs = len(order) > 1 and bool(self._background_writes(self.serial(order[:1])))
-        seen, points = self.serial(order, is_spaced=has_jobs), dict[TrialFault, tuple[Outcome, Visit]]()
+        seen, points = self.serial(order, is_spaced=has_jobs), dict[TrialFault, tuple[FaultVariant, Visit]]()
         of_jobs = self._background_writes(seen) if has_jobs else []
         with_sqlite = [visit.interaction.peer for visit in seen.visits if visit.interaction.site.type == "statement"]
         # A hold is not a fault that `faults=False` rules out: any network can be slow.
@@ -257,18 +257,18 @@ class SerialRuns:
             # SQLite changes its files many times in one atomic commit.
             if site.is_file and visit.interaction.peer in with_sqlite:
                 continue
-            outcome = _OUTCOMES.get((kind, site.type))
-            if outcome and outcome in outcomes_at(visit.interaction, block, self._base):
-                points[TrialFault(kind=kind, site=site.listed, nth=visit.nth, write=len(points) + 1)] = outcome, visit
+            variant = _VARIANTS.get((kind, site.type))
+            if variant and variant in variants_at(visit.interaction, block, self._base):
+                points[TrialFault(kind=kind, site=site.listed, nth=visit.nth, write=len(points) + 1)] = variant, visit
         return points
 
     def _triggered(self, order: tuple[int, ...], fault: TrialFault, hold_ms: int) -> tuple[int, tuple[Triggered, ...]]:
         """Return the time at which a fault has begun, and its entries."""
-        outcome, visit = self.fault_points(order, fault.kind)[fault]
+        variant, visit = self.fault_points(order, fault.kind)[fault]
         block = {**self.serial(order).block, "peers": list(self._test.service_by_peer())}
         lasts_ns = hold_ms * NS_PER_MS if fault.kind == "hold" else 0
         return visit.after_ms + _AFTER_HOLD_MS, faults_for(
-            outcome, visit.interaction, visit.nth, block, self._base, lasts_ns
+            variant, visit.interaction, visit.nth, block, self._base, lasts_ns
         )
 
     def can_overlap(self, position: int) -> bool:
@@ -285,7 +285,7 @@ class SerialRuns:
             halfway_ms = self.serial((position,)).answers[0].after_ms // 2
             at_ms, faults = self._triggered((position,), hold, _PROBE_MS) if hold else (halfway_ms, ())
             script = replace(script, requests=[first, probe], overlap_ms=at_ms)
-            return Prepared(Conductor(script=script, cut_at=cut_at), faults)
+            return Prepared(TrialConductor(script=script, cut_at=cut_at), faults)
 
         answers = self._observe(position, Variation.NONE, prepare).answers
         return bool(answers) and answers[1].after_ms < answers[0].after_ms
@@ -293,11 +293,11 @@ class SerialRuns:
     def prepare(self, trial: ConsistencyTrial) -> Prepared:
         """Return the conductor and the faults of a trial. If the test fails or lacks its requests, the function runs normally."""
         if self.baseline.failure:
-            return Prepared(Conductor(is_trial=True))
+            return Prepared(TrialConductor(is_trial=True))
         positions = {name: position for position, name in self.names.items()}
         order = tuple([positions.get(name, 0) for name in trial.names]) or trial.requests
         if any(position not in self.names for position in order):
-            return Prepared(Conductor(is_trial=True))
+            return Prepared(TrialConductor(is_trial=True))
         trial = replace(trial, requests=order)
         if (saved := trial.fault) and saved not in (points := self.fault_points(order, saved.kind)):
             # An edit has changed the statements, and may only have moved the bug.
@@ -324,7 +324,7 @@ class SerialRuns:
         is_vacuous = not (trial.screening or any(state for _, state in oracle.allowed))
         # After a fault, a job may be delivered again when its lease expires.
         reads = 1 if is_race else MAX_READS - 1
-        conductor = Conductor(
+        conductor = TrialConductor(
             script=script, cut_at=cut_at, oracle=oracle, reads=reads, is_trial=True, is_vacuous=is_vacuous
         )
         return Prepared(conductor, faults)
@@ -363,14 +363,14 @@ class SerialRuns:
         return oracle._replace(serves_retries=serves_retries)
 
 
-_OUTCOMES: Final[Mapping[tuple[Disturbance, str], Outcome]] = {
-    ("hold", "request"): Outcome.HELD_BRIEFLY,
-    ("hold", "statement"): Outcome.HELD_BRIEFLY,
-    ("lose_request", "request"): Outcome.REQUEST_LOST,
-    ("lose_reply", "reply"): Outcome.REPLY_LOST,
-    ("crash", "reply"): Outcome.DIES_AFTER,
-    ("crash", "statement"): Outcome.DIES_BEFORE,
-    ("crash", "change"): Outcome.DIES_BEFORE,
+_VARIANTS: Final[Mapping[tuple[Disturbance, str], FaultVariant]] = {
+    ("hold", "request"): FaultVariant.HELD_BRIEFLY,
+    ("hold", "statement"): FaultVariant.HELD_BRIEFLY,
+    ("lose_request", "request"): FaultVariant.REQUEST_LOST,
+    ("lose_reply", "reply"): FaultVariant.REPLY_LOST,
+    ("crash", "reply"): FaultVariant.DIES_AFTER,
+    ("crash", "statement"): FaultVariant.DIES_BEFORE,
+    ("crash", "change"): FaultVariant.DIES_BEFORE,
 }
 """By the kind of fault and the type of site."""
 

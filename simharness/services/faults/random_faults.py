@@ -12,12 +12,12 @@ from msgspec.structs import replace
 
 from simharness.search.draws._hypothesis import Draws
 from simharness.search.draws.numbers import POOL, logarithmic
-from simharness.search.example.fault_plan import FaultPlan
+from simharness.search.example.fault_injector import FaultInjector
 from simharness.search.example.simulation import Simulation
 from simharness.search.faults.allowed import Faults
 from simharness.search.faults.kinds import FAULTS
 from simharness.search.faults.state import FaultState
-from simharness.services.faults.outcome_faults import IN_FLIGHT_NS, LISTED_KINDS, with_grace
+from simharness.services.faults.variant_faults import IN_FLIGHT_NS, LISTED_KINDS, with_grace
 from simharness.services.shared import world_requests
 from simharness.simulator.engine.records import EventRecord
 from simharness.simulator.hosts.kind import KindRegistry
@@ -85,7 +85,7 @@ class _RandomSchedule:
         return True
 
 
-class RandomFaults(FaultPlan):
+class RandomFaults(FaultInjector):
     """Injects one fault at the start of each block, and further ones after random messages."""
 
     def __init__(self, run: Simulation, draws: Draws, host_kinds: KindRegistry) -> None:

@@ -13,10 +13,10 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from simharness.search.coverage.fault_list import Entry, Status
-from simharness.search.coverage.outcome import Outcome
+from simharness.search.coverage.fault_list import Entry, EntryStatus
+from simharness.search.coverage.fault_variant import FaultVariant
+from simharness.services.faults.planned_example import Findings, PlannedExample
 from simharness.services.faults.planner import Planner
-from simharness.services.faults.trials import Findings, Trial
 from simharness.simulator.process_formats.interactions import Site
 from simharness.simulator.process_formats.service_test import TEST_PEER
 
@@ -45,10 +45,10 @@ class StallPlanner(Planner):
         self._lines: dict[str, _Line] = {}
         self._most_visits = 0
 
-    def _next_trial(self, baseline: Trial) -> Trial:
+    def _next_example(self, baseline: PlannedExample) -> PlannedExample:
         if not self.fault_list.examples:
             return baseline
-        is_random = not self._lines or self._planned % 4 in ((0, 2) if self.fault_list.is_done else (2,))
+        is_random = not self._lines or self._planned_count % 4 in ((0, 2) if self.fault_list.is_done else (2,))
         count = 1 if is_random else max(_MIN_STALLS, min(len(self._lines), _BATCH) // _EXAMPLES_PER_BATCH)
         # Until a line has stalled, it waits only for visits that each example had. Every other repetition may wait longer.
         stalls = [
@@ -58,21 +58,25 @@ class StallPlanner(Planner):
         return replace(baseline, stalls=tuple(stalls), has_random_faults=is_random, line_visits=self._most_visits)
 
     def _least_tried(self) -> list[_Line]:
-        running, keys = Counter(text for trial in self._running for text, _ in trial.stalls), []
+        running, keys = Counter(text for planned in self._running for text, _ in planned.stalls), []
         for place, line in enumerate(sorted(self._lines.values(), key=attrgetter("rank"))):
             text = line.entry.site.summary
             rounds = len(line.entry.examples) + running[text] + line.failed_attempts // 2 + place // _BATCH
             # A stall lets other threads finish, and so hides a race in the lines after it. So each example has another order.
-            keys.append((rounds, line.rank, hashlib.sha256(f"{self._planned + 1} {text}".encode()).digest(), text))
+            keys.append(
+                (rounds, line.rank, hashlib.sha256(f"{self._planned_count + 1} {text}".encode()).digest(), text)
+            )
         return [self._lines[text] for *_, text in sorted(keys)]
 
-    def _enter(self, trial: Trial, findings: Findings, example: int) -> None:
+    def _enter(self, planned: PlannedExample, findings: Findings, example: int) -> None:
         stalled = [] if findings.is_rejected else findings.stalled
         self._most_visits = max(self._most_visits, sum(seen.visits for seen in findings.lines))
         for seen in findings.lines:
             rank, visits = (not seen.is_concurrent, not seen.is_own), max(1, seen.visits)
             if seen.line not in self._lines:
-                self.fault_list.entries.append(entry := Entry(Site.of_line(TEST_PEER, seen.line), 0, Outcome.STALLS))
+                self.fault_list.entries.append(
+                    entry := Entry(Site.of_line(TEST_PEER, seen.line), 0, FaultVariant.STALLS)
+                )
                 self._lines[seen.line] = _Line(entry, rank, visits, visits)
             line = self._lines[seen.line]
             line.rank = min(line.rank, rank)
@@ -80,7 +84,7 @@ class StallPlanner(Planner):
         for text, line in self._lines.items():
             if text in stalled:
                 line.entry.mark_tried(example)
-        for line in [self._lines[text] for text, _ in trial.stalls if text not in stalled]:
+        for line in [self._lines[text] for text, _ in planned.stalls if text not in stalled]:
             line.failed_attempts += 1
-            if line.failed_attempts >= _MAX_ATTEMPTS and line.entry.status is Status.PENDING:
-                line.entry.status = Status.REJECTED if findings.is_rejected else Status.NO_EFFECT
+            if line.failed_attempts >= _MAX_ATTEMPTS and line.entry.status is EntryStatus.PENDING:
+                line.entry.status = EntryStatus.REJECTED if findings.is_rejected else EntryStatus.NO_EFFECT

@@ -8,7 +8,7 @@ import msgspec
 
 from simharness.simulator.hosts.host import Wire
 from simharness.simulator.hosts.kind import Kind
-from simharness.simulator.process_formats.interactions import Effect
+from simharness.simulator.process_formats.interactions import RequestEffect
 from simharness.simulator.scenario.scenario import Scenario
 from simharness.support.safe_repr import describe_exception, shown
 
@@ -16,7 +16,7 @@ UNDECODABLE: Final = object()
 """The content of a message that its codec refuses."""
 
 
-class Call(NamedTuple):
+class HostCall(NamedTuple):
     """A call of a host that had a cause or an effect."""
 
     host: str
@@ -33,7 +33,7 @@ class Request(NamedTuple):
     server: str
     sent_at_ns: int
     text: str
-    effect: Effect
+    effect: RequestEffect
     reply: str = ""
     """Empty if the server has sent none."""
     is_error: bool = False
@@ -115,7 +115,7 @@ class CallTrace:
         self.max_messages = max_messages
         self.is_too_long = False
         """Whether the run had more messages."""
-        self.calls: list[Call] = []
+        self.calls: list[HostCall] = []
         self.messages: list[Message] = []
         self.call_of_record: dict[int, int] = {}
         """The call that wrote a record, by the sequence number of the record."""

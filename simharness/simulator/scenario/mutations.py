@@ -109,7 +109,7 @@ class LatencySpike(LinkMutation, TimedFault, frozen=True, kw_only=True, tag="lat
     """Multiply the latency and the jitter of some links by `factor_x100 / 100` for `duration_ns` (§5.5).
 
     Example:
-        >>> links = (sim.LinkRef(source="b", target="a"),)
+        >>> links = (sim.scenario.LinkRef(source="b", target="a"),)
         >>> spike = sim.fault.LatencySpike(at_ns=0, links=links, factor_x100=9_000, duration_ns=S)
         >>> state.inject(spike)
         >>> state.call("b", "get", "x").ok, state.now_ns // MS
@@ -125,7 +125,7 @@ class LossBurst(PolicyMutation, frozen=True, kw_only=True, tag="loss_burst"):
     """Drop each message on some links with probability `prob_ppm` for `duration_ns` (§5.5).
 
     Example:
-        >>> replies = (sim.LinkRef(source="a", target="b"),)
+        >>> replies = (sim.scenario.LinkRef(source="a", target="b"),)
         >>> burst = sim.fault.LossBurst(at_ns=0, links=replies, prob_ppm=10**6, duration_ns=S)
         >>> state.inject(burst)
         >>> state.call("b", "put", "x", 7).outcome, state.call("c", "get", "x").result
@@ -148,7 +148,7 @@ class BandwidthDrop(PolicyMutation, frozen=True, kw_only=True, tag="bandwidth_dr
     """Divide the bandwidth of some links by `factor_x100 / 100` for `duration_ns`. At least one byte per second remains.
 
     Example:
-        >>> links = (sim.LinkRef(source="b", target="a"),)
+        >>> links = (sim.scenario.LinkRef(source="b", target="a"),)
         >>> drop = sim.fault.BandwidthDrop(at_ns=0, links=links, factor_x100=10**6, duration_ns=S)
         >>> state.inject(drop)
         >>> state.call("b", "put", "x", "large" * 1_000).ok, state.now_ns // MS
@@ -172,7 +172,7 @@ class RelayBuffer(LinkMutation, TimedFault, frozen=True, kw_only=True, tag="rela
     """Delay each message on some links by at least `floor_ns` for `duration_ns` (§5.5). The links need no relay.
 
     Example:
-        >>> links = (sim.LinkRef(source="b", target="a"),)
+        >>> links = (sim.scenario.LinkRef(source="b", target="a"),)
         >>> held = sim.fault.RelayBuffer(at_ns=0, links=links, floor_ns=300 * MS, duration_ns=S)
         >>> state.inject(held)
         >>> state.call("b", "get", "x").ok, state.now_ns // MS
@@ -441,7 +441,7 @@ class DuplicateBurst(LinkMutation, TimedFault, frozen=True, kw_only=True, tag="d
     """Deliver each message on some links twice, with the probability `prob_ppm`, for `duration_ns` (ruling N24).
 
     Example:
-        >>> links = (sim.LinkRef(source="b", target="a"),)
+        >>> links = (sim.scenario.LinkRef(source="b", target="a"),)
         >>> twice = sim.fault.DuplicateBurst(at_ns=0, links=links, prob_ppm=10**6, duration_ns=S)
         >>> run = sim.simulate(replace(scenario, mutations=(twice, *scenario.mutations)))
         >>> len(run.trace.of_kind("Stored"))  # of one put

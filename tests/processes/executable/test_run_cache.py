@@ -16,10 +16,15 @@ from simharness.processes.disk.disk_calls import FileChange
 from simharness.processes.executable.run_cache import MAX_SNAPSHOTS, MAX_STARTS, MIN_CALLS, ReplyDiffersError, begin_run
 from simharness.processes.executable.tracer_process import NotCopied
 from simharness.processes.shared.process_protocol import DisconnectedError, TurnEnd, TurnStart
-from simharness.processes.tracer.shared.client import Message, TracerClient
+from simharness.processes.tracer.shared.client import TracerClient, TracerMessage
 from simharness.processes.tracer.shared.protocol import AskPaths, Boot, DiskAnswer, Image, Reply, Stop, Template, Turn
 from simharness.simulator.disk.interface import DiskFullError
-from simharness.support.run_context.snapshots import SnapshotUse, drop_snapshots, end_start, using_snapshots
+from simharness.support.run_context.process_snapshots import (
+    ProcessSnapshotUse,
+    drop_snapshots,
+    end_start,
+    using_snapshots,
+)
 
 END_START: Final = "end of the start"
 Step = tuple[int, int] | str
@@ -65,7 +70,7 @@ class FakeTracer(TracerClient):
     def abandon(self) -> None:
         self.stop()
 
-    def exchange(self, message: Message) -> Reply:
+    def exchange(self, message: TracerMessage) -> Reply:
         assert self.stop.alive
         assert self.parent is None or self.parent.is_open
         assert isinstance(message, DiskAnswer) == (self.asking is not None)
@@ -143,7 +148,7 @@ def refuse(_change: FileChange) -> None:
 
 def run(
     root: Any, steps: Sequence[Step], *, is_on: bool = True, project: str = "/none"
-) -> tuple[list[bytes], SnapshotUse]:
+) -> tuple[list[bytes], ProcessSnapshotUse]:
     """Return what the engine sees in a run: each reply, and each question."""
     seen: list[Any] = []
     template, running = Template((), (), project=(project,)), list[int]()
@@ -243,7 +248,7 @@ def test_runs_are_cold_after_a_snapshot_has_died() -> None:
 def test_a_run_is_cold_while_another_has_the_cache() -> None:
     root: Any = FakeTracer()
     run(root, [*START, (0, 5)])
-    other = begin_run(root, SnapshotUse())
+    other = begin_run(root, ProcessSnapshotUse())
     assert turns_of(root, [*START, (0, 6)]) == 4
     other.close()
     assert turns_of(root, [*START, (0, 6)]) == 1

@@ -6,9 +6,9 @@ import pytest
 
 from simharness.report.story.short_text import height
 from simharness.report.story.trial_report import TrialReport, named_requests, trial_report
-from simharness.report.story.trial_steps import Step, short_sql, sqlite_calls, steps_of
+from simharness.report.story.trial_rows import ReportRow, rows_of, short_sql, sqlite_calls
 from simharness.search.program_report import ignored_errors
-from simharness.services.consistency.conductor import Conductor, Oracle
+from simharness.services.consistency.conductor import Oracle, TrialConductor
 from simharness.services.consistency.survey import survey
 from simharness.simulator.engine.call_trace import Request
 from simharness.simulator.process_formats.consistency import (
@@ -17,7 +17,7 @@ from simharness.simulator.process_formats.consistency import (
     RowDifference,
     SerialResult,
 )
-from simharness.simulator.process_formats.interactions import Effect, Interaction, Site
+from simharness.simulator.process_formats.interactions import Interaction, RequestEffect, Site
 from simharness.simulator.process_formats.program_events import PROGRAM_ERROR_TOLERATED, Excuse
 from simharness.simulator.process_formats.service_test import FAULTS_BEGAN
 from simharness.simulator.scenario.checks import Event
@@ -28,7 +28,7 @@ PAIR = ConsistencyTrial(requests=(1, 2))
 
 def call(start, end, connection=0, text="UPDATE t SET n = 1", route="web db"):
     client, server = route.split()
-    effect = Effect.READ if text.startswith("SELECT") else Effect.WRITE
+    effect = RequestEffect.READ if text.startswith("SELECT") else RequestEffect.WRITE
     return Request(client, server, start, text, effect, "200 OK", replied_at_ns=end, connection=connection)
 
 
@@ -61,12 +61,12 @@ def finding(*requests):
 )
 def test_a_statement_names_its_request_only_without_doubt(calls, senders):
     sent = {"A": post(0, 100, "/a"), "B": post(10, 50, "/b")}
-    assert [step.sender for step in steps_of(calls, sent, ["t"], [])] == senders
+    assert [step.sender for step in rows_of(calls, sent, ["t"], [])] == senders
 
 
 def test_a_held_statement_of_sqlite_runs_after_its_hold():
     site = Site(service="web", type="statement", other="web", summary="COMMIT")
-    visit = Interaction(site=site, peer="web", other_peer="web", effect=Effect.WRITE, text="COMMIT").as_event()
+    visit = Interaction(site=site, peer="web", other_peer="web", effect=RequestEffect.WRITE, text="COMMIT").as_event()
     hold = {"kind": "Mutation", "mutation": {"kind": "stall", "peer": "web", "delay_ns": 70}}
     events = [Event(0, at_ns, "web", event["kind"], event) for at_ns, event in ((5, visit), (5, hold), (9, visit))]
     assert [call.replied_at_ns for call in sqlite_calls(events, [])] == [75, 9]
@@ -80,7 +80,7 @@ def test_overlapping_transactions_show_their_conflict_on_another_table(start, is
 
     calls = transaction(1, "SELECT n FROM users", "SELECT n FROM parents", "INSERT INTO t VALUES (1)")
     calls += transaction(start, "SELECT n FROM users", "SELECT n FROM t", 'DELETE FROM "parents"')
-    text = str([step.text for step in steps_of(calls, {"A": post(0, 100, "/a")}, ["t"], [])])
+    text = str([step.text for step in rows_of(calls, {"A": post(0, 100, "/a")}, ["t"], [])])
     assert (text.count("parents"), text.count("users")) == (2 * is_shown, 0)
 
 
@@ -90,14 +90,14 @@ def test_a_short_report_shows_the_reads_before_a_rejected_write(error, room):
     texts = ["SELECT n FROM users", "UPDATE log SET n = 1"] * 9 + ["SELECT n FROM t", "INSERT INTO t VALUES (1)"] * 2
     calls = [call(n, n + 1, text=text) for n, text in enumerate(texts, 1)]
     calls[-1] = calls[-1]._replace(is_error=not error)
-    report = TrialReport(PAIR, None, steps=[*steps_of(calls, {"A": post(0, 100, "/a")}, [], [], error)])
+    report = TrialReport(PAIR, None, rows=[*rows_of(calls, {"A": post(0, 100, "/a")}, [], [], error)])
     assert [str(report.lines(room)).count(part) for part in ("FROM t", "INTO t", "users")] == [2, 2, 0]
     assert "users" in str(report.lines())
 
 
 def test_observe_shows_the_calls_that_are_not_sql():
     calls = [call(1, 2), call(3, 4, 1, "INCR n", "web redis")]
-    assert [step.text for step in steps_of(calls, {}, ["observe"], [])] == ["redis: INCR n -> 200 OK"]
+    assert [step.text for step in rows_of(calls, {}, ["observe"], [])] == ["redis: INCR n -> 200 OK"]
 
 
 def test_a_trial_that_fails_by_an_error_shows_its_statuses(monkeypatch):
@@ -136,14 +136,14 @@ def test_long_statements_keep_the_columns_that_differ(sql, short):
 @pytest.mark.parametrize("start", ["INSERT INTO", "  UPDATE", "DELETE FROM", f"SELECT {'c' * 40} FROM"])
 @pytest.mark.parametrize("reply", ["", " -> ERROR 23505: duplicate key"])
 def test_a_cut_statement_keeps_its_table_and_the_start_of_its_error(start, reply):
-    step = Step(0, "web connection A", f"{start} {'t' * 24} {'x' * 90}{reply} {'y' * 90}", is_error=bool(reply))
-    line = TrialReport(PAIR, None, steps=[step]).lines(28)[-1]
+    step = ReportRow(0, "web connection A", f"{start} {'t' * 24} {'x' * 90}{reply} {'y' * 90}", is_error=bool(reply))
+    line = TrialReport(PAIR, None, rows=[step]).lines(28)[-1]
     assert ("t" * 24 in line, reply in line, height([f"  {line}"])) == (True, True, 1)
 
 
 def test_a_short_report_keeps_the_important_step_and_the_whole_accept():
-    steps = [*(Step(n, "request 1", "y" * 500, rank=2) for n in range(50)), Step(60, "request 2", "COMMIT")]
-    lines = TrialReport(PAIR, finding("POST /a", "POST /b"), steps=steps).lines(28)
+    steps = [*(ReportRow(n, "request 1", "y" * 500, rank=2) for n in range(50)), ReportRow(60, "request 2", "COMMIT")]
+    lines = TrialReport(PAIR, finding("POST /a", "POST /b"), rows=steps).lines(28)
     assert height(f"  {line}" for line in lines) <= 28
     assert "  request 2  COMMIT" in lines
     assert lines[-1] == f'  accept=["{"x" * 300}"]'
@@ -183,7 +183,7 @@ def test_a_serial_error_excuses_no_other_caller_of_its_line():
         text = f'  File "app.py", line {caller}, in view\n  File "app.py", line 2, in query\nKeyError: {row}'
         return {"kind": "ProgramFailed", "signature": "KeyError at app.py:2", "traceback": text}
 
-    serial, trial = Conductor(), Conductor()
+    serial, trial = TrialConductor(), TrialConductor()
     serial._recorder.has_cut = trial._recorder.has_cut = True
     serial.review("web", failure(10, row=1))
     trial.oracle = Oracle("", [], None, [], {}, serial.observation([]).errors)

@@ -17,14 +17,14 @@ from simharness.simulator.scenario.scenario import Scenario
 from simharness.simulator.scenario_files.emit import emit
 from simharness.simulator.scenario_files.loader import load, loads
 from simharness.support.canonical_json import parse
-from simharness.sweep.target import Row, Totals
+from simharness.sweep.target import SweepRow, Totals
 from simharness.systems.training import sweep
 from simharness.systems.training.assertions import TrainProgress
 from simharness.systems.training.checkers.update import JudgedStep, TrainUpdateMatchesReferenceChecker
 from simharness.systems.training.config import STRATEGIES
 from simharness.systems.training.coverage import REQUIRED
 from simharness.systems.training.reference.update import Worst
-from simharness.systems.training.report.report_schema import MAX_RATIO_PPM, SweepRow
+from simharness.systems.training.report.report_schema import MAX_RATIO_PPM, TrainingRow
 from simharness.systems.training.report.step_table import step_of
 from simharness.systems.training.schedules import KINDS as FAULTS
 from simharness.systems.training.schedules import MAX_WORKERS, JobSeed, Mix, scenario_of
@@ -101,7 +101,7 @@ def test_a_row_is_its_seeds() -> None:
     assert JOBS.row(4, SERVER) == row
     assert row["outcome"] == "Pass"
     assert row["steps"] > 50
-    read = msgspec.convert(row, SweepRow)
+    read = msgspec.convert(row, TrainingRow)
     assert (read.seed, read.strategy, read.policy, read.digest) == (4, "ps", "own", row["digest"])
     assert 0 < read.ratio < 1
 
@@ -154,7 +154,7 @@ def test_wrong_options(options: tuple[str, ...]) -> None:
     assert main(["sweep", *options, "--seed", "1"]) == 2
 
 
-def faked(strategy: str, **fields: Any) -> Row:
+def faked(strategy: str, **fields: Any) -> SweepRow:
     """A row of a good run."""
     row = {"seed": 1, "case": {"strategy": strategy, "policy": "own"}, "outcome": "Pass", "digest": "d", "workers": 3}
     row |= {"steps": 10, "discriminating": 4, "rollbacks": 1, "ratio_ppm": 5, "counters": dict.fromkeys(REQUIRED, 1)}
@@ -186,7 +186,7 @@ def test_coverage() -> None:
     ],
 )
 def test_coverage_is_required_of_enough_seeds(
-    simharness: Terminal, monkeypatch: pytest.MonkeyPatch, *, seeds: int, fields: Row, code: int, headline: str
+    simharness: Terminal, monkeypatch: pytest.MonkeyPatch, *, seeds: int, fields: SweepRow, code: int, headline: str
 ) -> None:
     """The first word says that a sweep is inconclusive, and another line says why."""
     monkeypatch.setattr(
@@ -225,7 +225,7 @@ def test_a_gross_bug_is_a_row(simharness: Terminal, monkeypatch: pytest.MonkeyPa
     written = Path("rows").read_bytes()
     row = parse(written.splitlines()[1])
     assert (row["outcome"], row["failed"][0]) == ("Fail", "train_update_matches_reference")
-    assert msgspec.convert({**row}, SweepRow).ratio_words == "at least 9.22e+12"
+    assert msgspec.convert({**row}, TrainingRow).ratio_words == "at least 9.22e+12"
     assert simharness(*words, "--json").json["maxima"]["ratio_ppm"] == MAX_RATIO_PPM == 2**63 - 1
     assert Path("rows").read_bytes() == written
 

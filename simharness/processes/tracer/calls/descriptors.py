@@ -51,8 +51,8 @@ from simharness.processes.tracer.abi.socket import (
     MsgHdr,
 )
 from simharness.processes.tracer.calls import signals, sockets
-from simharness.processes.tracer.calls.action import DONE, RESTART, RUN, RUN_FREE, Action
-from simharness.processes.tracer.calls.handler import NotSimulatedCallError, Outcome, handles
+from simharness.processes.tracer.calls.action import DONE, RESTART, RUN, RUN_FREE, CallAction
+from simharness.processes.tracer.calls.handler import HandlerResult, NotSimulatedCallError, handles
 from simharness.processes.tracer.threads import Blocking, Thread, Wait, Waiting, Woken
 from simharness.processes.tracer.virtual_files import guest_socket, link_of
 
@@ -97,17 +97,17 @@ def _size(buffers: Buffers) -> int:
 
 
 @handles("read")
-def _read(thread: Thread, descriptor: Int, address: int, size: int) -> Outcome:
+def _read(thread: Thread, descriptor: Int, address: int, size: int) -> HandlerResult:
     return _receive(thread, descriptor, ((address, size),))
 
 
 @handles("readv")
-def _readv(thread: Thread, descriptor: Int, address: int, count: Int) -> Outcome:
+def _readv(thread: Thread, descriptor: Int, address: int, count: Int) -> HandlerResult:
     return _receive(thread, descriptor, buffers_at(thread, address, count))
 
 
 @handles("pread64", "preadv")
-def _pread(thread: Thread, descriptor: Int, address: int, size: int) -> Outcome:
+def _pread(thread: Thread, descriptor: Int, address: int, size: int) -> HandlerResult:
     link = link_of(thread, descriptor)
     if link in _RANDOM:
         return (_read if thread.call_name == "pread64" else _readv)(thread, descriptor, address, size)
@@ -115,12 +115,14 @@ def _pread(thread: Thread, descriptor: Int, address: int, size: int) -> Outcome:
 
 
 @handles("recvfrom")
-def _recvfrom(thread: Thread, descriptor: Int, address: int, size: int, flags: Int, name: int, length: int) -> Outcome:
+def _recvfrom(
+    thread: Thread, descriptor: Int, address: int, size: int, flags: Int, name: int, length: int
+) -> HandlerResult:
     return _receive(thread, descriptor, ((address, size),), flags, sockets.Sender(name, length))
 
 
 @handles("recvmsg")
-def _recvmsg(thread: Thread, descriptor: Int, message: int, flags: Int) -> Outcome:
+def _recvmsg(thread: Thread, descriptor: Int, message: int, flags: Int) -> HandlerResult:
     header = MsgHdr.read(thread, message)
     sender = sockets.Sender(header.name, message + _NAME_LENGTH_AT, message)
     return _receive(thread, descriptor, buffers_at(thread, header.iov, header.iovlen), flags, sender)
@@ -128,7 +130,7 @@ def _recvmsg(thread: Thread, descriptor: Int, message: int, flags: Int) -> Outco
 
 def _receive(
     thread: Thread, descriptor: int, buffers: Buffers, flags: int = 0, sender: "sockets.Sender | None" = None
-) -> Outcome:
+) -> HandlerResult:
     link, machine = link_of(thread, descriptor), thread.machine
     if (virtual := machine.virtual_files.by_link.get(link)) is not None:
         return sockets.receive(
@@ -151,7 +153,7 @@ def _is_file(thread: Thread, descriptor: int, link: str) -> bool:
 
 def _receive_real(
     thread: Thread, descriptor: int, buffers: Buffers, flags: int, link: str, sender: "sockets.Sender | None"
-) -> Waiting[int | Action]:
+) -> Waiting[int | CallAction]:
     capacity = 0 if sender is None else sockets.capacity_of(thread, sender.name, sender.length)
     result = yield from _transfer(thread, descriptor, select.POLLIN, flags, link)
     if result is RESTART or result < 0:
@@ -208,22 +210,24 @@ def _complete(thread: Thread, descriptor: int, buffers: Buffers, done: int, even
 
 
 @handles("write", "pwrite64")
-def _write(thread: Thread, descriptor: Int, address: int, size: int) -> Outcome:
+def _write(thread: Thread, descriptor: Int, address: int, size: int) -> HandlerResult:
     return _send(thread, descriptor, ((address, size),))
 
 
 @handles("writev", "pwritev")
-def _writev(thread: Thread, descriptor: Int, address: int, count: Int) -> Outcome:
+def _writev(thread: Thread, descriptor: Int, address: int, count: Int) -> HandlerResult:
     return _send(thread, descriptor, buffers_at(thread, address, count))
 
 
 @handles("sendto")
-def _sendto(thread: Thread, descriptor: Int, address: int, size: int, flags: Int, name: int, length: Int) -> Outcome:
+def _sendto(
+    thread: Thread, descriptor: Int, address: int, size: int, flags: Int, name: int, length: Int
+) -> HandlerResult:
     return _send(thread, descriptor, ((address, size),), flags, thread.read(name, length) if name and length else b"")
 
 
 @handles("sendmsg")
-def _sendmsg(thread: Thread, descriptor: Int, message: int, flags: Int) -> Outcome:
+def _sendmsg(thread: Thread, descriptor: Int, message: int, flags: Int) -> HandlerResult:
     header = MsgHdr.read(thread, message)
     if header.controllen:
         sockets.check_control_data(thread, descriptor, thread.read(header.control, header.controllen))
@@ -232,21 +236,21 @@ def _sendmsg(thread: Thread, descriptor: Int, message: int, flags: Int) -> Outco
 
 
 @handles("sendmmsg", "recvmmsg")
-def _first_message(thread: Thread, descriptor: Int, messages: int, count: Int, flags: Int) -> Waiting[int | Action]:
+def _first_message(thread: Thread, descriptor: Int, messages: int, count: Int, flags: Int) -> Waiting[int | CallAction]:
     """Both calls may do less than they are asked for. So they transfer one message."""
     if thread.machine.virtual_files.find(thread, descriptor) is None:
         raise failure(errno.ENOSYS)  # callers then use `sendmsg`
     if not count:
         return 0
-    outcome = (_sendmsg if thread.call_name == "sendmmsg" else _recvmsg)(thread, descriptor, messages, flags)
-    assert isinstance(outcome, Generator), "each transfer of a virtual file may wait"
-    size = yield from outcome
+    handler_result = (_sendmsg if thread.call_name == "sendmmsg" else _recvmsg)(thread, descriptor, messages, flags)
+    assert isinstance(handler_result, Generator), "each transfer of a virtual file may wait"
+    size = yield from handler_result
     assert isinstance(size, int), "the kernel runs no transfer of a virtual file"
     UINT.store(thread, messages + MMsgHdr.offset("len"), size)
     return 1
 
 
-def _send(thread: Thread, descriptor: int, buffers: Buffers, flags: int = 0, target: bytes = b"") -> Outcome:
+def _send(thread: Thread, descriptor: int, buffers: Buffers, flags: int = 0, target: bytes = b"") -> HandlerResult:
     link, machine = link_of(thread, descriptor), thread.machine
     if (virtual := machine.virtual_files.by_link.get(link)) is not None:
         return sockets.send(thread, descriptor, virtual, _gather(thread, buffers), flags, target)
@@ -261,7 +265,7 @@ def _send(thread: Thread, descriptor: int, buffers: Buffers, flags: int = 0, tar
     return _send_real(thread, descriptor, buffers, flags, link)
 
 
-def _send_to_name(thread: Thread, descriptor: int, flags: int, target: bytes) -> Waiting[int | Action]:
+def _send_to_name(thread: Thread, descriptor: int, flags: int, target: bytes) -> Waiting[int | CallAction]:
     """Send a datagram to a named Unix socket. No descriptor of the sender shows when that has room."""
     name, length = sockets.store_real_name(thread, target)
     if thread.call_name == "sendto":
@@ -286,7 +290,7 @@ def _send_real(thread: Thread, descriptor: int, buffers: Buffers, flags: int, li
 
 
 @handles("sendfile")
-def _sendfile(thread: Thread, target: Int, source: Int, offset_at: int, size: int) -> Waiting[int | Action]:
+def _sendfile(thread: Thread, target: Int, source: Int, offset_at: int, size: int) -> Waiting[int | CallAction]:
     link = link_of(thread, target)
     virtual, stream = thread.machine.virtual_files.by_link.get(link), thread.machine.streams.get(link)
     if stream is None and _is_file(thread, target, link):
@@ -329,7 +333,9 @@ def _write_for_guest(thread: Thread, descriptor: int, data: bytes) -> Waiting[in
 
 
 @handles("epoll_wait", "epoll_pwait")
-def _epoll_wait(thread: Thread, descriptor: Int, _events: int, _count: Int, timeout_ms: Int, mask: int) -> Outcome:
+def _epoll_wait(
+    thread: Thread, descriptor: Int, _events: int, _count: Int, timeout_ms: Int, mask: int
+) -> HandlerResult:
     thread.machine.virtual_files.update()
     if not timeout_ms:
         return RUN
@@ -340,7 +346,7 @@ def _epoll_wait(thread: Thread, descriptor: Int, _events: int, _count: Int, time
     return _wait_for_events(thread, descriptor, deadline_ns)
 
 
-def _wait_for_events(thread: Thread, descriptor: int, deadline_ns: int | None) -> Waiting[int | Action]:
+def _wait_for_events(thread: Thread, descriptor: int, deadline_ns: int | None) -> Waiting[int | CallAction]:
     """Wait before the call and not after an attempt. That saves two of three stops in each turn of an event loop."""
     while True:
         poll = select.poll()
@@ -355,12 +361,14 @@ def _wait_for_events(thread: Thread, descriptor: int, deadline_ns: int | None) -
             return (yield from _block(thread, ((descriptor, select.POLLIN),), deadline_ns))
 
 
-def _block(thread: Thread, descriptors: Sequence[tuple[int, int]], deadline_ns: int | None) -> Waiting[int | Action]:
+def _block(
+    thread: Thread, descriptors: Sequence[tuple[int, int]], deadline_ns: int | None
+) -> Waiting[int | CallAction]:
     return thread.block(descriptors, deadline_ns, on_timeout=0)
 
 
 @handles("poll", "ppoll")
-def _poll(thread: Thread, address: int, count: Int, timeout: int) -> Waiting[int | Action]:
+def _poll(thread: Thread, address: int, count: Int, timeout: int) -> Waiting[int | CallAction]:
     thread.machine.virtual_files.update()
     if thread.call_name == "poll":
         timeout_ms, timeout = as_int(timeout), 0  # it is no pointer, so no remaining time is stored
@@ -380,7 +388,9 @@ def _poll(thread: Thread, address: int, count: Int, timeout: int) -> Waiting[int
 
 
 @handles("select", "pselect6")
-def _select(thread: Thread, count: Int, reading: int, writing: int, urgent: int, timeout: int) -> Waiting[int | Action]:
+def _select(
+    thread: Thread, count: Int, reading: int, writing: int, urgent: int, timeout: int
+) -> Waiting[int | CallAction]:
     thread.machine.virtual_files.update()
     unit_ns = _MICROSECOND if thread.call_name == "select" else 1
     timeout_ns = thread.read_time(timeout, unit_ns) if timeout else None
@@ -397,7 +407,7 @@ def _select(thread: Thread, count: Int, reading: int, writing: int, urgent: int,
         bits = int.from_bytes(thread.read(address, size), "little")
         descriptors += [(number, event) for number in range(min(bits.bit_length(), count)) if bits >> number & 1]
     deadline_ns = thread.deadline_after(timeout_ns)
-    result: int | Action | None = thread.attempt()
+    result: int | CallAction | None = thread.attempt()
     if result is None:
         # `poll` reports each hangup, but `select` only as readable. Waiting for such a descriptor would end at once, for ever.
         descriptors = [pair for pair in descriptors if pair[1] == select.POLLIN or not _is_ready(thread, *pair)]
@@ -436,7 +446,7 @@ _KERNEL_COMMANDS: Final = (
 
 
 @handles("fcntl")
-def _fcntl(thread: Thread, descriptor: Int, command: Int, argument: int) -> Outcome:
+def _fcntl(thread: Thread, descriptor: Int, command: Int, argument: int) -> HandlerResult:
     if command in {F_SETLKW, F_OFD_SETLKW}:
         return thread.retry()
     if command in {F_GETLK, F_OFD_GETLK}:
@@ -455,14 +465,14 @@ def _fcntl(thread: Thread, descriptor: Int, command: Int, argument: int) -> Outc
 
 
 @handles("flock")
-def _flock(thread: Thread, descriptor: Int, operation: Int) -> Outcome:
+def _flock(thread: Thread, descriptor: Int, operation: Int) -> HandlerResult:
     if operation & LOCK_EX:  # on a real file it would stop real processes
         thread.machine.files.check_change(thread, "", f"/proc/{thread.tid}/fd/{descriptor}", Change.CONTENT)
     return thread.retry()
 
 
 @handles("ioctl")
-def _ioctl(thread: Thread, descriptor: Int, request: Int, argument: int) -> Outcome:
+def _ioctl(thread: Thread, descriptor: Int, request: Int, argument: int) -> HandlerResult:
     link = link_of(thread, descriptor)
     virtual = thread.machine.virtual_files.by_link.get(link)
     if is_socket_request(request) and link.startswith("socket:"):
@@ -476,5 +486,5 @@ def _ioctl(thread: Thread, descriptor: Int, request: Int, argument: int) -> Outc
 
 
 @handles("getrandom")
-def _getrandom(thread: Thread, address: int, size: int) -> Outcome:
+def _getrandom(thread: Thread, address: int, size: int) -> HandlerResult:
     return _scatter(thread, ((address, size),), thread.machine.random.randbytes(min(size, _MAX_RANDOM_BYTES)))

@@ -31,13 +31,13 @@ from simharness.processes.tracer.abi.sched import (
     CSIGNAL,
 )
 from simharness.processes.tracer.calls import children, futexes, signals
-from simharness.processes.tracer.calls.action import DONE, Action
-from simharness.processes.tracer.calls.handler import NotSimulatedCallError, Outcome, handles
+from simharness.processes.tracer.calls.action import DONE, CallAction
+from simharness.processes.tracer.calls.handler import HandlerResult, NotSimulatedCallError, handles
 from simharness.processes.tracer.ptrace import EXEC_STOP, EXIT_STOP, system_call
 from simharness.processes.tracer.threads import INIT_ID, Process, Thread, Wait, Waiting
 
 if TYPE_CHECKING:
-    from simharness.processes.tracer.machine import Machine
+    from simharness.processes.tracer.machine import ExecutableMachine
 
 FIRST_ID: Final = 4_200_000
 """Linux has no id above 4,194,304. So an id that a handler forgets to translate finds no real process."""
@@ -49,7 +49,7 @@ _NAMESPACES: Final = (
 class Processes:
     """The processes of one machine."""
 
-    def __init__(self, machine: "Machine", first_id: int) -> None:
+    def __init__(self, machine: "ExecutableMachine", first_id: int) -> None:
         self._machine, self._first_id, self._last_id = machine, first_id, first_id
         self.alive: list[Process] = []
         self.ends = 0
@@ -190,7 +190,7 @@ def release_vfork_parent(process: Process) -> None:
         parent.machine.scheduler.wake(parent)
 
 
-def clone_into(thread: Thread, machine: "Machine", flags: int) -> Thread | None:
+def clone_into(thread: Thread, machine: "ExecutableMachine", flags: int) -> Thread | None:
     """Run the `clone` or `fork` before which a thread has stopped, up to where the child exists. None if the call has failed."""
     parent_word, child_word = thread.registers[CLONE_PARENT_TID], thread.registers[CLONE_CHILD_TID]
     saved: list[int] = thread.registers[:]
@@ -220,7 +220,7 @@ def _restore_arguments(thread: Thread, saved: list[int]) -> None:
     thread.store_registers()
 
 
-def fork_template(thread: Thread, machine: "Machine") -> Thread:
+def fork_template(thread: Thread, machine: "ExecutableMachine") -> Thread:
     """Run the `clone` before which a template has stopped, and return the child, which belongs to this machine."""
     child = clone_into(thread, machine, thread.arguments[0] | CLONE_PARENT)
     if child is None:
@@ -231,7 +231,7 @@ def fork_template(thread: Thread, machine: "Machine") -> Thread:
 
 
 @handles("clone", "fork", "vfork")
-def _clone(thread: Thread, flags: int) -> Waiting[int | Action]:
+def _clone(thread: Thread, flags: int) -> Waiting[int | CallAction]:
     flags = {"fork": signal.SIGCHLD, "vfork": CLONE_VM | CLONE_VFORK | signal.SIGCHLD}.get(thread.call_name, flags)
     if flags & _NAMESPACES:
         raise failure(errno.EPERM)
@@ -269,7 +269,7 @@ def execute(thread: Thread, name: str, arguments: list[int]) -> None:
 
 
 @handles("exit")
-def _exit(thread: Thread) -> Waiting[Action]:
+def _exit(thread: Thread) -> Waiting[CallAction]:
     process = thread.process
     if thread.tid == process.pid and len(process.threads) > 1:
         # Linux would report the end of the main thread only after the others, so it stays.
@@ -280,29 +280,29 @@ def _exit(thread: Thread) -> Waiting[Action]:
 
 
 @handles("exit_group")
-def _exit_now(thread: Thread) -> Action:
+def _exit_now(thread: Thread) -> CallAction:
     thread.resume()  # it raises ThreadEndedError
     return DONE
 
 
 @handles("getrusage")
-def _getrusage(thread: Thread, _who: Int, usage: int) -> Outcome:
+def _getrusage(thread: Thread, _who: Int, usage: int) -> HandlerResult:
     Rusage().write(thread, usage)
     return 0
 
 
 @handles("getpid")
-def _getpid(thread: Thread) -> Outcome:
+def _getpid(thread: Thread) -> HandlerResult:
     return thread.process.id
 
 
 @handles("gettid")
-def _gettid(thread: Thread) -> Outcome:
+def _gettid(thread: Thread) -> HandlerResult:
     return thread.machine.processes.virtual_id(thread.tid)
 
 
 @handles("set_tid_address")
-def _set_tid_address(thread: Thread, address: int) -> Outcome:
+def _set_tid_address(thread: Thread, address: int) -> HandlerResult:
     thread.clear_tid_address = address
     thread.run()
     return _gettid(thread)

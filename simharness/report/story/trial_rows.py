@@ -13,9 +13,9 @@ from typing import Final, NamedTuple
 
 from simharness.processes.shared.table_changes import OBSERVED
 from simharness.report.story.requests import abbreviated
-from simharness.report.story.run_view import FaultSpan, seconds
+from simharness.report.story.run_report import FaultSpan, seconds
 from simharness.simulator.engine.call_trace import Request
-from simharness.simulator.process_formats.interactions import Effect, interaction_of
+from simharness.simulator.process_formats.interactions import RequestEffect, interaction_of
 from simharness.simulator.scenario.checks import Event
 from simharness.simulator.scenario.mutations import Stall
 from simharness.support.units import NS_PER_MS
@@ -33,10 +33,10 @@ _LISTS: Final = re.compile(
 _SHORT_CHARS: Final = 70
 _LONG_WAIT_NS: Final = 100 * NS_PER_MS
 UNRELATED: Final = 100
-"""The rank of a step that a short report omits even if it has room."""
+"""The rank of a row that a short report omits even if it has room."""
 
 
-class Step(NamedTuple):
+class ReportRow(NamedTuple):
     """One row of a trial. A short report drops the highest `rank` first."""
 
     at_ns: int
@@ -75,7 +75,7 @@ def _transactions(calls: Sequence[Request]) -> list[list[Request]]:
     units: list[list[Request]] = []
     latest: dict[tuple[str, int], list[Request]] = {}
     for call in calls:
-        if call.effect is Effect.ROUTINE and not _CONTROL.match(call.text):
+        if call.effect is RequestEffect.ROUTINE and not _CONTROL.match(call.text):
             continue
         if (unit := latest.get(_connection(call))) and unit[-1].keeps_locks:
             unit.append(call)
@@ -151,7 +151,7 @@ def _conflicts(units: Sequence[Sequence[Request]]) -> Iterator[Request]:
 
 
 def _written_table(call: Request) -> list[str]:
-    return _WRITTEN_TABLE.findall(call.text)[:1] if call.effect is Effect.WRITE else []
+    return _WRITTEN_TABLE.findall(call.text)[:1] if call.effect is RequestEffect.WRITE else []
 
 
 def _suspects(calls: Sequence[Request], error: str) -> list[Request]:
@@ -165,9 +165,9 @@ def _suspects(calls: Sequence[Request], error: str) -> list[Request]:
     return []
 
 
-def steps_of(
+def rows_of(
     calls: Sequence[Request], sent: dict[str, Request], tables: Sequence[str], columns: Sequence[str], error: str = ""
-) -> Iterator[Step]:
+) -> Iterator[ReportRow]:
     """Yield the calls on some tables, or on all if none is named. Calls that fail or wait are included, except polls.
 
     Without tables, the statements that explain the trial's `error` get the best ranks.
@@ -187,10 +187,12 @@ def steps_of(
     for unit, sender in zip(units, _senders(units, sent), strict=True):
         is_idle = not any(_is_during(unit[0], request) for request in sent.values())
         disturbed = [
-            call for call in unit if (call.has_failed or _wait(call)) and (not is_idle or call.effect is Effect.WRITE)
+            call
+            for call in unit
+            if (call.has_failed or _wait(call)) and (not is_idle or call.effect is RequestEffect.WRITE)
         ]
         kept = [call for call in unit if shows_all or is_on_tables(call) or call in disturbed or call in conflicts]
-        if is_idle and not any(call.effect is Effect.WRITE for call in kept):
+        if is_idle and not any(call.effect is RequestEffect.WRITE for call in kept):
             poll = (unit[0].client, *(re.sub(r"\d+", "", call.text) + call.reply for call in kept))
             if shows_all or poll in polls:
                 continue
@@ -207,7 +209,7 @@ def steps_of(
                 can_race = not _SQL.match(call.text) or call.effect.can_write or _mentions(call.text, written)
                 rank = rank + 2 if can_race else UNRELATED
             at_ns = call.replied_at_ns or call.arrived_at_ns or call.sent_at_ns  # a held or blocked statement runs late
-            yield Step(
+            yield ReportRow(
                 at_ns, sender, text, "write" * call.effect.can_write, 0 if call in disturbed else rank, call.is_error
             )
 

@@ -11,7 +11,14 @@ from simharness.simulator.bundle.manifest import MESSAGES
 from simharness.simulator.bundle.reader import Bundle, MessageLine
 from simharness.simulator.checks.claims import claim_of, explanation_of, forbids_program_failures, steps_of
 from simharness.simulator.checks.post_run import evaluate
-from simharness.simulator.engine.call_trace import UNDECODABLE, Call, CallTrace, Message, decoded_content, read_messages
+from simharness.simulator.engine.call_trace import (
+    UNDECODABLE,
+    CallTrace,
+    HostCall,
+    Message,
+    decoded_content,
+    read_messages,
+)
 from simharness.simulator.engine.execution import DEFAULT_LIMITS, Limits
 from simharness.simulator.engine.records import COMMAND_ID, OPERATION
 from simharness.simulator.hosts.host import Wire
@@ -72,11 +79,11 @@ class FailedCheck(NamedTuple):
         return [event for event in self.evidence if self.at_ns is None or event.at_ns <= self.at_ns]
 
 
-class RunView(NamedTuple):
+class RunReport(NamedTuple):
     """The data of a run that its page shows."""
 
     trace: Trace
-    calls: Sequence[Call]
+    calls: Sequence[HostCall]
     messages: Sequence[Message]
     """Every message, in the order of their sending."""
     call_of: Mapping[int, int]
@@ -96,7 +103,7 @@ class RunView(NamedTuple):
 
 def record_run(
     scenario: Scenario, kinds: KindRegistry, replay: str, limits: Limits = DEFAULT_LIMITS
-) -> tuple[RunView, str]:
+) -> tuple[RunReport, str]:
     """Run a scenario; return what happened, and the digest of its events.
 
     Raises:
@@ -119,10 +126,10 @@ def record_run(
         failures.insert(0, FailedCheck("aborted", str(run.abort), end_ns, ()))
     messages = read_messages(calls.messages, scenario)
     trace = Trace(run.scenario, run.events)
-    return RunView(trace, calls.calls, messages, call_of, failures, end_ns, replay), run.digest
+    return RunReport(trace, calls.calls, messages, call_of, failures, end_ns, replay), run.digest
 
 
-def calls_before(run: RunView) -> set[int]:
+def calls_before(run: RunReport) -> set[int]:
     """Return the calls that show the first failure, and all earlier ones that can have influenced them.
 
     That is Lamport's happens-before ("Time, Clocks, and the Ordering of Events in a Distributed System", 1978): a call follows the
@@ -226,7 +233,7 @@ def _cited_event(item: Evidence, events: Sequence[Event]) -> Event:
     return Event(-1, item.virtual_time_ns, host, kind, {})
 
 
-def _last_calls(run: RunView, failure: FailedCheck) -> Iterable[int]:
+def _last_calls(run: RunReport, failure: FailedCheck) -> Iterable[int]:
     """Return the calls that show a failure: those of its events, and for a snapshot the last one of its host before it."""
     if failure.steps:  # a step may have read any host
         return {
@@ -312,7 +319,7 @@ def seconds(at_ns: int) -> str:
     return f"{ms // 1000}.{ms % 1000:03} s"
 
 
-def read_live_run(bundle: Bundle, scenario: Scenario, command: str) -> RunView:
+def read_live_run(bundle: Bundle, scenario: Scenario, command: str) -> RunReport:
     """Return what happened in a live run, from its bundle alone: it cannot be repeated. `command` runs its scenario again.
 
     Raises:
@@ -339,10 +346,12 @@ def read_live_run(bundle: Bundle, scenario: Scenario, command: str) -> RunView:
     calls, numbers = _live_calls(events, sent)
     messages = [_live_message(line, numbers, end_ns) for line in sent]
     call_of = {event.number: numbers[event.host, event.at_ns] for event in events if event.host is not None}
-    return RunView(Trace(scenario, events), calls, messages, call_of, failures, end_ns, command, snapshots)
+    return RunReport(Trace(scenario, events), calls, messages, call_of, failures, end_ns, command, snapshots)
 
 
-def _live_calls(events: Sequence[Event], sent: Sequence[MessageLine]) -> tuple[list[Call], dict[tuple[str, int], int]]:
+def _live_calls(
+    events: Sequence[Event], sent: Sequence[MessageLine]
+) -> tuple[list[HostCall], dict[tuple[str, int], int]]:
     """Return the calls of the hosts, and the number of each by host and time: a process handles one input at a time."""
     causes: dict[tuple[str, int], list[tuple[str, int]]] = {
         (event.host, event.at_ns): [] for event in events if event.host is not None
@@ -352,13 +361,13 @@ def _live_calls(events: Sequence[Event], sent: Sequence[MessageLine]) -> tuple[l
         if message.outcome == "delivered" and message.at_ns is not None:
             causes.setdefault((message.target, message.at_ns), []).append((message.source, message.sent_at_ns))
     numbers = {call: number for number, call in enumerate(sorted(causes, key=lambda call: (call[1], call[0])))}
-    calls: list[Call] = []
+    calls: list[HostCall] = []
     latest: dict[str, int] = {}
     for (host, at_ns), number in numbers.items():
         after = [numbers[cause] for cause in causes[host, at_ns]]
         if host in latest:
             after.append(latest[host])
-        calls.append(Call(host, at_ns, tuple(dict.fromkeys(after))))
+        calls.append(HostCall(host, at_ns, tuple(dict.fromkeys(after))))
         latest[host] = number
     return calls, numbers
 
