@@ -12,7 +12,7 @@ from sphinx.addnodes import pending_xref
 from sphinx.application import Sphinx
 from sphinx.ext.napoleon import Config, GoogleDocstring
 
-from simharness.simulator.scenario.mutation_families import BaseMutation
+from simharness.simulator.scenario.mutations import BaseMutation
 
 _OVERVIEW = "reference/api"
 _FULL_NAMES = {name.rpartition(".")[2]: f"simharness.{name}" for name in LISTED}

@@ -35,8 +35,7 @@ from simharness.simulator.hosts.host import Answer
 from simharness.simulator.hosts.kind import Kind
 from simharness.simulator.plugins import registry
 from simharness.simulator.run import load
-from simharness.simulator.scenario.mutation_families import LastingFault
-from simharness.simulator.scenario.mutations import FAULT_TYPES, GiveCommand, Mutation, Triggered, in_file
+from simharness.simulator.scenario.mutations import FAULT_TYPES, GiveCommand, LastingFault, Mutation, Triggered, in_file
 from simharness.simulator.scenario.scenario import Scenario
 from simharness.stateful import _hypothesis
 from simharness.stateful._hypothesis import Rules, rules_of

@@ -7,8 +7,7 @@ import msgspec
 from hypothesis import strategies as st
 
 from simharness.search.draws.numbers import favouring, ints, logarithmic, pick, pool
-from simharness.simulator.scenario.mutation_families import Recovery
-from simharness.simulator.scenario.mutations import kinds_in
+from simharness.simulator.scenario.mutations import Recovery, kinds_in
 from simharness.support.units import PPM
 
 _MANY: Final = 4

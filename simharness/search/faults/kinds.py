@@ -32,7 +32,6 @@ from simharness.search.faults.strategies import (
 from simharness.simulator.hosts.kind import Kind
 from simharness.simulator.process_formats.program_events import PROCESS_KINDS, PROGRAM_SOCKET_FAULT
 from simharness.simulator.scenario.fault_arguments import checked_kinds
-from simharness.simulator.scenario.mutation_families import MachineFault, PeerMutation
 from simharness.simulator.scenario.mutations import (
     FAULT_TYPES,
     BandwidthDrop,
@@ -50,12 +49,14 @@ from simharness.simulator.scenario.mutations import (
     Heal,
     LatencySpike,
     LossBurst,
+    MachineFault,
     MessageDelay,
     MessageLoss,
     Mutation,
     OneWayCut,
     Partition,
     PeerKill,
+    PeerMutation,
     PeerPause,
     PeerResurrect,
     PeerSlow,

@@ -7,12 +7,13 @@ import msgspec
 
 from simharness.services.shared.consistency_script import CheckOptions, HttpAnswer
 from simharness.simulator.process_formats.consistency import Inconsistency
-from simharness.simulator.scenario.mutation_families import DiskFault, HostFault
 from simharness.simulator.scenario.mutations import (
     ClockFault,
     ConnectionDrop,
     ConnectionReset,
     Cut,
+    DiskFault,
+    HostFault,
     LatencySpike,
     LossBurst,
     Mutation,

@@ -49,7 +49,6 @@ from simharness.simulator.hosts.host import (
 from simharness.simulator.hosts.kind import Kind
 from simharness.simulator.process_formats.program_events import PROCESS_KINDS
 from simharness.simulator.rng.streams import Root
-from simharness.simulator.scenario.mutation_families import HostFault, MachineFault, PeerMutation
 from simharness.simulator.scenario.mutations import (
     ClockDrift,
     ClockOffset,
@@ -59,8 +58,11 @@ from simharness.simulator.scenario.mutations import (
     DiskFull,
     DiskSyncFailure,
     GiveCommand,
+    HostFault,
+    MachineFault,
     Mutation,
     PeerKill,
+    PeerMutation,
     PeerPause,
     PeerResurrect,
     PeerSlow,

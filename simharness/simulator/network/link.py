@@ -9,8 +9,14 @@ from simharness.simulator.network.network_events import cache_change, dial_outco
 from simharness.simulator.network.results import Arrive, Notice
 from simharness.simulator.rng.streams import Root, Stream
 from simharness.simulator.scenario.links import NO_DELAY, Delay, LinkPolicy
-from simharness.simulator.scenario.mutation_families import LinkMutation, PolicyMutation
-from simharness.simulator.scenario.mutations import DuplicateBurst, LatencySpike, Mutation, RelayBuffer
+from simharness.simulator.scenario.mutations import (
+    DuplicateBurst,
+    LatencySpike,
+    LinkMutation,
+    Mutation,
+    PolicyMutation,
+    RelayBuffer,
+)
 from simharness.support.units import NS_PER_S, PPM, U64_MAX
 
 _COLD: Final = 0

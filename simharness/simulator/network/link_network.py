@@ -22,16 +22,17 @@ from simharness.simulator.network.results import (
 )
 from simharness.simulator.rng.streams import Root, Stream
 from simharness.simulator.scenario.links import NO_DELAY, Delay, LinkPolicy
-from simharness.simulator.scenario.mutation_families import LinkMutation, PeerMutation
 from simharness.simulator.scenario.mutations import (
     DuplicateBurst,
     Heal,
+    LinkMutation,
     MessageDelay,
     MessageLoss,
     Mutation,
     OneWayCut,
     Partition,
     PeerKill,
+    PeerMutation,
     RelayBoot,
     RelayCapacityChange,
     RelayKill,

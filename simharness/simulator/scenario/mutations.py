@@ -3,32 +3,196 @@
 Each mutation takes effect at the virtual time `at_ns`. One with `duration_ns` lasts that long. Scenario files and bundles
 name the classes in snake case: `PeerKill` is `peer_kill`.
 
-The base classes of a mutation say what it hits and how it ends; see `mutation_families.py`. Users know these classes as
-`sim.fault`. To add one, follow "Add a fault" in `docs/internals/extending.md`.
+Each mutation answers two questions, usually by deriving from one base class, or family, for each:
+
+- What does it hit? `PeerMutation`, `LinkMutation` or `NetworkMutation`.
+- How does it end? `TimedFault`, `LastingFault` or `Recovery`.
+
+Neither question has a default answer, so the type checker reports a class that leaves one open.
+
+A family declares its fields only for the type checker. Each mutation lists its own, because their order is the order of
+the keys in scenario files and bundles.
+
+Users know the mutations as `sim.fault`. To add one, follow "Add a fault" in `docs/internals/extending.md`.
 """
 
+from abc import abstractmethod
 from collections.abc import Iterable, Mapping
-from typing import TYPE_CHECKING, Any, Final, Self, get_args
+from typing import TYPE_CHECKING, Any, ClassVar, Final, Protocol, Self, get_args
 
 import msgspec
 
 from simharness.simulator.process_formats.interactions import Site
-from simharness.simulator.scenario.links import LinkPolicy, LinkRef
-from simharness.simulator.scenario.mutation_families import (
-    BaseMutation,
-    DiskFault,
-    HostFault,
-    LastingFault,
-    LinkMutation,
-    NetworkMutation,
-    PeerMutation,
-    PolicyMutation,
-    Recovery,
-    TimedFault,
-)
+from simharness.simulator.scenario.links import LinkPolicy, LinkRef, RelayDecl
 
-if TYPE_CHECKING:
-    from simharness.simulator.scenario.scenario import Scenario
+
+class _HasRelays(Protocol):
+    """The part of a `Scenario` that the end of a fault depends on."""
+
+    @property
+    def relays(self) -> tuple[RelayDecl, ...]: ...
+
+
+class _StructTag:
+    """Reads the `tag` of a struct, from its class or from an instance."""
+
+    def __get__(self, instance: object, owner: type[msgspec.Struct]) -> str:
+        return str(owner.__struct_config__.tag)
+
+
+class BaseMutation(msgspec.Struct, frozen=True, kw_only=True, tag_field="kind"):
+    """The methods of every mutation. Annotate with the union `Mutation`, so that a `match` can be checked for gaps."""
+
+    kind: ClassVar[_StructTag] = _StructTag()
+    """The name of the class in scenario files, events and counters, such as `peer_kill`."""
+
+    at_ns: int
+
+    @abstractmethod
+    def peers_hit(self) -> tuple[str, ...]:
+        """Return the peers that this mutation names. A link fault or a cut hits both ends."""
+        raise NotImplementedError(f"{type(self).__name__} must define `peers_hit`")
+
+    def aimed_at(self, *, peer: str, cut: LinkRef, links: tuple[LinkRef, ...]) -> Self:
+        """Return a copy with the target that suits its class, and with `at_ns` 0 as a trigger needs it.
+
+        Args:
+            peer: The target of a peer fault.
+            cut: The two sides of a partition or a one-way cut.
+            links: The target of a link fault.
+        """
+        return msgspec.structs.replace(self, at_ns=0)._with_target(peer, cut, links)  # noqa: SLF001  # a copy of `self`
+
+    @abstractmethod
+    def _with_target(self, peer: str, cut: LinkRef, links: tuple[LinkRef, ...], /) -> Self:
+        raise NotImplementedError(f"{type(self).__name__} must define `_with_target`")
+
+    @abstractmethod
+    def over_ns(self) -> int:
+        """Return when the effect is over. For a lasting fault, return when it begins."""
+        raise NotImplementedError(f"{type(self).__name__} must define `over_ns`")
+
+    def is_lasting(self) -> bool:
+        """Tell whether this fault lasts until another mutation ends it."""
+        return False
+
+    def end(self, _at_ns: int, _scenario: _HasRelays, /) -> tuple["Mutation", ...]:
+        """Return the mutations that end this fault at the given time. Only a lasting fault has any."""
+        return ()
+
+    def is_end(self, scenario: _HasRelays, /) -> bool:
+        """Tell whether this mutation only ends faults, as a heal or a clock offset of 0 does."""
+        return self in self.end(self.at_ns, scenario)
+
+
+# --- what a mutation hits --------------------------------------------------------------------------------------------
+
+
+class PeerMutation(BaseMutation, frozen=True, kw_only=True):
+    """Hits one peer, whose host kind must accept it. The engine applies it."""
+
+    if TYPE_CHECKING:
+        peer: str
+
+    def peers_hit(self) -> tuple[str, ...]:
+        """Return the peer."""
+        return (self.peer,)
+
+    def _with_target(self, peer: str, _cut: LinkRef, _links: tuple[LinkRef, ...], /) -> Self:
+        return msgspec.structs.replace(self, peer=peer)
+
+
+class LinkMutation(BaseMutation, frozen=True, kw_only=True):
+    """Hits some links. Each `Link` applies it."""
+
+    if TYPE_CHECKING:
+        links: tuple[LinkRef, ...]
+
+    def peers_hit(self) -> tuple[str, ...]:
+        """Return both ends of each link."""
+        return tuple([end for link in self.links for end in (link.source, link.target)])
+
+    def _with_target(self, _peer: str, _cut: LinkRef, links: tuple[LinkRef, ...], /) -> Self:
+        return msgspec.structs.replace(self, links=links)
+
+
+class NetworkMutation(BaseMutation, frozen=True, kw_only=True):
+    """Hits the whole network, or a relay."""
+
+    def peers_hit(self) -> tuple[str, ...]:
+        """Return no peer."""
+        return ()
+
+    def _with_target(self, _peer: str, _cut: LinkRef, _links: tuple[LinkRef, ...], /) -> Self:
+        return self
+
+
+# --- how a mutation ends ---------------------------------------------------------------------------------------------
+
+
+class TimedFault(BaseMutation, frozen=True, kw_only=True):
+    """Ends by itself after `duration_ns`."""
+
+    if TYPE_CHECKING:
+        duration_ns: int
+
+    def over_ns(self) -> int:
+        """Return the end of the duration, plus any `delay_ns`: a delay may begin at the last moment."""
+        delay_ns: int = getattr(self, "delay_ns", 0)
+        return self.at_ns + self.duration_ns + delay_ns
+
+
+class LastingFault(BaseMutation, frozen=True, kw_only=True):
+    """Lasts until another mutation ends it."""
+
+    def over_ns(self) -> int:
+        """Return when the fault begins, because it does not know when it will be ended."""
+        return self.at_ns
+
+    def is_lasting(self) -> bool:
+        """Return True."""
+        return True
+
+    @abstractmethod
+    def end(self, at_ns: int, scenario: _HasRelays, /) -> tuple["Mutation", ...]:
+        """Return the mutations that end this fault at `at_ns`."""
+        raise NotImplementedError(f"{type(self).__name__} must define `end`")
+
+
+class Recovery(BaseMutation, frozen=True, kw_only=True):
+    """Only ends lasting faults."""
+
+    def over_ns(self) -> int:
+        """Return `at_ns`, because a recovery takes no time."""
+        return self.at_ns
+
+    def is_end(self, _scenario: _HasRelays, /) -> bool:
+        """Return True."""
+        return True
+
+
+# --- families that answer both questions -----------------------------------------------------------------------------
+
+
+class PolicyMutation(LinkMutation, TimedFault, frozen=True, kw_only=True):
+    """Changes the policy of its links for a while."""
+
+    @abstractmethod
+    def changed(self, policy: LinkPolicy) -> LinkPolicy:
+        """Return the policy of a link while this mutation is active."""
+        raise NotImplementedError(f"{type(self).__name__} must define `changed`")
+
+
+class HostFault(PeerMutation, TimedFault, frozen=True, kw_only=True):
+    """A fault that the host reads from `HostContext.faults`, so it also reaches a process that starts later."""
+
+
+class DiskFault(PeerMutation, TimedFault, frozen=True, kw_only=True):
+    """A fault of a peer's disk."""
+
+
+MachineFault = HostFault | DiskFault
+"""A fault that lasts on a machine whether or not a process runs there, so it can cover the start of a program."""
 
 
 class Cut(LastingFault, frozen=True, kw_only=True):
@@ -45,7 +209,7 @@ class Cut(LastingFault, frozen=True, kw_only=True):
     def _with_target(self, _peer: str, cut: LinkRef, _links: tuple[LinkRef, ...], /) -> Self:
         return msgspec.structs.replace(self, peers_a=(cut.source,), peers_b=(cut.target,))
 
-    def end(self, at_ns: int, _scenario: "Scenario", /) -> tuple["Mutation", ...]:
+    def end(self, at_ns: int, _scenario: _HasRelays, /) -> tuple["Mutation", ...]:
         """Return a heal, which ends all other cuts too."""
         return (Heal(at_ns=at_ns),)
 
@@ -53,7 +217,7 @@ class Cut(LastingFault, frozen=True, kw_only=True):
 class PeerStop(PeerMutation, LastingFault, frozen=True, kw_only=True):
     """The family of faults that take a peer down."""
 
-    def end(self, at_ns: int, _scenario: "Scenario", /) -> tuple["Mutation", ...]:
+    def end(self, at_ns: int, _scenario: _HasRelays, /) -> tuple["Mutation", ...]:
         """Return the restart of the peer."""
         return (PeerResurrect(at_ns=at_ns, peer=self.peer),)
 
@@ -61,7 +225,7 @@ class PeerStop(PeerMutation, LastingFault, frozen=True, kw_only=True):
 class ClockFault(PeerMutation, LastingFault, frozen=True, kw_only=True):
     """The family of faults that make a peer's wall clock wrong."""
 
-    def end(self, at_ns: int, _scenario: "Scenario", /) -> tuple["Mutation", ...]:
+    def end(self, at_ns: int, _scenario: _HasRelays, /) -> tuple["Mutation", ...]:
         """Return the mutations that correct both the rate and the time of the clock."""
         correct_rate = ClockDrift(at_ns=at_ns, peer=self.peer, drift_ppm=0)
         correct_time = ClockOffset(at_ns=at_ns, peer=self.peer, offset_ns=0)
@@ -78,6 +242,9 @@ class _OnConnection(PeerMutation, frozen=True, kw_only=True):
         if self.other is None:
             return (self.peer,)
         return (self.peer, self.other)
+
+
+# --- the mutations ---------------------------------------------------------------------------------------------------
 
 
 class Partition(Cut, frozen=True, kw_only=True, tag="partition"):
@@ -237,7 +404,7 @@ class RelayKill(NetworkMutation, LastingFault, frozen=True, kw_only=True, tag="r
 
     relay: str
 
-    def end(self, at_ns: int, _scenario: "Scenario", /) -> tuple["Mutation", ...]:
+    def end(self, at_ns: int, _scenario: _HasRelays, /) -> tuple["Mutation", ...]:
         """Return the restart of the relay."""
         return (RelayBoot(at_ns=at_ns, relay=self.relay),)
 
@@ -270,7 +437,7 @@ class RelayCapacityChange(NetworkMutation, LastingFault, frozen=True, kw_only=Tr
     egress_capacity_bps_per_link: int | None = None
     queue_depth_bytes: int | None = None
 
-    def end(self, at_ns: int, scenario: "Scenario", /) -> tuple["Mutation", ...]:
+    def end(self, at_ns: int, scenario: _HasRelays, /) -> tuple["Mutation", ...]:
         """Return the change back to the limits that the scenario declares."""
         (declared,) = [relay for relay in scenario.relays if relay.id == self.relay]
         change_back = RelayCapacityChange(
@@ -282,7 +449,7 @@ class RelayCapacityChange(NetworkMutation, LastingFault, frozen=True, kw_only=Tr
         )
         return (change_back,)
 
-    def is_end(self, scenario: "Scenario", /) -> bool:
+    def is_end(self, scenario: _HasRelays, /) -> bool:
         """Tell whether each limit that this change sets is the declared one."""
         (change_back,) = self.end(self.at_ns, scenario)
         return all(getattr(self, field) in (None, getattr(change_back, field)) for field in self.__struct_fields__)
@@ -385,7 +552,7 @@ class ProcessExit(PeerStop, frozen=True, kw_only=True, tag="process_exit"):
         """Tell whether the peer stays down. It keeps running if only a child dies."""
         return not self.only_child
 
-    def end(self, at_ns: int, scenario: "Scenario", /) -> tuple["Mutation", ...]:
+    def end(self, at_ns: int, scenario: _HasRelays, /) -> tuple["Mutation", ...]:
         """Return the restart of the peer, unless only a child dies."""
         if self.only_child:
             return ()

@@ -15,7 +15,6 @@ from simharness.search.faults.kinds import FAULTS
 from simharness.search.faults.state import FaultState
 from simharness.simulator.process_formats.program_events import PROGRAM_PRINTED, PROGRAM_STARTED
 from simharness.simulator.scenario.links import LinkRef
-from simharness.simulator.scenario.mutation_families import DiskFault, PolicyMutation, TimedFault
 from simharness.simulator.scenario.mutations import (
     OTHERS,
     RECORDER,
@@ -24,6 +23,7 @@ from simharness.simulator.scenario.mutations import (
     ClockFault,
     Cut,
     DiskCrash,
+    DiskFault,
     LatencySpike,
     MessageDelay,
     MessageLoss,
@@ -32,8 +32,10 @@ from simharness.simulator.scenario.mutations import (
     PeerPause,
     PeerResurrect,
     PeerSlow,
+    PolicyMutation,
     ProcessExit,
     Restart,
+    TimedFault,
     Triggered,
     kind_of,
     kinds_in,

@@ -5,13 +5,13 @@ from msgspec.structs import replace
 
 from simharness.search.shrink.passes import faults_with_ends, with_mutations, without
 from simharness.simulator.scenario.links import RelayDecl
-from simharness.simulator.scenario.mutation_families import LastingFault
 from simharness.simulator.scenario.mutations import (
     RECORDER,
     After,
     ClockDrift,
     ClockOffset,
     Heal,
+    LastingFault,
     Mutation,
     OneWayCut,
     Partition,

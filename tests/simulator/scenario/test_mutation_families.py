@@ -7,8 +7,7 @@ import pytest
 import simharness as sim
 from simharness.simulator.hosts.kind import describe_invalid_kind
 from simharness.simulator.scenario import mutations
-from simharness.simulator.scenario.mutation_families import BaseMutation, HostFault
-from simharness.simulator.scenario.mutations import MUTATION_TYPES, kinds_in
+from simharness.simulator.scenario.mutations import MUTATION_TYPES, BaseMutation, HostFault, kinds_in
 
 
 def test_each_class_is_in_the_union_or_is_a_family() -> None:

@@ -5,7 +5,7 @@ from typing import Any
 
 from simharness.simulator.hosts.host import Codec, Host, HostContext
 from simharness.simulator.hosts.kind import ConfigError, Kind, PeerFacts, Validated
-from simharness.simulator.scenario.mutation_families import PeerMutation
+from simharness.simulator.scenario.mutations import PeerMutation
 from simharness.simulator.scenario_files.loader import loads
 from simharness.support.errors import Problem, ScenarioError
 
