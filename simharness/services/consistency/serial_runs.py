@@ -11,7 +11,6 @@ always suffice. The other runs can only allow more, so they are needed only befo
 import hashlib
 from collections import Counter
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from enum import Enum, auto
 from functools import cached_property
 from typing import Final, NamedTuple
 
@@ -20,6 +19,13 @@ from msgspec.structs import replace
 from simharness.processes.protocols import http
 from simharness.search.coverage.fault_variant import FaultVariant
 from simharness.services.consistency.conductor import MAX_READS, Allowed, Observation, Oracle, TrialConductor, Visit
+from simharness.services.consistency.serial_run_cache import (
+    RunName,
+    SerialRunKey,
+    Variation,
+    recorded_cache,
+    shared_cache,
+)
 from simharness.services.consistency.states import Mask, adds_up, increase, learn_masks, unstable_tables
 from simharness.services.faults.variant_faults import faults_for, variants_at
 from simharness.services.shared.consistency_script import (
@@ -41,8 +47,7 @@ from simharness.support.errors import ArgumentError
 from simharness.support.run_context.debugging import debugging
 from simharness.support.run_context.process_snapshots import using_snapshots
 from simharness.support.run_context.progress import announce
-from simharness.support.run_context.recording import Recording, current_recording, using_recording
-from simharness.support.run_context.source_watch import cached_runs
+from simharness.support.run_context.recording import using_recording
 from simharness.support.units import NS_PER_MS
 
 RunWith = Callable[[Scenario, TrialConductor], Sequence[Record]]
@@ -53,23 +58,6 @@ _AFTER_HOLD_MS: Final = 5
 _PROBE_MS: Final = 2_000
 _MAX_MOVED: Final = 12
 """After an edit, a replay tries this many fault points. A worker that polls may have hundreds."""
-
-
-class Variation(Enum):
-    """How a serial run differs from the trial, to show which values are noise."""
-
-    NONE = auto()
-    OTHER_START = auto()
-    """Another seed from the first instant on, because a process may seed its generators only once."""
-    OTHER_SEED = auto()
-    """Another seed of the example. A value from a small range may be equal in two runs by chance."""
-    LATER = auto()
-    """Only another minute. A request that needs the id from the other one succeeds in no other variation."""
-
-    @property
-    def is_reseeded(self) -> bool:
-        """Whether it has other ids, and so needs its own recording of the requests."""
-        return self in (Variation.OTHER_START, Variation.OTHER_SEED)
 
 
 _DELAYS_MS: Final = {
@@ -102,26 +90,30 @@ class SerialRuns:
             assertions=(),
             early_terminate_on_all_assertions_resolved=False,
         )
-        self._run_with, self._cache = run_with, cached_runs()
-        self._for_report = (current_recording() or Recording()).serial_runs
-        self._cache.update(self._for_report)  # a report may be written after the cache has ended
+        self._run_with = run_with
+        self._shared_cache = shared_cache()
+        self._recorded_cache = recorded_cache()
+        self._shared_cache.update(self._recorded_cache)  # a replay brings its serial runs with it
         peers = [(peer.id, sorted(peer.kind_config.items())) for peer in base.peers]
-        self._key = hashlib.sha256(
+        self._scenario_digest = hashlib.sha256(
             repr((base.seed, base.default_link, base.links, peers, self._test)).encode()
         ).digest()
 
-    def _observe(self, name: object, variation: Variation, prepare: Callable[[], Prepared]) -> Observation:
-        if (key := (self._key, name, variation)) not in self._cache:
-            (conductor, faults), scenario, test = prepare(), self._base, self._test
-            if variation.is_reseeded:
-                test = replace(test, seed=test.seed ^ variation.value, latency_ns=test.latency_ns + NS_PER_MS)
-                scenario = replace(scenario, test=test, seed=scenario.seed ^ (variation is Variation.OTHER_START))
-            with debugging(None), using_snapshots(), using_recording(None):
-                records = self._run_with(replace(scenario, triggered=faults), conductor)
-            self._cache[key] = conductor.observation(records)
-        seen: Observation = self._cache[key]
-        self._for_report[key] = seen
-        return seen
+    def _observe(self, name: RunName, variation: Variation, prepare: Callable[[], Prepared]) -> Observation:
+        key = SerialRunKey(self._scenario_digest, name, variation)
+        observation = self._shared_cache.get_or_run(key, lambda: self._run(prepare(), variation))
+        self._recorded_cache.add(key, observation)
+        return observation
+
+    def _run(self, prepared: Prepared, variation: Variation) -> Observation:
+        scenario = replace(self._base, triggered=prepared.faults)
+        if variation.is_reseeded:
+            test = self._test
+            test = replace(test, seed=test.seed ^ variation.value, latency_ns=test.latency_ns + NS_PER_MS)
+            scenario = replace(scenario, test=test, seed=scenario.seed ^ (variation is Variation.OTHER_START))
+        with debugging(None), using_snapshots(), using_recording(None):
+            records = self._run_with(scenario, prepared.conductor)
+        return prepared.conductor.observation(records)
 
     @cached_property
     def baseline(self) -> Observation:

@@ -11,9 +11,10 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from contextvars import ContextVar
 from dataclasses import dataclass, field, replace
-from typing import Any, Final, TypeVar
+from typing import Final, TypeVar
 
 from simharness.support.errors import OutsideError
+from simharness.support.run_context.attachments import Attachments
 
 _T = TypeVar("_T")
 
@@ -28,8 +29,8 @@ class Recording:
 
     steps: list[tuple[bytes, bytes]] = field(default_factory=list)
     """The hash of each request, with the encoded reply. Empty without executables, and if the run was too large."""
-    serial_runs: dict[object, Any] = field(default_factory=dict)
-    """The results that the trial of a consistency check was compared with."""
+    attachments: Attachments = field(default_factory=Attachments)
+    """Other data that a replay needs, such as the serial runs of a consistency check. It must be picklable."""
     is_replaying: bool = False
 
 

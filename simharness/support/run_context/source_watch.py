@@ -11,9 +11,10 @@ import time
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
-from typing import Any, Final, NamedTuple
+from typing import Final, NamedTuple
 
 from simharness.support.errors import OutsideError, RefusedError
+from simharness.support.run_context.attachments import Attachments
 
 
 class _Version(NamedTuple):
@@ -27,7 +28,8 @@ class SourceWatch:
     def __init__(self) -> None:
         self.began_ns = time.time_ns()
         self.versions: dict[str, _Version | None] = {}
-        self.cached_runs: dict[object, Any] = {}
+        self.attachments = Attachments()
+        """Caches of results that depend on these files. They end with the watch, so they are never stale."""
 
 
 _CURRENT: Final[ContextVar[SourceWatch | None]] = ContextVar("simharness_source_watch", default=None)
@@ -47,9 +49,9 @@ def watching_sources(watch: SourceWatch | None = None) -> Iterator[None]:
         _CURRENT.reset(token)
 
 
-def cached_runs() -> dict[object, Any]:
-    """Return a cache for results that depend on the sources. It lasts as long as the current watch, so it is never stale."""
-    return {} if (watch := _CURRENT.get()) is None else watch.cached_runs
+def current_watch() -> SourceWatch | None:
+    """Return the watch of the running block."""
+    return _CURRENT.get()
 
 
 def note_sources(paths: Iterable[str]) -> None:

@@ -1,0 +1,100 @@
+"""Cache the serial runs of a consistency check, because many trials are compared with the same runs.
+
+This module decides where a cache is kept, and so how long it lasts:
+
+- The shared cache has all serial runs of one search or command. It is attached to the source watch,
+  so it never outlives the code that produced it.
+- The recorded cache has only the serial runs that one trial has used. It is attached to the trial's
+  recording, because the report may be written after the source watch has ended.
+
+A worker process gets a copy of the shared cache with each job, and returns the runs that it has added.
+"""
+
+from collections.abc import Callable
+from dataclasses import dataclass, field
+from enum import Enum, auto
+from typing import NamedTuple
+
+from simharness.services.consistency.conductor import Observation
+from simharness.simulator.process_formats.consistency import ConsistencyTrial
+from simharness.support.run_context.recording import current_recording
+from simharness.support.run_context.source_watch import current_watch
+
+RunName = tuple[()] | tuple[tuple[int, ...], bool] | int | ConsistencyTrial
+"""What a run does:
+
+- `()`: the whole test function
+- `(order, is_spaced)`: some requests, one after the other
+- a position: the probe of whether that request can overlap with another
+- a trial: that trial, to find a saved fault again after an edit
+"""
+
+
+class Variation(Enum):
+    """How a serial run differs from the trial, to show which values are noise."""
+
+    NONE = auto()
+    OTHER_START = auto()
+    """Another seed from the first instant on, because a process may seed its generators only once."""
+    OTHER_SEED = auto()
+    """Another seed of the example. A value from a small range may be equal in two runs by chance."""
+    LATER = auto()
+    """Only another minute. A request that needs the id from the other one succeeds in no other variation."""
+
+    @property
+    def is_reseeded(self) -> bool:
+        """Whether it has other ids, and so needs its own recording of the requests."""
+        return self in (Variation.OTHER_START, Variation.OTHER_SEED)
+
+
+class SerialRunKey(NamedTuple):
+    """Everything that a serial run depends on, apart from the source files."""
+
+    scenario_digest: bytes
+    name: RunName
+    variation: Variation
+
+
+@dataclass(repr=False)
+class SerialRunCache:
+    """The observations of finished serial runs. It can be pickled for a worker process."""
+
+    _observations: dict[SerialRunKey, Observation] = field(default_factory=dict)
+
+    def get_or_run(self, key: SerialRunKey, run: Callable[[], Observation]) -> Observation:
+        """Return the observation of a run. Call `run` only if it is not cached."""
+        if key not in self._observations:
+            self.add(key, run())
+        return self._observations[key]
+
+    def add(self, key: SerialRunKey, observation: Observation) -> None:
+        """Store the observation of one run."""
+        self._observations[key] = observation
+
+    def update(self, other: "SerialRunCache") -> None:
+        """Add all runs of another cache."""
+        self._observations.update(other._observations)
+
+    def copy(self) -> "SerialRunCache":
+        """Return a separate cache with the runs so far."""
+        return SerialRunCache(dict(self._observations))
+
+    def added_since(self, earlier: "SerialRunCache") -> "SerialRunCache":
+        """Return the runs that an earlier copy lacks."""
+        return SerialRunCache({key: run for key, run in self._observations.items() if key not in earlier._observations})
+
+
+def shared_cache() -> SerialRunCache:
+    """Return the cache of the current search or command. Without a source watch, return a new cache."""
+    watch = current_watch()
+    if watch is None:
+        return SerialRunCache()
+    return watch.attachments.get_or_create(SerialRunCache)
+
+
+def recorded_cache() -> SerialRunCache:
+    """Return the cache of the run that is being recorded or replayed. Without a recording, return a new cache."""
+    recording = current_recording()
+    if recording is None:
+        return SerialRunCache()
+    return recording.attachments.get_or_create(SerialRunCache)
