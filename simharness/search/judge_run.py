@@ -236,10 +236,10 @@ def abort_failure(abort: EngineAbort, scenario: Scenario, *, test_id: str, limit
 def add_to_stats(stats: SearchResult, seed: int, result: ExampleResult) -> None:
     """Add one run to the stats of its property: a row for each verdict, the outcomes, the counters."""
     for verdict in result.verdicts:
-        stats.outcomes[verdict.outcome] += 1
-        stats.rows.append(compact({"example": stats.examples, "seed": seed, **verdict.as_json()}))
+        stats.counts.outcomes[verdict.outcome] += 1
+        stats.rows.append(compact({"example": stats.counts.examples, "seed": seed, **verdict.as_json()}))
     stats.counters.update(result.counters)
-    stats.failing_examples += result.failure is not None
+    stats.counts.failing_examples += result.failure is not None
     add_goals(stats.goals, result.goals)
     if result.failure is not None and worst_outcome(result.verdicts) != "Fail":  # an abort, or lost determinism
-        stats.outcomes["Fail"] += 1
+        stats.counts.outcomes["Fail"] += 1

@@ -46,7 +46,7 @@ class Budget:
     """Tells when a search has used up its examples, its time or its list of faults."""
 
     def __init__(self, session: Session, result: SearchResult, chosen: SearchSettings) -> None:
-        self._result, self._chosen, self._examples_before = result, chosen, result.examples
+        self._result, self._chosen, self._examples_before = result, chosen, result.counts.examples
         self._all_faults, seconds = session.options.all_faults, session.options.seconds
         self.is_time_up = session.observer.stopwatch(seconds) if seconds else lambda: False
         self._is_overrun = session.observer.stopwatch(seconds + GRACE_SECONDS) if seconds else lambda: False
@@ -56,7 +56,7 @@ class Budget:
     @property
     def examples(self) -> int:
         """The examples that this search has judged."""
-        return self._result.examples - self._examples_before
+        return self._result.counts.examples - self._examples_before
 
     def examples_left(self) -> int:
         """Estimate how many examples are to come. A search without a fixed size probably runs for as long again."""

@@ -114,7 +114,7 @@ class _Search:
                 if self._known:
                     self._known.run(self._session.observer.announce)
             finally:
-                self._result.known_examples = self._result.examples
+                self._result.counts.known_examples = self._result.counts.examples
             run_examples(self._test)
         except PropertyFailedError as error:
             return error.failure
@@ -128,20 +128,20 @@ class _Search:
         result, options = self._result, self._session.options
         # A short search often has a planned fault without an effect. That is worth a line only if it changes the verdict.
         result.requires = self._test.required(sorted(result.injected) if options.fail_unreached else ())
-        result.untested = why_vacuous(result.goals, result.examples, is_timed=bool(options.seconds))
+        result.untested = why_vacuous(result.goals, result.counts.examples, is_timed=bool(options.seconds))
         if options.fail_unreached:
             result.untested += missed_counters(result.requires, result.counters, result.injected)
 
     def _nondeterminism(self) -> Failure | None:
         """Return a failure if the largest example differs between processes, or in a second run that is still due."""
         result, session = self._result, self._session
-        largest, reference = result.largest[1], result.reference
+        largest, reference = result.determinism.largest_scenario, result.determinism.reference
         if largest is None:
             return None
         comparison = self._compare(largest, has_failed=False, known=reference and reference.run)
         # A comparison has no result if only the run of the search differs. Its snapshot may be the cause.
-        if reference and (not result.reruns or comparison.left_out):
-            result.reruns += 1
+        if reference and (not result.determinism.second_runs or comparison.left_out):
+            result.determinism.second_runs += 1
             if failure := check_cold(reference, session.kinds, session.test_id):
                 return failure
         if not comparison.lines:
@@ -157,7 +157,7 @@ class _Search:
         The replay of own hosts may need a hash seed, which only this finds. Programs always have the same one. To compare them
         would delay the report by the start of their servers, so that is left to the session in which the test passes.
         """
-        largest = self._result.largest[1]
+        largest = self._result.determinism.largest_scenario
         if largest is None or not (uses_own_hosts(failure.scenario) or uses_own_hosts(largest)):
             return failure
         comparison = self._compare(failure.scenario, has_failed=failure.shown_by_file)
@@ -175,5 +175,5 @@ class _Search:
             scenario, self._test.limits, has_failed=has_failed, fixtures=self._caller.fixtures, known=known
         )
         require_same_sources()
-        self._result.left_out = comparison.left_out
+        self._result.determinism.why_not_compared = comparison.left_out
         return comparison

@@ -91,10 +91,10 @@ def test_rows_are_verdicts(found, session, tmp_path):
     write_rows("too_many", stats.rows, session)
     lines = (tmp_path / ".simharness/properties/too_many.ndjson").read_bytes().splitlines()
     rows = [parse(line) for line in lines]
-    assert len(rows) == sum(stats.outcomes.values())
+    assert len(rows) == sum(stats.counts.outcomes.values())
     assert list(rows[0]) == ["example", "seed", "name", "kind", "parameters", "outcome", "evidence"]
     assert rows[0]["example"] == 1
-    assert {row["outcome"] for row in rows} == set(stats.outcomes)
+    assert {row["outcome"] for row in rows} == set(stats.counts.outcomes)
 
 
 def test_lines_appear_in_one_step(tmp_path):

@@ -136,7 +136,7 @@ def test_a_property_has_no_list_and_keeps_its_number_of_examples() -> None:
     class Short(sim.SimulationMachine):
         scenarios, max_duration_ms, max_examples = sim.meshes(kind=StreamKind(), peers=2), 10, 3
 
-    assert explore(Short, all_faults=True)[0].examples == 3
+    assert explore(Short, all_faults=True)[0].counts.examples == 3
 
 
 @pytest.mark.slow

@@ -40,7 +40,7 @@ def test_progress_is_shown(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, is_t
     config: Any = SimpleNamespace(pluginmanager=SimpleNamespace(getplugin=lambda _: None))
     observer = TerminalObserver(config, session)
     stats = SearchResult()
-    stats.examples, stats.virtual_ns = 7, 9_000_000_000
+    stats.counts.examples, stats.counts.virtual_ns = 7, 9_000_000_000
     stats.counters.update({"event:Voted": 5, "event:BecameLeader": 2, "event:CacheStateChange": 1, "partition": 1})
     scenario = find(meshes("echo", peers=2), lambda _: True)
     peer = scenario.peers[0].id

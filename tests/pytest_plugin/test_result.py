@@ -100,5 +100,5 @@ def test_a_sweep_warns_of_crashes_that_it_could_not_try(capsys: pytest.CaptureFi
 
 def test_examples_of_known_failures_are_counted_apart() -> None:
     result = SearchResult()
-    result.is_finished, result.examples, result.known_examples = True, 7, 1
+    result.is_finished, result.counts.examples, result.counts.known_examples = True, 7, 1
     assert totals([record(result)], Options())[0] == "1 Pass in 6 examples, plus 1 for known failures"

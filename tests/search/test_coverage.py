@@ -289,7 +289,7 @@ def test_a_vacuous_property_is_noticed():
     """An assertion that never judged anything is an error, one that often did not is mentioned; so are faults without effect."""
     stats, error = explore(Vacuous)
     assert error is None
-    assert dict(stats.outcomes) == {"Inconclusive": 5}
+    assert dict(stats.counts.outcomes) == {"Inconclusive": 5}
     assert "every verdict of message_size_bounded(message_kind=Ping) is Inconclusive" in " ".join(
         missed_goals(stats.goals)
     )

@@ -189,7 +189,7 @@ def test_a_file_that_passes_is_not_enough(tmp_path: Path) -> None:
     )
     change += """
 def _is_reached(machine, profile):
-    is_first = not sim.search.session_options.current().stats(machine.name).examples
+    is_first = not sim.search.session_options.current().stats(machine.name).counts.examples
     return profile == "nightly" and not (os.environ.get("MOVED") and is_first)
 """
     assert session(tmp_path, change, "--sim-profile=nightly", "--hypothesis-seed=5")[0] == 1
@@ -220,7 +220,7 @@ _EXPECTED = """
     @invariant()
     def holds(self):
         # The record is the first example, so only the search reaches the typo.
-        if os.environ.get("TYPO") and sim.search.session_options.current().stats(self.name).examples:
+        if os.environ.get("TYPO") and sim.search.session_options.current().stats(self.name).counts.examples:
             self.typo
         assert self.now_ns < 0
 

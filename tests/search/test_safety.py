@@ -110,7 +110,7 @@ def test_a_violation_ends_the_example_at_its_step(claim, profile):
     stats, error = explore(Machine, profile=profile)
     scenario = error.failure.scenario
     assert len({at_ns for at_ns in times if at_ns > LATE_NS + 100 * MS}) <= 1
-    assert (error.failure.kind, stats.outcomes["Fail"]) == (kind_of(claim), 1)
+    assert (error.failure.kind, stats.counts.outcomes["Fail"]) == (kind_of(claim), 1)
     assert LATE_NS <= scenario.duration_ns <= LATE_NS + S
     assert [verdict.outcome for verdict in sim.simulate(scenario).verdicts] == ["Fail"]
 
@@ -118,7 +118,7 @@ def test_a_violation_ends_the_example_at_its_step(claim, profile):
 def test_a_check_without_the_declaration_sees_only_whole_runs():
     """It would fail after every step."""
     stats, error = explore(type("Live", (_Ticking,), {"assertions": (gets_done,)}))
-    assert (error, set(stats.outcomes)) == (None, {"Pass"})
+    assert (error, set(stats.counts.outcomes)) == (None, {"Pass"})
 
 
 def test_a_wrong_declaration_is_an_error():

@@ -211,7 +211,7 @@ def test_a_few_more_examples_follow_a_failure(more: int, failures: int) -> None:
         with pytest.raises(PropertyFailedError, match="assert 2 == 1"):
             planned.has_two_bugs()
         result = session.stats("has_two_bugs")
-    assert (result.examples, len(result.failures)) == (2 + more, failures)
+    assert (result.counts.examples, len(result.failures)) == (2 + more, failures)
 
 
 @pytest.mark.slow

@@ -107,7 +107,12 @@ def test_a_search_needs_no_state_machine() -> None:
 @pytest.mark.slow
 def test_a_rejected_example_is_counted_and_not_judged() -> None:
     stats, failure = search_of(cases.rejects_zero, examples=1)
-    assert (failure, stats.examples, stats.abandoned > 0, stats.outcomes["Inconclusive"]) == (None, 1, True, 0)
+    assert (failure, stats.counts.examples, stats.counts.abandoned > 0, stats.counts.outcomes["Inconclusive"]) == (
+        None,
+        1,
+        True,
+        0,
+    )
 
 
 def test_an_example_that_exceeds_its_limit_fails(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -139,7 +144,7 @@ def test_faults_have_no_effect_in_blocks_without_work() -> None:
     """V21: one block is empty, and the work of the other does not touch the service that it hits."""
     stats, failure = search_of(cases.works_beside_its_blocks)
     assert (failure, stats.fault_list.examples_with_effect, stats.goals[EFFECT]) == (None, 0, False)
-    (line,) = missed_goals(stats.goals, stats.examples)
+    (line,) = missed_goals(stats.goals, stats.counts.examples)
     assert line.startswith("no `world.faults` block had work")
 
 

@@ -76,17 +76,17 @@ def test_settings_change_only_what_they_name():
     chosen = settings_of(derived).hypothesis
     assert (chosen.max_examples, chosen.stateful_step_count, chosen.deadline) == (3, 5, None)
     assert (derived.TestCase.settings.print_blob, base.TestCase.settings.stateful_step_count) == (True, 7)
-    assert (explore(derived)[0].examples, explore(derived, profile=CI)[0].examples) == (3, 6)
+    assert (explore(derived)[0].counts.examples, explore(derived, profile=CI)[0].counts.examples) == (3, 6)
 
 
 def test_settings_may_be_assigned_to_the_test_case():
     """Also those that derive from its own, or in a subclass of it."""
     pushes = machine(max_steps=4)
     pushes.TestCase.settings = settings(pushes.TestCase.settings, max_examples=2)
-    assert (explore(pushes)[0].examples, pushes.max_steps) == (2, 4)
+    assert (explore(pushes)[0].counts.examples, pushes.max_steps) == (2, 4)
     with session_options.using(Options(seed=0)) as session:
         type("Test", (pushes.TestCase,), {"settings": settings(max_examples=3)})("runTest").runTest()
-    assert session.stats("pushes").examples == 3
+    assert session.stats("pushes").counts.examples == 3
 
 
 @pytest.mark.parametrize(
@@ -133,7 +133,7 @@ def test_a_health_check_can_be_suppressed():
 def test_a_profile_gives_what_the_property_does_not_set():
     """Its deadline is meant for other tests, so it is no error."""
     with profile(max_examples=2, stateful_step_count=3, deadline=1):
-        assert explore(machine())[0].examples == 2
+        assert explore(machine())[0].counts.examples == 2
         assert sizes(machine()) == {"max_examples": 2, "stateful_step_count": 3}
         assert sizes(machine(max_examples=100, max_steps=9)) == {
             "max_examples": 100,
@@ -192,7 +192,7 @@ def test_the_blob_reproduces_a_failure():
     _, error = explore(settings(print_blob=True)(machine(90)))
     decorator = eval(re.search(r"replay:   @(.*)", str(error))[1], {"reproduce_failure": reproduce_failure})  # noqa: S307
     stats, again = explore(decorator(machine(90)), seed=7)
-    assert (stats.examples, again.failure.scenario) == (1, error.failure.scenario)
+    assert (stats.counts.examples, again.failure.scenario) == (1, error.failure.scenario)
     assert ("@reproduce_failure" in str(again), str(again).count("# pushes 90")) == (False, 1)
     with pytest.raises(DidNotReproduce):
         explore(decorator(machine()))

@@ -63,7 +63,7 @@ def test_law_1_in_a_few_examples():
     """The emitted file gives the machine's own digest."""
     stats, error = explore(EverythingAtOnce, twice=True, profile=_few())
     assert error is None, error
-    assert stats.reruns == stats.examples >= 10
+    assert stats.determinism.second_runs == stats.counts.examples >= 10
 
 
 @pytest.mark.slow
@@ -76,9 +76,9 @@ def test_law_1_the_file_and_the_machine_have_one_digest():
     ):  # short searches, because the examples of a long one resemble each other
         stats, error = explore(type("Everything", (EverythingAtOnce,), {"scenarios": base}), twice=True, seed=seed)
         assert error is None, error
-        assert dict(stats.outcomes) == {"Pass": stats.examples}
-        assert stats.reruns == stats.examples
-        examples, counters = examples + stats.examples, counters + stats.counters
+        assert dict(stats.counts.outcomes) == {"Pass": stats.counts.examples}
+        assert stats.determinism.second_runs == stats.counts.examples
+        examples, counters = examples + stats.counts.examples, counters + stats.counters
     assert examples >= 500
     of_programs = ("stall", "connection_", "dns_")  # no base has a program; tests/processes/ counts these
     assert [kind for kind in FAULTS if not counters[kind] and not kind.startswith(of_programs)] == []
@@ -134,7 +134,7 @@ def test_case_b07_a_slow_machine_finds_the_same(monkeypatch):
     monkeypatch.setattr(StreamHost, "tick", slow_tick)
     slow_ledger, slow = explore(NoGap, seed=4)
     assert slow.failure == fast.failure
-    assert (slow_ledger.examples, slow_ledger.rows) == (fast_ledger.examples, fast_ledger.rows)
+    assert (slow_ledger.counts.examples, slow_ledger.rows) == (fast_ledger.counts.examples, fast_ledger.rows)
 
 
 # --- sessions of their own -----------------------------------------------------------------------------------------

@@ -103,10 +103,10 @@ def test_a_healthy_space_passes_within_its_budget():
     """Without loss the stream has no gap: the budget is used up, every verdict is counted, one run at least was repeated."""
     stats, error = explore(HealthyStream)
     assert error is None
-    assert stats.examples == 20
-    assert dict(stats.outcomes) == {"Pass": 20}
+    assert stats.counts.examples == 20
+    assert dict(stats.counts.outcomes) == {"Pass": 20}
     assert len(stats.rows) == 20
-    assert 1 <= stats.reruns < 20
+    assert 1 <= stats.determinism.second_runs < 20
     assert stats.counters["latency_spike"] > 0
 
 
@@ -114,7 +114,7 @@ def test_every_example_runs_twice_if_asked():
     """Law 3: `--sim-check-determinism` runs all of them again, from the emitted text, and finds one digest each."""
     stats, error = explore(HealthyStream, twice=True)
     assert error is None
-    assert stats.reruns == stats.examples
+    assert stats.determinism.second_runs == stats.counts.examples
 
 
 @pytest.mark.slow
@@ -161,7 +161,7 @@ def test_the_quiet_phase_lets_a_cluster_converge():
     """Whatever was cut or killed, after the faults have ended the cluster agrees; heals and kills had an effect."""
     stats, error = explore(SwimHeals)
     assert error is None
-    assert stats.outcomes["Inconclusive"] == 0
+    assert stats.counts.outcomes["Inconclusive"] == 0
     for counter in ("heal", "partition", "peer_kill", "peer_resurrect", "precondition:convergence_after"):
         assert stats.counters[counter] > 0
 

@@ -105,8 +105,8 @@ def test_properties_conclude(name: str) -> None:
     small = type(machine.__name__, (machine,), {"__doc__": machine.__doc__, "max_examples": 5})
     stats, failure = explore(small)
     assert failure is None
-    assert stats.examples >= 5
-    found = Counter(stats.outcomes)
+    assert stats.counts.examples >= 5
+    found = Counter(stats.counts.outcomes)
     assert found["Fail"] == 0
     assert found["Inconclusive"] * 5 <= found.total()
 

@@ -73,7 +73,7 @@ def run_report(error, tmp_path, **names):
 def test_the_correct_store_agrees_with_its_model():
     stats, error = explore(Database)
     assert (error, missed_goals(stats.goals)) == (None, [])
-    assert stats.outcomes["Pass"] == stats.examples == 100
+    assert stats.counts.outcomes["Pass"] == stats.counts.examples == 100
 
 
 @pytest.mark.slow
@@ -88,7 +88,7 @@ def test_a_bug_shrinks_and_its_file_passes_after_the_fix(bug, max_commands, max_
     assert len(given) <= max_commands
     assert len(scenario.mutations) + len(scenario.triggered) - len(given) <= max_faults
     assert {(command.key, command.argument) for command in given} <= {("", ""), ("", "00"), ("", None)}
-    assert stats.outcomes["Fail"] == 1
+    assert stats.counts.outcomes["Fail"] == 1
     assert "keys_0 = state.add_key(k='')" in str(error)
     assert str(error).count(" has [") == 1  # the note of the shrunk example
     assert verdict_of_file(error).outcome == "Fail"
@@ -187,7 +187,7 @@ def test_a_broken_invariant_is_a_failure_like_any_other():
     assert str(error).startswith("items_are_small fails at ")
     assert [command.argument for command in commands(error.failure.scenario)] == [90]
     assert "\n  # now the invariant items_are_small fails\n" in str(error)
-    assert (stats.outcomes["Fail"], verdict_of_file(error).outcome) == (1, "Fail")
+    assert (stats.counts.outcomes["Fail"], verdict_of_file(error).outcome) == (1, "Fail")
 
 
 def test_a_failure_that_is_not_shrunk_has_its_steps_too():
