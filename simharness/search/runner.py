@@ -103,7 +103,8 @@ class _Search:
             self._check_goals()
             failure = None if result.untested else self._nondeterminism()
         if failure is not None:
-            result.failures[failure.number] = failure = replace(failure, runtime=self._test.runtime)
+            failure = failure.with_discovery(runtime=self._test.runtime)
+            result.failures[failure.number] = failure
             raise failure_error(failure, self._session)
         result.is_finished = True
 

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 import simharness as sim
 from simharness.search.distinct_failures import DistinctFailures
-from simharness.search.failures import Failure
+from simharness.search.failures import Discovery, Failure
 from simharness.search.session_options import Options, Session
 from simharness.simulator.process_formats.interactions import INTERACTION, Site
 from simharness.simulator.scenario.mutations import After, Triggered
@@ -118,7 +118,9 @@ def test_a_failure_with_further_faults_is_a_repeat() -> None:
         heal = sim.fault.Heal(at_ns=0)
         faults = tuple(Triggered(after=After(event=INTERACTION, site=site), mutation=heal) for site in sites)
         scenario = replace(base, triggered=faults)
-        return Failure(property_name="x", kind="k", headline="", label=label, scenario=scenario, number=number)
+        return Failure(
+            property_name="x", kind="k", headline="", label=label, scenario=scenario, discovery=Discovery(number=number)
+        )
 
     distinct = DistinctFailures(Session(Options(keep_going=True)), "x")
     distinct.store(first := failure(1, "lost", "COMMIT"))
