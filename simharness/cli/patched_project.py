@@ -19,7 +19,7 @@ from typing import Final, NamedTuple
 from simharness.cli import formatting, progress
 from simharness.cli.exit_codes import ABORTED, BAD_INPUT, FAILED, PASSED
 from simharness.report.artefacts import not_written, put_folder
-from simharness.search.failures import VIEW
+from simharness.search.failure_paths import VIEW
 from simharness.simulator.bundle.files import structured_io
 from simharness.support.child_process import run_module
 from simharness.support.errors import InputError, Problem, RefusedError, UsageError

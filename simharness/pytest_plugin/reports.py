@@ -12,7 +12,10 @@ from simharness.report import artefacts
 from simharness.report.report_text import brief_report, full_history
 from simharness.report.story.failure_history import History
 from simharness.report.story.short_text import COLUMNS, cut
-from simharness.search.failures import VIEW, Failure, describe, folder, folder_name, replay_lines
+from simharness.search.failure_paths import VIEW, folder, folder_name
+from simharness.search.failure_text import describe
+from simharness.search.failures import Failure
+from simharness.search.replay_commands import replay_lines
 from simharness.search.session_options import Session
 from simharness.simulator.bundle.files import write_file
 from simharness.simulator.scenario.scenario import trial_of
@@ -132,7 +135,7 @@ class Reports:
         if artefacts.is_written(failure, session):
             # Drawing the page again would take several times as long as the rest of a short session.
             # A service test needs it all the same: its report has no steps, only the history of the page.
-            if failure.known_from and failure.scenario.test is None and place.joinpath(VIEW).exists():
+            if failure.discovery.known_from and failure.scenario.test is None and place.joinpath(VIEW).exists():
                 return Report(failure, _KEPT.format(shown), is_complete=True, is_fresh=False)
             if earlier and earlier.is_complete and self._has_same_page(earlier.failure, failure):
                 artefacts.rewrite_report(failure, session, earlier.history)

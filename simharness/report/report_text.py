@@ -10,7 +10,8 @@ from typing import Final
 from simharness.report.story.failure_history import History, fault_lines, history_lines, most_relevant, repeats_faults
 from simharness.report.story.short_text import COLUMNS, clipped, cut, height, short_tracebacks, without_library_frames
 from simharness.report.story.trial_report import TrialReport
-from simharness.search.failures import Failure, brief_ending, explanation
+from simharness.search.failure_text import brief_ending, explanation
+from simharness.search.failures import Failure
 from simharness.search.session_options import Session
 from simharness.simulator.scenario.scenario import trial_of
 from simharness.support.safe_repr import without_controls

@@ -3,7 +3,8 @@
 from collections.abc import Iterable
 from dataclasses import dataclass
 
-from simharness.search.failures import Failure, failure_error
+from simharness.search.failure_text import failure_error
+from simharness.search.failures import Failure
 from simharness.search.session_options import Session
 
 
@@ -41,11 +42,11 @@ class DistinctFailures:
 
     def store(self, failure: Failure) -> None:
         """Add a failure, or replace the one that has its number."""
-        self.by_number[failure.number] = failure
+        self.by_number[failure.discovery.number] = failure
 
     def with_signature_of(self, failure: Failure) -> list[Failure]:
         """Return the earlier failures that have the signature of this one."""
-        earlier = [other for other in self.by_number.values() if other.number < failure.number]
+        earlier = [other for other in self.by_number.values() if other.discovery.number < failure.discovery.number]
         return [other for other in earlier if other.has_signature_of(failure)]
 
     def repeated_by(self, failure: Failure) -> Failure | None:
@@ -58,7 +59,7 @@ class DistinctFailures:
             reports = {
                 difference: other
                 for other in self.by_number.values()
-                if other.number < failure.number and other.inconsistency
+                if other.discovery.number < failure.discovery.number and other.inconsistency
                 for difference in other.inconsistency.differences
             }
             return reports[found.differences[0]] if all(map(reports.get, found.differences)) else None

@@ -10,10 +10,11 @@ import msgspec
 from simharness.search.coverage.counters import count
 from simharness.search.coverage.goals import Goal, Goals
 from simharness.search.coverage.vacuity import add_goals, goals_of_run
-from simharness.search.failures import SNAPSHOT_DIFFERS, Failure, of_verdicts
+from simharness.search.failures import SNAPSHOT_DIFFERS, Failure
 from simharness.search.faults.effects import Effects
 from simharness.search.result import SearchResult
 from simharness.search.shrink.signature import abort_label
+from simharness.search.verdict_failure import of_verdicts
 from simharness.simulator.bundle.diff import first_divergence
 from simharness.simulator.bundle.digest import event_lines
 from simharness.simulator.engine.execution import BUDGET_RULES, DEFAULT_LIMITS, Limits

@@ -14,7 +14,8 @@ from simharness.search.coverage.vacuity import missed_counters, why_vacuous
 from simharness.search.determinism.process_comparison import Comparison, compare_processes, uses_own_hosts
 from simharness.search.distinct_failures import deciding_failure, goes_on_after, is_expected
 from simharness.search.example.step import is_skip
-from simharness.search.failures import SHARED_STATE, Failure, PropertyFailedError, failure_error
+from simharness.search.failure_text import failure_error
+from simharness.search.failures import SHARED_STATE, Failure, PropertyFailedError
 from simharness.search.judge_run import check_cold, divergence_failure
 from simharness.search.known_failures import KnownFailures
 from simharness.search.loop import Searchable, run_examples
@@ -104,7 +105,7 @@ class _Search:
             failure = None if result.untested else self._nondeterminism()
         if failure is not None:
             failure = failure.with_discovery(runtime=self._test.runtime)
-            result.failures[failure.number] = failure
+            result.failures[failure.discovery.number] = failure
             raise failure_error(failure, self._session)
         result.is_finished = True
 

@@ -8,11 +8,12 @@ from msgspec import structs
 
 from simharness.search.distinct_failures import is_expected
 from simharness.search.drawn_origin import DrawnOrigin
-from simharness.search.failures import Failure, of_verdicts
+from simharness.search.failures import Failure
 from simharness.search.judge_run import abort_failure, rerun_and_diff
 from simharness.search.session_options import Session
 from simharness.search.shrink.origin import Origin
 from simharness.search.shrink.shrinker import NOT_CONFIRMED, Progress, Shrinker, Shrunk
+from simharness.search.verdict_failure import of_verdicts
 from simharness.simulator.engine.execution import Limits
 from simharness.simulator.hosts.kind import KindRegistry
 from simharness.simulator.process_formats.program_events import EXECUTABLE_KIND

@@ -23,7 +23,6 @@ from simharness.search.declared_assertions import Declared
 from simharness.search.draws._hypothesis import Draws, composite, current_draws
 from simharness.search.draws.numbers import pick
 from simharness.search.example.simulation import Simulation
-from simharness.search.failures import of_verdicts
 from simharness.search.faults.allowed import Faults
 from simharness.search.faults.effects import Effects
 from simharness.search.faults.kinds import FAULTS
@@ -31,6 +30,7 @@ from simharness.search.judge import Judge
 from simharness.search.loop import EXAMPLE_DISPATCHES, EXAMPLE_PENDING
 from simharness.search.session_options import DEFAULT_MAX_EXAMPLES
 from simharness.search.settings import DEFAULT_MAX_STEPS
+from simharness.search.verdict_failure import of_verdicts
 from simharness.simulator.hosts.host import Answer
 from simharness.simulator.hosts.kind import Kind
 from simharness.simulator.plugins import registry

@@ -63,7 +63,11 @@ class Search:
             self.first_example_s = self.first_example_s or self.last_example_s
 
         def found(failure) -> None:
-            self.examples, self.failed_s, self.report_real_s = failure.examples, processor_seconds(), -time.monotonic()
+            self.examples, self.failed_s, self.report_real_s = (
+                failure.discovery.examples,
+                processor_seconds(),
+                -time.monotonic(),
+            )
             save_failure(failure)
 
         def failed(failure) -> None:

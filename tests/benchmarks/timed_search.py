@@ -80,7 +80,7 @@ class Timing:
         def failed(failure) -> None:
             report(failure)
             self.reports_s.append(self.clock() - self.found_s)
-            self.failures.append((failure.examples, failure.kind))
+            self.failures.append((failure.discovery.examples, failure.kind))
 
         observer.searching, observer.found, observer.failed = searching, found, failed
 

@@ -4,7 +4,7 @@ import pytest
 
 from simharness import SimulationMachine, ints, meshes
 from simharness.report.artefacts import put_folder, write_failure, write_rows
-from simharness.search.failures import folder_name
+from simharness.search.failure_paths import folder_name
 from simharness.search.scenario_header import header_of
 from simharness.search.session_options import Options, Session
 from simharness.simulator.bundle.files import write_file

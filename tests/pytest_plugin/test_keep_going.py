@@ -36,7 +36,7 @@ class TwoBugs(sim.SimulationMachine):
     @initialize(number=st.integers(0, 2))
     def holds(self, number):
         stats = sim.search.session_options.current().stats(self.name)
-        if 2 in stats.failures and stats.counts.examples > stats.failures[2].examples:
+        if 2 in stats.failures and stats.counts.examples > stats.failures[2].discovery.examples:
             {after_both}
         assert number != 0, "frequent"
         assert number != 1, "rare"

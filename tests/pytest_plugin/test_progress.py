@@ -14,7 +14,8 @@ from msgspec.structs import replace
 from simharness import fault, meshes
 from simharness.pytest_plugin import status_line
 from simharness.pytest_plugin.progress import TerminalObserver
-from simharness.search.failures import Failure, folder
+from simharness.search.failure_paths import folder
+from simharness.search.failures import Failure
 from simharness.search.result import SearchResult
 from simharness.search.session_options import Options, Session
 

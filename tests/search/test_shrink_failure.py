@@ -8,7 +8,8 @@ from hypothesis import strategies as st
 
 from simharness import SimulationMachine, fault, faults, meshes
 from simharness.search import judge, judge_run, session_options, shrinking
-from simharness.search.failures import Failure, PropertyFailedError, folder_name
+from simharness.search.failure_paths import folder_name
+from simharness.search.failures import Failure, PropertyFailedError
 from simharness.search.session_options import Observer, Options
 from simharness.simulator.checks.counts import EventCount
 from tests.stateful.running import explore
@@ -109,7 +110,7 @@ def test_a_failure_is_reported_before_its_second_run_and_hypothesis_repeats_noth
         search(observer)
     names = [name for name, _ in observer.calls if name != "shrinking"]
     assert names[-4:] == ["judge_first_run", "failed", "rerun_and_diff", "shrunk"]
-    assert names.count("judge_first_run") == caught.value.failure.examples
+    assert names.count("judge_first_run") == caught.value.failure.discovery.examples
 
 
 def test_ctrl_c_keeps_the_smallest_scenario() -> None:
@@ -121,7 +122,7 @@ def test_ctrl_c_keeps_the_smallest_scenario() -> None:
     assert (before, last) == ("shrinking", "shrunk")
     assert len(kept.scenario.mutations) <= len(best.scenario.mutations)
     assert kept.scenario != observer.calls[0][1].scenario
-    assert (bool(kept.evidence), kept.can_shrink_more) == (True, True)
+    assert (bool(kept.evidence), kept.discovery.can_shrink_more) == (True, True)
 
 
 def test_two_properties_of_one_test_have_two_folders() -> None:

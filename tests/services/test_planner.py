@@ -227,7 +227,7 @@ def test_recovery_gets_a_second_fault_and_the_file_repeats_both() -> None:
     listed, failure = search_of(planned.recovers_only_once)
     assert [entry.after.site.summary for entry in failure.scenario.triggered] == ["READ", "RESUME"]
     assert {entry.site.summary for entry in listed.entries} == {"READ"}
-    assert (failure.blob, sim.simulate(failure.scenario).digest) == ("", failure.digest)
+    assert (failure.discovery.blob, sim.simulate(failure.scenario).digest) == ("", failure.digest)
 
 
 @pytest.mark.slow

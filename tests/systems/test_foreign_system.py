@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 import simharness as sim
-from simharness.search.failures import kinds_only_this_process_knows
+from simharness.search.replay_commands import kinds_only_this_process_knows
 from simharness.simulator.plugins import registry
 from tests.cli.support import EARLY, Terminal
 from tests.documents import ROOT, block, pattern, typed

@@ -19,8 +19,8 @@ from simharness.cli.exit_codes import ABORTED, FAILED, INCONCLUSIVE, PASSED
 from simharness.search.coverage.counters import ignored_counts
 from simharness.search.coverage.fault_coverage import FaultCoverage, not_tried_lines
 from simharness.search.determinism.process_comparison import Comparison
-from simharness.search.failures import with_hash_seed
 from simharness.search.program_report import ignored_lines
+from simharness.search.replay_commands import with_hash_seed
 from simharness.search.result_record import FILES_UNSEEN
 from simharness.search.workers import available_cores
 from simharness.simulator.bundle.files import check_output_file, check_writable, write_file

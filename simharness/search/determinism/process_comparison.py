@@ -11,7 +11,7 @@ from functools import partial
 from typing import Any, Final, NamedTuple
 
 from simharness.search.determinism.shared_state import shared_state
-from simharness.search.failures import kinds_only_this_process_knows
+from simharness.search.replay_commands import kinds_only_this_process_knows
 from simharness.simulator.bundle.diff import first_divergence
 from simharness.simulator.bundle.digest import event_lines
 from simharness.simulator.engine.execution import Limits

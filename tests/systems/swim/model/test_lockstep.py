@@ -4,8 +4,8 @@ import msgspec
 import pytest
 
 import simharness as sim
-from simharness.search.failures import of_verdicts
 from simharness.search.shrink.signature import first_failure
+from simharness.search.verdict_failure import of_verdicts
 from simharness.simulator.plugins.registry import KINDS
 from simharness.stateful.machine import property_named
 from simharness.systems.swim.assertions import SwimRulesHold
