@@ -53,19 +53,22 @@ def shrink_failure(failure: Failure, origin: Origin, session: Session, limits: L
         if progress.best != best.scenario:
             # New evidence would cost one more run for each step. Only the last scenario gets it.
             provenance = progress.origin.provenance(progress.best)
-            best = structs.replace(best, scenario=progress.best, evidence=(), digest="").with_discovery(
-                provenance=provenance
-            )
+            best = structs.replace(best, scenario=progress.best, evidence=(), digest="")
+            best = best.with_discovery(provenance=provenance)
         observer.shrinking(best, progress.percent)
 
     def finish(shrunk: Shrunk) -> Failure:
         cold = _failure_of(shrunk.scenario, failure, kinds, limits)
         if cold is failure and any(peer.kind == EXECUTABLE_KIND for peer in failure.scenario.peers):
             session.stats(failure.property_name).notes.append(NOT_CONFIRMED)
-        small = structs.replace(cold, discovery=failure.discovery)
-        small = small.with_discovery(can_shrink_more=failure.shown_by_file and not shrunk.complete)
-        if cold is not failure:
-            small = small.with_discovery(provenance=shrinker.best.origin.provenance(cold.scenario))
+        discovery = structs.replace(
+            failure.discovery,
+            provenance=failure.discovery.provenance
+            if cold is failure
+            else shrinker.best.origin.provenance(cold.scenario),
+            can_shrink_more=failure.shown_by_file and not shrunk.complete,
+        )
+        small = structs.replace(cold, discovery=discovery)
         # The steps run once more, outside Hypothesis' shrinker, which drops the notes.
         small = with_steps(small, shrinker.best.origin, shrinker.best.scenario)
         # Shrinking keeps the signature, but not the message. A marker that expects only the new one would hide this failure.

@@ -197,4 +197,4 @@ def _evidence_lines(verdict: Verdict, records: Sequence[Record]) -> list[str]:
 def _quoted(record: Record) -> str:
     if isinstance(record, EventRecord) and record.event["kind"] == PROGRAM_FAILED:  # its traceback follows the evidence
         return f"{record.host_id} {PROGRAM_FAILED} {record.event.get('signature', '')}"
-    return encode_line(record).decode().strip()
+    return encode_line(record).decode().strip()  # type: ignore[arg-type]  # never a snapshot

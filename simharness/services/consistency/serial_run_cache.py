@@ -59,29 +59,29 @@ class SerialRunKey(NamedTuple):
 class SerialRunCache:
     """The observations of finished serial runs. It can be pickled for a worker process."""
 
-    _observations: dict[SerialRunKey, Observation] = field(default_factory=dict)
+    observations: dict[SerialRunKey, Observation] = field(default_factory=dict)
 
     def get_or_run(self, key: SerialRunKey, run: Callable[[], Observation]) -> Observation:
         """Return the observation of a run. Call `run` only if it is not cached."""
-        if key not in self._observations:
+        if key not in self.observations:
             self.add(key, run())
-        return self._observations[key]
+        return self.observations[key]
 
     def add(self, key: SerialRunKey, observation: Observation) -> None:
         """Store the observation of one run."""
-        self._observations[key] = observation
+        self.observations[key] = observation
 
     def update(self, other: "SerialRunCache") -> None:
         """Add all runs of another cache."""
-        self._observations.update(other._observations)
+        self.observations.update(other.observations)
 
     def copy(self) -> "SerialRunCache":
         """Return a separate cache with the runs so far."""
-        return SerialRunCache(dict(self._observations))
+        return SerialRunCache(dict(self.observations))
 
     def added_since(self, earlier: "SerialRunCache") -> "SerialRunCache":
         """Return the runs that an earlier copy lacks."""
-        return SerialRunCache({key: run for key, run in self._observations.items() if key not in earlier._observations})
+        return SerialRunCache({key: run for key, run in self.observations.items() if key not in earlier.observations})
 
 
 def shared_cache() -> SerialRunCache:
