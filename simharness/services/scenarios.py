@@ -197,7 +197,6 @@ def _peers(system: ServiceSystem, configs: dict[str, dict[str, Any]], runtime: R
     else:
         for peer, service in system.by_peer.items():
             _require_command(peer, service, configs[peer])
-        configs = {peer: config | {"share_more_imports": True} for peer, config in configs.items()}
     return _declare({peer: (runtime.kind, config) for peer, config in configs.items()})
 
 

@@ -48,7 +48,7 @@ def test_each_fault_is_judged_by_its_own_block() -> None:
 
     assert [count(with_faults(nth, fault)) for nth in (1, 2) for fault in (CRASH, RESET)] == [0, 1, 1, 0]
     assert count(with_faults(1, replace(CRASH, peer=RECORDER))) == 1
-    assert count(with_faults(1, CRASH, RESET)) == 0  # as version 0.2 saved a crash before a request
+    assert count(with_faults(1, CRASH, RESET)) == 1
     assert count(replace(run.scenario, mutations=(PeerPause(at_ns=10**9, peer="test", duration_ns=1),))) == 1
 
 

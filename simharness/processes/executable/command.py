@@ -117,10 +117,7 @@ def template_for(program: str, config: Mapping[str, Any], python: PythonStart | 
     env = variables_of(config)
     named = [part for text in (*config["command"], *env.values()) for part in text.replace("=", ":").split(":")]
     installed = (program, os.path.realpath(program), sys.prefix, sys.base_prefix, __file__, *search_path(), *named)
-    shares_more = bool(python and config.get("share_more_imports"))
-    shared = python and python_command.imports_for(
-        python, tuple(sorted(env.items())), tuple(search_path()), shares_more=shares_more
-    )
+    shared = python and python_command.imports_for(python, tuple(sorted(env.items())), tuple(search_path()))
     directory = directory_of(config)
     return Template(
         visible=_visible((*installed, os.path.realpath(sys.prefix), directory)),
@@ -131,7 +128,6 @@ def template_for(program: str, config: Mapping[str, Any], python: PythonStart | 
         imports=(*shared.names, *config["preload"]) if shared else None,
         settings_variables=shared.settings_variables if shared else (),
         unshared=shared.unshared if shared else (),
-        shares_more=shares_more,
         measured_packages=measured_coverage.measured_packages(),
         working_directory=directory if directory and not config.get("start_in_home") else HOME,
     )

@@ -63,8 +63,6 @@ class ExecutableConfig(ProcessConfig):
     """The real directory in which the commands start. Their changes to it stay on the peer's disk."""
     start_in_home: bool | None = None
     """Whether the commands start in `HOME` even with `directory`, so that a server keeps its data apart from the project."""
-    share_more_imports: bool | None = None
-    """Whether the template shares more than in version 0.2. Imports take virtual time, so this would change a saved run."""
     stop_signal: Literal["SIGTERM", "SIGINT", "SIGQUIT", "SIGHUP", "SIGUSR1", "SIGUSR2", "SIGWINCH"] = "SIGTERM"
     """The signal that the fault `process_signal` sends."""
 

@@ -20,7 +20,12 @@ _HEAD_BYTES: Final = 1024
 _PATCHERS: Final = ("eventlet", "gevent")
 """They replace sockets, threads and locks. A module that was imported before would keep the originals."""
 _LAZY_IMPORTS: Final = {
+    "django": (
+        *("django.core.management", "django.db.migrations", "django.db.backends.base.base"),
+        *("django.db.backends.base.operations", "django.db.backends.base.schema", "psycopg", "psycopg2"),
+    ),
     "fastapi": ("anyio._backends._asyncio", "pydantic.v1"),
+    "gunicorn": ("gunicorn.glogging", "gunicorn.workers.sync"),
     "httpx": ("httpcore", "certifi", "encodings.idna"),
     "sqlalchemy": ("sqlalchemy.dialects.postgresql", "psycopg", "psycopg2"),
     "starlette": ("anyio._backends._asyncio",),
@@ -33,13 +38,6 @@ _LAZY_IMPORTS: Final = {
 
 A template cannot learn them from earlier runs: what it has imported changes the order of sets, and so the digest of a run.
 """
-_MORE_LAZY_IMPORTS: Final = _LAZY_IMPORTS | {
-    "django": (
-        *("django.core.management", "django.db.migrations", "django.db.backends.base.base"),
-        *("django.db.backends.base.operations", "django.db.backends.base.schema", "psycopg", "psycopg2"),
-    ),
-    "gunicorn": ("gunicorn.glogging", "gunicorn.workers.sync"),
-}
 
 
 def parse(command: Sequence[str]) -> PythonStart | None:
@@ -81,9 +79,7 @@ class SharedImports(NamedTuple):
 
 
 @lru_cache(maxsize=256)
-def imports_for(
-    start: PythonStart, env: tuple[tuple[str, str], ...], _search_path: tuple[str, ...], *, shares_more: bool = False
-) -> SharedImports:
+def imports_for(start: PythonStart, env: tuple[tuple[str, str], ...], _search_path: tuple[str, ...]) -> SharedImports:
     """Return the installed modules that a command needs. They follow from its words, its variables and the files alone."""
     imports = _imports_of(start)
     if start.kind == "module":
@@ -99,7 +95,7 @@ def imports_for(
     if not imports.changed_by:
         late = [name for entry in entries for name in module_search.imports_of_function(entry)]
         imports = imports._replace(packages=(*imports.packages, *late))
-    elif shares_more and not entries:
+    elif not entries:
         # A program such as `manage.py` may change only the name of its settings. Its later imports may need their changes.
         changed_by = _imports_of(start, settings).changed_by
         if all(name in given for name, _ in env if name in settings):  # else `env` names settings that we cannot read
@@ -114,10 +110,9 @@ def imports_for(
             "has code that changes the environment or `sys.path`, which later imports must see",
         )
         return SharedImports(packages, tuple(settings | given), (cause,))
-    if shares_more and settings and not entries:
+    if settings and not entries:
         packages += _imports_of(start, {}).packages
-    table = _MORE_LAZY_IMPORTS if shares_more else _LAZY_IMPORTS
-    lazy = [lazy for name in packages for lazy in table.get(name.partition(".")[0], ())]
+    lazy = [lazy for name in packages for lazy in _LAZY_IMPORTS.get(name.partition(".")[0], ())]
     return SharedImports(tuple(dict.fromkeys((*packages, *lazy))), tuple(settings | given))
 
 

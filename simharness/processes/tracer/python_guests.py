@@ -123,8 +123,6 @@ class PythonGuests:
         names = None if loaded is None else remaining_imports(running, set(loaded), path)
         reason = f"uses {resource}{' and changes the environment' * (names is None)} on import"
         self.unshared[UnsharedImport(running[-1], reason, None if names is None else tuple(running))] = None
-        if names and not self._machine.start.template.shares_more:
-            return []
         given_up = [package for cause in self.unshared for package in cause.packages or ()]
         return names and [name for name in names if not is_in_packages(name, given_up)]
 
@@ -447,8 +445,8 @@ def _uses_machine(thread: Thread) -> bool:
     if thread.call_name == "getrandom":
         # Rust seeds its hash tables so. All peers may have the same seed, as they do for the tables of Python.
         return not thread.arguments[2] & GRND_INSECURE
-    if thread.call_name in _SAME_ON_ALL_MACHINES or not thread.machine.start.template.shares_more:
-        return thread.call_name not in _SAME_ON_ALL_MACHINES
+    if thread.call_name in _SAME_ON_ALL_MACHINES:
+        return False
     if thread.call_name == "statfs":  # libselinux, which many wheels include, looks for its file system
         return _path_read(thread) not in {"/sys/fs/selinux", "/selinux"}
     # Extensions in Rust read `/proc/self/cgroup` to count the processors, and libselinux reads `/proc/filesystems`.

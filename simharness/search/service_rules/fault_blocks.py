@@ -14,11 +14,9 @@ from simharness.simulator.process_formats.interactions import INTERACTION, Site,
 from simharness.simulator.process_formats.service_test import FAULTS_BEGAN, FAULTS_ENDED, TEST_PEER
 from simharness.simulator.scenario.mutations import (
     RECORDER,
-    ConnectionReset,
     Mutation,
     ProcessExit,
     ProcessSignal,
-    Restart,
     Stall,
     Triggered,
     kind_of,
@@ -53,7 +51,7 @@ def forbidden_faults(scenario: Scenario, records: Iterable[Record], end_ns: int)
     lengths_ns = long_faults(scenario.triggered, scenario)
     for entry in scenario.triggered:
         after, fault = entry.after, entry.mutation
-        if after.nth > len(visits[after.counted]) or fault.is_end(scenario) or _is_part_of_crash(entry, scenario):
+        if after.nth > len(visits[after.counted]) or fault.is_end(scenario):
             continue
         recorder, block = visits[after.counted][after.nth - 1]
         targets = [recorder if peer == RECORDER else peer for peer in fault.peers_hit()]
@@ -75,10 +73,3 @@ def _may_hit_function(fault: Mutation, edges: Sequence[EventRecord]) -> bool:
         return not alone or any(alone) or fault.delay_ns <= STALL_AS_CLIENT_NS
     earlier = [edge.event for edge in edges if edge.virtual_time_ns < fault.at_ns]
     return bool(earlier) and kind_of(fault) in earlier[-1].get("own_faults", ())
-
-
-def _is_part_of_crash(entry: Triggered, scenario: Scenario) -> bool:
-    """Tell whether a reset stands for `loses_request`. Version 0.2 saved that as a second fault with the same trigger."""
-    return isinstance(entry.mutation, ConnectionReset) and any(
-        other.after == entry.after and isinstance(other.mutation, ProcessExit | Restart) for other in scenario.triggered
-    )

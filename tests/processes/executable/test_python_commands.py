@@ -122,7 +122,7 @@ def test_a_script_shares_what_its_settings_name(project: Path, framework: Path, 
     """As `manage.py` does. Its own later imports must see what the settings change."""
     write(project / "web/settings.py", f"{change}URLS = 'web.urls'")
     write(project / "manage.py", "import os\nos.environ.setdefault('FRAME_SETTINGS', 'web.settings')\nimport frame.cli")
-    shared = python_command.imports_for(PythonStart("script", str(project / "manage.py"), ()), (), (), shares_more=True)
+    shared = python_command.imports_for(PythonStart("script", str(project / "manage.py"), ()), (), ())
     assert ("frame.http" in shared.names, "frame.cli" in shared.names) == (not change, not change)
     assert shared.settings_variables == ("FRAME_SETTINGS",)
     assert [cause.module for cause in shared.unshared] == ["web.settings"] * bool(change)
@@ -144,7 +144,7 @@ def test_the_other_imports_of_an_unshared_package_are_shared(framework: Path) ->
     code = "import sys; print([name for name in sys.modules if name.startswith(('frame.', 'large'))]); import "
     imports = {"a": "early, frame.http", "b": "late, frame.http", "c": "large"}
     with using_snapshots() as use:
-        ran = run({peer: python("-c", code + names, share_more_imports=True) for peer, names in imports.items()})
+        ran = run({peer: python("-c", code + names) for peer, names in imports.items()})
     drop_snapshots()
     assert [ran.printed(peer) for peer in imports] == [["[]"], ["[]"], ["['frame.http']"]]
     assert use.slow_start.endswith("because large.owner uses the system call getpid on import")
@@ -158,8 +158,8 @@ def test_the_package_with_the_first_schema_of_pydantic_is_shared(framework: Path
         "create({'type': 'int'}, int, '', '', 'TypeAdapter')",
     )
     code = "import sys; print('models' in sys.modules); import models"
-    ran = run({"a": python("-c", code, share_more_imports=True), "old": python("-c", code)})
-    assert (ran.printed("a"), ran.printed("old")) == (["True"], ["False"])  # a saved run keeps its timing
+    ran = run({"a": python("-c", code)})
+    assert ran.printed("a") == ["True"]
 
 
 def test_each_path_to_this_python_starts_warm(project: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -244,7 +244,7 @@ def test_an_import_that_uses_the_peer_is_not_shared(project: Path, monkeypatch: 
         print(uses_variable.VALUE, uses_host.VALUE, uses_node.VALUE)
         print(uses_generator.GENERATOR.random(), random.random(), uuid.uuid4(), uses_drawn.VALUE, sep="\\n")
     """
-    ran = run(dict.fromkeys("ab", python("-c", dedent(code), share_more_imports=True)))
+    ran = run(dict.fromkeys("ab", python("-c", dedent(code))))
     for peer in "ab":
         assert ran.printed(peer)[:3] == [
             "uses_nothing uses_generator uses_hash_seed uses_home uses_fixed_file uses_installation",

@@ -28,7 +28,7 @@ from simharness.processes.tracer.shared.guest_script import CALL_GUEST, LIBC, en
 _MODULES_PER_CHILD: Final = 40
 """A fork costs about as much as ten imports. After an import that cannot be shared, at most so many are repeated."""
 _FAILED: Final = "an error"
-_MORE_HARMLESS_CODE: Final = (
+_HARMLESS_UNDER_TRACER: Final = (
     "ctypes.util._findSoname_ldconfig",  # `find_library` runs a program that describes installed files, which all peers have
     "platform._syscmd_file",  # so does `platform.architecture`
     "pydantic.plugin._schema_validator.create_schema_validator",  # the first call seeds the hash tables of `pydantic_core`
@@ -53,8 +53,7 @@ def main() -> None:
     logging.getLogger().setLevel(logging.INFO)  # as for programs
     guest_coverage.start()
     start = request("start")
-    harmless = _MORE_HARMLESS_CODE if start["shares_more"] else ()
-    _Importer(source, harmless).import_shared(start["imports"], start["settings_variables"])
+    _Importer(source).import_shared(start["imports"], start["settings_variables"])
     import_locks.restore()
     sys.stdout, sys.stderr = sys.__stdout__, sys.__stderr__
     process = PythonProcess()
@@ -78,9 +77,9 @@ class _Importer:
     Else the parent repeats those before the first that cannot, and forks again for the rest.
     """
 
-    def __init__(self, source: randomness.SystemRandomness, harmless: tuple[str, ...]) -> None:
+    def __init__(self, source: randomness.SystemRandomness) -> None:
         # `platform.system()` is the same in all peers. Each use of the whole tuple reads `processor`.
-        self._watch = sharing.ImportWatch(((platform.uname(), ("node", "processor")),), source, harmless)
+        self._watch = sharing.ImportWatch(((platform.uname(), ("node", "processor")),), source, _HARMLESS_UNDER_TRACER)
         self._environment = dict(os.environb)
         self._names: list[str] = []
         self._known: list[str] = []

@@ -47,8 +47,6 @@ class Template(_Message, frozen=True):
     """That of the copies. A module may store it on import, as gunicorn does."""
     unshared: tuple[UnsharedImport, ...] = ()
     """Why `imports` ends early, if it does."""
-    shares_more: bool = False
-    """The setting `share_more_imports`."""
 
 
 class PythonStart(_Message, frozen=True):
