@@ -29,7 +29,6 @@ from simharness.simulator.process_formats.program_events import (
     program_output,
 )
 from simharness.simulator.process_formats.service_test import (
-    INNER_SESSION,
     TEST_ARGUMENT,
     TEST_REJECTED,
     TEST_RETURNED,
@@ -120,7 +119,6 @@ def _searchable(test: ExistingTest, check: Callable[[Run, EventsByKind], EventsB
     runtime, name = _runtime(), test.name.partition("[")[0].rpartition("::")[2]
     name = "".join(char if char.isascii() and char.isalnum() else "_" for char in name) or "test"
     declared = ServiceTestDecl(
-        function=f"{INNER_SESSION}:run_session",
         arguments={TEST_ARGUMENT: repr(test.name)},
         max_stall_ns=test.max_stall_ns,
         services=services_of(test.system),

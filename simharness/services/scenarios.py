@@ -22,9 +22,7 @@ from simharness.services.system.definitions import Service, ServiceSystem, Servi
 from simharness.simulator.process_formats.program_events import DIRECTORY_ADVICE, EXECUTABLE_KIND, PROGRAM_KIND
 from simharness.simulator.process_formats.service_test import (
     DJANGO_SETTINGS,
-    INNER_SESSION,
     PROJECT_FILES,
-    RUNNER,
     TEST_PEER,
     ServiceDecl,
     ServiceTestDecl,
@@ -32,15 +30,12 @@ from simharness.simulator.process_formats.service_test import (
 from simharness.simulator.scenario.links import LinkPolicy
 from simharness.simulator.scenario.scenario import MeshDecl, PeerDecl, Scenario
 from simharness.simulator.scenario_files.env_files import fingerprint, read_variables
+from simharness.simulator.scenario_files.runner_settings import (
+    with_runner,
+)
 from simharness.support.errors import ArgumentError, Problem, ScenarioError, UnavailableError
 from simharness.support.units import NS_PER_MS, NS_PER_S
 
-_RUNNER_IMPORTS: Final = [
-    "_pytest.assertion.rewrite",
-    "simharness.search.draws._hypothesis",
-    "simharness.services.guest.world",
-]
-"""A template does not look into the imports of an installed program."""
 _SCRIPT_IN_SHELL: Final = re.compile(r"\A#.*|(\bpython3? +)([\w.][\w./-]*\.py)\b")
 """A comment in the first line is the title of the command, and is not rewritten."""
 _PEER_FIELD: Final = re.compile(r"peers\[(\d+)\]\.kind_config\.(entry)?")
@@ -125,7 +120,7 @@ def peers_of_pytest(system: ServiceSystem, folder: str, runtime: Runtime) -> tup
     root = Path(folder)
     if runtime.kind != PROGRAM_KIND and not objection_to_directory(folder):
         system = dataclasses.replace(system, directory=".")
-    configs = _configs(system, {"python_path": _python_path(root)}, root, root, [], [INNER_SESSION])
+    configs = _configs(system, {"python_path": _python_path(root)}, root, root, test_module="")
     configs[TEST_PEER]["python_path"] = []
     if system.directory:
         configs[TEST_PEER]["start_in_home"] = True  # its session goes to the directory from which pytest was called
@@ -156,20 +151,18 @@ def _resolve(test: ServiceTest) -> _Resolved:
     module = ".".join(file.relative_to(root).with_suffix("").parts)
     shared = {"python_path": _python_path(root), "thread_order": "drawn"}
     module_search.extend_search_path(shared["python_path"])
-    # The runner does not read the name of the module. It tells the template which packages to import ahead.
-    configs = _configs(system, shared, file.parent, root, [module], [])
+    configs = _configs(system, shared, file.parent, root, module)
     forced = [name for name, service in {**system.services, TEST_PEER: system.test}.items() if service.executable]
     # Only a run shows for certain. If the block is in another module, that run asks for `executable=True`.
     if "check_consistency" in file.read_text("utf-8", "replace") and system.services:
-        configs[TEST_PEER]["preload"].append("simharness.services.guest.consistency.block")
         return _Resolved(module, configs, Runtime(EXECUTABLE_KIND, "its module uses `check_consistency`"))
     return _Resolved(module, configs, choose_runtime(configs, forced, root))
 
 
 def _configs(
-    system: ServiceSystem, shared: dict[str, Any], folder: Path, root: Path, arguments: list[str], preload: list[str]
+    system: ServiceSystem, shared: dict[str, Any], folder: Path, root: Path, test_module: str
 ) -> dict[str, dict[str, Any]]:
-    """Return the settings of all peers as executables. `arguments` and `preload` are those of the runner."""
+    """Return the settings of all peers as executables. `test_module` is empty for an existing test."""
     if system.directory:
         if rule := objection_to_directory(str(folder.joinpath(system.directory))):
             raise ArgumentError("sim.system(directory)", f"{rule}. A relative path starts at the test module")
@@ -184,10 +177,8 @@ def _configs(
     own = shared | _config(system.test, TEST_PEER, (TEST_PEER,), system, folder, root)
     if published := {peer: list(service.ports) for peer, service in system.by_peer.items() if service.ports}:
         own["forwarded_ports"] = published
-    configs[TEST_PEER] = own | {
-        "command": ["python", "-m", RUNNER, *arguments],
-        "preload": [*_RUNNER_IMPORTS, *preload, *as_tuple(own.get("preload", ()), "preload")],
-    }
+    own["preload"] = as_tuple(own.get("preload", ()), "preload")
+    configs[TEST_PEER] = with_runner(own, EXECUTABLE_KIND, test_module)
     return configs
 
 

@@ -25,7 +25,9 @@ def test_a_bundle_keeps_the_table() -> None:
 @pytest.mark.parametrize(
     ("table", "field", "rule"),
     [
-        (None, "test", "An earlier version wrote this file"),
+        (None, "peers[1].kind_config.entry", "must name a function"),
+        ({"services": {"api": {}}}, "test.function", "missing"),
+        (FUNCTION | {"services": {"api": {}}, "pytest": {"file": "a.py"}}, "test.function", "remove one"),
         ({"function": "name", "services": {"api": {}}}, "test.function", "`module:function`"),
         (FUNCTION, "test.services", "would never start"),
         (FUNCTION | {"services": {"api": {}, "db": {}}}, "test.services.db", "needs a program or an executable"),
@@ -35,7 +37,8 @@ def test_a_bundle_keeps_the_table() -> None:
     ],
 )
 def test_a_wrong_table_gets_one_error(table: dict | None, field: str, rule: str, tmp_path) -> None:
-    document = tomllib.loads(emit(replace(scenario_of(cases.sends_one_request), test=None)))
+    document = tomllib.loads(emit(scenario_of(cases.sends_one_request)))
+    del document["test"]
     tmp_path.joinpath("test.toml").write_text(tomli_w.dumps(document | ({"test": table} if table else {})), "utf-8")
     with pytest.raises(ScenarioError) as raised:
         sim.load(tmp_path / "test.toml")

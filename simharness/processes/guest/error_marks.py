@@ -17,6 +17,8 @@ class ErrorMark(enum.Enum):
     """It was caught and logged. It still fails the run if it is raised again and not handled."""
     HELD = enum.auto()
     """It was unread when its program was stopped."""
+    ENDED_TEST = enum.auto()
+    """It has ended the function of a service test."""
 
 
 class _Attributes(dict[str, Any]):

@@ -79,6 +79,7 @@ class Failures:
             tolerate=_signature(cause, at),  # the whole class could hide other errors
             **symptom_field(_symptom(cause)),
             **({"unknown_class": name} if (name := unknown_class(cause)) else {}),
+            **({"ended_test": True} if has_mark(error, ErrorMark.ENDED_TEST) else {}),
             **({"raised": Raised.of(error).as_table()} if fatal and not tolerated else {}),
         )
         if fatal and not (bugs or tolerated) and (is_held or not self._log.is_closed):

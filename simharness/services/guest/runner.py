@@ -23,6 +23,7 @@ from typing import Any
 from _pytest.assertion.rewrite import rewrite_asserts  # pytest has no public way to rewrite outside a session
 from hypothesis.configuration import set_hypothesis_home_dir
 
+from simharness.processes.guest.error_marks import ErrorMark, add_mark
 from simharness.processes.guest.failures import Failures
 from simharness.processes.guest.hooks import before
 from simharness.processes.guest.stall_gate import STALL_GATE
@@ -32,6 +33,7 @@ from simharness.services.guest.rejections import NothingToJudge, rejection_of
 from simharness.services.guest.world import World
 from simharness.services.shared.world_requests import BeginExample, GetTest
 from simharness.simulator.process_formats.service_test import (
+    INNER_SESSION,
     TEST_BEGAN,
     TEST_IMPORTED,
     TEST_REJECTED,
@@ -154,7 +156,7 @@ def main() -> None:
     global_random = _GlobalRandom()  # before a module can call `random.seed`, or bind it
     module_name, _, name = declared.function.partition(":")
     if declared.pytest is not None:
-        run_session = getattr(importlib.import_module(module_name), name)
+        run_session = importlib.import_module(INNER_SESSION).run_session
         ignore_mocks()
         run_session(declared.pytest, global_random.begin_example)
         return
@@ -202,4 +204,8 @@ def main() -> None:
 
 
 if __name__ == "__main__":
-    main()
+    try:
+        main()
+    except BaseException as test_error:
+        add_mark(test_error, ErrorMark.ENDED_TEST)
+        raise

@@ -356,7 +356,7 @@ class World:
             >>> with world.check_consistency(ignore=["audit_log"]):
             ...     urlopen("http://api:8000/?add_to_cart=mug")
         """
-        from simharness.services.guest.consistency import block  # noqa: PLC0415  # other tests start faster without it
+        from simharness.services.guest.consistency import block  # noqa: PLC0415  # only the test peer needs it
 
         if not self._has_begun:
             block.refuse("all examples share `prepare`; move the block to the test function")

@@ -10,8 +10,6 @@ from simharness.simulator.process_formats.interactions import INTERACTION
 
 TEST_PEER: Final = "test"
 """The peer that runs the test function."""
-RUNNER: Final = "simharness.services.guest.runner"
-"""The module that this peer runs. It asks the orchestrator for the table `[test]`."""
 PROJECT_FILES: Final = ("pyproject.toml", "pytest.ini", "setup.cfg", "tox.ini")
 """The nearest folder with one of these is the project of a test module."""
 DJANGO_SETTINGS: Final = "DJANGO_SETTINGS_MODULE"
@@ -130,8 +128,8 @@ class PytestDecl(msgspec.Struct, frozen=True, kw_only=True):
 class ServiceTestDecl(msgspec.Struct, frozen=True, kw_only=True):
     """The table `[test]`: a function drives the scenario. The run ends when it returns, and `duration_ns` is its timeout."""
 
-    function: str
-    """`module:function`."""
+    function: str = ""
+    """`module:function`. It is empty for an existing test, which has `pytest` instead."""
     arguments: dict[str, str] = {}
     """The value of each parameter, as Python."""
     seed: int = 0
@@ -147,6 +145,11 @@ class ServiceTestDecl(msgspec.Struct, frozen=True, kw_only=True):
     """If set, the peer runs an existing test, and only pytest decides whether it fails."""
     consistency: ConsistencyTrial | None = None
     """If set, this trial replaces the rest of the function inside `world.check_consistency`."""
+
+    @property
+    def module(self) -> str:
+        """The module of `function`."""
+        return self.function.partition(":")[0]
 
     def service_by_peer(self) -> dict[str, str]:
         """Return the name of the service of each replica."""

@@ -43,6 +43,9 @@ from simharness.simulator.scenario_files.host_ids import DeclaredIds, PeerIds
 from simharness.simulator.scenario_files.merged_tables import SCALARS, Document
 from simharness.simulator.scenario_files.peer_groups import Groups, find_kind, validate_peer
 from simharness.simulator.scenario_files.routes import Routes, mesh_size
+from simharness.simulator.scenario_files.runner_settings import (
+    is_test_peer,
+)
 from simharness.simulator.scenario_files.schema import (
     HEAD,
     SHRINK,
@@ -54,7 +57,7 @@ from simharness.simulator.scenario_files.schema import (
     spec_of,
     split_overrides,
 )
-from simharness.simulator.scenario_files.service_test_table import read_test
+from simharness.simulator.scenario_files.service_test_table import complete_test_peer, read_test
 from simharness.support.errors import InputError
 
 Reconfigure = Callable[[str, Mapping[str, Any]], Mapping[str, Any]]
@@ -220,6 +223,8 @@ def _peers(
             continue
         own = values.get("kind_config", {})
         config = groups.config(kind, own)
+        if is_test_peer(values["id"], values["kind"]):
+            config = complete_test_peer(document, config, values["kind"], complain)
         if reconfigure is not None:
             config = reconfigure(values["kind"], config)
         facts = PeerFacts(

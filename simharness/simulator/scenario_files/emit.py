@@ -11,8 +11,13 @@ import msgspec
 import tomli_w
 
 from simharness.simulator.process_formats.program_events import PROGRAM_KIND
+from simharness.simulator.process_formats.service_test import ServiceTestDecl
 from simharness.simulator.scenario.mutations import Triggered, as_table
 from simharness.simulator.scenario.scenario import LinkDecl, MeshDecl, PeerDecl, Scenario
+from simharness.simulator.scenario_files.runner_settings import (
+    is_test_peer,
+    without_runner,
+)
 
 _EXPLICIT: Final = ("preserve_state", "queue_discipline")
 
@@ -56,7 +61,7 @@ def _as_document(scenario: Scenario) -> dict[str, Any]:
         key: item for key, item in as_table(scenario.default_link).items() if item or not key.startswith("dial_")
     }
     arrays = {
-        "peers": [_peer(peer) for peer in scenario.peers],
+        "peers": [_peer(peer, scenario.test) for peer in scenario.peers],
         "relays": [_given(relay) for relay in scenario.relays],
         "meshes": [_mesh(mesh) for mesh in scenario.meshes],
         "links": [_link(link) for link in scenario.links],
@@ -93,11 +98,13 @@ def _triggered(triggered: Triggered) -> dict[str, Any]:
     return {"after": _given(triggered.after)} | table
 
 
-def _peer(peer: PeerDecl) -> dict[str, Any]:
+def _peer(peer: PeerDecl, test: ServiceTestDecl | None) -> dict[str, Any]:
     table: dict[str, Any] = {"id": peer.id, "kind": peer.kind, "initial_state": peer.initial_state}
     if peer.tick_period_ns_override is not None:
         table["tick_period_ns_override"] = peer.tick_period_ns_override
-    if peer.kind_config:
+    if test is not None and is_test_peer(peer.id, peer.kind):
+        table["kind_config"] = _sorted(without_runner(peer.kind_config, test.module))
+    elif peer.kind_config:
         table["kind_config"] = _sorted(peer.kind_config)
     return table
 

@@ -11,6 +11,10 @@ from simharness.simulator.scenario.assertions import Assertion
 from simharness.simulator.scenario.links import LinkOverrides, LinkPolicy, RelayDecl
 from simharness.simulator.scenario.mutations import After, Mutation, Triggered
 from simharness.simulator.scenario.scenario import LinkDecl, MeshDecl, PeerDecl, Scenario, ShrinkLimits, SnapshotDecl
+from simharness.simulator.scenario_files.runner_settings import (
+    is_test_peer,
+    with_runner,
+)
 from simharness.simulator.scenario_files.schema import by_reference
 from simharness.support.canonical_json import unwritable
 from simharness.support.errors import InputError
@@ -58,7 +62,7 @@ def read_resolved(text: str) -> Scenario:
         early_terminate_on_all_assertions_resolved=document.early_terminate_on_all_assertions_resolved,
         default_tick_period_ns=document.default_tick.period_ns,
         default_link=document.default_link,
-        peers=document.peers,
+        peers=tuple([_complete_peer(peer, document.test) for peer in document.peers]),
         relays=document.relays,
         meshes=tuple([_with_overrides(MeshDecl, mesh) for mesh in document.meshes]),
         links=tuple([_with_overrides(LinkDecl, link) for link in document.links]),
@@ -88,6 +92,12 @@ def read_assertion(table: dict[str, Any]) -> Assertion:
     if (reason := unwritable(table)) is not None:
         raise ValueError(f"assertions: {reason}")
     return assertion
+
+
+def _complete_peer(peer: PeerDecl, test: ServiceTestDecl | None) -> PeerDecl:
+    if test is None or not is_test_peer(peer.id, peer.kind):
+        return peer
+    return msgspec.structs.replace(peer, kind_config=with_runner(peer.kind_config, peer.kind, test.module))
 
 
 def _triggered(table: dict[str, Any]) -> Triggered:

@@ -1,28 +1,39 @@
 """Reads the table `[test]`, which makes a scenario a service test (§6.8)."""
 
 import re
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from typing import Any, Final
 
 from simharness.simulator.process_formats.program_events import PROCESS_KINDS
-from simharness.simulator.process_formats.service_test import RUNNER, TEST_PEER, ServiceDecl, ServiceTestDecl
+from simharness.simulator.process_formats.service_test import TEST_PEER, ServiceDecl, ServiceTestDecl
 from simharness.simulator.scenario.scenario import PeerDecl
 from simharness.simulator.scenario_files.error_text import key_shown, quote_text, type_word
 from simharness.simulator.scenario_files.merged_tables import Document
-from simharness.simulator.scenario_files.schema import read, spec_of
+from simharness.simulator.scenario_files.runner_settings import (
+    COMMAND_SETTINGS,
+    is_test_peer,
+    with_runner,
+)
+from simharness.simulator.scenario_files.schema import Complain, read, spec_of
 
 _FUNCTION: Final = re.compile(r"\w+(\.\w+)*:\w+")
-_OLD_FORM: Final = (
-    f"missing: the peer `{TEST_PEER}` runs a test function, and this table names it. "
-    "An earlier version wrote this file. Run the test with pytest again, which saves a new one"
-)
+
+
+def complete_test_peer(document: Document, config: Mapping[str, Any], kind: str, complain: Complain) -> dict[str, Any]:
+    """Return the test peer's `kind_config` with the runner. Without the table `[test]`, the peer is an ordinary one."""
+    if "test" not in document.values:
+        return dict(config)
+    for key in COMMAND_SETTINGS:
+        if key in config:
+            complain(f"kind_config.{key}", "the table [test] says what this peer runs; remove this setting")
+    table = document.values["test"]
+    function = table.get("function", "") if isinstance(table, dict) else ""  # `read_test` reports wrong types
+    return with_runner(config, kind, str(function).partition(":")[0])
 
 
 def read_test(document: Document, peers: Sequence[PeerDecl]) -> ServiceTestDecl | None:
     """Return the table; None if the scenario has none, or after reporting its mistakes."""
     if "test" not in document.values:
-        if "test" not in document.doubtful and any(map(_runs_a_test, peers)):
-            document.at_leaf("test", _OLD_FORM)
         return None
     before = len(document.problems)
     values = _table(document, "test", document.values["test"], ServiceTestDecl)
@@ -39,6 +50,10 @@ def read_test(document: Document, peers: Sequence[PeerDecl]) -> ServiceTestDecl 
         return None
     values["services"] = services
     test = ServiceTestDecl(**values)
+    if not test.function and test.pytest is None:
+        document.at_leaf("test.function", "missing: name the test function as `module:function`")
+    elif test.function and test.pytest is not None:
+        document.at_leaf("test.function", "the table [test.pytest] already says which test runs; remove one of the two")
     if test.consistency is not None and (
         len(test.consistency.requests) not in (1, 2) or 0 in test.consistency.requests
     ):
@@ -57,17 +72,10 @@ def _table(document: Document, field: str, table: object, kind: Any) -> dict[str
     return read(spec_of(kind), table, lambda key, rule: document.at_leaf(f"{field}.{key}", rule))[0]
 
 
-def _runs_a_test(peer: PeerDecl) -> bool:
-    """Tell whether a peer runs the test function. Only the loader asks: without the table, that peer would wait forever."""
-    config = peer.kind_config
-    is_candidate = peer.id == TEST_PEER and peer.kind in PROCESS_KINDS
-    return is_candidate and RUNNER in (config.get("entry"), *config.get("command", ()))
-
-
 def _check_peers(document: Document, test: ServiceTestDecl, peers: Sequence[PeerDecl]) -> None:
     """Report replicas without a peer, and processes that nothing would start."""
-    if not any(map(_runs_a_test, peers)):
-        document.at_leaf("test", f"needs a peer `{TEST_PEER}` that runs the module {RUNNER}")
+    if not any(is_test_peer(peer.id, peer.kind) for peer in peers):
+        document.at_leaf("test", f"needs a program or an executable `{TEST_PEER}`, which runs the test")
     if sum(service.replicas for service in test.services.values()) > len(peers):
         document.at_leaf("test.services", "has more replicas than the scenario has peers")
         return
