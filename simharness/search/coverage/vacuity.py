@@ -34,10 +34,7 @@ from simharness.simulator.scenario.scenario import Scenario
 
 _INSIDE_A_PROCESS: Final = (PeerKill, PeerSlow, ProcessExit, ProcessSignal)
 """No record may show what these faults do to a process, such as lost memory. So they count as soon as they are applied."""
-_HISTORY_CHECKS: Final = (
-    "simharness.simulator.checks.histories.run_checks:linearizable",
-    "simharness.simulator.checks.histories.run_checks:sequentially_consistent",
-)
+_HISTORY_CHECKS: Final = ("linearizable", "sequentially_consistent")
 _RAISE: Final = opmap["RAISE_VARARGS"]
 _ASSERTING_NAME: Final = re.compile(r"assert[_A-Z]")
 """Such as `assert_called` or `assertEqual`, but not `assertions`."""

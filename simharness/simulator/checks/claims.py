@@ -9,7 +9,7 @@ from simharness.simulator.checks.named_check import NamedCheck
 from simharness.simulator.plugins.registry import assertion_class
 from simharness.simulator.process_formats.program_events import PROGRAM_FAILED
 from simharness.simulator.scenario.assertions import Verdict
-from simharness.support.code_reference import load_reference
+from simharness.simulator.scenario_files.named_check import import_check
 from simharness.support.units import NS_PER_MS
 
 RULES_HOLD: Final = "rules_hold"
@@ -52,7 +52,7 @@ def claim_of(verdict: Verdict) -> str:
     """
     assertion = assertion_class(verdict.kind)
     if assertion is NamedCheck:
-        assertion = load_reference(verdict.kind)
+        assertion = import_check(verdict.kind)
     paragraph = (inspect.getdoc(assertion) or "").partition("\n\n")[0]
     values = {name: _plain(name, value) for name, value in verdict.parameters.items() if name != "kind"}
     claim = re.sub(r"`(\w+)`", lambda match: values.get(match[1], match[0]), " ".join(paragraph.split()))

@@ -1,11 +1,13 @@
-"""Judges a run with code that a scenario file names as `module:name`, such as a check that a user wrote."""
+"""Judges a run with a check that a scenario file names, by its registered name or as `module:name`."""
 
 from collections.abc import Callable, Container, Sequence
+from functools import cache
 from typing import Any
 
 import msgspec
 
 from simharness.simulator.checks.checker import Checker, EvidenceRef
+from simharness.simulator.plugins.registry import check_names, check_reference
 from simharness.simulator.scenario.assertions import Assertion, SafetyAssertion
 from simharness.simulator.scenario.checks import SAFETY_MARK, CheckResult, Event, Trace
 from simharness.simulator.scenario.scenario import Scenario
@@ -38,8 +40,8 @@ class NamedCheck(Assertion, frozen=True, kw_only=True, tag=False, tag_field=None
         return issubclass(code, SafetyAssertion) if isinstance(code, type) else getattr(code, SAFETY_MARK)
 
     def code_references(self) -> tuple[str, ...]:
-        """Return the check."""
-        return (self.kind,)
+        """Return the check, unless an installed package has registered it."""
+        return (self.kind,) if ":" in self.kind else ()
 
     def identifying_parameters(self, host_ids: Container[str]) -> dict[str, Any]:
         """Return all parameters: those of a function do not change with the scenario."""
@@ -99,7 +101,13 @@ def with_parameters(function: Callable[..., CheckResult], **parameters: Any) -> 
         raise TypeError(
             f"the check {function.__name__} has a parameter `kind`, which names the check itself; rename it"
         )
-    return NamedCheck(kind=reference_of(function), parameters=parameters)
+    return NamedCheck(kind=_registered_name(function) or reference_of(function), parameters=parameters)
+
+
+@cache
+def _registered_name(function: Callable[..., CheckResult]) -> str | None:
+    reference = f"{function.__module__}:{function.__qualname__}"
+    return next((name for name in check_names() if check_reference(name) == reference), None)
 
 
 class _FunctionChecker(Checker):

@@ -54,6 +54,8 @@ class Plugin(NamedTuple):
     Attributes:
         kinds: Host kinds by their name in scenario files.
         assertions: Assertion classes by their name in scenario files.
+        checks: Short names for code that a scenario file would otherwise name as `module:name`, usually check functions.
+            A saved file then stays valid when the module moves.
         properties: Subclasses of `SimulationMachine` by their name in `simharness sweep`.
         targets: Subclasses of `SweepTarget` by their name in `simharness sweep`, for runs that no property draws.
         bugs: A sequence of `PlantedBug`, which `simharness bugs` searches for.
@@ -70,6 +72,7 @@ class Plugin(NamedTuple):
 
     kinds: Mapping[str, str] = MappingProxyType({})
     assertions: Mapping[str, str] = MappingProxyType({})
+    checks: Mapping[str, str] = MappingProxyType({})
     properties: Mapping[str, str] = MappingProxyType({})
     targets: Mapping[str, str] = MappingProxyType({})
     bugs: str | None = None

@@ -8,7 +8,7 @@ from typing import Any, Final, NamedTuple, TypeVar
 import msgspec
 
 from simharness.simulator.hosts.kind import Kind, KindRegistry, PeerFacts, accepted_mutations
-from simharness.simulator.plugins.registry import assertion_class, assertion_table
+from simharness.simulator.plugins.registry import assertion_class, assertion_table, check_names
 from simharness.simulator.process_formats.interactions import INTERACTION
 from simharness.simulator.process_formats.program_events import EXECUTABLE_KIND
 from simharness.simulator.scenario.assertions import Assertion
@@ -435,7 +435,7 @@ def _snapshots(document: Document, duration_ns: int | None) -> Iterator[Snapshot
 
 def _assertions(document: Document, names: DeclaredIds, duration_ns: int | None) -> Iterator[Assertion]:
     for _, entry, complain in _rows(document, "assertions"):
-        cls = _type_of(entry, complain, "assertion", assertion_class, assertion_table)
+        cls = _type_of(entry, complain, "assertion", assertion_class, lambda: [*assertion_table(), *check_names()])
         if cls is not None and cls.__struct_config__.tag is None:  # a reference to a user's code
             from simharness.simulator.scenario_files.named_check import resolve_check_table  # noqa: PLC0415  # slow to import, and few files name checks
 

@@ -3,6 +3,7 @@
 import inspect
 from typing import Any
 
+from simharness.simulator.plugins.registry import check_reference
 from simharness.simulator.scenario.assertions import Assertion
 from simharness.simulator.scenario.checks import MARK
 from simharness.simulator.scenario_files.error_text import quote_text
@@ -12,12 +13,13 @@ from simharness.support.errors import InputError
 
 
 def import_check(reference: str) -> Any:
-    """Import a check function or an assertion class.
+    """Import a check function or an assertion class, by its registered name or as `module:name`.
 
     Raises:
         InputError: If it cannot be imported, or is neither of the two. Other code is never called.
     """
-    code = load_reference(reference)
+    registered = None if ":" in reference else check_reference(reference)
+    code = load_reference(reference) if registered is None else load_reference(registered, installed_only=True)
     if isinstance(code, type) and issubclass(code, Assertion):
         if code.__struct_config__.tag == reference:
             return code

@@ -10,6 +10,11 @@ SYSTEM: Final = Plugin(
         "raft": "simharness.systems.raft.kind:KIND_SERVER",
         "raft_client": "simharness.systems.raft.kind:KIND_CLIENT",
     },
+    checks={
+        "leader_stays": "simharness.systems.raft.checks:leader_stays",
+        "one_leader_per_term": "simharness.systems.raft.checks:one_leader_per_term",
+        "same_commands_applied": "simharness.systems.raft.checks:same_commands_applied",
+    },
     properties={
         "raft_under_faults": f"{LIBRARY}/raft/test_raft.py:RaftUnderFaults",
     },

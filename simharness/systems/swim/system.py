@@ -20,6 +20,14 @@ SYSTEM: Final = Plugin(
         "swim_rules_hold": "simharness.systems.swim.assertions:SwimRulesHold",
         "worker_alive_throughout": "simharness.systems.swim.assertions:WorkerAliveThroughout",
     },
+    checks={
+        "healthy_cluster": "simharness.systems.swim.checks:healthy_cluster",
+        "join_sends_no_names_again": "simharness.systems.swim.assertions.traffic:join_sends_no_names_again",
+        "know_each_other": "simharness.systems.swim.assertions.shared_state:KnowEachOther",
+        "only_dead_peers_declared_dead": "simharness.systems.swim.checks:only_dead_peers_declared_dead",
+        "traffic_settles": "simharness.systems.swim.protocol_checks:traffic_settles",
+        "views_are_true": "simharness.systems.swim.assertions.true_views:ViewsAreTrue",
+    },
     properties={
         "asymmetric_loss": f"{LIBRARY}/swim/test_battery.py:AsymmetricLoss",
         "cluster_operation": f"{LIBRARY}/swim/test_cluster_operation.py:ClusterOperation",

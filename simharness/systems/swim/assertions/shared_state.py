@@ -7,7 +7,7 @@ from simharness.extension import Checker, EvidenceRef, SafetyAssertion, Snapshot
 from simharness.systems.swim.assertions.cluster import DEAD, UNKNOWN
 
 
-class KnowEachOther(SafetyAssertion, frozen=True, kw_only=True, tag=f"{__name__}:KnowEachOther"):
+class KnowEachOther(SafetyAssertion, frozen=True, kw_only=True, tag="know_each_other"):
     """In each snapshot from `from_ns` on, each of `peers` holds the others Alive or Suspect, and has their names and metadata.
 
     Metadata with `{instance}` changes at a restart. Its version must then be above each one that a snapshot showed before the

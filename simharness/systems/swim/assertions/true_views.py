@@ -15,7 +15,7 @@ from simharness.extension import (
 from simharness.systems.swim.assertions.cluster import ALIVE, DEAD
 
 
-class ViewsAreTrue(SafetyAssertion, frozen=True, kw_only=True, tag=f"{__name__}:ViewsAreTrue"):
+class ViewsAreTrue(SafetyAssertion, frozen=True, kw_only=True, tag="views_are_true"):
     """The snapshot of each of `observers` at `at_ns` shows the cluster as it is.
 
     Each peer of `members` is Alive, and its latest metadata is known. Each other peer is Dead or unknown. Exactly the names of the
