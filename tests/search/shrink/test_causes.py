@@ -131,7 +131,7 @@ def test_an_entry_of_an_old_term() -> None:
             for nth in range(1, 6)
             for delay_ns, fault in faults
         ),
-        assertions=(NamedCheck(kind="simharness.systems.raft.checks:same_commands_applied"),),
+        assertions=(NamedCheck(kind="same_commands_applied"),),
     )
     ((needed, _),) = _explain(scenario)[0]
     assert needed.startswith("loss burst: @recorder to @same_kind, 3 times, 0.050 s after BecameLeader 1 to ")
