@@ -12,7 +12,6 @@ from collections import defaultdict, deque
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import suppress
 from itertools import count
-from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Any, Final, NamedTuple
 
@@ -41,11 +40,11 @@ from simharness.simulator.run import kinds_of
 from simharness.simulator.scenario.mutations import Mutation, PeerKill, PeerPause, PeerResurrect, RelayBoot, RelayKill
 from simharness.simulator.scenario.scenario import Scenario
 from simharness.simulator.scenario_files.emit import emit
+from simharness.support import own_package
 from simharness.support.child_process import ChildProcess
 from simharness.support.errors import EngineAbort
 from simharness.support.units import NS_PER_MS, NS_PER_S
 
-_PACKAGE_ROOT: Final = str(Path(__file__).parents[2])
 _BOOT: Final = "import sys; sys.path[:0] = sys.argv[1:]; from simharness.live.process_entry import main; main()"
 _CLEANUP_S: Final = 5
 """How long a process may take to remove the disks of the run, after the coordinator was killed."""
@@ -82,7 +81,7 @@ class NodeHandle:
         self.ready = self.done = self.expected_to_die = False
         self._loop, self._on_report, self._reports = loop, on_report, ReportReader()
         self._process = ChildProcess(
-            [sys.executable, "-c", _BOOT, _PACKAGE_ROOT, *sys.path],
+            [sys.executable, "-c", _BOOT, own_package.IMPORT_ROOT, *sys.path],
             grace_s=_CLEANUP_S,
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,

@@ -14,13 +14,12 @@ import msgspec
 from msgspec.structs import replace
 
 from simharness.simulator.bundle.files import check_writable, read_named, structured_io
-from simharness.support import canonical_json
+from simharness.support import canonical_json, own_package
 from simharness.support.errors import InputError
 from simharness.support.output_directory import ignore_in_git
 from simharness.support.safe_repr import printable, text_of
 from simharness.sweep.target import RowForm, SweepRow
 
-_PACKAGE: Final = Path(__file__).resolve().parents[1]
 _STANDARD_LIBRARY: Final = Path(os.__file__).resolve().parent
 _SUFFIXES: Final = (".py", ".so", ".toml", ".json", ".yaml", ".yml", ".ini", ".cfg", ".conf", ".sql", ".lua")
 """Code and settings. Other files are left out, because logs and results often lie beside them."""
@@ -211,7 +210,7 @@ def code_digests(outputs: Collection[int]) -> tuple[str, str]:
             written.append(os.fstat(descriptor))
     sources: dict[Path, tuple[str, bytes]] = {}
     installed: dict[str, tuple[int, int]] = {}
-    for root in dict.fromkeys(Path(entry).resolve() for entry in (".", *sys.path, str(_PACKAGE))):
+    for root in dict.fromkeys(Path(entry).resolve() for entry in (".", *sys.path, own_package.PACKAGE)):
         is_installed = root.name in ("site-packages", "dist-packages")
         if not is_installed and (root.is_relative_to(_STANDARD_LIBRARY) or root == Path(sys.prefix, "bin").resolve()):
             continue

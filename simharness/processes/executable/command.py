@@ -23,6 +23,7 @@ from simharness.processes.tracer.shared.installed import (
 from simharness.processes.tracer.shared.peer_disk import VOLATILE, walk
 from simharness.processes.tracer.shared.protocol import HOME, Image, PythonStart, Template
 from simharness.simulator.scenario_files.env_files import variables_of
+from simharness.support import own_package
 from simharness.support.run_context import measured_coverage
 
 _MAX_NAME_BYTES, _MAX_PATH_BYTES = 255, 1_024
@@ -116,7 +117,15 @@ def template_for(program: str, config: Mapping[str, Any], python: PythonStart | 
     variables = environment(program, config) if python else {**installation_variables(), **_ENVIRONMENT}
     env = variables_of(config)
     named = [part for text in (*config["command"], *env.values()) for part in text.replace("=", ":").split(":")]
-    installed = (program, os.path.realpath(program), sys.prefix, sys.base_prefix, __file__, *search_path(), *named)
+    installed = (
+        program,
+        os.path.realpath(program),
+        sys.prefix,
+        sys.base_prefix,
+        own_package.PACKAGE,
+        *search_path(),
+        *named,
+    )
     shared = python and python_command.imports_for(python, tuple(sorted(env.items())), tuple(search_path()))
     directory = directory_of(config)
     return Template(

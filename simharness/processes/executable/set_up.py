@@ -27,6 +27,7 @@ from simharness.processes.tracer.shared.input_recorder import with_own_changes
 from simharness.processes.tracer.shared.protocol import HOME, AskPaths, Boot, Image, Inputs, Stop, Turn
 from simharness.simulator.process_formats.program_events import DIRECTORY_ADVICE, PROGRAM_FAILED, program_output
 from simharness.simulator.scenario_files.env_files import slow_digest, variables_of
+from simharness.support import own_package
 from simharness.support.errors import OutsideError
 from simharness.support.run_context.progress import announce
 from simharness.support.safe_repr import printable
@@ -126,7 +127,7 @@ def _title(command: Sequence[str]) -> str:
 @cache
 def _simulator_digest() -> str:
     """Return a digest of the code that runs processes. Another version may leave other bytes."""
-    return digest_of([file_digest(str(path)) for path in sorted(Path(__file__).parents[1].rglob("*.py"))])
+    return digest_of([file_digest(str(path)) for path in sorted(Path(own_package.PROCESSES).rglob("*.py"))])
 
 
 def _run(name: str, boot: Boot, result: Path) -> tuple[Inputs, int]:

@@ -10,7 +10,6 @@ from array import array
 from collections.abc import Callable, Iterable
 from contextlib import closing, suppress
 from itertools import count
-from pathlib import Path
 from typing import Any, Final, NamedTuple
 
 import msgspec
@@ -21,6 +20,7 @@ from simharness.processes.shared.module_search import search_path
 from simharness.processes.shared.process_protocol import Channel, DisconnectedError
 from simharness.processes.tracer.shared.client import TracerClient, TracerMessage, lost_tracer_error
 from simharness.processes.tracer.shared.protocol import Freeze, Reply
+from simharness.support import own_package
 from simharness.support.child_process import socket_pair
 from simharness.support.errors import OutsideError, UnavailableError
 
@@ -233,7 +233,7 @@ def _hang_up(connection: socket.SocketType, owner: int, dependents: Iterable[Cal
 def _own_path() -> list[str]:
     """Return the search path of the tracer. The project's directory comes last, because its modules could hide ours."""
     first, *others = search_path()
-    return [*others, first, str(Path(__file__).parents[3])]
+    return [*others, first, own_package.IMPORT_ROOT]
 
 
 _current: Final[list[TracerProcess]] = []

@@ -12,11 +12,11 @@ from pathlib import Path
 from types import FrameType
 from typing import Any, Final, NamedTuple
 
+from simharness.support import own_package
 from simharness.support.project import installed_module, is_in_packages
 
 _STANDARD: Final = (f"{Path(os.__file__).parent}/", "<")
 """Starts of the file names of the standard library. Code made at run time, as by `dataclasses`, counts as part of it."""
-_SIMULATOR: Final = (f"{Path(__file__).parents[1]}/", f"{Path(__file__).parents[2]}/services/")
 COMMAND_CODE: Final = "<command>"
 """The file name of the code of `python -c`. Python's own name for it, `<string>`, is also that of generated code."""
 _SCRIPTS: Final = f"{sys.prefix}/bin/"
@@ -64,7 +64,7 @@ class SourceLine(NamedTuple):
     @property
     def origin(self) -> CodeOrigin:
         """Where the code comes from."""
-        if self.file.startswith(_SIMULATOR):
+        if own_package.is_harness_file(self.file):
             return CodeOrigin.SIMULATOR
         if self.file == COMMAND_CODE:
             return CodeOrigin.PROJECT
@@ -154,7 +154,8 @@ def caller(*skipped_modules: str) -> SourceLine:
     """Return the innermost line of the running stack outside the simulator and the given modules or packages."""
     frame, prefixes = sys._getframe(), tuple(f"{module}." for module in skipped_modules)
     while frame.f_back is not None and (
-        frame.f_code.co_filename.startswith(_SIMULATOR) or f"{frame.f_globals.get('__name__')}.".startswith(prefixes)
+        own_package.is_harness_file(frame.f_code.co_filename)
+        or f"{frame.f_globals.get('__name__')}.".startswith(prefixes)
     ):
         frame = frame.f_back
     return SourceLine.of(frame)

@@ -11,11 +11,10 @@ from itertools import takewhile
 from pathlib import Path
 from typing import Final, NamedTuple
 
+from simharness.support import own_package
 from simharness.support.project import installed_module, is_library_file
 
 SEARCHED: Final = "in the working directory or on the Python path"
-_OWN_PACKAGE: Final = f"{Path(__file__).parents[2]}{os.sep}"
-"""It counts as installed in a checkout too."""
 _MODULE_ARGUMENT: Final = re.compile(r"(?:--?[\w-]+=)?([A-Za-z_]\w*(?:\.\w+)*)(?::.*)?")
 _ENVIRONMENT_CHANGED: Final = "(the environment is changed)"
 _ENVIRONMENT_CHANGE: Final = re.compile(
@@ -160,7 +159,7 @@ def imports_of_function(name: str) -> list[str]:
 def is_launcher(module: str) -> bool:
     """Tell whether a module is of an installed package that may load code of the project, as `gunicorn` does."""
     spec = _find(module.partition(".")[0], search_path())
-    is_ours = spec is not None and str(spec.origin).startswith(_OWN_PACKAGE)
+    is_ours = spec is not None and str(spec.origin).startswith(own_package.PACKAGE)
     return spec is not None and spec.name not in sys.stdlib_module_names and _is_installed(spec) and not is_ours
 
 
@@ -219,7 +218,8 @@ def _is_of_project(module: str) -> bool:
 def _is_installed(spec: ModuleSpec) -> bool:
     if spec.origin is not None and spec.origin.endswith(".py") and installed_module(spec.origin):
         return is_library_file(spec.origin)
-    prefixes = (f"{sys.prefix}{os.sep}", f"{sys.base_prefix}{os.sep}", _OWN_PACKAGE)
+    # Our own package counts as installed in a checkout too.
+    prefixes = (f"{sys.prefix}{os.sep}", f"{sys.base_prefix}{os.sep}", own_package.PACKAGE)
     if spec.origin is None or not spec.origin.endswith(".py") or spec.origin.startswith(prefixes):
         return True
     # `PYTHONPATH` or a `.pth` file may name the packages of another environment.

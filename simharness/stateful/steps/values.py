@@ -215,9 +215,7 @@ def _parts(values: Iterable[object]) -> Iterator[object]:
     seen, left = dict[int, object](), list(values)
     while left:
         part = left.pop()
-        is_tool = str(type(part).__module__).startswith(
-            ("simharness.stateful.", "simharness.search.", "simharness.search.draws.", "hypothesis.")
-        )
+        is_tool = str(type(part).__module__).startswith(("simharness.stateful.", "simharness.search.", "hypothesis."))
         if not (id(part) in seen or is_tool or part is None or isinstance(part, _NO_DATA)):
             seen[id(part)] = part
             left += gc.get_referents(part)

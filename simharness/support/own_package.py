@@ -1,0 +1,36 @@
+"""Where the files of this package are, for all code that treats some of them specially.
+
+A stale path raises no error: it just stops matching. So all such paths are in this module, and a test checks that they exist.
+Folders end with a slash, for `str.startswith`. Peers import this module early, so it imports almost nothing.
+"""
+
+import os
+
+IMPORT_ROOT = os.path.dirname(os.path.dirname(os.path.dirname(__file__)))
+"""The entry of `sys.path` that has this package: `site-packages`, or the root of a checkout. It has no final slash."""
+PACKAGE = os.path.join(IMPORT_ROOT, "simharness", "")
+
+PROCESSES = f"{PACKAGE}processes/"
+SYSTEMS = f"{PACKAGE}systems/"
+TEST_API = (f"{PACKAGE}services/", f"{PACKAGE}pytest_plugin/")
+"""The test runners, and `world`."""
+
+GUEST_SCRIPT = f"{PROCESSES}tracer/shared/guest_script.py"
+GUEST_LISTINGS = f"{PROCESSES}tracer/guest/guest_listings.py"
+HIDDEN_FROM_STALLS = (f"{PROCESSES}guest/object_hashes.py", f"{PROCESSES}tracer/guest/process.py")
+"""Code that runs where a real program makes no call."""
+HOST_CALLERS = (
+    f"{PACKAGE}simulator/engine/host_runtime.py",
+    f"{PACKAGE}simulator/engine/clocks.py",
+    f"{PACKAGE}simulator/engine/peer_state.py",
+)
+"""The parts of the engine that use the return values of hosts."""
+
+# Only a wheel has these two.
+WHEEL_LIBRARY = f"{PACKAGE}_library/"
+WHEEL_COMMIT = f"{PACKAGE}_commit.txt"
+
+
+def is_harness_file(file: str) -> bool:
+    """Tell whether a file is part of the harness. The bundled systems and their properties are code under test."""
+    return file.startswith(PACKAGE) and not file.startswith((SYSTEMS, WHEEL_LIBRARY))
