@@ -5,6 +5,8 @@ from typing import Any
 
 import msgspec
 
+from simharness.support.internal_names import without_internals
+
 
 class Raised(msgspec.Struct, frozen=True, omit_defaults=True):
     """The field `raised` of a `ProgramFailed` event. Unlike a pickle, it exists for every exception and runs no code."""
@@ -55,4 +57,4 @@ class Raised(msgspec.Struct, frozen=True, omit_defaults=True):
 
 
 def _qualified_name(kind: type) -> str:
-    return f"{kind.__module__}.{kind.__qualname__}"
+    return without_internals(f"{kind.__module__}.{kind.__qualname__}")

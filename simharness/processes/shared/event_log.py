@@ -4,7 +4,7 @@ import json
 import numbers
 import re
 import sys
-from collections import deque
+from collections import defaultdict, deque
 from collections.abc import Callable, Mapping, Sequence
 from collections.abc import Set as AbstractSet
 from typing import Any, Final, TypeGuard
@@ -12,6 +12,7 @@ from typing import Any, Final, TypeGuard
 from simharness.processes.shared.addresses import GUEST_HEAPS, mask_addresses
 from simharness.simulator.engine.records import ENGINE_EVENTS
 from simharness.simulator.process_formats.program_events import OBJECT_TAG, PROGRAM_PRINTED, tagged
+from simharness.support.internal_names import FrameFilter, without_internals
 from simharness.support.safe_repr import without_shortened_addresses
 
 _SHORTENED_REPR: Final = re.compile(r"<[^<>\n]{12}\.\.\.[^<>\n]{13}>")
@@ -53,6 +54,7 @@ class EventLog:
         self._heaps = heaps
         self._events: list[dict[str, Any]] = []
         self._parts: dict[str, bytes] = {}  # incomplete lines, by stream
+        self._frame_filters: defaultdict[str, FrameFilter] = defaultdict(FrameFilter)  # by stream
         self.last_lines: deque[str] = deque(maxlen=_LAST_LINES)
         """The latest printed lines. They explain a failure that has no traceback."""
         self._path_prefixes = re.compile("(?!)")
@@ -87,7 +89,7 @@ class EventLog:
             text = line.decode("utf-8", "backslashreplace")
             if (fields := printed_event(text)) is not None:
                 self.add_own_event(fields)
-            else:
+            elif self._frame_filters[stream].keeps(text):
                 self.last_lines.append(text)
                 self.record(PROGRAM_PRINTED, {"stream": stream, "text": self.masked(text)})
 
@@ -109,8 +111,8 @@ class EventLog:
         self._path_prefixes = re.compile("|".join(re.escape(f"{prefix}/") for prefix in prefixes if prefix))
 
     def masked(self, value: object) -> str:
-        """Return a string without memory addresses, and without the random name of the program's directory."""
-        text = mask_addresses(str(value).replace(self.directory, "."), self._heaps)
+        """Return a string without memory addresses, our internals, and the random name of the program's directory."""
+        text = mask_addresses(without_internals(str(value)).replace(self.directory, "."), self._heaps)
         if "..." in text:
             text = _SHORTENED_REPR.sub(lambda match: without_shortened_addresses(match[0]), text)
         return text.encode("utf-8", "backslashreplace").decode()

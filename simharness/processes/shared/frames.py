@@ -81,6 +81,8 @@ class SourceLine(NamedTuple):
 
     def __str__(self) -> str:
         """Return `file:line`. The text is the same for every search path, so pytest and `run` give one signature."""
+        if self.origin is CodeOrigin.SIMULATOR:
+            return "simharness:0"  # a signature must not change when we edit our code
         path = Path(self.file)
         is_short = self.origin in {CodeOrigin.PROJECT, CodeOrigin.STANDARD_LIBRARY} and not path.name.startswith("__")
         return f"{path.name if is_short else '/'.join(path.parts[-2:])}:{self.number}"

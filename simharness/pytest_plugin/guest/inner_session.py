@@ -40,6 +40,7 @@ from simharness.simulator.process_formats.service_test import (
     Rejection,
 )
 from simharness.simulator.scenario.mutations import Stall
+from simharness.support import own_package
 from simharness.support.units import NS_PER_S
 
 _RUNNERS: Final = ("pytest", "_pytest", "pluggy", "hypothesis")
@@ -62,6 +63,7 @@ def run_session(declared: PytestDecl, begin_example: Callable[[], None]) -> None
     ]
     sys.argv[:] = ["pytest", *arguments]
     stall_points.preempt_loops()
+    _hide_harness_frames()
     session = _Session(begin_example)
     try:
         status = pytest.main(arguments, plugins=[session])
@@ -216,6 +218,13 @@ class _Session:
         if os.getpid() != self._process:  # a child of the test has returned into pytest, and has no say in the verdict
             os._exit(1)
         STALL_GATE.is_open = False
+
+
+def _hide_harness_frames() -> None:
+    """Keep our frames out of pytest's report of a failure, which becomes an event."""
+    for name, module in list(sys.modules.items()):
+        if name.startswith("simharness.") and own_package.is_harness_file(module.__file__ or ""):
+            vars(module)["__tracebackhide__"] = True
 
 
 def _is_library(module: str) -> bool:
