@@ -43,9 +43,6 @@ from simharness.simulator.scenario_files.host_ids import DeclaredIds, PeerIds
 from simharness.simulator.scenario_files.merged_tables import SCALARS, Document
 from simharness.simulator.scenario_files.peer_groups import Groups, find_kind, validate_peer
 from simharness.simulator.scenario_files.routes import Routes, mesh_size
-from simharness.simulator.scenario_files.runner_settings import (
-    is_test_peer,
-)
 from simharness.simulator.scenario_files.schema import (
     HEAD,
     SHRINK,
@@ -222,9 +219,7 @@ def _peers(
         if not valid or period_ns is None or not groups.readable(kind):
             continue
         own = values.get("kind_config", {})
-        config = groups.config(kind, own)
-        if is_test_peer(values["id"], values["kind"]):
-            config = complete_test_peer(document, config, values["kind"], complain)
+        config = complete_test_peer(document, values["id"], values["kind"], groups.config(kind, own), complain)
         if reconfigure is not None:
             config = reconfigure(values["kind"], config)
         facts = PeerFacts(

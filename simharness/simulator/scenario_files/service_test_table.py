@@ -19,9 +19,11 @@ from simharness.simulator.scenario_files.schema import Complain, read, spec_of
 _FUNCTION: Final = re.compile(r"\w+(\.\w+)*:\w+")
 
 
-def complete_test_peer(document: Document, config: Mapping[str, Any], kind: str, complain: Complain) -> dict[str, Any]:
-    """Return the test peer's `kind_config` with the runner. Without the table `[test]`, the peer is an ordinary one."""
-    if "test" not in document.values:
+def complete_test_peer(
+    document: Document, peer_id: str, kind: str, config: Mapping[str, Any], complain: Complain
+) -> dict[str, Any]:
+    """Return a peer's `kind_config`, with the runner added if it is the test peer of a service test."""
+    if "test" not in document.values or not is_test_peer(peer_id, kind):
         return dict(config)
     for key in COMMAND_SETTINGS:
         if key in config:
@@ -50,10 +52,7 @@ def read_test(document: Document, peers: Sequence[PeerDecl]) -> ServiceTestDecl 
         return None
     values["services"] = services
     test = ServiceTestDecl(**values)
-    if not test.function and test.pytest is None:
-        document.at_leaf("test.function", "missing: name the test function as `module:function`")
-    elif test.function and test.pytest is not None:
-        document.at_leaf("test.function", "the table [test.pytest] already says which test runs; remove one of the two")
+    _check_what_runs(document, test)
     if test.consistency is not None and (
         len(test.consistency.requests) not in (1, 2) or 0 in test.consistency.requests
     ):
@@ -70,6 +69,13 @@ def _table(document: Document, field: str, table: object, kind: Any) -> dict[str
         document.at_leaf(field, f"must be a table, not {type_word(table)}")
         return {}
     return read(spec_of(kind), table, lambda key, rule: document.at_leaf(f"{field}.{key}", rule))[0]
+
+
+def _check_what_runs(document: Document, test: ServiceTestDecl) -> None:
+    if not test.function and test.pytest is None:
+        document.at_leaf("test.function", "missing: name the test function as `module:function`")
+    elif test.function and test.pytest is not None:
+        document.at_leaf("test.function", "the table [test.pytest] already says which test runs; remove one of the two")
 
 
 def _check_peers(document: Document, test: ServiceTestDecl, peers: Sequence[PeerDecl]) -> None:
