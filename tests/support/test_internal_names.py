@@ -67,7 +67,7 @@ def test_the_loader_supplies_the_runner_and_refuses_another() -> None:
     scenario = scenario_of(cases.sends_one_request)
     text = emit(scenario)
     assert INTERNAL_NAME.findall(text) == []
-    assert loads(text, KINDS).scenario.peers == scenario.peers
+    assert loads(text, KINDS).peers == scenario.peers
     before, header, after = text.rpartition("[peers.kind_config]\n")
     with pytest.raises(ScenarioError, match="remove this setting"):
         loads(f'{before}{header}entry = "json.tool"\n{after}', KINDS)
