@@ -21,10 +21,10 @@ _FUNCTION: Final = re.compile(r"\w+(\.\w+)*:\w+")
 
 def complete_test_peer(
     document: Document, peer_id: str, kind: str, config: Mapping[str, Any], complain: Complain
-) -> dict[str, Any]:
+) -> Mapping[str, Any]:
     """Return a peer's `kind_config`, with the runner added if it is the test peer of a service test."""
     if "test" not in document.values or not is_test_peer(peer_id, kind):
-        return dict(config)
+        return config
     for key in COMMAND_SETTINGS:
         if key in config:
             complain(f"kind_config.{key}", "the table [test] says what this peer runs; remove this setting")
