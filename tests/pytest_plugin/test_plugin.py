@@ -280,7 +280,7 @@ from simharness import SimulationMachine, after_events, meshes, faults, fault
 
 class Silent(SimulationMachine):
     scenarios = meshes(peers=2, config={"targets": []})
-    faults = faults(fault.LossBurst, "restart", after_events("Elected"))
+    faults = faults(fault.LossBurst, fault.Restart, after_events("Elected"))
     assertions = (EventCount(event_kind="EchoReceived", max=0),)
     max_duration_ms, max_steps, max_examples = 1_000, 20, 15
 

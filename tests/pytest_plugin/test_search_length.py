@@ -64,5 +64,5 @@ def test_bad_input_at_import_has_no_traceback(tmp_path: Path) -> None:
     """The report has the user's line and the rule."""
     project(tmp_path, test_green=_GREEN.replace("sim.faults()", "sim.faults([sim.fault.Stall])"))
     text = run_pytest(tmp_path).stdout
-    assert re.search(r"test_green.py, line \d+: .*\nsim.faults\(kinds\): .* is not a fault kind", text)
+    assert re.search(r"test_green.py, line \d+: .*\nsim.faults\(kinds\): .* is not a fault class", text)
     assert "raise ArgumentError" not in text

@@ -284,7 +284,7 @@ def test_an_error_in_a_strategy_names_its_seed() -> None:
 @pytest.mark.parametrize(("is_default", "code"), [(True, 0), (False, 3)])
 def test_only_a_named_fault_must_have_an_effect(simharness: Terminal, is_default: bool, code: int) -> None:
     """These hosts never write to their disks. pytest passes the default faults too."""
-    chosen = f'replace(faults(fault.PeerKill, "disk_crash"), is_default={is_default})'
+    chosen = f"replace(faults(fault.PeerKill, fault.DiskCrash), is_default={is_default})"
     text = _PROPERTY.format(most=9_999).replace("faults(fault.PeerKill)", chosen)
     name = f"test_unused_disk_{code}.py"
     simharness.directory.joinpath(name).write_text(f"from msgspec.structs import replace\n{text}")

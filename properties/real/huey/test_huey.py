@@ -36,7 +36,7 @@ def test_a_rate_limit_holds(world):
     https://huey.readthedocs.io/en/latest/guide.html#rate-limiting
     """
     # A pause or a late reply after the check would move an admitted call into the next window.
-    with world.faults(sim.fault.ConnectionDrop, sim.fault.ConnectionReset, sim.fault.ProcessExit, sim.fault.Restart, linger_seconds=0):  # fmt: skip
+    with world.faults(sim.fault.ConnectionDrop, sim.fault.ConnectionReset, sim.fault.ProcessExit, sim.fault.Restart, linger_seconds=0):  # fmt: skip  # saved findings name the lines below
         for _ in range(6):
             world.retry(limited)
         time.sleep(6)

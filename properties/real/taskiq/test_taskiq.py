@@ -101,7 +101,7 @@ async def test_an_hourly_task_waits_for_an_hour(world):
     https://taskiq-python.github.io/guide/scheduling-tasks.html#dynamic-scheduling
     """
     # A scheduler that restarts may send the task again.
-    async with world.faults(sim.fault.ConnectionReset, sim.fault.ConnectionDrop, sim.fault.Partition, sim.fault.LatencySpike):  # fmt: skip
+    async with world.faults(sim.fault.ConnectionReset, sim.fault.ConnectionDrop, sim.fault.Partition, sim.fault.LatencySpike):  # fmt: skip  # saved findings name the lines below
         await asyncio.sleep(2)
 
     await asyncio.sleep(8)

@@ -188,8 +188,9 @@ def adds_twice(world, paths):
 @settings(max_examples=40)
 def has_faults_only_in_blocks(world, number):
     assume(number != 2)
-    for kinds in ((), sim.services.guest.world.FAULTS[len(sim.services.world.DEFAULT_FAULTS) : -3]):
-        with world.faults(*[FAULT_TYPES[kind] for kind in kinds]):
+    network = (sim.fault.OneWayCut, sim.fault.LossBurst, sim.fault.DnsFailure, sim.fault.DnsDelay)
+    for kinds in ((), (sim.fault.PeerSlow, *network, sim.fault.ClockOffset, sim.fault.ClockDrift)):
+        with world.faults(*kinds):
             for host in ("api", "stub", "api"):
                 world.retry(get, host=host)
         for host in ("api-1", "api-2", "stub"):
