@@ -2,7 +2,9 @@
 
 import re
 from pathlib import Path
+from types import CodeType
 
+from simharness.processes.guest import stall_points
 from simharness.support import own_package
 
 PACKAGE = Path(own_package.PACKAGE)
@@ -29,3 +31,11 @@ def test_no_other_module_climbs_up_from_its_own_file() -> None:
     climbs = re.compile(r"\(__file__\)(\.resolve\(\))?\.parent|dirname\(__file__|(?<!\.)__file__\.removesuffix")
     files = {file.name for file in PACKAGE.rglob("*.py") if climbs.search(file.read_text("utf-8"))}
     assert files - {"public_names.py"} == {"own_package.py"}
+
+
+def test_each_function_that_runs_a_program_exists() -> None:
+    """After a rename, the code below such a function would silently lose its stall points."""
+    codes = [compile(file.read_bytes(), file, "exec") for file in Path(own_package.PROCESSES).rglob("guest/*.py")]
+    for code in codes:  # the list grows
+        codes += [constant for constant in code.co_consts if isinstance(constant, CodeType)]
+    assert stall_points._CALLERS - {code.co_qualname for code in codes} == set()
