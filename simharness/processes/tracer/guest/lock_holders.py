@@ -56,7 +56,8 @@ def _acquired(lock: object, *, by_with: bool = False) -> None:
     ownership.acquired(_number.value, method.f_back or method, by_with=by_with)
 
 
-class LockMethods:
+# Do not rename these two classes: `deadlocks.py` finds a waiting thread by frames such as `Lock.acquire`.
+class Lock:
     """Methods for `_thread.lock`."""
 
     def acquire(self, *args: Any, **kwargs: Any) -> Any:
@@ -78,7 +79,7 @@ class LockMethods:
     __exit__ = release
 
 
-class RLockMethods:
+class RLock:
     """Methods for `_thread.RLock`."""
 
     def acquire(self, *args: Any, **kwargs: Any) -> Any:
@@ -116,6 +117,6 @@ def _forget_holder(lock: object) -> None:
 
 def install() -> None:
     """Record the holders of all locks from now on. A `Condition` keeps the methods of its lock, so this must come early."""
-    for kind, methods in ((_thread.LockType, LockMethods), (_thread.RLock, RLockMethods)):
+    for kind, methods in ((_thread.LockType, Lock), (_thread.RLock, RLock)):
         functions = {name: value for name, value in vars(methods).items() if callable(value)}
         replace_in_type(kind, {**functions, "ownership": property(_ownership)})
