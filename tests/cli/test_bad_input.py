@@ -81,12 +81,12 @@ def test_out_never_destroys_what_is_no_bundle(simharness: Terminal, what: str) -
         place.mkdir()
         place.joinpath("thesis.tex").write_text("years of work")
     elif what == "bundle-with-notes":
-        simharness.simulator.bundle("place", HOLDS)
+        simharness.bundle("place", HOLDS)
         place.joinpath("notes.txt").write_text("mine")
     elif what == "file":
         place.write_text("mine")
     else:
-        simharness.simulator.bundle("real", HOLDS)
+        simharness.bundle("real", HOLDS)
         place.symlink_to("real")
     file = simharness.write("x.toml", HOLDS)
     before = simharness.tree()

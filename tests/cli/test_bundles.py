@@ -24,7 +24,7 @@ def _tamper(simharness: Terminal, bundle: str) -> None:
 
 def test_replay_gives_the_same_digest(simharness: Terminal) -> None:
     """A bundle replays alone, from its own scenario, with nothing left behind."""
-    bundle = simharness.simulator.bundle("x", HOLDS, loss_ppm=100_000)
+    bundle = simharness.bundle("x", HOLDS, loss_ppm=100_000)
     simharness.directory.joinpath("x.toml").unlink()
     before = simharness.tree()
     said = simharness("replay", bundle)
@@ -35,7 +35,7 @@ def test_replay_gives_the_same_digest(simharness: Terminal) -> None:
 
 def test_replay_detects_a_changed_bundle(simharness: Terminal) -> None:
     """A forged event exits with 1 and is shown beside what the scenario really gives."""
-    bundle = simharness.simulator.bundle("x", HOLDS)
+    bundle = simharness.bundle("x", HOLDS)
     _tamper(simharness, bundle)
     said = simharness("replay", bundle)
     assert said.code == 1
@@ -48,7 +48,7 @@ def test_replay_detects_a_changed_bundle(simharness: Terminal) -> None:
 @pytest.mark.parametrize("command", ["eval", "replay"])
 def test_a_damaged_file_is_refused(simharness: Terminal, command: str, name: str) -> None:
     """A file that does not agree with its hash is bad input, named, and the bundle is left as it is."""
-    bundle = simharness.simulator.bundle("x", HOLDS)
+    bundle = simharness.bundle("x", HOLDS)
     file = simharness.directory.joinpath(bundle, name)
     file.write_bytes(file.read_bytes() + b"\n")
     before = simharness.tree()
@@ -61,7 +61,7 @@ def test_a_damaged_file_is_refused(simharness: Terminal, command: str, name: str
 
 def test_diff_shows_the_bundle_divergence_with_context(simharness: Terminal) -> None:
     """Exit code 1, the line's number, what both have before it, what each has from there; 0 for equal bundles."""
-    one, two = simharness.simulator.bundle("one"), simharness.simulator.bundle("two")
+    one, two = simharness.bundle("one"), simharness.bundle("two")
     assert simharness("diff", one, two) == (0, "events, snapshots and verdicts are equal\n", "")
     _tamper(simharness, two)
     lines = (simharness.tree()["one/events.ndjson"] or b"").decode().splitlines()
@@ -77,8 +77,8 @@ def test_diff_shows_the_bundle_divergence_with_context(simharness: Terminal) -> 
 
 def test_diff_finds_a_difference_in_verdicts_alone(simharness: Terminal) -> None:
     """Equal events under other assertions differ in `verdicts.json`."""
-    simharness.simulator.bundle("one", HOLDS)
-    simharness.simulator.bundle("two", BREAKS)
+    simharness.bundle("one", HOLDS)
+    simharness.bundle("two", BREAKS)
     said = simharness("diff", "one", "two")
     assert said.code == 1
     assert said.out.startswith("first difference at verdicts.json:")
@@ -86,7 +86,7 @@ def test_diff_finds_a_difference_in_verdicts_alone(simharness: Terminal) -> None
 
 def test_eval_says_when_verdicts_change(simharness: Terminal) -> None:
     """`eval` rewrites `verdicts.json` from the events and tells whether that changed it."""
-    bundle = simharness.simulator.bundle("x", HOLDS)
+    bundle = simharness.bundle("x", HOLDS)
     file = simharness.directory.joinpath(bundle, "verdicts.json")
     right = file.read_bytes()
     said = simharness("eval", bundle)
@@ -105,7 +105,7 @@ def test_eval_says_when_verdicts_change(simharness: Terminal) -> None:
 @pytest.mark.parametrize("broken", [b"[1", b"", b"{}", b"\xff", None])
 def test_eval_needs_no_old_verdicts(simharness: Terminal, broken: bytes | None) -> None:
     """`eval` writes a malformed or absent `verdicts.json` anew; to `replay` and `diff` it is a difference."""
-    bundle = simharness.simulator.bundle("x", HOLDS)
+    bundle = simharness.bundle("x", HOLDS)
     shutil.copytree(simharness.directory.joinpath(bundle), simharness.directory.joinpath("whole"))
     file = simharness.directory.joinpath(bundle, "verdicts.json")
     good = file.read_bytes()
@@ -128,7 +128,7 @@ def test_eval_needs_no_old_verdicts(simharness: Terminal, broken: bytes | None) 
 @pytest.mark.parametrize("what", ["missing", "file", "empty", "foreign", "torn"])
 def test_a_path_without_a_bundle_is_refused(simharness: Terminal, argv: tuple[str, ...], what: str) -> None:
     """A missing path, a file, an empty or foreign directory, a manifest that is no JSON: exit code 2, nothing touched."""
-    simharness.simulator.bundle("good", HOLDS)
+    simharness.bundle("good", HOLDS)
     place = simharness.directory.joinpath("place")
     if what == "file":
         place.write_text("text")
@@ -164,8 +164,8 @@ def test_diff_refuses_a_bundle_that_does_not_know_itself(
     simharness: Terminal, order: tuple[str, str], damage: str
 ) -> None:
     """Equal events are no equal bundles where the manifest is gone, is no JSON, or is another scenario's (ruling C11)."""
-    simharness.simulator.bundle("good", HOLDS)
-    simharness.simulator.bundle("bad", HOLDS)
+    simharness.bundle("good", HOLDS)
+    simharness.bundle("bad", HOLDS)
     file = simharness.directory.joinpath("bad", damage.replace("no manifest", "manifest.json"))
     if damage == "no manifest":
         file.unlink()
@@ -178,7 +178,7 @@ def test_diff_refuses_a_bundle_that_does_not_know_itself(
 
 def test_a_missing_snapshot_is_named(simharness: Terminal) -> None:
     """The first number that is missing, and not only how files are named."""
-    simharness.simulator.bundle("x", "[[snapshots]]\nat_ns = 1\n", "[[snapshots]]\nat_ns = 2\n")
+    simharness.bundle("x", "[[snapshots]]\nat_ns = 1\n", "[[snapshots]]\nat_ns = 2\n")
     simharness.directory.joinpath("x/snapshots/a/0.json").unlink()
     said = simharness("eval", "x")
     assert (said.code, said.err.splitlines()[0]) == (2, "file: x/snapshots/a")

@@ -89,7 +89,7 @@ def test_without_out_a_bundle_goes_below_the_runs_directory(simharness: Terminal
 
 def test_a_run_replaces_its_own_earlier_bundle(simharness: Terminal) -> None:
     """Running twice to one place leaves one whole bundle, the later one, and nothing beside it."""
-    simharness.simulator.bundle("x", HOLDS)
+    simharness.bundle("x", HOLDS)
     first = simharness.tree()
     assert simharness("run", "x.toml", "--out", "x").code == 0
     assert simharness.tree() == first

@@ -113,7 +113,7 @@ BAD: dict[str, Callable[[Path], None]] = {
 @pytest.mark.parametrize("what", BAD)
 def test_a_bad_part_is_refused_by_each_command(simharness: Terminal, what: str) -> None:
     """Exit code 2, three lines for each mistake, and nothing is written anywhere."""
-    simharness.simulator.bundle("x", SNAPSHOTS, HOLDS)
+    simharness.bundle("x", SNAPSHOTS, HOLDS)
     bundle = simharness.directory / "x"
     shutil.copytree(bundle, simharness.directory / "good")
     BAD[what](bundle)
@@ -133,7 +133,7 @@ def test_a_bad_part_is_refused_by_each_command(simharness: Terminal, what: str) 
 @pytest.mark.parametrize("part", ["manifest.json", "scenario.toml", "events.ndjson", "snapshots", "snapshots/s"])
 def test_a_bundle_with_a_part_missing_is_refused(simharness: Terminal, part: str) -> None:
     """Whatever system left it."""
-    simharness.simulator.bundle("x", SNAPSHOTS, SWIM)
+    simharness.bundle("x", SNAPSHOTS, SWIM)
     place = simharness.directory / "x" / part
     shutil.rmtree(place) if place.is_dir() else place.unlink()
     for argv in COMMANDS:
@@ -166,7 +166,7 @@ def test_a_check_that_cannot_read_a_bundle_refuses_it(simharness: Terminal, monk
 @pytest.mark.slow
 def test_a_sparse_archive_is_counted_as_unpacked(simharness: Terminal) -> None:
     """An archive of 80 KB that unpacks to 2.7 GB is refused before it is held in memory."""
-    simharness.simulator.bundle("x", HOLDS)
+    simharness.bundle("x", HOLDS)
     assert simharness("swim", "export", "--to", "production", "x", "--out", "ok.tgz").code == 0
     with tarfile.open("ok.tgz") as whole, tarfile.open("sparse.tgz", "w:gz", compresslevel=1) as archive:
         for member in whole:
@@ -183,7 +183,7 @@ def test_a_sparse_archive_is_counted_as_unpacked(simharness: Terminal) -> None:
 
 def test_an_archive_whose_peer_is_no_text_is_refused(simharness: Terminal) -> None:
     """The file, the field and the rule are named."""
-    simharness.simulator.bundle("x", SNAPSHOTS, SWIM)
+    simharness.bundle("x", SNAPSHOTS, SWIM)
     simharness("swim", "export", "--to", "production", "x", "--out", "x.tgz")
     with tarfile.open("x.tgz") as archive:
         archive.extraction_filter = getattr(tarfile, "data_filter", None)  # Debian 12 has no filters
@@ -202,7 +202,7 @@ def test_an_archive_whose_peer_is_no_text_is_refused(simharness: Terminal) -> No
 @pytest.mark.parametrize("kind", ["x/evil.py:f", "x.evil:f", "x:f", "os:system", "link.evil:f"])
 def test_a_bundle_brings_no_code(simharness: Terminal, kind: str) -> None:
     """`eval` calls checks that are installed here, and imports nothing that lies in the bundle."""
-    simharness.simulator.bundle("x", HOLDS)
+    simharness.bundle("x", HOLDS)
     bundle = simharness.directory / "x"
     simharness.directory.joinpath("link").symlink_to("x")
     for name in ("evil.py", "__init__.py"):

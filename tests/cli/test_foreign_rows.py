@@ -42,7 +42,7 @@ def test_a_row_of_another_form_is_refused(simharness: Terminal, changed: dict[st
 
 def test_text_of_a_file_cannot_steer_the_terminal(simharness: Terminal) -> None:
     """Neither by escape sequences, nor by lines that look like ours."""
-    simharness.simulator.bundle(
+    simharness.bundle(
         "x", HOLDS, '[[assertions]]\nkind = "event_count"\nevent_kind = "\\u001b[2J\\nverdict  9 Pass"\nmin = 1\n'
     )
     said = simharness("eval", "x")
@@ -62,7 +62,7 @@ def test_a_reader_loads_no_code_that_only_the_bundle_names(
     simharness: Terminal, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The scenario of a bundle may name any module as a host kind."""
-    simharness.simulator.bundle("x", '[[assertions]]\nkind = "event_count"\nevent_kind = "Never"\nmax = 1\n')
+    simharness.bundle("x", '[[assertions]]\nkind = "event_count"\nevent_kind = "Never"\nmax = 1\n')
     bundle = simharness.directory / "x"
     simharness.directory.joinpath("named_kind.py").write_text("raise SystemExit('it ran')")
     monkeypatch.syspath_prepend(str(simharness.directory))

@@ -20,7 +20,7 @@ from tests.cli.support import HOLDS, Terminal, command, environment
 )
 def test_a_full_disk_is_bad_input(simharness: Terminal, argv: tuple[str, ...], file: str) -> None:
     """Exit code 2, file and rule; the rows so far are whole, and nothing else is left."""
-    simharness.simulator.bundle("x", HOLDS, duration_ns=4_000_000_000)
+    simharness.bundle("x", HOLDS, duration_ns=4_000_000_000)
     before = sorted(simharness.directory.rglob("*"))
     done = subprocess.run(
         ["/bin/sh", "-c", 'ulimit -f 4; exec "$@"', "sh", *command(*argv)],

@@ -89,7 +89,7 @@ def test_a_refusal(simharness: Terminal) -> None:
 
 def test_diff_and_replay_of_a_difference(simharness: Terminal) -> None:
     """A divergence has a place, what both share before it, and what each side has."""
-    one, two = simharness.simulator.bundle("one", HOLDS), simharness.simulator.bundle("two", BREAKS)
+    one, two = simharness.bundle("one", HOLDS), simharness.bundle("two", BREAKS)
     said = simharness("diff", one, two, "--json")
     assert said.code == 1
     assert shape(said.json) == documented("diff")

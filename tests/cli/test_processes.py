@@ -48,7 +48,7 @@ def test_a_killed_run_leaves_no_bundle(simharness: Terminal) -> None:
 
 def test_an_old_bundle_outlives_a_killed_run(simharness: Terminal) -> None:
     """A bundle stays whole until its successor is."""
-    simharness.simulator.bundle("x", HOLDS)
+    simharness.bundle("x", HOLDS)
     before = {name: data for name, data in simharness.tree().items() if name.startswith("x/")}
     simharness.write("long.toml", duration_ns=ENDLESS_NS)
     process = _start_and_wait(simharness.directory, "run", "long.toml", "--out", "x")

@@ -64,7 +64,7 @@ def test_the_scenario_passes_without_its_bug(tmp_path: Path) -> None:
 
 def test_a_bundle_has_the_page_of_its_scenario(simharness: Terminal) -> None:
     """The same bytes each time; only the command that runs it again differs."""
-    simharness.simulator.bundle("x", BREAKS)
+    simharness.bundle("x", BREAKS)
     assert simharness("view", "x", "--json", "--out", "bundle.html").json == {"view": "bundle.html", "failures": 1}
     assert simharness("view", "x.toml", "--out", "file.html").code == 0
     first, second = Path("bundle.html").read_text("utf-8"), Path("file.html").read_text("utf-8")
@@ -76,12 +76,12 @@ def test_a_bundle_has_the_page_of_its_scenario(simharness: Terminal) -> None:
 
 def test_a_run_leaves_no_page_of_an_earlier_one(simharness: Terminal) -> None:
     """A failure writes the page beside its bundle; a pass removes it, but no other file of that name."""
-    simharness.simulator.bundle("x", BREAKS)
+    simharness.bundle("x", BREAKS)
     assert "What broke" in Path("x.html").read_text("utf-8")
-    simharness.simulator.bundle("x", HOLDS)
+    simharness.bundle("x", HOLDS)
     assert not Path("x.html").exists()
     Path("x.html").write_text("mine", "utf-8")
-    simharness.simulator.bundle("x", HOLDS)
+    simharness.bundle("x", HOLDS)
     said = simharness("run", simharness.write("x.toml", BREAKS), "--out", "x")
     assert "view         not written: x.html: exists and was not written by simharness view" in said.out
     assert Path("x.html").read_text("utf-8") == "mine"
@@ -101,7 +101,7 @@ def test_a_long_run_names_the_command_that_writes_its_page(
 
 def test_a_live_run_is_shown_from_its_bundle(simharness: Terminal) -> None:
     """It cannot run again, so the page shows the messages, events, snapshots and verdicts of the bundle."""
-    simharness.simulator.bundle("x", BREAKS)
+    simharness.bundle("x", BREAKS)
     manifest = Path("x/manifest.json")
     manifest.write_text(
         manifest.read_text("utf-8").replace('"reason": "duration"', '"source": "live", "reason": "duration"'), "utf-8"

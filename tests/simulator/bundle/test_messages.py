@@ -24,7 +24,7 @@ def messages(simharness: Terminal, bundle: str = "x") -> list[dict[str, Any]]:
 
 def test_each_message_has_its_fate(simharness: Terminal) -> None:
     """Delivered, lost on its way, refused, or still on its way at the end; as many as the events tell of."""
-    simharness.simulator.bundle("x", _CUT)
+    simharness.bundle("x", _CUT)
     found = messages(simharness)
     assert [*found[0]] == ["sent_at_ns", "from", "to", "type_tag", "byte_len", "outcome", "at_ns", "content"]
     assert found[0]["type_tag"] == "echo::Ping"
@@ -48,7 +48,7 @@ def test_a_bundle_without_messages_has_the_same_digest(simharness: Terminal, mos
 
 def test_a_changed_message_is_noticed(simharness: Terminal) -> None:
     """The manifest has the hash of the file."""
-    simharness.simulator.bundle("x")
+    simharness.bundle("x")
     file = simharness.directory / "x" / "messages.ndjson"
     file.write_bytes(file.read_bytes().replace(b"delivered", b"in_flight", 1))
     said = simharness("eval", "x")

@@ -14,7 +14,7 @@ from tests.systems.swim.production_format.production_support import pack
 
 def test_export_and_render(simharness: Terminal) -> None:
     """A bundle becomes an archive that says what stands in for what, and both render alike (§9.5)."""
-    bundle = simharness.simulator.bundle("x", HOLDS, SWIM)
+    bundle = simharness.bundle("x", HOLDS, SWIM)
     said = simharness("swim", "export", "--to", "production", bundle, "--out", "x.tar.gz")
     assert said.code == 0
     archive = simharness.directory.joinpath("x.tar.gz").read_bytes()
@@ -29,7 +29,7 @@ def test_export_and_render(simharness: Terminal) -> None:
 
 def test_json(simharness: Terminal) -> None:
     """Both print what the document shows."""
-    bundle = simharness.simulator.bundle("x", HOLDS)
+    bundle = simharness.bundle("x", HOLDS)
     said = simharness("swim", "export", "--to", "production", bundle, "--out", "x.tar.gz", "--json")
     assert said.code == 0
     assert shape(said.json) == documented("export")
@@ -80,7 +80,7 @@ def test_bad_input(simharness: Terminal, source: str) -> None:
             archive = pack(place, fixture_run.files()).read_bytes()
             place.write_bytes(archive[: len(archive) // 2])
         case "damaged":
-            simharness.simulator.bundle("x", HOLDS)
+            simharness.bundle("x", HOLDS)
             place.joinpath("events.ndjson").write_bytes(b"")
         case "traversal":
             pack(place, {**fixture_run.files(), "fixture-run-1/../../evil": {}})
@@ -121,7 +121,7 @@ def test_an_unknown_form_is_a_wrong_command_line(simharness: Terminal) -> None:
 
 def test_a_fresh_process_writes_the_same(simharness: Terminal) -> None:
     """The archive of another process is the same file."""
-    bundle = simharness.simulator.bundle("x", HOLDS, SWIM)
+    bundle = simharness.bundle("x", HOLDS, SWIM)
     simharness("swim", "export", "--to", "production", bundle, "--out", "one.tar.gz")
     done = run_process(
         simharness.directory, "swim", "export", "--to", "production", bundle, "--out", "two.tar.gz", "--json"
