@@ -20,8 +20,8 @@ def test_the_list_has_each_use_with_its_file_and_a_reason() -> None:
 @pytest.mark.parametrize(
     ("file", "code", "names"),
     [
-        ("properties/x.py", "from hypothesis import given, strategies", []),
-        ("properties/x.py", "from hypothesis.stateful import rule, Rule", ["hypothesis.stateful.Rule"]),
+        ("stateful/x.py", "from hypothesis import given, strategies", []),
+        ("stateful/x.py", "from hypothesis.stateful import rule, Rule", ["hypothesis.stateful.Rule"]),
         ("services/x.py", "def f():\n    import hypothesis.internal.compat", ["hypothesis.internal.compat"]),
         ("services/x.py", "from _pytest.outcomes import Skipped", ["_pytest.outcomes.Skipped"]),
         ("pytest_plugin/x.py", "reporter._tw, getattr(item, '_request')", ["._request", "._tw"]),
