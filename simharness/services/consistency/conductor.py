@@ -161,7 +161,8 @@ class TrialConductor:
     """Whether the requests of a saved trial have no effect any more, as after a failed login. That is not a fix."""
 
     def __post_init__(self) -> None:
-        self._recorder, self._seen = RequestRecorder(self.cut_at), Observation()
+        self._recorder = RequestRecorder(self.cut_at)
+        self._seen = Observation()
         self.forward = self._recorder.forward
         self._allowed_in_a_row = 0
         self._inconsistency: Inconsistency | None = None
@@ -171,7 +172,8 @@ class TrialConductor:
         recorder = self._recorder
         match request:
             case BeginCheck(options):
-                self._seen.options, recorder.is_recording = options, True
+                self._seen.options = options
+                recorder.is_recording = True
                 return None
             case IsCutOff():
                 return recorder.has_cut and recorder.is_recording
@@ -217,7 +219,8 @@ class TrialConductor:
 
     def review(self, peer: str, event: Mapping[str, Any]) -> Mapping[str, Any]:
         """Return the event to record in place of this one."""
-        kind, found = event["kind"], self._inconsistency
+        kind = event["kind"]
+        found = self._inconsistency
         if peer == TEST_PEER and kind == TEST_RETURNED and (reason := self._why_untested()):
             return {"kind": TEST_REJECTED, "cause": Rejection.NOTHING_TO_JUDGE.value, "reason": reason}
         if kind not in (PROGRAM_FAILED, PROGRAM_ERROR_TOLERATED) or not self._recorder.has_cut:
@@ -243,7 +246,9 @@ class TrialConductor:
 
     def observation(self, records: Sequence[Record]) -> Observation:
         """Return what the finished run has shown."""
-        seen, visits, began_ns = self._seen, Counter[Site](), 0
+        seen = self._seen
+        visits = Counter[Site]()
+        began_ns = 0
         seen.requests = dict(sorted(self._recorder.requests.items()))
         seen.other_servers = list(self._recorder.other_servers)
         if self._recorder.has_cut and self._recorder.is_recording:
@@ -251,7 +256,8 @@ class TrialConductor:
         for record in [record for record in records if isinstance(record, EventRecord)]:
             event = record.event
             if event["kind"] == FAULTS_BEGAN:
-                seen.block, began_ns = event, record.virtual_time_ns
+                seen.block = event
+                began_ns = record.virtual_time_ns
             elif event["kind"] == PROGRAM_FAILED and not self.outlasts_failure_of(str(record.host_id)):
                 seen.failure = seen.failure or f"{event['signature']}: {event['error']}"
             elif event["kind"] == TEST_REJECTED:

@@ -46,13 +46,15 @@ class RequestRecorder:
         self.other_servers: dict[str, None] = {}
         """The peers that have got messages of another protocol."""
         self.refusal = ""
-        self._cut_at, self._messages = cut_at, 0
+        self._cut_at = cut_at
+        self._messages = 0
         self._streams: dict[tuple[int, str, int], _Stream] = {}
 
     def forward(self, send: Send) -> Send:
         """Return a packet of the test peer, or what is sent in its place."""
         assert send.wire is not None
-        address, body = send.wire.payload[:ADDRESS_LENGTH], send.wire.payload[ADDRESS_LENGTH:]
+        address = send.wire.payload[:ADDRESS_LENGTH]
+        body = send.wire.payload[ADDRESS_LENGTH:]
         segment = segments.decode(send.wire.tag.encode() + body)
         if not isinstance(segment, Segment) or segment.flags & RST:
             return send
@@ -84,7 +86,9 @@ class RequestRecorder:
         try:
             intent, length = http.PROTOCOL.new_reader().take(stream.unread)
         except ValueError:
-            stream.is_http, stream.unread, self.other_servers[peer] = False, b"", None
+            stream.is_http = False
+            stream.unread = b""
+            self.other_servers[peer] = None
             return
         if intent is None:
             return

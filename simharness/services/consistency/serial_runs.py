@@ -1,4 +1,4 @@
-"""Computes what a trial may leave behind, by running its requests one after the other with the current code (ruling SV20).
+"""Computes what a trial may leave behind, by running its requests one after the other with the current code.
 
 The application is its own specification. Each serial run repeats the test function with the same seed up to the first request of
 the trial, and then sends recorded requests. Ids, cookies and tokens need no rebinding, because the run is identical up to there.
@@ -145,18 +145,24 @@ class SerialRuns:
     @cached_property
     def names(self) -> dict[int, str]:
         """A unique name for each request. `accept` has these, so they contain nothing that depends on the seed."""
-        names, counts = {}, Counter[str]()
+        names = {}
+        counts = Counter[str]()
         both = zip(self.baseline.requests.values(), self._recorded(Variation.OTHER_START).values(), strict=True)
         for position, (request, other) in enumerate(both, 1):
             parts = [part if part in other.path.split("/") else "*" for part in request.path.split("/")]
             counts[name := f"{request.method} {'/'.join(parts)}"] += 1
-            names[position] = name + f" #{counts[name]}" * (counts[name] > 1)
+            names[position] = name if counts[name] == 1 else f"{name} #{counts[name]}"
         return names
 
     def title(self, requests: Sequence[int]) -> str:
         """Return the name of all trials with these requests."""
-        first, last = self.names[min(requests)], self.names[max(requests)]
-        return f"{first} {'under a fault' if len(requests) == 1 else 'twice' if first == last else f'with {last}'}"
+        first = self.names[min(requests)]
+        last = self.names[max(requests)]
+        if len(requests) == 1:
+            return f"{first} under a fault"
+        if first == last:
+            return f"{first} twice"
+        return f"{first} with {last}"
 
     def _script(self, order: Sequence[int], variation: Variation = Variation.NONE) -> tuple[int, Script]:
         """Return the message at which the function is cut off, and the script that sends some requests in its place."""
@@ -218,16 +224,21 @@ class SerialRuns:
 
     def _is_counter(self, mask: Mask, position: int) -> bool:
         """Tell whether a request adds a fixed amount to a number. With random test data, a mask would hide its lost updates."""
-        return bool(increase(self.serial((position,)).states[0], mask)) and all(
-            adds_up(self.serial((position,), way).states[0], self.serial((position, position), way).states[0], mask)
-            for way in (Variation.NONE, Variation.OTHER_START)
-        )
+        if not increase(self.serial((position,)).states[0], mask):
+            return False
+        for variation in (Variation.NONE, Variation.OTHER_START):
+            once = self.serial((position,), variation).states[0]
+            twice = self.serial((position, position), variation).states[0]
+            if not adds_up(once, twice, mask):
+                return False
+        return True
 
     def _background_writes(self, seen: Observation) -> list[Visit]:
         """Return the first visit of each SQL statement that writes after the first answer, while workers have their time."""
         first: dict[Site, Visit] = {}
         for visit in seen.visits:
-            site, delay_ms = visit.interaction.site, visit.after_ms - seen.answers[0].after_ms
+            site = visit.interaction.site
+            delay_ms = visit.after_ms - seen.answers[0].after_ms
             is_sql = site.type == "statement" or site.other in self.options.sql_servers
             if is_sql and visit.interaction.effect is RequestEffect.WRITE and 0 < delay_ms < self.options.settle_ms:
                 first.setdefault(site, visit)
@@ -237,7 +248,8 @@ class SerialRuns:
         """Return where a kind of fault can hit the first of some requests, each with its variant and its trigger."""
         # The second request may also race with the background work of the first.
         has_jobs = len(order) > 1 and bool(self._background_writes(self.serial(order[:1])))
-        seen, points = self.serial(order, is_spaced=has_jobs), dict[TrialFault, tuple[FaultVariant, Visit]]()
+        seen = self.serial(order, is_spaced=has_jobs)
+        points = dict[TrialFault, tuple[FaultVariant, Visit]]()
         of_jobs = self._background_writes(seen) if has_jobs else []
         with_sqlite = [visit.interaction.peer for visit in seen.visits if visit.interaction.site.type == "statement"]
         # A hold is not a fault that `faults=False` rules out: any network can be slow.
@@ -306,9 +318,12 @@ class SerialRuns:
         return ConsistencyTrial(requests=order, names=tuple([self.names[position] for position in order]), fault=fault)
 
     def _prepare(self, trial: ConsistencyTrial) -> Prepared:
-        order, fault = trial.requests, trial.fault
-        is_race, (cut_at, script) = len(order) > 1, self._script(order)
-        at_ms, faults = 0, tuple[Triggered, ...]()
+        order = trial.requests
+        fault = trial.fault
+        is_race = len(order) > 1
+        cut_at, script = self._script(order)
+        at_ms = 0
+        faults = tuple[Triggered, ...]()
         if fault is not None:
             at_ms, faults = self._triggered(order, fault, self.serial(order[::-1]).answers[-1].after_ms + _MARGIN_MS)
         script = replace(script, overlap_ms=at_ms if is_race else None, retries=not is_race)
@@ -329,12 +344,14 @@ class SerialRuns:
         alone = self.serial((min(requests),)).states[0]
         for index, position in enumerate(requests):
             oracle.masks.update(self.masks_of(position))
-            oracle.allowed.extend([Allowed((index,), alone)] * (position == min(requests)))
+            if position == min(requests):
+                oracle.allowed.append(Allowed((index,), alone))
         for indexes in ((0, 1), (1, 0)) if len(requests) > 1 else ((0, 0),):
             order = tuple([requests[index] for index in indexes])
             runs = [self.serial(order)]
             if not trial.screening:
-                spaced, later = self.serial(order, is_spaced=True), self.serial(order, Variation.LATER)
+                spaced = self.serial(order, is_spaced=True)
+                later = self.serial(order, Variation.LATER)
                 oracle.allowed.append(Allowed(indexes[:1], spaced.states[0]))
                 for mask in (
                     *_masks(runs[0], later),

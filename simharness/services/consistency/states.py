@@ -71,7 +71,8 @@ def without_ignored(state: State, ignore: Sequence[str]) -> State:
 
     left: State = {}
     for table in filter(is_kept, state):
-        old, new = count(table, state[table].removed), count(table, state[table].added)
+        old = count(table, state[table].removed)
+        new = count(table, state[table].added)
         if old != new:
             removed, added = [list(map(json.loads, rows.elements())) for rows in (old - new, new - old)]
             left[table] = replace(state[table], removed=removed, added=added)
@@ -188,9 +189,12 @@ def differences(actual: State, expected: State, masks: Collection[Mask]) -> list
     """Return the rows in which two states differ. Both must have begun with the same contents."""
     found: list[RowDifference] = []
     for table, changes in sorted((actual | expected).items()):
-        own, other = actual.get(table, _UNCHANGED), expected.get(table, _UNCHANGED)
-        here, there = _rows(table, own, other, masks), _rows(table, other, own, masks)
-        surplus, missing = _without(here, there), _without(there, here)
+        own = actual.get(table, _UNCHANGED)
+        other = expected.get(table, _UNCHANGED)
+        here = _rows(table, own, other, masks)
+        there = _rows(table, other, own, masks)
+        surplus = _without(here, there)
+        missing = _without(there, here)
         for row in surplus:
             alike = [peer for peer in missing if not any(name in changes.key for name in _columns(row, peer))]
             nearest = min(alike, key=lambda peer: len(_columns(row, peer)), default=None)  # called at once
@@ -213,7 +217,8 @@ def _rows(table: str, own: TableChanges, other: TableChanges, masks: Collection[
 
 
 def _without(rows: Iterable[_Row], others: Iterable[_Row]) -> list[_Row]:
-    counts, left = Counter(_text(row.compared) for row in others), []
+    counts = Counter(_text(row.compared) for row in others)
+    left = []
     for row in rows:
         counts[text := _text(row.compared)] -= 1
         left += [row] if counts[text] < 0 else []
@@ -221,7 +226,8 @@ def _without(rows: Iterable[_Row], others: Iterable[_Row]) -> list[_Row]:
 
 
 def _columns(first: _Row, second: _Row) -> list[str]:
-    ours, theirs = first.compared, second.compared
+    ours = first.compared
+    theirs = second.compared
     return [
         name
         for name in ours | theirs
@@ -233,11 +239,8 @@ def _differing_part(raw: object, ours: object, theirs: object) -> object:
     """Return a document without the fields whose compared forms are equal. A report has room for only a few fields."""
     if not (isinstance(raw, dict) and isinstance(ours, dict) and isinstance(theirs, dict)):
         return raw
-    return {
-        name: _differing_part(value, ours[name], theirs.get(name))
-        for name, value in raw.items()
-        if name not in theirs or _text(ours[name]) != _text(theirs[name])
-    }
+    differing = [name for name in raw if name not in theirs or _text(ours[name]) != _text(theirs[name])]
+    return {name: _differing_part(raw[name], ours[name], theirs.get(name)) for name in differing}
 
 
 def _difference(table: str, key: Sequence[str], actual: _Row | None, expected: _Row | None) -> RowDifference:

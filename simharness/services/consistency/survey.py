@@ -1,14 +1,24 @@
-"""Lists the trials of a consistency check.
+"""Decide which trials a consistency check should run, and how soon.
 
-Each request first runs by itself, which shows whether it writes: even a GET may. A request that writes
-is paired with itself and with every other one. Whether two requests change the same table only sorts the list, since a write skew
-needs no common row. A pair first runs simultaneously. Its serial runs then show the writes before which one request is held.
+A trial either races two of the test's requests or hits one request with a fault. Requests are
+identified by their position in the `check_consistency` block, counting from 1.
+
+Trials are discovered in two stages:
+
+1. `survey` replays each request to see whether it writes (even a GET can). Each request that does
+   gets faults at its writes, and is raced against itself and against every other request.
+2. Once a pair has been sent simultaneously, `after_trial` adds its "hold" trials, which pause one
+   request just before a write so that the other can overtake it.
+
+The planner runs the trials with the lowest cost first. Cost is our guess at how unlikely a trial
+is to find a bug, and has nothing to do with its running time.
 """
 
 from collections.abc import Iterator
 from itertools import combinations_with_replacement
 from typing import Final
 
+from simharness.processes.shared.table_changes import State
 from simharness.search.coverage.trial_list import CheckFindings, ListedTrial
 from simharness.services.consistency.serial_runs import SerialRuns
 from simharness.services.consistency.states import mask_name
@@ -17,108 +27,150 @@ from simharness.simulator.process_formats.consistency import ConsistencyTrial, D
 from simharness.simulator.process_formats.interactions import RequestEffect
 from simharness.support.run_context.progress import stage
 
-_OTHER_TABLES: Final = 3
-_SELDOM: Final = 6
-"""The weights of pairs that seldom conflict. Trials run in the order of their weight, times the place of their write."""
-_FAULT_WEIGHTS: Final[dict[Disturbance, int]] = {"lose_reply": 1, "lose_request": 1, "crash": 2}
-
-
-def _succeeds_and_writes(runs: SerialRuns, position: int) -> bool:
-    seen = runs.serial((position,))
-    return is_success(seen.statuses[0]) and bool(seen.states[0])
-
-
-def _weight(runs: SerialRuns, pair: tuple[int, ...]) -> int | None:
-    """Return the weight of a pair; None if neither request writes."""
-    first, second = alone = [runs.serial((position,)) for position in pair]
-    writes = [
-        bool(seen.states[0]) or any(visit.interaction.effect is RequestEffect.WRITE for visit in seen.visits)
-        for seen in alone
-    ]
-    if not any(writes):
-        return None
-    # The second may be refused only because the first has taken the last seat.
-    if (
-        pair[0] == pair[1]
-        or any(table in second.states[0] for table in first.states[0])
-        or not all(is_success(seen.statuses[0]) for seen in alone)
-    ):
-        return 1
-    return _OTHER_TABLES if all(writes) else _SELDOM
-
-
-def _at_writes(runs: SerialRuns, order: tuple[int, ...], kind: Disturbance, weight: int) -> Iterator[ListedTrial]:
-    """Yield a trial for each write of the first request. Further visits of a site cost more, so polling comes last."""
-    points = runs.fault_points(order, kind)
-    sites = list(dict.fromkeys(point.site for point in points))
-    if kind != "hold":  # a fault at a late write leaves the most work half done
-        sites = sites if kind == "lose_reply" else sites[::-1]
-    for point in points:
-        description = f"in {runs.names[order[0]]}, {point}" if order[0] != order[-1] else str(point)
-        cost = weight * (sites.index(point.site) + 1) * point.nth**2
-        yield ListedTrial(runs.trial(order, point), runs.title(order), description, cost)
+# Double submits go first, so that even a short search covers every request that writes.
+_COST_DOUBLE_SUBMIT: Final = 0
+_COST_LIKELY_CONFLICT: Final = 1
+_COST_DISJOINT_TABLES: Final = 3
+_COST_UNLIKELY_CONFLICT: Final = 6
+_FAULT_COSTS: Final[dict[Disturbance, int]] = {"lose_reply": 1, "lose_request": 1, "crash": 2}
 
 
 def survey(runs: SerialRuns) -> CheckFindings:
-    """Run each request of a baseline by itself, and list the first trials."""
-    options, count = runs.options, len(runs.baseline.requests)
-    for position in range(1, count + 1):  # `_gaps` would make these runs without showing progress
-        with stage(f"serial runs, step {position} of {2 * count}"):
+    """Replay each request on its own, and list the trials that the search starts with."""
+    options = runs.options
+    requests = runs.baseline.requests.values()
+    total_steps = 2 * len(requests)
+
+    # Serial runs are slow but cached. Make them up front, where we can report progress.
+    for position in range(1, len(requests) + 1):
+        with stage(f"serial runs, step {position} of {total_steps}"):
             runs.serial((position,))
-    found = CheckFindings(ignored=options.ignore, accept=options.accept, not_tried=list(_gaps(runs)))
-    for position, request in enumerate(runs.baseline.requests.values(), 1):
-        with stage(f"serial runs, step {count + position} of {2 * count}"):
-            found.masks += map(mask_name, runs.masks_of(position))
-            found.matched += dict.fromkeys(runs.serial((position,)).ignored)
-            if _succeeds_and_writes(runs, position):
-                found.changes_state = True
-                if options.races and not found.overlaps.get(server := runs.service_of(request)):
-                    found.overlaps[server] = runs.can_overlap(position)
-    if found.changes_state and all(found.overlaps.values()):
-        found.trials = list(_first_trials(runs))
-    return found
+
+    findings = CheckFindings(ignored=options.ignore, accept=options.accept, not_tried=list(_coverage_gaps(runs)))
+    for position, request in enumerate(requests, start=1):
+        with stage(f"serial runs, step {len(requests) + position} of {total_steps}"):
+            findings.masks.extend(mask_name(mask) for mask in runs.masks_of(position))
+            findings.matched.extend(dict.fromkeys(runs.serial((position,)).ignored))
+            if not (_succeeds(runs, position) and _changed_tables(runs, position)):
+                continue
+            findings.changes_state = True
+            server = runs.service_of(request)
+            if options.races and not findings.overlaps.get(server):
+                findings.overlaps[server] = runs.can_overlap(position)
+
+    # If nothing changes, or a server handles only one request at a time, passing would prove
+    # nothing. The search reports such a check as vacuous.
+    if findings.changes_state and all(findings.overlaps.values()):
+        findings.trials = list(_initial_trials(runs))
+    return findings
 
 
-def _first_trials(runs: SerialRuns) -> Iterator[ListedTrial]:
+def after_trial(runs: SerialRuns, trial: ConsistencyTrial, accepted: list[str]) -> CheckFindings:
+    """Return what a finished trial adds to the report, and any trials that follow from it.
+
+    `accepted` holds the entries of the user's `accept=` list that the trial relied on.
+    """
+    masks = [mask_name(mask) for mask in runs.oracle(trial).masks]
+    findings = CheckFindings(masks=masks, accepted=accepted)
+    if trial.fault is not None:
+        return findings
+
+    earlier, later = trial.requests
+    later_can_follow = is_success(runs.serial((earlier, later)).statuses[1])
+    later_can_lead = is_success(runs.serial((later, earlier)).statuses[0])
+    later_works_in_test = _succeeds(runs, later) and _changed_tables(runs, later)
+    if later_works_in_test and not (later_can_follow or later_can_lead):
+        findings.not_tried.append(f"{runs.title(trial.requests)}, which needs a request between them")
+
+    # A request that cannot go first probably needs an id that the other one returns.
+    cost = _race_cost(runs, earlier, later) if later_can_lead else _COST_UNLIKELY_CONFLICT
+    findings.trials.extend(_trials_at_writes(runs, (earlier, later), "hold", cost))
+    if earlier != later:
+        findings.trials.extend(_trials_at_writes(runs, (later, earlier), "hold", cost))
+    return findings
+
+
+def _initial_trials(runs: SerialRuns) -> Iterator[ListedTrial]:
     for pair in combinations_with_replacement(runs.names, 2):
-        weight, is_twice = _weight(runs, pair), pair[0] == pair[1]
-        if weight and runs.options.races:
-            # Double submits come first, so that even a short search tests every request. They need only one serial order.
-            yield ListedTrial(runs.trial(pair), runs.title(pair), "at the same time", 0 if is_twice else weight)
-        if weight and runs.options.faults and is_twice:
-            for kind, own_weight in _FAULT_WEIGHTS.items():
-                yield from _at_writes(runs, pair[:1], kind, own_weight)
+        earlier, later = pair
+        if not (_writes(runs, earlier) or _writes(runs, later)):
+            continue
+        if runs.options.races:
+            cost = _COST_DOUBLE_SUBMIT if earlier == later else _race_cost(runs, earlier, later)
+            yield ListedTrial(runs.trial(pair), runs.title(pair), "at the same time", cost)
+        if runs.options.faults and earlier == later:
+            for kind, cost in _FAULT_COSTS.items():
+                yield from _trials_at_writes(runs, (earlier,), kind, cost)
 
 
-def _gaps(runs: SerialRuns) -> Iterator[str]:
-    """Yield what the trials of a baseline leave out."""
+def _race_cost(runs: SerialRuns, earlier: int, later: int) -> int:
+    """Guess how unlikely two requests are to conflict, given that at least one of them writes."""
+    share_a_table = any(table in _changed_tables(runs, later) for table in _changed_tables(runs, earlier))
+    if earlier == later or share_a_table:
+        return _COST_LIKELY_CONFLICT
+    if not (_succeeds(runs, earlier) and _succeeds(runs, later)):
+        # A refusal hints at competition: the other request may have taken the last seat.
+        return _COST_LIKELY_CONFLICT
+    if _writes(runs, earlier) and _writes(runs, later):
+        # Still worth trying, because write skew does not need a shared table.
+        return _COST_DISJOINT_TABLES
+    return _COST_UNLIKELY_CONFLICT
+
+
+def _trials_at_writes(
+    runs: SerialRuns, order: tuple[int, ...], kind: Disturbance, base_cost: int
+) -> Iterator[ListedTrial]:
+    """Yield one trial for each write at which `kind` can hit the first request in `order`."""
+    points = runs.fault_points(order, kind)
+    sites = list(dict.fromkeys(point.site for point in points))
+    if kind in ("lose_request", "crash"):
+        # Failing at a late write leaves the most work half done.
+        sites.reverse()
+
+    for point in points:
+        description = str(point)
+        if order[0] != order[-1]:
+            description = f"in {runs.names[order[0]]}, {description}"
+        site_rank = sites.index(point.site) + 1
+        # Repeat visits get expensive quickly, so that a polling loop cannot crowd out other writes.
+        cost = base_cost * site_rank * point.nth**2
+        yield ListedTrial(runs.trial(order, point), runs.title(order), description, cost)
+
+
+def _coverage_gaps(runs: SerialRuns) -> Iterator[str]:
+    """Describe what no trial will cover, for the report's "Not tried" list."""
     options = runs.options
     for position, name in runs.names.items():
-        seen = runs.serial((position,))
-        if not is_success(seen.statuses[0]):
-            yield f"a successful {name}, which answered {seen.statuses[0] or 'nothing'}"
-        elif options.races and seen.states[0] and not runs.fault_points((position,), "hold"):
+        run = runs.serial((position,))
+        if not _succeeds(runs, position):
+            yield f"a successful {name}, which answered {run.statuses[0] or 'nothing'}"
+        elif options.races and _changed_tables(runs, position) and not runs.fault_points((position,), "hold"):
             yield f"races inside {name}, which sends no statement that can be held"
-        for site in [visit.interaction.site for visit in seen.visits]:
-            if site.type == "request" and not (options.observes or site.other in options.sql_servers):
+        for visit in run.visits:
+            site = visit.interaction.site
+            can_read_state = options.observes or site.other in options.sql_servers
+            if site.type == "request" and not can_read_state:
                 yield f"the state of `{site.other}` (observe=)"
-    yield from (f"the test's messages to `{peer}`, which are not HTTP" for peer in runs.baseline.other_servers)
+
+    for peer in runs.baseline.other_servers:
+        yield f"the test's messages to `{peer}`, which are not HTTP"
     yield f"races in work more than {options.settle_ms // 1_000} s after a request (settle_seconds)"
     yield "a comparison of responses"
     yield "three requests at once, and holds between two reads" if options.races else "races (races=False)"
     yield "crashes of databases and brokers" if options.faults else "faults (faults=False)"
 
 
-def after_trial(runs: SerialRuns, trial: ConsistencyTrial, accepted: list[str]) -> CheckFindings:
-    """Return the masks of a finished trial. After the simultaneous run of a pair, also list its holds."""
-    found, pair = CheckFindings(masks=list(map(mask_name, runs.oracle(trial).masks)), accepted=accepted), trial.requests
-    if trial.fault is None:
-        statuses = runs.serial(pair).statuses[1], runs.serial(pair[::-1]).statuses[0]
-        weight = _weight(runs, pair) or 1
-        if not any(map(is_success, statuses)) and _succeeds_and_writes(runs, pair[1]):
-            found.not_tried.append(f"{runs.title(pair)}, which needs a request between them")
-        if not is_success(statuses[1]):  # it probably needs the id that the first one returns
-            weight = _SELDOM
-        for order in dict.fromkeys((pair, pair[::-1])):
-            found.trials += _at_writes(runs, order, "hold", weight)
-    return found
+def _succeeds(runs: SerialRuns, position: int) -> bool:
+    return is_success(runs.serial((position,)).statuses[0])
+
+
+def _changed_tables(runs: SerialRuns, position: int) -> State:
+    return runs.serial((position,)).states[0]
+
+
+def _writes(runs: SerialRuns, position: int) -> bool:
+    """Return whether a request writes anything, even if no table ends up different."""
+    if _changed_tables(runs, position):
+        return True
+    visits = runs.serial((position,)).visits
+    return any(visit.interaction.effect is RequestEffect.WRITE for visit in visits)

@@ -105,8 +105,12 @@ class ConsistencyBlock:
         wait_for_recovery: Callable[[], None],
         check_claims: Callable[[], None],
     ) -> None:
-        self._system, self._options, self._observe = system, options, observe
-        self._allow_faults, self._wait_for_recovery, self._check_claims = allow_faults, wait_for_recovery, check_claims
+        self._system = system
+        self._options = options
+        self._observe = observe
+        self._allow_faults = allow_faults
+        self._wait_for_recovery = wait_for_recovery
+        self._check_claims = check_claims
         self._loop: asyncio.AbstractEventLoop | None = None
         self._readers: dict[str, StateReader] = {}
         self._answers: list[HttpAnswer] = []
@@ -123,7 +127,8 @@ class ConsistencyBlock:
         call(BeginCheck(self._options))
 
     def __exit__(self, _type: object, error: object, _traceback: object) -> None:
-        self.is_open, self.has_ended = False, True
+        self.is_open = False
+        self.has_ended = True
         if is_cut_off := call(IsCutOff(), bool):
             sleep(_PAUSE_SECONDS)
         if refusal := call(EndCheck(), str):
@@ -190,7 +195,8 @@ class ConsistencyBlock:
         return HttpAnswer(_send(request), (time.monotonic_ns() - self._began_ns) // NS_PER_MS)
 
     def _send_all(self, script: Script) -> None:
-        (first, *others), self._began_ns = script.requests, time.monotonic_ns()
+        first, *others = script.requests
+        self._began_ns = time.monotonic_ns()
         if script.overlap_ms is not None:
             with ThreadPoolExecutor(1, "client") as pool:
                 running = pool.submit(self._answer, first)

@@ -26,7 +26,8 @@ class ObservedState:
         self.tables: Collection[str] = list(self._earlier)
 
     def _tables(self) -> defaultdict[str, Counter[bytes]]:
-        result, tables = _plain(self._observe()), defaultdict[str, Counter[bytes]](Counter)
+        result = _plain(self._observe())
+        tables = defaultdict[str, Counter[bytes]](Counter)
         for key, value in result.items() if isinstance(result, dict) else [(None, result)]:
             table = OBSERVED if key is None else f"{OBSERVED}:{_ID.sub('*', key)}"
             if key is None or isinstance(value, list):
@@ -42,7 +43,8 @@ class ObservedState:
         def rows(counts: Counter[bytes]) -> list[TableRow]:
             return [msgspec.json.decode(row) for row in counts.elements()]
 
-        old, new = self._earlier, self._tables()
+        old = self._earlier
+        new = self._tables()
         return {
             table: TableChanges(
                 removed=rows(old[table] - new[table]),

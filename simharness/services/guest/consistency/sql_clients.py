@@ -50,7 +50,9 @@ class PostgresClient(SqlClient):
         return self._exchange(b"Q", statements)
 
     def _exchange(self, kind: bytes, text: str) -> list[str]:
-        body, values, error = text.encode() + b"\0", [], None
+        body = text.encode() + b"\0"
+        values = []
+        error = None
         self._socket.sendall(kind + struct.pack("!I", len(body) + 4) + body)
         while kind != b"Z":
             kind, size = struct.unpack("!cI", self._read(5))
@@ -80,7 +82,8 @@ class MariadbClient(SqlClient):
         secret = sha1(login.password.encode()).digest()  # noqa: S324  # the protocol prescribes it
         mask = sha1(greeting[4:12] + greeting[31:43] + sha1(secret).digest()).digest()  # noqa: S324
         proof = bytes(a ^ b for a, b in zip(secret, mask, strict=True)) if login.password else b""
-        capabilities, utf8mb4_bin = 0x38209, 46  # a database, protocol 4.1 with its passwords, multiple statements
+        capabilities = 0x38209  # a database, protocol 4.1 with its passwords, multiple statements
+        utf8mb4_bin = 46
         account = b"%b\0%c%b%b\0" % (login.user.encode(), len(proof), proof, database.encode())
         self._send(1, struct.pack("<IIB23x", capabilities, 1 << 30, utf8mb4_bin) + account)
         if self._receive()[0]:
@@ -89,7 +92,8 @@ class MariadbClient(SqlClient):
     def query(self, statements: str) -> list[str]:
         """See `SqlClient`."""
         self._send(0, b"\3" + statements.encode())
-        values, has_more = [], True
+        values = []
+        has_more = True
         while has_more:
             if (packet := self._receive())[0]:
                 self._receive()  # the description of the column
@@ -110,7 +114,8 @@ class MariadbClient(SqlClient):
         self._socket.sendall(struct.pack("<I", number << 24 | len(body)) + body)
 
     def _receive(self) -> bytes:
-        body, size = b"", self._MAX_PACKET
+        body = b""
+        size = self._MAX_PACKET
         while size == self._MAX_PACKET:
             size = int.from_bytes(self._read(4)[:3], "little")
             body += self._read(size)
