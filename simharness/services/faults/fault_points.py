@@ -1,12 +1,19 @@
-"""Reads the findings of an example from its finished run: the fault points, and what its faults have done (ruling SV7)."""
+"""Read from a finished run where faults could strike, and what the injected faults did.
+
+`ExampleJob` calls `read_findings` after each run, and the planner chooses later examples from the
+result. A *site* is a class of similar interactions, such as `POST /orders` from the test to `api`,
+and a *visit* is one occurrence of a site. A visit inside a `world.faults` block is a *fault point*.
+A *baseline* is a run without faults.
+"""
 
 from collections import Counter
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterator, Mapping
+from typing import NamedTuple
 
 from simharness.search.coverage.counters import count
 from simharness.search.faults.effects import Effects
 from simharness.search.faults.kinds import FAULTS
-from simharness.services.faults.planned_example import FaultPoint, Findings, PlannedExample
+from simharness.services.faults.planned_example import FaultPoint, Findings, PlannedExample, PlannedFault
 from simharness.services.faults.variant_faults import LISTED_KINDS, faults_for, peers_with_power_loss, variants_at
 from simharness.services.shared import world_requests
 from simharness.simulator.engine.records import EventRecord, MutationRecord
@@ -15,86 +22,159 @@ from simharness.simulator.process_formats.service_test import FAULTS_BEGAN, FAUL
 from simharness.simulator.run import Run
 from simharness.simulator.scenario.fault_ends import ends
 from simharness.simulator.scenario.mutations import LatencySpike, Mutation, Restart, kind_of, resolve_targets
+from simharness.simulator.scenario.scenario import Scenario
+
+
+class _TimedPoint(NamedTuple):
+    at_ns: int
+    point: FaultPoint
 
 
 def read_findings(planned: PlannedExample, run: Run, effects: Effects, without_files: Collection[str]) -> Findings:
-    """Return what a run has shown. The file changes of the services in `without_files` are not fault points."""
+    """Return what the planner needs to know about a finished run.
+
+    File changes of the services in `without_files` do not become fault points.
+    """
     scenario = run.scenario
-    assert scenario.test is not None
-    findings, service_of = Findings(), scenario.test.service_by_peer()
-    timed = list(_visits_in_blocks(run, findings))
-    exposed = dict.fromkeys(service_of[peer] for block in findings.blocks for peer in block["peers"])
-    counters = count(run.records, scenario, (), effects)  # this also completes `effects`
-    points: list[FaultPoint] = []
+    findings, timed_points = _scan_events(run)
+    # Counting also fills in `effects`, so every branch below depends on this call.
+    counters = count(run.records, scenario, (), effects)
+
     if planned.faults:
-        findings.has_effect, points = _after_planned_fault(planned, run, effects, timed)
+        fault = _resolve_fault(planned.faults[-1], scenario, timed_points)
+        if fault is not None:
+            was_applied = fault.at_ns <= run.termination.at_ns
+            findings.has_effect = was_applied and bool(FAULTS[kind_of(fault)].effect(fault, effects))
+            if len(planned.faults) == 1:
+                # The planner may add a second fault, to hit the recovery from the first.
+                _add_points(findings, _first_visits_after(fault.at_ns, timed_points), scenario, without_files)
     else:
         findings.has_effect = any(counters[kind] for kind in world_requests.FAULTS)
-    if planned.is_baseline:
-        points, findings.arguments = [point for _, point in timed], scenario.test.arguments
-    active: set[str] = set()
-    for point in points:
-        visit, block = point.visit, findings.blocks[point.block]
-        site, variants = visit.site, variants_at(visit, block, scenario)
-        if not (site.is_file and site.service in without_files):
-            active.update(service_of[peer] for peer in (visit.peer, visit.other_peer) if peer in block["peers"])
-            findings.points += [point._replace(variants=tuple(variants))] if variants else []
-        elif variants and site.service not in findings.unlisted_files:
-            findings.unlisted_files.append(site.service)
-    findings.idle = [service for service in exposed if planned.is_baseline and service not in active]
-    kinds = dict.fromkeys(kind for block in findings.blocks for kind in block["faults"])
-    findings.unlisted_kinds = [kind for kind in kinds if planned.is_baseline and kind not in LISTED_KINDS]
 
-    applied = [record.mutation for record in run.records if isinstance(record, MutationRecord)]
-    restarted = [peer for fault in applied if isinstance(fault, Restart) for peer in fault.peers]
-    without_power = [service_of[peer] for peer in peers_with_power_loss(scenario) if peer in restarted]
-    findings.can_lose_power = [service_of[peer] for peer in peers_with_power_loss(scenario)]
-    findings.has_lost_power = {service: service in without_power for service in exposed}
-    findings.longest_outage_ns = max(_outages_ns(applied, run), default=0)
+    if planned.is_baseline:
+        points = [timed.point for timed in timed_points]
+        _add_points(findings, points, scenario, without_files)
+        _add_baseline_summary(findings, points, scenario, without_files)
+    _add_outage_summary(findings, run)
     return findings
 
 
-def _visits_in_blocks(run: Run, findings: Findings) -> Iterator[tuple[int, FaultPoint]]:
-    """Yield each interaction inside a block with its time, still without variants. Enter the test's own events in `findings`."""
-    visits, requests, is_open = Counter[Site](), dict[tuple[Site, int], int](), False
+def _scan_events(run: Run) -> tuple[Findings, list[_TimedPoint]]:
+    """Return findings with `blocks` and `has_returned` set, and the fault points without their variants."""
+    findings = Findings()
+    timed_points = []
+    visit_counts = Counter[Site]()
+    latest_nth: dict[tuple[Site, int], int] = {}  # by site and connection
+    is_in_block = False
     for record in run.records:
         if not isinstance(record, EventRecord):
             continue
-        if (visit := interaction_of(record.event)) is not None:
-            visits[visit.site] += 1
-            nth = requests[visit.site, visit.connection] = visits[visit.site]
-            if is_open:
-                request = requests.get((visit.site.listed, visit.connection), 0)
-                yield record.virtual_time_ns, FaultPoint(visit, nth, request, len(findings.blocks) - 1, ())
+        visit = interaction_of(record.event)
+        if visit is not None:
+            visit_counts[visit.site] += 1
+            nth = visit_counts[visit.site]
+            latest_nth[visit.site, visit.connection] = nth
+            if is_in_block:
+                # For a reply, `listed` is the site of its request.
+                request_nth = latest_nth.get((visit.site.listed, visit.connection), 0)
+                point = FaultPoint(visit, nth, request_nth, block=len(findings.blocks) - 1, variants=())
+                timed_points.append(_TimedPoint(record.virtual_time_ns, point))
         elif record.host_id == TEST_PEER:
             kind = record.event["kind"]
-            findings.has_returned |= kind == TEST_RETURNED
-            findings.blocks += [dict(record.event)] if kind == FAULTS_BEGAN else []
-            is_open = kind == FAULTS_BEGAN or (is_open and kind != FAULTS_ENDED)
+            if kind == FAULTS_BEGAN:
+                findings.blocks.append(dict(record.event))
+                is_in_block = True
+            elif kind == FAULTS_ENDED:
+                is_in_block = False
+            elif kind == TEST_RETURNED:
+                findings.has_returned = True
+    return findings, timed_points
 
 
-def _after_planned_fault(
-    planned: PlannedExample, run: Run, effects: Effects, timed: list[tuple[int, FaultPoint]]
-) -> tuple[bool, list[FaultPoint]]:
-    """Tell whether the last fault of an example had an effect. If it is the only one, also return the next visit of each site."""
-    last_fault, scenario = planned.faults[-1], run.scenario
-    visit_ns = next(
-        (at_ns for at_ns, point in timed if (point.visit, point.nth) == (last_fault.visit, last_fault.nth)), None
-    )
-    if visit_ns is None:  # the run has not repeated its baseline, as when a test keeps state in real files
-        return False, []
-    entry, kinds = faults_for(*last_fault, scenario)[0], {peer.id: peer.kind for peer in scenario.peers}
-    fault = resolve_targets(entry.mutation, visit_ns + entry.after.delay_ns, last_fault.visit.peer, kinds)[0]
-    following: dict[Site, FaultPoint] = {}
-    for at_ns, point in timed:
-        if at_ns > fault.at_ns and len(planned.faults) == 1:
-            following.setdefault(point.visit.site, point)
-    has_effect = fault.at_ns <= run.termination.at_ns and FAULTS[kind_of(fault)].effect(fault, effects)
-    return bool(has_effect), list(following.values())
+def _resolve_fault(planned: PlannedFault, scenario: Scenario, timed_points: list[_TimedPoint]) -> Mutation | None:
+    """Return a planned fault with its actual time and target, or None if the run missed its fault point.
+
+    A run can differ from its baseline if, for example, the test keeps state in real files.
+    """
+    for at_ns, point in timed_points:
+        if point.visit == planned.visit and point.nth == planned.nth:
+            entry = faults_for(*planned, scenario)[0]
+            host_kinds = {peer.id: peer.kind for peer in scenario.peers}
+            return resolve_targets(entry.mutation, at_ns + entry.after.delay_ns, planned.visit.peer, host_kinds)[0]
+    return None
+
+
+def _first_visits_after(time_ns: int, timed_points: list[_TimedPoint]) -> list[FaultPoint]:
+    first_by_site: dict[Site, FaultPoint] = {}
+    for at_ns, point in timed_points:
+        if at_ns > time_ns:
+            first_by_site.setdefault(point.visit.site, point)
+    return list(first_by_site.values())
+
+
+def _is_excluded(site: Site, without_files: Collection[str]) -> bool:
+    return site.is_file and site.service in without_files
+
+
+def _add_points(
+    findings: Findings, points: list[FaultPoint], scenario: Scenario, without_files: Collection[str]
+) -> None:
+    """Add each point at which its block allows a fault, together with the possible variants."""
+    for point in points:
+        variants = variants_at(point.visit, findings.blocks[point.block], scenario)
+        if not variants:
+            continue
+        site = point.visit.site
+        if not _is_excluded(site, without_files):
+            findings.points.append(point._replace(variants=tuple(variants)))
+        elif site.service not in findings.unlisted_files:
+            findings.unlisted_files.append(site.service)
+
+
+def _add_baseline_summary(
+    findings: Findings, points: list[FaultPoint], scenario: Scenario, without_files: Collection[str]
+) -> None:
+    """Add a baseline's arguments, and the services and fault kinds that its fault list does not cover."""
+    assert scenario.test is not None
+    findings.arguments = scenario.test.arguments
+
+    service_of = scenario.test.service_by_peer()
+    active_services: set[str] = set()
+    for point in points:
+        visit = point.visit
+        if not _is_excluded(visit.site, without_files):
+            exposed_peers = findings.blocks[point.block]["peers"]
+            active_services.update(service_of[peer] for peer in (visit.peer, visit.other_peer) if peer in exposed_peers)
+    findings.idle = [service for service in _exposed_services(findings, service_of) if service not in active_services]
+
+    allowed_kinds = dict.fromkeys(kind for block in findings.blocks for kind in block["faults"])
+    findings.unlisted_kinds = [kind for kind in allowed_kinds if kind not in LISTED_KINDS]
+
+
+def _add_outage_summary(findings: Findings, run: Run) -> None:
+    """Add which services lost power, and how long the longest outage lasted."""
+    assert run.scenario.test is not None
+    service_of = run.scenario.test.service_by_peer()
+    applied = [record.mutation for record in run.records if isinstance(record, MutationRecord)]
+    restarted_peers = [peer for fault in applied if isinstance(fault, Restart) for peer in fault.peers]
+    power_loss_peers = peers_with_power_loss(run.scenario)
+    lost_power = [service_of[peer] for peer in power_loss_peers if peer in restarted_peers]
+    findings.can_lose_power = [service_of[peer] for peer in power_loss_peers]
+    findings.has_lost_power = {service: service in lost_power for service in _exposed_services(findings, service_of)}
+    findings.longest_outage_ns = max(_outages_ns(applied, run), default=0)
+
+
+def _exposed_services(findings: Findings, service_of: Mapping[str, str]) -> list[str]:
+    """Return the services that faults may hit in at least one block."""
+    return list(dict.fromkeys(service_of[peer] for block in findings.blocks for peer in block["peers"]))
 
 
 def _outages_ns(applied: list[Mutation], run: Run) -> Iterator[int]:
-    """Yield how long each fault of the search has stopped a service or its messages. One by hand hits only one moment."""
+    """Yield how long each fault chosen by the search stopped a service or its messages.
+
+    Faults that the test injects itself, as with `world.kill`, are left out: they always strike at
+    the same point, so they say little about what the search has covered.
+    """
     events = [record for record in run.records if isinstance(record, EventRecord)]
     triggers_ns = {record.virtual_time_ns for record in events if record.event["kind"] in (INTERACTION, FAULTS_BEGAN)}
     for index, fault in enumerate(applied):
@@ -103,5 +183,5 @@ def _outages_ns(applied: list[Mutation], run: Run) -> Iterator[int]:
             for entry in run.scenario.triggered
         )
         if is_triggered and kind_of(fault) in LISTED_KINDS and not isinstance(fault, LatencySpike):
-            ended = (later.at_ns for later in applied[index + 1 :] if ends(later, fault, run.scenario))
-            yield min(next(ended, fault.over_ns()), run.termination.at_ns) - fault.at_ns
+            repair_times_ns = (later.at_ns for later in applied[index + 1 :] if ends(later, fault, run.scenario))
+            yield min(next(repair_times_ns, fault.over_ns()), run.termination.at_ns) - fault.at_ns

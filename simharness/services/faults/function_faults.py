@@ -1,4 +1,12 @@
-"""The fault injectors of the test function itself: stalls and pauses of its peer (ruling SV10)."""
+"""Stall or pause the test function itself, to expose races in the code that it calls.
+
+A *stall* delays one thread or task at a line of code, whereas a *pause* freezes the whole test
+peer. `ExampleJob` uses `StallsAtLines` for tests that set `max_stall_ns`, as `pytest --simulate`
+does, and `FunctionFaults` for other examples with random faults.
+
+The test peer is *alone* in a `world.faults` block that hits no service. Otherwise it is a *client*
+of the services, and gets only short stalls so that its own timeouts do not expire.
+"""
 
 from collections.abc import Iterable, Mapping
 from typing import Any, Final
@@ -26,21 +34,25 @@ from simharness.simulator.scenario.mutations import PeerPause, Stall
 from simharness.support.units import NS_PER_MS, PPM
 
 _TOTAL_ALONE_MS: Final = 4_000
-"""How long faults may delay a function that is all there is to hit. That is less than the usual timeout of five seconds."""
+"""The maximum total delay when the test peer is alone. It stays below the usual five-second timeout."""
 _TOTAL_AS_CLIENT_MS: Final = 500
-"""The same beside services. Another thread can finish several requests in it, and a timeout of a second does not expire."""
+"""The maximum total delay of a client. Another thread can finish several requests in this time, but
+a one-second timeout does not expire."""
 _PAUSES_MS: Final = st.sampled_from((100, 300, 600, 1_100, 2_100, 3_100))
-"""Each is a little more than a common period or timeout."""
+"""Each pause is slightly longer than a common period or timeout."""
 _KINDS_ALONE: Final = st.sampled_from((None, *[Stall.kind] * 11, *[PeerPause.kind] * 4))
-"""An example has one kind, so that the kinds need not share the total."""
+"""None means no fault, and repeated values are more likely. Only one kind is drawn, so that stalls
+and pauses need not share the total delay."""
 _KINDS_AS_CLIENT: Final = st.sampled_from((None, Stall.kind, Stall.kind, Stall.kind))
-"""Only examples with random faults draw this. They are few, so most of them stall."""
+"""Few examples have random faults at all, so most of those should stall."""
 _STALLS_MS: Final = Faults().stall_ms
 _STALL_PPM: Final = st.sampled_from((300_000, 100_000, 30_000, 200_000, 300_000, 100_000, 30_000, 10_000, 3_000, 1_000))
-"""Many functions have only some dozen points. The low chances are for those with many thousands."""
+"""The chance of stalling at each opportunity. Many tests offer only a few dozen opportunities; the
+low values suit tests with thousands."""
 _MAX_PPM: Final = 300_000
 _MEAN_STALLS: Final = (4, 16, 64)
-"""How many random stalls an example should have, once its number of points is known. So `MAX_STALLS` last to its end."""
+"""How many random stalls to aim for, once the number of line visits is known. These values keep a
+run from reaching the peer's `MAX_STALLS` limit long before its end."""
 
 
 def _events_of_test(records: Iterable[Record]) -> list[Mapping[str, Any]]:
@@ -48,20 +60,29 @@ def _events_of_test(records: Iterable[Record]) -> list[Mapping[str, Any]]:
 
 
 def _stall_from_now(run: Simulation, delay_ns: int, **fields: Any) -> None:
-    """Inject a fault that lasts to the end of the run. The peer does not stall between its blocks."""
-    left_ns = max(1, run.base.duration_ns - run.now_ns)
-    run.inject(Stall(at_ns=run.now_ns, peer=TEST_PEER, duration_ns=left_ns, delay_ns=delay_ns, **fields))
+    """Inject a `Stall` that lasts until the run ends. The test peer ignores it outside its blocks."""
+    remaining_ns = max(1, run.base.duration_ns - run.now_ns)
+    run.inject(Stall(at_ns=run.now_ns, peer=TEST_PEER, duration_ns=remaining_ns, delay_ns=delay_ns, **fields))
 
 
 class FunctionFaults(FaultInjector):
-    """Stalls or pauses the peer of the test inside its blocks. `of_services` is the injector for all other peers."""
+    """Stalls or pauses the test peer at random inside its blocks.
 
-    def __init__(self, run: Simulation, draws: Draws, of_services: FaultInjector) -> None:
+    It wraps `service_injector`, which advances the run and injects the faults of all other peers.
+    Each block draws a fault kind, until one draws stalls. Those stalls then cover all later blocks
+    too. Pauses end with their block, and share one budget for the whole run.
+    """
+
+    def __init__(self, run: Simulation, draws: Draws, service_injector: FaultInjector) -> None:
         super().__init__(run)
-        self._draws, self._of_services, self._seen = draws, of_services, 0
+        self._draws = draws
+        self._service_injector = service_injector
+        self._records_read = 0
         self._has_stalls = False
-        self._pauses: WorkSchedule | None = None
-        self._pause_left_ms, self._paused_until_ns = _TOTAL_ALONE_MS, 0
+        self._pause_schedule: WorkSchedule | None = None
+        """Decides when to pause. It is None unless the open block has drawn pauses."""
+        self._pause_budget_ms = _TOTAL_ALONE_MS
+        self._paused_until_ns = 0
 
     def advance(self, to_ns: int) -> None:
         """Run one instant at a time, so that a fault can begin with its block.
@@ -71,56 +92,65 @@ class FunctionFaults(FaultInjector):
         """
         run = self._run
         while not run.has_ended and run.next_ns < to_ns:
-            self._of_services.advance(run.next_ns + 1)
+            self._service_injector.advance(run.next_ns + 1)
             self._after_instant()
-        self._of_services.advance(to_ns)
+        self._service_injector.advance(to_ns)
 
     def _after_instant(self) -> None:
         run = self._run
-        new, self._seen = run.records[self._seen :], len(run.records)
+        new_records, self._records_read = run.records[self._records_read :], len(run.records)
         if run.has_ended:
             return
-        edges = [event for event in _events_of_test(new) if event["kind"] in (FAULTS_BEGAN, FAULTS_ENDED)]
-        if edges:
-            self._pauses = None
-            if edges[-1]["kind"] == FAULTS_BEGAN:
-                self._begin_block(edges[-1])
-        elif self._pauses is not None and run.now_ns > self._paused_until_ns and self._pauses.is_due():
+        block_events = [
+            event for event in _events_of_test(new_records) if event["kind"] in (FAULTS_BEGAN, FAULTS_ENDED)
+        ]
+        if block_events:
+            self._pause_schedule = None
+            if block_events[-1]["kind"] == FAULTS_BEGAN:
+                self._begin_block(block_events[-1])
+        elif self._pause_schedule is not None and run.now_ns > self._paused_until_ns and self._pause_schedule.is_due():
             self._pause()
 
     def _begin_block(self, block: Mapping[str, Any]) -> None:
-        allowed, is_alone = block["own_faults"], block["is_alone"]
-        # One fault serves all blocks: it lasts to the end of the run, and the peer does not stall between its blocks.
-        if not allowed or self._has_stalls:
+        """Draw the test peer's faults for a block, given its `FaultsBegan` event."""
+        allowed_kinds = block["own_faults"]
+        is_alone = block["is_alone"]
+        if not allowed_kinds or self._has_stalls:
             return
         kind = self._draws(_KINDS_ALONE if is_alone else _KINDS_AS_CLIENT)
-        if kind is not None and kind not in allowed:
-            kind = allowed[0]
+        if kind is not None and kind not in allowed_kinds:
+            kind = allowed_kinds[0]
         if kind == Stall.kind and is_alone:
             self._stall(self._draws(_STALLS_MS) * NS_PER_MS, _TOTAL_ALONE_MS)
         elif kind == Stall.kind:
             self._stall(STALL_AS_CLIENT_NS, _TOTAL_AS_CLIENT_MS)
         elif kind == PeerPause.kind:
-            self._pauses = WorkSchedule(self._draws)
+            self._pause_schedule = WorkSchedule(self._draws)
 
     def _stall(self, longest_ns: int, total_ms: int) -> None:
         self._has_stalls = True
         _stall_from_now(self._run, longest_ns, prob_ppm=self._draws(_STALL_PPM), total_ns=total_ms * NS_PER_MS)
 
     def _pause(self) -> None:
-        if length_ms := min(self._draws(_PAUSES_MS), self._pause_left_ms):
-            self._pause_left_ms -= length_ms
+        if length_ms := min(self._draws(_PAUSES_MS), self._pause_budget_ms):
+            self._pause_budget_ms -= length_ms
             self._paused_until_ns = self._run.now_ns + length_ms * NS_PER_MS
             self._run.inject(PeerPause(at_ns=self._run.now_ns, peer=TEST_PEER, duration_ns=length_ms * NS_PER_MS))
 
 
 class StallsAtLines(FaultInjector):
-    """The only injector of a test with `max_stall_ns`. Its sites are the lines at which its peer can stall."""
+    """Stalls the test peer at the lines that `StallPlanner` has chosen, and optionally at random.
+
+    Call `advance` until the run ends, then `findings`.
+    """
 
     def __init__(self, run: Simulation, draws: Draws, planned: PlannedExample, max_stall_ns: int) -> None:
         super().__init__(run)
-        self._draws, self._planned, self._max_stall_ns = draws, planned, max_stall_ns
-        self._has_begun, self._seen = False, 0
+        self._draws = draws
+        self._planned = planned
+        self._max_stall_ns = max_stall_ns
+        self._has_reached_block = False
+        self._records_read = 0
 
     def advance(self, to_ns: int) -> None:
         """Run one instant at a time until the first block that allows stalls, and inject them all there.
@@ -129,31 +159,38 @@ class StallsAtLines(FaultInjector):
             EngineAbort: If the run is aborted.
         """
         run = self._run
-        while not (self._has_begun or run.has_ended) and run.next_ns < to_ns:
+        while not (self._has_reached_block or run.has_ended) and run.next_ns < to_ns:
             run.advance(run.next_ns + 1)
-            events, self._seen = _events_of_test(run.records[self._seen :]), len(run.records)
-            self._has_begun = any(
+            events, self._records_read = _events_of_test(run.records[self._records_read :]), len(run.records)
+            self._has_reached_block = any(
                 event["kind"] == FAULTS_BEGAN and Stall.kind in event["own_faults"] for event in events
             )
-            if self._has_begun and not run.has_ended:
+            if self._has_reached_block and not run.has_ended:
                 self._inject()
         run.advance(to_ns)
 
     def _inject(self) -> None:
-        run, draws, planned, length_ns = self._run, self._draws, self._planned, self._max_stall_ns
-        left_ns = _TOTAL_ALONE_MS * NS_PER_MS
-        # Stalls of two threads at the same time can cancel each other. Only examples with random stalls try that.
+        planned = self._planned
+        stall_ns = self._max_stall_ns
+        budget_ns = _TOTAL_ALONE_MS * NS_PER_MS
+        # Simultaneous stalls of two threads can cancel out, so only random examples allow them.
         exclusive = not planned.has_random_faults
-        for line, visits in planned.stalls[: max(1, left_ns // length_ns)]:
-            _stall_from_now(run, length_ns, line=line, nth=1 + draws.pick(range(visits)), exclusive=exclusive)
-            left_ns -= length_ns
-        if planned.has_random_faults and left_ns > 0:
-            points = planned.line_visits
-            ppm = min(_MAX_PPM, max(1, draws.pick(_MEAN_STALLS) * PPM // points)) if points else draws(_STALL_PPM)
-            _stall_from_now(run, length_ns, prob_ppm=ppm, total_ns=left_ns)
+        max_lines = max(1, budget_ns // stall_ns)
+        for line, visit_count in planned.stalls[:max_lines]:
+            nth = 1 + self._draws.pick(range(visit_count))
+            _stall_from_now(self._run, stall_ns, line=line, nth=nth, exclusive=exclusive)
+            budget_ns -= stall_ns
+        if planned.has_random_faults and budget_ns > 0:
+            _stall_from_now(self._run, stall_ns, prob_ppm=self._draw_stall_ppm(), total_ns=budget_ns)
+
+    def _draw_stall_ppm(self) -> int:
+        if not self._planned.line_visits:
+            return self._draws(_STALL_PPM)
+        ppm = self._draws.pick(_MEAN_STALLS) * PPM // self._planned.line_visits
+        return min(_MAX_PPM, max(1, ppm))
 
     def findings(self, records: Iterable[Record]) -> Findings:
-        """Return what the finished run has shown. A line counts as tried only after a stall of the full length."""
+        """Return the lines that the finished run visited, and the lines that got a full-length stall."""
         findings = Findings()
         for event in _events_of_test(records):
             if event["kind"] == LINES_VISITED:

@@ -1,4 +1,12 @@
-"""The examples that a planner sends out, and their findings. Both are plain data, so they also fit into the row of a sweep."""
+"""The data that passes between a planner and the workers that run its examples.
+
+The planner sends out a `PlannedExample` and gets `Findings` back. Both are plain data, so they can
+cross process boundaries and be stored in a sweep's results.
+
+A *baseline* is an example without faults. A *site* is a class of similar interactions, and a
+*visit* is one occurrence of a site. A *variant* is a way in which a visit can go wrong, such as a
+lost reply. `planner.py` explains how they fit together.
+"""
 
 from typing import Any, NamedTuple
 
@@ -18,40 +26,45 @@ class FaultPoint(NamedTuple):
     nth: int
     """Counts the visits of its site in the whole run, from 1."""
     request: int
-    """For a reply, the `nth` of its request, or 0 without one. Otherwise its own."""
+    """For a reply, the `nth` of its request, or 0 if there was none. For a request, its own `nth`."""
     block: int
     """An index into `Findings.blocks`."""
     variants: tuple[FaultVariant, ...]
 
 
 class PlannedFault(NamedTuple):
-    """One variant at one fault point, as `faults_for` takes it."""
+    """One variant at one fault point. The fields match the leading parameters of `faults_for`."""
 
     variant: FaultVariant
     visit: Interaction
     nth: int
     block: dict[str, Any]
+    """The `FaultsBegan` event of the enclosing block."""
 
 
 class PlannedExample(msgspec.Struct, frozen=True, omit_defaults=True):
-    """One example to run. It gives the same run of a test in each process."""
+    """The recipe for one example. It produces the same run in any process.
+
+    To repeat a baseline, an example copies the baseline's `draw_seed`, `is_simplest` and `start`.
+    """
 
     own_seed: str
-    """Decides the random faults, and whether the example runs twice."""
+    """Unique to this example. It seeds the random faults, and decides whether the example runs twice."""
     draw_seed: str
-    """Decides the arguments and the seeds of the run. An example that repeats a baseline takes this and the next two from it."""
+    """Seeds the test's arguments and the run itself."""
     is_simplest: bool = False
     """Whether it takes the simplest arguments, if the strategies accept them."""
     start: str = ""
-    """Examples with the same string have the same start. If it is empty, the start is drawn with the arguments."""
+    """Seeds the startup of the services, so examples with the same value can share a snapshot. If it
+    is empty, the startup seed is drawn together with the arguments."""
     faults: tuple[PlannedFault, ...] = ()
-    """The last is the one to try. An earlier one leads to it."""
+    """The last fault is the one under test. An earlier fault is needed to reach its fault point."""
     stalls: tuple[tuple[str, int], ...] = ()
     """Lines to stall at, each with the number of visits to choose from."""
     consistency: ConsistencyTrial | None = None
     has_random_faults: bool = False
     line_visits: int = 0
-    """The most visits of lines in an earlier example; 0 if unknown. The rate of random stalls depends on it."""
+    """The highest total of line visits in an earlier example, or 0. It sets the rate of random stalls."""
 
     @property
     def is_baseline(self) -> bool:
@@ -60,7 +73,7 @@ class PlannedExample(msgspec.Struct, frozen=True, omit_defaults=True):
 
 
 class Findings(msgspec.Struct, kw_only=True, omit_defaults=True):
-    """The observations from one example. The fields without a comment are as in `FaultList`."""
+    """What one example observed, whether it passed or failed."""
 
     is_rejected: bool = False
     """Whether the test has ended without a verdict, as with `assume`."""
@@ -69,14 +82,17 @@ class Findings(msgspec.Struct, kw_only=True, omit_defaults=True):
     has_effect: bool = False
     """Whether a fault had an effect. Of `PlannedExample.faults`, only the last counts."""
     points: list[FaultPoint] = []
-    """Of a baseline: all. After a single fault: the next visit of each site."""
+    """All fault points of a baseline. In an example with one fault, each site's first visit after
+    the fault."""
     blocks: list[dict[str, Any]] = []
     """The event `FaultsBegan` of each block."""
     lines: list[VisitedLine] = []
     """The lines at which the test could have stalled."""
     stalled: list[str] = []
-    """Those at which it has stalled for the full length."""
+    """The lines that got a full-length stall."""
     consistency: CheckFindings | None = None
+
+    # The rest is only for the search's summary. See the fields with the same names in `FaultList`.
     arguments: dict[str, str] = {}
     idle: list[str] = []
     unlisted_files: list[str] = []

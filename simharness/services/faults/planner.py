@@ -1,19 +1,18 @@
-"""Plans the examples of a service test: run it once without faults, then repeat that run with one fault at a time (ruling SV7).
+"""Plan a service test's examples: run once without faults, then add one fault at a time.
 
-A run without faults is a *baseline*. Each of its interactions and file changes is a *fault point*, and each variant at each
-fault point is an entry of its *fault list*. An example repeats the baseline, with the same seeds and arguments, and adds one
-entry. Runs are deterministic, so the example reaches that point for certain. A Pass can therefore say exactly what was tried,
-and a failure has a single fault before any shrinking.
+A run without faults is a *baseline*. Each of its interactions and file changes is a *fault point*,
+which can go wrong in several ways, called *variants*. The *fault list* has an entry for each
+variant at each point. An example repeats the baseline, with the same seeds and arguments, and adds
+one entry. Runs are deterministic, so the example is sure to reach that point. A passing search can
+therefore say exactly what it tried.
 
-The obvious alternative is to draw a new run for each example, and to aim at classes of requests, the *sites*. But a site is a
-guess from the text of a request. One visit would count for all, and the next run might not visit the site at all. Here sites,
-and the guess whether a request writes, only sort the list. A wrong guess slows the search, and cannot make its summary wrong.
+Similar interactions are grouped into *sites*, and each occurrence is a *visit*. The list is tried
+breadth first: each site's first visit, then its last, then the rest. This sends most of a polling
+loop to the back. Sites, and whether a request writes, are guessed from the request's text, so they
+only affect the order. A wrong guess slows the search but cannot falsify its summary.
 
-The order is breadth first: the first visit of each site, then its last, then the rest. Cheap variants and writes advance faster
-than the others. A polling loop has many visits of one site, so most of it sinks to the end.
-
-Some bugs need other arguments, another schedule or two faults. So fixed shares of the examples go to further baselines and
-their faults, to a second fault during the recovery from a first, and to random faults. None of these counts towards the list.
+Some bugs need other arguments, another schedule or two faults. Fixed shares of the examples
+therefore go to other purposes (see `_Share`), which do not count towards the list.
 """
 
 from abc import ABC, abstractmethod
@@ -30,23 +29,30 @@ from simharness.services.faults.planned_example import Findings, PlannedExample,
 from simharness.simulator.process_formats.interactions import RequestEffect, Site
 
 MAX_LAG: Final = 32
+"""The lag is the number of examples that are planned but have no result yet."""
 _MIN_LAG: Final = 4
+"""The lag once the first example has been judged."""
+_EXAMPLES_PER_LAG_STEP: Final = 4
 _FIRST_START_EXAMPLES: Final = 16
-"""This many examples follow the first one with the same start. Each further start lasts as long as all before it."""
+"""How many examples reuse the first example's start. After that, the start changes whenever the
+number of examples doubles."""
 
 
 class Planner(ABC):
-    """Yields the examples of one search, and is told what each has found.
+    """Chooses the examples of one search from the results of earlier examples.
 
-    It plans only when it is told a result, and then a fixed number of examples ahead. So the examples depend neither on the
-    number of cores nor on the length of the search.
+    The caller takes examples from `examples`, and passes their results to `tell` in the same order.
+    Planning happens only on construction and in `tell`, so the sequence of examples depends neither
+    on the number of cores nor on the length of the search.
 
     Args:
         seed: The seed of the search.
         has_arguments: Whether the test draws arguments.
-        shares_starts: Whether examples share their starts, and so their snapshots.
-        max_lag: The most examples that can run at the same time.
-        examples_before: The examples of earlier searches in the same result. The numbers in the list continue from there.
+        shares_starts: Whether examples share a *start*, the part of a run before the test
+            function begins, so that they can resume from one snapshot.
+        max_lag: The maximum number of examples that can run at the same time.
+        examples_before: How many examples earlier searches have added to the same result.
+            Example numbers continue from there.
     """
 
     def __init__(
@@ -59,193 +65,270 @@ class Planner(ABC):
         examples_before: int = 0,
     ) -> None:
         self.fault_list = FaultList()
-        self._seed, self._has_arguments, self._shares_starts = seed, has_arguments, shares_starts
-        self._max_lag, self._examples_before = max_lag, examples_before
+        self._seed = seed
+        self._has_arguments = has_arguments
+        self._shares_starts = shares_starts
+        self._max_lag = max_lag
+        self._examples_before = examples_before
         self._planned_count = 0
         self._running: deque[PlannedExample] = deque()
-        self._unread: deque[PlannedExample] = deque()
+        """All planned examples without a result, oldest first."""
+        self._unsent: deque[PlannedExample] = deque()
+        """The tail of `_running` that `examples` has not yielded yet."""
         self._set_up()
         self._plan_ahead()
 
     def examples(self) -> Iterator[PlannedExample | None]:
         """Yield examples without end. Yield None while the next one needs the result of an earlier one."""
         while True:
-            yield self._unread.popleft() if self._unread else None
+            yield self._unsent.popleft() if self._unsent else None
 
     def tell(self, findings: Findings) -> None:
-        """Enter the result of the oldest example that has none yet."""
-        planned, listed = self._running.popleft(), self.fault_list
+        """Record the result of the oldest running example, and plan further examples."""
+        planned = self._running.popleft()
+        fault_list = self.fault_list
         if planned.start:
-            listed.shared_starts.add(planned.start)
+            fault_list.shared_starts.add(planned.start)
         if not findings.is_rejected:
-            listed.examples += 1
-            listed.examples_with_effect += findings.has_effect
-        self._enter(planned, findings, self._examples_before + listed.examples)
+            fault_list.examples += 1
+            fault_list.examples_with_effect += findings.has_effect
+        self._enter(planned, findings, self._examples_before + fault_list.examples)
         self._plan_ahead()
 
     @abstractmethod
     def _set_up(self) -> None:
-        """Create the state of the subclass."""
+        """Create the subclass's state. The constructor calls this before it plans the first example."""
 
     @abstractmethod
     def _next_example(self, baseline: PlannedExample) -> PlannedExample | None:
-        """Return the next example, or None to wait for a result. `baseline` is a new one, with the seeds for this example."""
+        """Return the next example, or None to wait for a result.
+
+        `baseline` is a fault-free example with fresh seeds. The returned example keeps its
+        `own_seed`.
+        """
 
     @abstractmethod
     def _enter(self, planned: PlannedExample, findings: Findings, example: int) -> None:
-        """Enter the result of an example. Unless it is rejected, it has the number `example`."""
+        """Update the plan with a result. `example` is its number in reports, unless it was rejected."""
 
     def _plan_ahead(self) -> None:
-        # The first example runs alone: all others depend on it. The lag then grows, as each result changes the plan less.
-        lag = max(_MIN_LAG, min(self.fault_list.examples // 4, self._max_lag)) if self.fault_list.examples else 1
-        while len(self._running) < lag and (planned := self._next_example(self._new_baseline())):
+        while len(self._running) < self._allowed_lag():
+            planned = self._next_example(self._new_baseline())
+            if planned is None:
+                break
             self._planned_count += 1
             self._running.append(planned)
-            self._unread.append(planned)
+            self._unsent.append(planned)
+
+    def _allowed_lag(self) -> int:
+        if not self.fault_list.examples:
+            return 1  # all other examples depend on the first
+        # Later results change the plan less, so we can plan further ahead.
+        return max(_MIN_LAG, min(self.fault_list.examples // _EXAMPLES_PER_LAG_STEP, self._max_lag))
 
     def _new_baseline(self) -> PlannedExample:
-        # A start takes seconds in each worker, so there are few. One would not do: it fixes the random state of the services.
-        start = f"{self._seed} start {(max(self._planned_count - 1, 0) // _FIRST_START_EXAMPLES).bit_length()}"
+        start = ""
+        if self._shares_starts:
+            # Each new start costs every worker seconds, so we use few. A single start would not be
+            # enough, because it fixes the random state of the services.
+            batches = max(self._planned_count - 1, 0) // _FIRST_START_EXAMPLES
+            start = f"{self._seed} start {batches.bit_length()}"
         seed = f"{self._seed} {self._planned_count + 1}"
-        return PlannedExample(
-            seed, seed, is_simplest=not self._planned_count, start=start if self._shares_starts else ""
-        )
+        return PlannedExample(own_seed=seed, draw_seed=seed, is_simplest=self._planned_count == 0, start=start)
 
 
 class _Share(Enum):
     """The purpose of an example."""
 
     LIST = auto()
+    """Try the next entry of the fault list."""
     BASELINE = auto()
+    """Run without faults, with new seeds and arguments."""
     OTHER_LISTS = auto()
+    """Try a fault in one of those further baselines."""
     RECOVERY = auto()
+    """Add a second fault while the system recovers from a first."""
     RANDOM = auto()
+    """Inject random faults."""
 
 
 _OPENING: Final = (_Share.LIST, _Share.LIST, _Share.BASELINE, _Share.BASELINE)
-"""Follows the first example if the test draws arguments. The simplest ones often do little, so the list comes from the largest of
-three baselines. Two faults come first, or a very short search would have none."""
+"""The turns after the first example, if the test draws arguments. The simplest arguments often do
+little, so the list comes from the largest of three baselines. Two faults go first, so that even a
+very short search injects some."""
 _CYCLE: Final = (
     *(_Share.LIST, _Share.LIST, _Share.LIST, _Share.RANDOM),
     *(_Share.LIST, _Share.LIST, _Share.LIST, _Share.RECOVERY),
     *(_Share.LIST, _Share.BASELINE, _Share.LIST, _Share.RANDOM),
     *(_Share.LIST, _Share.RECOVERY, _Share.LIST, _Share.OTHER_LISTS),
 )
+"""The turns after the opening, repeated until the search ends."""
 _AFTER_THE_LIST: Final = (_Share.RANDOM, _Share.RECOVERY, _Share.OTHER_LISTS, _Share.RANDOM, _Share.BASELINE)
-"""These take the turns of a list that is done."""
+"""These shares take over the `LIST` turns once the list is exhausted."""
 _EFFECT_WEIGHTS: Final = {
     RequestEffect.WRITE: 1,
     RequestEffect.MAY_WRITE: 1,
     RequestEffect.READ: 2,
     RequestEffect.ROUTINE: 6,
 }
-"""Most bugs need a fault between two writes. A handshake runs no code of the user."""
+"""Lower weights run sooner. Most bugs need a fault between two writes, whereas routine traffic such
+as a handshake runs no user code."""
 _KNOWN_SITE_WEIGHT: Final = 8
-"""Outside the list, sites that its baseline does not visit come first. Nothing else would try them."""
+"""Makes the other queues prefer sites that the fault list does not cover."""
 _MAX_QUEUED: Final = 2_000
-"""Outside the list, faults arrive faster than they are tried. Only the first of the order are kept."""
+"""The other queues grow faster than they are served, so they keep only their cheapest faults."""
 
 
-class _Queued(NamedTuple):
-    order: tuple[int, int]
+class _QueuedFault(NamedTuple):
+    cost: int
+    """Faults with a lower cost run first."""
+    depth: int
+    """The visit's rank among the visits of its site. It breaks ties."""
     planned: PlannedExample
     entry: Entry
 
 
 class _Queue:
-    """Faults that wait for their example, breadth first."""
+    """Faults that have yet to be tried. `waiting` is always sorted by cost, then depth."""
 
     def __init__(self, limit: int | None = None) -> None:
-        self.waiting: deque[_Queued] = deque()
-        self._limit, self._earlier_visits = limit, Counter[Site]()
+        self.waiting: deque[_QueuedFault] = deque()
+        self._limit = limit
+        self._earlier_visits = Counter[Site]()
+        """The visits in all runs added so far. A new run's visits rank behind them."""
 
-    def add(self, run: PlannedExample, findings: Findings, known: frozenset[Site] = frozenset()) -> list[Entry]:
-        """Add each variant at each fault point of a run. Return their entries in the order of the run."""
-        visits, seen, added = Counter(point.visit.site for point in findings.points), Counter[Site](), []
-        for visit, nth, request, block, variants in findings.points:
+    def add(self, run: PlannedExample, findings: Findings, known_sites: frozenset[Site] = frozenset()) -> list[Entry]:
+        """Queue each variant at each fault point of a run, and return their entries in chronological order."""
+        total_visits = Counter(point.visit.site for point in findings.points)
+        visits_so_far = Counter[Site]()
+        new_faults = []
+        for point in findings.points:
+            visit = point.visit
             site = visit.site
-            seen[site] += 1
-            place = 1 if seen[site] == 1 else 2 if seen[site] == visits[site] else seen[site] + 1
-            depth = self._earlier_visits[site] + place
-            cost = depth * _EFFECT_WEIGHTS[visit.effect] * (_KNOWN_SITE_WEIGHT if site in known else 1)
-            for variant in variants:
-                planned = replace(run, faults=(*run.faults, PlannedFault(variant, visit, nth, findings.blocks[block])))
-                entry = Entry(site, request, variant, visit.effect.can_write)
-                added.append(_Queued((cost * variant.weight, depth), planned, entry))
-        self._earlier_visits += visits
-        self.waiting = deque(sorted((*self.waiting, *added), key=attrgetter("order"))[: self._limit])
-        return [queued.entry for queued in added]
+            visits_so_far[site] += 1
+            depth = self._earlier_visits[site] + _rank_visit(visits_so_far[site], total_visits[site])
+            cost = depth * _EFFECT_WEIGHTS[visit.effect]
+            if site in known_sites:
+                cost *= _KNOWN_SITE_WEIGHT
+            for variant in point.variants:
+                fault = PlannedFault(variant, visit, point.nth, findings.blocks[point.block])
+                planned = replace(run, faults=(*run.faults, fault))
+                entry = Entry(site, point.request, variant, visit.effect.can_write)
+                new_faults.append(_QueuedFault(cost * variant.weight, depth, planned, entry))
+        self._earlier_visits += total_visits
+        cheapest_first = sorted((*self.waiting, *new_faults), key=attrgetter("cost", "depth"))
+        self.waiting = deque(cheapest_first[: self._limit])
+        return [queued.entry for queued in new_faults]
+
+
+def _rank_visit(nth: int, total: int) -> int:
+    """Rank a site's visits from 1: the first, then the last, then the rest in order."""
+    if nth == 1:
+        return 1
+    if nth == total:
+        return 2
+    return nth + 1
 
 
 class BaselinePlanner(Planner):
-    """The planner of a test with services."""
+    """The planner of a test with services.
+
+    The first baseline that is not rejected provides the fault list. After it, each example takes
+    one turn of `_OPENING` and then of `_CYCLE`. A better baseline can replace the list, which
+    resets the `LIST` queue, the `_list_*` fields and `_running_entries` together.
+    """
 
     def _set_up(self) -> None:
         self._queues = {share: _Queue(_MAX_QUEUED) for share in (_Share.OTHER_LISTS, _Share.RECOVERY)}
         self._opening = _OPENING if self._has_arguments else ()
-        self._turn = 0
-        self._baseline, self._start, self._sites = Findings(), "", frozenset[Site]()
-        """The baseline of the list, its start and its sites."""
-        self._entries: dict[str, Entry] = {}
-        """The entries of the list that are running, by the `own_seed` of their example."""
+        self._turns_taken = 0
+        self._list_baseline = Findings()
+        self._list_start = ""
+        self._list_sites = frozenset[Site]()
+        self._running_entries: dict[str, Entry] = {}
+        """The list entries that await a result, by the `own_seed` of their example."""
 
     def _next_example(self, baseline: PlannedExample) -> PlannedExample | None:
         if not self.fault_list.examples:
-            # The simplest draw also has the simplest seeds. Without arguments, all searches would then have the same list.
+            # The simplest draw also has the simplest seeds. Without arguments, it would give
+            # every search the same list.
             return baseline if self._has_arguments else replace(baseline, is_simplest=False)
-        turn = self._turn - len(self._opening)
-        if turn == 0 and self._running:  # the baseline is not chosen yet
-            return None
-        self._turn += 1
-        share = self._opening[turn] if turn < 0 else _CYCLE[turn % len(_CYCLE)]
-        if share is _Share.LIST and not self._queues[share].waiting:
-            share = _AFTER_THE_LIST[turn % len(_AFTER_THE_LIST)]
+        if self._turns_taken == len(self._opening) and self._running:
+            return None  # the opening's results decide which baseline provides the list
+
+        share = self._take_turn()
         if share is _Share.BASELINE:
             return baseline
-        waiting = deque[_Queued]() if share is _Share.RANDOM else self._queues[share].waiting
-        while waiting:
-            _, planned, entry = waiting.popleft()
-            if share is _Share.LIST:
-                self._entries[baseline.own_seed] = entry
-            if planned.start in (self._start, baseline.start):  # a worker keeps the snapshots of two starts
-                return replace(planned, own_seed=baseline.own_seed)
+        if share is not _Share.RANDOM:
+            waiting = self._queues[share].waiting
+            while waiting:
+                queued = waiting.popleft()
+                if share is _Share.LIST:
+                    self._running_entries[baseline.own_seed] = queued.entry
+                # A worker keeps the snapshots of only two starts, so drop faults that need a third.
+                if queued.planned.start in (self._list_start, baseline.start):
+                    return replace(queued.planned, own_seed=baseline.own_seed)
         return replace(baseline, has_random_faults=True)
 
+    def _take_turn(self) -> _Share:
+        cycle_turn = self._turns_taken - len(self._opening)  # negative during the opening
+        share = self._opening[self._turns_taken] if cycle_turn < 0 else _CYCLE[cycle_turn % len(_CYCLE)]
+        self._turns_taken += 1
+        if share is _Share.LIST and not self._queues[share].waiting:
+            return _AFTER_THE_LIST[cycle_turn % len(_AFTER_THE_LIST)]
+        return share
+
     def _enter(self, planned: PlannedExample, findings: Findings, example: int) -> None:
-        listed, entry = self.fault_list, self._entries.pop(planned.own_seed, None)
+        fault_list = self.fault_list
+        entry = self._running_entries.pop(planned.own_seed, None)
         if entry:
+            # `mark_tried` overrides this below if the fault had an effect.
             entry.status = EntryStatus.REJECTED if findings.is_rejected else EntryStatus.NO_EFFECT
         if findings.is_rejected:
             return
-        listed.longest_outage_ns = max(listed.longest_outage_ns, findings.longest_outage_ns)
+
+        fault_list.longest_outage_ns = max(fault_list.longest_outage_ns, findings.longest_outage_ns)
         for service, has_lost in findings.has_lost_power.items():
-            listed.has_lost_power[service] = has_lost or listed.has_lost_power.get(service, False)
+            fault_list.has_lost_power[service] = has_lost or fault_list.has_lost_power.get(service, False)
+
         if planned.is_baseline:
-            self._enter_baseline(planned, findings)
+            if self._should_replace_list(findings):
+                self._replace_list(planned, findings)
+            elif findings.has_returned:
+                self._queues[_Share.OTHER_LISTS].add(planned, findings, self._list_sites)
         elif planned.faults and findings.has_effect:
             if entry:
                 entry.mark_tried(example)
             else:
-                listed.tried_elsewhere += 1
+                fault_list.tried_elsewhere += 1
             if findings.has_returned:
-                self._queues[_Share.RECOVERY].add(planned, findings, self._sites)
+                self._queues[_Share.RECOVERY].add(planned, findings, self._list_sites)
 
-    def _enter_baseline(self, planned: PlannedExample, findings: Findings) -> None:
-        listed = self.fault_list
-        # After the opening the list stays, or it would never be done. But an empty or a failing baseline is of no use.
-        may_change = self._turn <= len(self._opening) or not all(_merit(self._baseline))
-        if listed.examples == 1 or (may_change and _merit(findings) > _merit(self._baseline)):
-            self._baseline, self._sites = findings, frozenset(point.visit.site for point in findings.points)
-            self._queues[_Share.LIST], self._entries, self._start = _Queue(), {}, planned.start
-            listed.tried_elsewhere += listed.count(EntryStatus.TRIED)
-            listed.entries = self._queues[_Share.LIST].add(planned, findings)
-            listed.arguments, listed.idle = findings.arguments, findings.idle
-            listed.unlisted_files, listed.unlisted_kinds = findings.unlisted_files, findings.unlisted_kinds
-            listed.can_lose_power = findings.can_lose_power
-        elif findings.has_returned:
-            self._queues[_Share.OTHER_LISTS].add(planned, findings, self._sites)
+    def _should_replace_list(self, baseline: Findings) -> bool:
+        if self.fault_list.examples == 1:
+            return True
+        current = self._list_baseline
+        if self._turns_taken > len(self._opening) and current.has_returned and current.points:
+            return False  # keep a usable list after the opening, or it might never be finished
+        return _rate_baseline(baseline) > _rate_baseline(current)
+
+    def _replace_list(self, planned: PlannedExample, baseline: Findings) -> None:
+        self._list_baseline = baseline
+        self._list_start = planned.start
+        self._list_sites = frozenset(point.visit.site for point in baseline.points)
+        self._queues[_Share.LIST] = _Queue()
+        self._running_entries = {}
+
+        fault_list = self.fault_list
+        fault_list.tried_elsewhere += fault_list.count(EntryStatus.TRIED)
+        fault_list.entries = self._queues[_Share.LIST].add(planned, baseline)
+        fault_list.arguments = baseline.arguments
+        fault_list.idle = baseline.idle
+        fault_list.unlisted_files = baseline.unlisted_files
+        fault_list.unlisted_kinds = baseline.unlisted_kinds
+        fault_list.can_lose_power = baseline.can_lose_power
 
 
-def _merit(baseline: Findings) -> tuple[bool, int, int]:
-    """Return the key by which the baseline of the list is chosen: it passes, and has the most sites, then the most fault points."""
+def _rate_baseline(baseline: Findings) -> tuple[bool, int, int]:
+    """Return a key that prefers passing baselines, then more sites, then more fault points."""
     return baseline.has_returned, len({point.visit.site for point in baseline.points}), len(baseline.points)

@@ -1,8 +1,16 @@
-"""The variants that are possible at a fault point, and the fault that causes each (ruling SV7).
+"""Decide what can go wrong at a fault point, and build the fault that makes it happen.
 
-Several kinds of faults look the same to a program: a reset, a partition and a dropped connection all lose a reply. Trying
-each kind everywhere would multiply the fault list and find little more. So one table lists the causes of each variant, and
-a fault point gets the first that its block allows. Nothing is drawn, and nothing depends on what a request seems to do.
+A *fault point* is a message, SQL statement or file change inside a `world.faults` block. A
+*variant* is what the program experiences there, such as a lost reply. `variants_at` lists the
+variants for the planner, and `faults_for` turns one into the entries of a scenario.
+
+Several kinds of fault look the same to a program: a reset, a partition and a dropped connection all
+lose a reply. Trying each would multiply the fault list and find little more. So `_TABLE` lists each
+variant's causes in order of preference, and we use the first that the block allows. The choice is
+not random, and does not depend on what a request seems to do.
+
+A `block` argument is the block's `FaultsBegan` event. It lists the allowed kinds (`faults`), the
+peers that they may hit (`peers`), and the length of long outages (`outage_ns`).
 """
 
 from collections.abc import Mapping
@@ -38,11 +46,12 @@ from simharness.simulator.scenario.scenario import Scenario
 from simharness.support.units import NS_PER_MS, NS_PER_S
 
 IN_FLIGHT_NS: Final = 1_000
-"""A message has not arrived this long after it was sent."""
+"""A delay so short that the message is still on its way."""
 _AT_WORK_NS: Final = 30 * NS_PER_MS
-"""By then the receiver works on a message. Before that, a shutdown or a killed child has no work to lose."""
+"""A delay after which the receiver is processing the message. Any earlier, a shutdown or a killed
+child process would have no work to lose."""
 _BRIEF_NS: Final = 500 * NS_PER_MS
-"""Another request can run to its end in this time, and a timeout of one second does not expire."""
+"""Long enough for another request to finish, but shorter than a one-second timeout."""
 _DOWN_NS: Final = 2 * NS_PER_S
 _LATE_NS: Final = 3 * NS_PER_S
 """The caller has time to reconnect and to check, and the usual keep-alive timeout of five seconds does not expire."""
@@ -61,12 +70,15 @@ class _Cause(NamedTuple):
     """A fault that begins while a message is in flight, or at a change of a file."""
 
     site_type: str
+    """Where the cause applies. "change" is just before a file change, and "changed" just after it."""
     fault: Mutation
-    """Without its target and its duration."""
+    """A template, whose target and duration are filled in later."""
     end: _End
 
 
 class _Row(NamedTuple):
+    """How long a variant lasts, and its causes in order of preference."""
+
     duration_ns: int | None
     """None for the `outage_seconds` of the block."""
     causes: tuple[_Cause, ...]
@@ -77,8 +89,9 @@ def _row(duration_ns: int | None, *causes: tuple[str, Mutation, _End]) -> _Row:
 
 
 _DATAGRAM: Final = "datagram"
-"""In place of a site type: a request over UDP."""
-_SENDER, _RECEIVER = _End.SENDER, _End.RECEIVER
+"""A pseudo site type that matches requests over UDP."""
+_SENDER = _End.SENDER
+_RECEIVER = _End.RECEIVER
 _RESET: Final = ConnectionReset(at_ns=0, peer="")
 _DROP: Final = ConnectionDrop(at_ns=0, peer="", duration_ns=0)
 _PARTITION: Final = Partition(at_ns=0, peers_a=(), peers_b=())
@@ -105,7 +118,8 @@ _TABLE: Final[Mapping[FaultVariant, _Row]] = {
         ("reply", _RESTART, _RECEIVER),
         ("changed", _EXIT, _SENDER),
         ("changed", _RESTART, _SENDER),
-        # A datagram may have no reply, and a crash cannot take back the next one. Nothing else would crash between two.
+        # A datagram may get no reply, and `DIES_BEFORE` cannot take back the next datagram. Without
+        # these causes, a sender would never crash between two datagrams.
         (_DATAGRAM, _EXIT, _SENDER),
         (_DATAGRAM, _RESTART, _SENDER),
     ),
@@ -176,41 +190,56 @@ LISTED_KINDS: Final = frozenset(
 
 
 def variants_at(visit: Interaction, block: Mapping[str, Any], scenario: Scenario) -> list[FaultVariant]:
-    """Return all that can go wrong at a fault point. `block` is the event `FaultsBegan` of the open block."""
-    return [variant for variant in _TABLE if _first_allowed(variant, visit, block, scenario) is not None]
+    """Return the variants that `block` allows at a fault point."""
+    return [variant for variant in _TABLE if _first_allowed_fault(variant, visit, block, scenario) is not None]
 
 
 def faults_for(
     variant: FaultVariant, visit: Interaction, nth: int, block: Mapping[str, Any], scenario: Scenario, lasts_ns: int = 0
 ) -> tuple[Triggered, ...]:
-    """Return the fault that causes one of `variants_at`, then its ends. `nth` counts the visits of the site in the run, from 1.
+    """Return the fault that causes a variant, followed by any repairs that end it.
 
-    `lasts_ns` replaces the usual duration.
+    `variant` must come from `variants_at`. `nth` says which occurrence of `visit.site` in the run
+    triggers the fault, counting from 1. A nonzero `lasts_ns` overrides the variant's duration.
     """
-    fault, duration_ns = _first_allowed(variant, visit, block, scenario), lasts_ns or _TABLE[variant].duration_ns
+    duration_ns = lasts_ns or _TABLE[variant].duration_ns
+    if duration_ns is None:
+        duration_ns = block["outage_ns"]
+    fault = _first_allowed_fault(variant, visit, block, scenario)
     assert fault is not None
     fault = with_grace(fault, visit.peer, block, scenario)
-    duration_ns = block["outage_ns"] if duration_ns is None else duration_ns
+    fault = _with_duration(fault, duration_ns)
+
+    trigger = After(event=INTERACTION, site=visit.site, nth=nth, delay_ns=_trigger_delay_ns(fault, visit))
+    repair_trigger = replace(trigger, delay_ns=trigger.delay_ns + duration_ns)
+    repairs = [Triggered(after=repair_trigger, mutation=repair) for repair in fault.end(0, scenario)]
+    return (Triggered(after=trigger, mutation=fault), *repairs)
+
+
+def _with_duration(fault: Mutation, duration_ns: int) -> Mutation:
     if isinstance(fault, Restart):
-        fault = replace(fault, down_ns=duration_ns)
-    elif isinstance(fault, PeerPause | ConnectionDrop | LatencySpike):
-        fault = replace(fault, duration_ns=duration_ns)
-    elif isinstance(fault, Stall):
-        fault = replace(fault, delay_ns=duration_ns)
-    # Without a delay, a process dies in the middle of its turn, right at the change of the file.
-    delay_ns = 0 if visit.site.is_file or visit.site.type == "statement" else IN_FLIGHT_NS
-    if (isinstance(fault, ProcessSignal) or kills_child(fault)) and RECORDER not in fault.peers_hit():
-        delay_ns = _AT_WORK_NS
-    after = After(event=INTERACTION, site=visit.site, nth=nth, delay_ns=delay_ns)
-    later = replace(after, delay_ns=after.delay_ns + duration_ns)
-    ends = [Triggered(after=later, mutation=end) for end in fault.end(0, scenario)]
-    return (Triggered(after=after, mutation=fault), *ends)
+        return replace(fault, down_ns=duration_ns)
+    if isinstance(fault, PeerPause | ConnectionDrop | LatencySpike):
+        return replace(fault, duration_ns=duration_ns)
+    if isinstance(fault, Stall):
+        return replace(fault, delay_ns=duration_ns)
+    return fault
+
+
+def _trigger_delay_ns(fault: Mutation, visit: Interaction) -> int:
+    interrupts_work = isinstance(fault, ProcessSignal) or kills_child(fault)
+    if interrupts_work and RECORDER not in fault.peers_hit():
+        return _AT_WORK_NS
+    if visit.site.is_file or visit.site.type == "statement":
+        return 0  # strike at this very operation, before the process does anything else
+    return IN_FLIGHT_NS
 
 
 def with_grace(fault: Mutation, recorder: str, block: Mapping[str, Any], scenario: Scenario) -> Mutation:
     """Let SIGKILL follow a SIGTERM if the service has a grace period and the block allows crashes.
 
-    There is no default period, because the kill would hide a deadlock in the shutdown. `recorder` is the peer for `RECORDER`.
+    There is no default grace period, because the kill would hide a deadlock during shutdown.
+    `recorder` is the peer that the placeholder `RECORDER` stands for.
     """
     if not (isinstance(fault, ProcessSignal) and ProcessExit.kind in block["faults"] and scenario.test):
         return fault
@@ -219,8 +248,12 @@ def with_grace(fault: Mutation, recorder: str, block: Mapping[str, Any], scenari
 
 
 def _may_lose_child(end: _End, visit: Interaction, scenario: Scenario) -> bool:
-    """A correct service may exit when it loses a child. That needs a policy that restarts it."""
-    peer, name = (visit.peer, visit.site.service) if end is _SENDER else (visit.other_peer, visit.site.other)
+    """Return whether we may kill a child process at this end of a message.
+
+    A correct service may exit when it loses a child, so it must have a restart policy.
+    """
+    peer = visit.peer if end is _SENDER else visit.other_peer
+    name = visit.site.service if end is _SENDER else visit.site.other
     service = scenario.test.services.get(name) if scenario.test else None
     return peer in visit.parents and service is not None and service.restart != "no"
 
@@ -230,11 +263,12 @@ def peers_with_power_loss(scenario: Scenario) -> list[str]:
     return [peer.id for peer in scenario.peers if peer.kind_config.get("power_loss")]
 
 
-def _first_allowed(
+def _first_allowed_fault(
     variant: FaultVariant, visit: Interaction, block: Mapping[str, Any], scenario: Scenario
 ) -> Mutation | None:
+    """Return the variant's first possible cause, aimed at the peers of `visit`, or None if there is none."""
     if _TABLE[variant].duration_ns is None and block["outage_ns"] <= MAX_SHORT_NS:
-        return None
+        return None  # the block has turned long outages off
     caller = visit.other_peer if visit.site.type == "reply" else visit.peer
     if variant is FaultVariant.CALLER_LOSES_POWER and not (
         ProcessExit.kind in block["faults"] and caller in peers_with_power_loss(scenario)
@@ -247,18 +281,21 @@ def _first_allowed(
             continue
         if kills_child(cause.fault) and not _may_lose_child(cause.end, visit, scenario):
             continue
-        fault = _aimed(cause, visit)
+        fault = _aim_fault(cause, visit)
         needs_tcp = isinstance(fault, ConnectionFault) or getattr(fault, "loses_request", None)
+        if needs_tcp and visit.tcp_port is None:
+            continue
+        targets = [visit.peer if peer == RECORDER else peer for peer in fault.peers_hit()]
         # A network fault has two ends, and the block needs to allow only one.
-        is_exposed = any((visit.peer if peer == RECORDER else peer) in block["peers"] for peer in fault.peers_hit())
-        if is_exposed and (visit.tcp_port is not None or not needs_tcp):
+        if any(peer in block["peers"] for peer in targets):
             return fault
     return None
 
 
-def _aimed(cause: _Cause, visit: Interaction) -> Mutation:
+def _aim_fault(cause: _Cause, visit: Interaction) -> Mutation:
     # `RECORDER` is whichever replica sends the message, so the fault stays in place while the arguments shrink.
     peer, other = (RECORDER, visit.other_peer) if cause.end is _SENDER else (visit.other_peer, RECORDER)
-    outward, inward = LinkRef(source=peer, target=other), LinkRef(source=other, target=peer)
+    outward = LinkRef(source=peer, target=other)
+    inward = LinkRef(source=other, target=peer)
     fault = cause.fault.aimed_at(peer=peer, cut=outward, links=(outward, inward))
     return replace(fault, other=other) if isinstance(fault, ConnectionFault) else fault
