@@ -1,11 +1,13 @@
-"""Decides which failures of a service an outage explains (ruling SV4).
+"""Decide whether an injected outage excuses a service's failure.
 
-Services answer 500 or crash while their database is down. Such a failure is excused if four things hold:
+Even correct services answer 500 or crash while their database is down. The orchestrator therefore
+passes their failures to `Outages.judge`, which excuses a failure if all of these hold:
 
-- what: it has a `Symptom`, so it is an error such as a lost connection, or an exit status;
-- where: a fault has hit this service, or one that it talks to, directly or through other services;
-- how: that kind of fault can cause this symptom;
-- when: that fault is active, or has ended at most 30 seconds ago. A long fault ends with its backoff.
+- What: the failure has a `Symptom`, such as a lost connection or an exit status.
+- Where: a fault hit this service, or a service that it talks to directly or indirectly.
+- How: that kind of fault can cause this symptom.
+- When: the fault is active, or ended at most 30 seconds ago. A long fault counts as active until
+  clients with exponential backoff have retried.
 """
 
 from collections.abc import Mapping, Sequence
@@ -57,81 +59,101 @@ from simharness.simulator.scenario.scenario import Scenario
 from simharness.support.units import NS_PER_S
 
 _RECOVERY_NS: Final = 30 * NS_PER_S
-"""The usual timeout of pools and clients. So long after an outage, a call that began in it may still fail."""
+"""The usual timeout of pools and clients. A call that began during an outage can fail this much later."""
 _CRASHES: Final = (PeerKill, ProcessExit, Restart, DiskCrash)
 
 
 class Outages:
-    """Judges the failures of the services in one run."""
+    """Judges the failures of the services in one run.
+
+    The orchestrator calls `add_contact` for every packet, and refreshes `backoff_ends_ns` before
+    each call to `judge`.
+    """
 
     def __init__(self, scenario: Scenario) -> None:
         self._scenario = scenario
         self._contacts: dict[tuple[str, str], None] = {}
+        """An ordered set of the pairs of peers that have communicated. It holds both orders of each pair."""
         self.backoff_ends_ns: Mapping[Mutation, int] = {}
         """The long faults so far, each with the time by which its clients have tried again."""
 
     def add_contact(self, sender: str, receiver: str) -> None:
-        """Note a packet. Those of the test do not count: it talks to all services, but passes no outage on."""
+        """Record a packet. The test peer is ignored: it talks to all services but spreads no outage."""
         if TEST_PEER not in (sender, receiver):
             self._contacts[sender, receiver] = self._contacts[receiver, sender] = None
 
     def judge(
         self, peer: str, failure: Mapping[str, Any], mutations: Sequence[Mutation], now_ns: int
     ) -> dict[str, Any]:
-        """Return a `ProgramFailed` event as a tolerated one if an outage explains it. Else it says why none does."""
+        """Return the event to record in place of a `ProgramFailed` event.
+
+        An excused failure becomes a tolerated error. Any other failure gains the field
+        `not_excused` with the reason, unless no fault has occurred yet. `mutations` holds the run's
+        faults and repairs, and may include future ones.
+        """
         faults = [fault for fault in mutations if fault.at_ns <= now_ns and not fault.is_end(self._scenario)]
         if not faults:
             return dict(failure)
         symptom = Symptom(failure["symptom"]) if failure.get("symptom") in list(Symptom) else None
-        if objection := self._objection(peer, symptom, faults, mutations, now_ns):
-            name = failure.get("unknown_class")
-            if name and not self._objection(peer, Symptom.OUTAGE_ERROR, faults, mutations, now_ns):
-                objection = f'its class is not a known outage error. If it is one, give {peer} outage_errors=["{name}"]'
+        if objection := self._why_not_excused(peer, symptom, faults, mutations, now_ns):
+            error_class = failure.get("unknown_class")
+            if error_class and not self._why_not_excused(peer, Symptom.OUTAGE_ERROR, faults, mutations, now_ns):
+                objection = (
+                    f'its class is not a known outage error. If it is one, give {peer} outage_errors=["{error_class}"]'
+                )
             return {**failure, "not_excused": objection}
         return {**failure, "kind": PROGRAM_ERROR_TOLERATED, "excuse": Excuse.OUTAGE.value}
 
-    def _objection(
+    def _why_not_excused(
         self, peer: str, symptom: Symptom | None, faults: Sequence[Mutation], mutations: Sequence[Mutation], now_ns: int
-    ) -> str:
-        """Return why no fault explains a failure; an empty text if one does."""
+    ) -> str | None:
+        """Return why none of `faults` explains a failure, or None if one does."""
         if symptom is None:
             return "it is no lost connection, timeout or other error of an outage"
         contacts = self._contacts_of(peer)
-        near = [fault for fault in faults if any(target in contacts for target in fault.peers_hit())]
-        if not near:
+        possible_causes = [fault for fault in faults if any(target in contacts for target in fault.peers_hit())]
+        if not possible_causes:
             return f"no fault has hit {peer} or a service that it talks to"
-        kinds = ", ".join(dict.fromkeys(map(kind_of, near)))
-        near = [fault for fault in near if symptom in _symptoms_of(fault)]
-        if not near:
+        kinds = ", ".join(dict.fromkeys(map(kind_of, possible_causes)))
+        possible_causes = [fault for fault in possible_causes if symptom in _symptoms_of(fault)]
+        if not possible_causes:
             return f"{kinds} causes no {symptom}"
         if symptom is Symptom.EXIT_STATUS:
             # A status does not say what went wrong. After its own crash, the likely cause is the service's recovery code.
-            near = [fault for fault in near if not _is_crash_of(peer, fault)]
-            if not near:
+            possible_causes = [fault for fault in possible_causes if not _is_crash_of(peer, fault)]
+            if not possible_causes:
                 return f"{peer} must recover from its own crash"
-        if any(self._is_recent(fault, mutations, now_ns) for fault in near):
-            return ""
+        if any(self._is_recent(fault, mutations, now_ns) for fault in possible_causes):
+            return None
         return f"the faults ended more than {_RECOVERY_NS // NS_PER_S} s before it"
 
     def _contacts_of(self, peer: str) -> list[str]:
-        """Return a peer and all that it talks to. A proxy gets timeouts while the database behind its server is down."""
-        found = [peer]
-        for known in found:  # the list grows during the loop
-            found += [other for one, other in self._contacts if one == known and other not in found]
-        return found
+        """Return `peer` and every peer that it talks to, directly or indirectly.
+
+        Indirect contacts matter because a proxy gets timeouts while its backend's database is down.
+        """
+        reachable = [peer]
+        for current in reachable:  # the list grows during the loop
+            reachable += [
+                receiver for sender, receiver in self._contacts if sender == current and receiver not in reachable
+            ]
+        return reachable
 
     def _is_recent(self, fault: Mutation, mutations: Sequence[Mutation], now_ns: int) -> bool:
         end_ns = fault.over_ns()
         if fault.is_lasting():
-            later = [other for other in mutations if other is not fault and ends(other, fault, self._scenario)]
-            end_ns = min([now_ns, *[other.at_ns for other in later]])
+            repairs = [other for other in mutations if other is not fault and ends(other, fault, self._scenario)]
+            end_ns = min([now_ns, *[other.at_ns for other in repairs]])
         if isinstance(fault, ProcessSignal):  # its restart waits for the shutdown
             end_ns = max(end_ns, short_shutdown_end_ns(fault))
         return now_ns <= self.backoff_ends_ns.get(fault, end_ns) + _RECOVERY_NS
 
 
 def _is_crash_of(peer: str, fault: Mutation) -> bool:
-    """Tell whether a fault has killed a whole service. One that only loses a child may exit, to be restarted."""
+    """Return whether a fault killed this peer, and no other.
+
+    Killing only a child process does not count, since a service may then exit to get restarted.
+    """
     return isinstance(fault, _CRASHES) and not kills_child(fault) and fault.peers_hit() == (peer,)
 
 
@@ -144,7 +166,8 @@ def as_lost_worker(failure: Mapping[str, Any]) -> dict[str, Any]:
 def _symptoms_of(fault: Mutation) -> tuple[Symptom, ...]:
     """Return the failures that a fault can cause in a correct service.
 
-    Each kind is listed by itself. So the type checker asks about a new kind, which must not excuse errors by default.
+    Every kind is listed explicitly, so that a new kind fails the type check instead of silently
+    excusing errors.
     """
     match fault:
         case DiskFull() | DiskSyncFailure():  # the service may also crash, and then its clients lose their connections
@@ -161,7 +184,7 @@ def _symptoms_of(fault: Mutation) -> tuple[Symptom, ...]:
             | RelayKill() | RelayBuffer() | RelayCapacityChange() | RelayPeerConnDown()
         ):  # fmt: skip
             return (Symptom.OUTAGE_ERROR, Symptom.EXIT_STATUS)
-        case Heal() | PeerResurrect() | RelayBoot() | GiveCommand():  # these are no faults
+        case Heal() | PeerResurrect() | RelayBoot() | GiveCommand():  # these are not faults
             return ()
         case _:
             assert_never(fault)

@@ -1,4 +1,11 @@
-"""The requests that the peer of a service test sends to the orchestrator, and their replies (ruling SV5)."""
+"""The protocol between a test's `World` and the orchestrator, and the fault kinds that both know.
+
+`World` runs inside the simulated test peer, and sends these requests with `peer_channel.call`. The
+orchestrator supervises the run from the engine's process, and answers in `Orchestrator._serve`. It
+forwards each `CheckRequest`, which belongs to `world.check_consistency`, to the `TrialConductor`.
+
+To add a request, define its class, add it to `WorldRequest`, and handle it in `_serve`.
+"""
 
 from enum import StrEnum
 from typing import Final
@@ -28,7 +35,7 @@ from simharness.simulator.scenario.mutations import (
 )
 
 REQUEST: Final = "WorldRequest"
-"""The kind of the log record that carries a request. Both runtimes pass log records to the engine. This one is not recorded."""
+"""The event kind of a log record that carries a request. Such events do not appear in the run's trace."""
 
 
 class _Request(msgspec.Struct, frozen=True, tag=True):
@@ -36,11 +43,11 @@ class _Request(msgspec.Struct, frozen=True, tag=True):
 
 
 class GetTest(_Request, frozen=True):
-    """Asks for the table `[test]` of the scenario, without what belongs to the example."""
+    """Asks for the scenario's `[test]` table, without per-example fields such as the arguments and seed."""
 
 
 class BeginExample(_Request, frozen=True):
-    """Ends the start, and asks for the arguments. From now on the random numbers depend on the seed of the example."""
+    """Ends the startup that examples share, switches to this example's seed, and asks for its arguments."""
 
 
 class StartPeer(_Request, frozen=True):
@@ -76,13 +83,13 @@ class Inject(_Request, frozen=True):
 
 
 class GetFaultTimeLeft(_Request, frozen=True):
-    """Asks for the nanoseconds until `after_ns` after the last drawn fault is over; 0 without such a fault."""
+    """Asks how many nanoseconds remain until the search's faults have been over for `after_ns`; at least 0."""
 
     after_ns: int = 0
 
 
 class GetExtraTime(_Request, frozen=True):
-    """Asks for the nanoseconds that long faults add to a limit which began `elapsed_ns` ago."""
+    """Asks by how many nanoseconds long outages extend a timeout that started `elapsed_ns` ago."""
 
     elapsed_ns: int
 
@@ -109,7 +116,7 @@ class BeginCheck(_Request, frozen=True):
 
 
 class IsCutOff(_Request, frozen=True):
-    """Asks whether a trial has cut the function off, and waits for it to leave its block."""
+    """Asks whether the check is blocking the test's requests, in order to replay a `Script` instead."""
 
 
 class EndCheck(_Request, frozen=True):
@@ -121,7 +128,7 @@ class GetScript(_Request, frozen=True):
 
 
 class ReportState(_Request, frozen=True):
-    """Hands over the answers and the state so far, for a `StateReply`."""
+    """Reports the HTTP answers and the database state so far. The reply is a `StateReply`."""
 
     answers: list[HttpAnswer]
     state: bytes
@@ -132,7 +139,9 @@ class StateReply(msgspec.Struct, frozen=True, kw_only=True):
     """The reply to `ReportState`."""
 
     is_final: bool
+    """Whether the test peer can stop waiting and reporting."""
     accepted: list[str] = []
+    """The entries of the user's `accept` list that excused a difference."""
     inconsistency: Inconsistency | None = None
     stuck_request: str | None = None
     """The name of a request that failed in every retry, although the state is right."""
@@ -177,7 +186,7 @@ class ReplicaState(StrEnum):
     EXITED = "exited"
     """It has ended with status 0, and its restart policy leaves it off."""
     FAILED = "failed"
-    """The same after another status or a signal."""
+    """It has ended with a nonzero status or a signal, and its restart policy leaves it off."""
 
 
 class ReplicaStatus(msgspec.Struct, frozen=True):
@@ -185,7 +194,9 @@ class ReplicaStatus(msgspec.Struct, frozen=True):
 
     state: ReplicaState
     has_printed: bool
+    """Whether the replica has printed `GetStatus.text` since its last start."""
     is_computing: bool
+    """Whether the replica is busy, rather than waiting for input or a timer."""
 
 
 _DEFAULT_CLASSES: Final = (
