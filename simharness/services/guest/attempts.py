@@ -1,4 +1,9 @@
-"""Repeats and awaits plain or async calls, for `retry`, `eventually` and `concurrently`. It runs in the peer of the test."""
+"""The retry loop and async helpers behind `world.retry`, `eventually` and `concurrently`.
+
+Those methods accept both ordinary and async functions. A lambda shows which it is only when it is
+called, so the code here inspects results rather than functions. It runs in the test peer, where
+clocks and sleeps use virtual time.
+"""
 
 import asyncio
 import time
@@ -14,11 +19,14 @@ from simharness.support.run_context.checker_results import current_results
 def growing_pauses(
     seconds: float, extra_seconds: Callable[[float], float] = lambda _: 0, first: float = 0.05
 ) -> Iterator[float]:
-    """Yield growing pauses until the time is over. Each attempt costs real time, and a pause almost none.
+    """Yield pauses that double from `first` up to one second, until `seconds` have passed.
 
-    `extra_seconds` gets the elapsed time, and extends the limit. A call takes virtual time, so it comes only at the deadline.
+    We back off because each attempt costs real time, whereas a virtual pause is almost free.
+    `extra_seconds` maps the elapsed time to an extension of the limit. Calling it takes virtual
+    time, so we call it only at the deadline.
     """
-    began, pause = time.monotonic(), first
+    began = time.monotonic()
+    pause = first
     deadline = began + seconds
     while True:
         if (now := time.monotonic()) >= deadline:
@@ -30,14 +38,17 @@ def growing_pauses(
 
 
 class NoResults(list[Any]):
-    """An empty list that may also be awaited. Without a call, nothing tells whether a lambda returns a coroutine."""
+    """The result of `concurrently` for no items: an empty list that can also be awaited.
+
+    The function was never called, so we cannot know whether the caller expects a coroutine.
+    """
 
     def __await__(self) -> Generator[Any, None, list[Any]]:
         return gather_all([]).__await__()
 
 
 def is_pending(result: object) -> bool:
-    """Tell whether a result must still be awaited."""
+    """Return whether a result must still be awaited."""
     return isawaitable(result) and not isinstance(result, NoResults)
 
 
@@ -49,7 +60,17 @@ async def gather_all(awaitables: Sequence[Awaitable[Any]]) -> list[Any]:
 
 
 class Attempts:
-    """Calls a plain or an async function until its result is good. `on_retry` gets each error or result that is discarded."""
+    """Calls a function until its result is good. Call `run` once per instance.
+
+    Args:
+        function: Makes one attempt. It may return an awaitable.
+        is_good: Whether a result ends the loop.
+        is_fatal: Whether an error is raised at once instead of being retried.
+        seconds: The time limit, counted from the end of the first failed attempt.
+        timeout_error: The exception class to raise at that limit.
+        on_retry: Receives the error or bad result before a retry.
+        extra_seconds: Extends the limit; see `growing_pauses`.
+    """
 
     def __init__(
         self,
@@ -57,16 +78,21 @@ class Attempts:
         is_good: Callable[[Any], bool],
         is_fatal: Callable[[Exception], bool],
         seconds: float,
-        failure: type[Exception],
+        timeout_error: type[Exception],
         *,
         on_retry: Callable[[object], None],
         extra_seconds: Callable[[float], float],
     ) -> None:
         self._on_retry = on_retry
-        self._function, self._is_good, self._is_fatal, self._failure = function, is_good, is_fatal, failure
-        self._seconds, self._pauses = seconds, growing_pauses(seconds, extra_seconds)
+        self._function = function
+        self._is_good = is_good
+        self._is_fatal = is_fatal
+        self._timeout_error = timeout_error
+        self._seconds = seconds
+        self._pauses = growing_pauses(seconds, extra_seconds)
         self._unread_before = list(current_results().unread)
-        self._rejection: NothingToJudge | None = None
+        self._nothing_to_judge: NothingToJudge | None = None
+        """Set if `is_good` read a checker that had no data yet. The next pause clears it."""
 
     def run(self) -> Any:
         """Return the good result, or a coroutine if the function returns one."""
@@ -80,44 +106,51 @@ class Attempts:
                     return self._run_async(result)
                 if self._accepts(result):
                     return result
-            sleep(self._next_pause(result))
+            sleep(self._next_pause_or_raise(result))
 
-    async def _run_async(self, first: Awaitable[Any] | None) -> Any:
+    async def _run_async(self, first_attempt: Awaitable[Any] | None) -> Any:
         while True:
             try:
-                attempt, first = first or self._function(), None
+                attempt = self._function() if first_attempt is None else first_attempt
+                first_attempt = None
                 result = await attempt
             except Exception as error:  # noqa: BLE001  # as above
                 result = error
             else:
                 if self._accepts(result):
                     return result
-            await asyncio.sleep(self._next_pause(result))
+            await asyncio.sleep(self._next_pause_or_raise(result))
 
     def _accepts(self, result: object) -> bool:
         try:
             return self._is_good(result)
         except NothingToJudge as rejection:
-            self._rejection = rejection
+            self._nothing_to_judge = rejection
             return False
 
-    def _next_pause(self, last: object) -> float:
-        # A failed attempt may end before it has read all its checkers.
+    def _next_pause_or_raise(self, outcome: object) -> float:
+        """Handle a failed attempt's error or result, and return how long to wait before the next attempt."""
+        # An unread checker result normally fails the test, but a failed attempt may have ended
+        # before it could read its results.
         current_results().keep_only(self._unread_before)
-        last, self._rejection = self._rejection or last, None
-        if isinstance(last, NothingToJudge) and (pause := next(self._pauses, None)) is not None:
+        if self._nothing_to_judge is not None:
+            outcome = self._nothing_to_judge
+            self._nothing_to_judge = None
+        if isinstance(outcome, NothingToJudge) and (pause := next(self._pauses, None)) is not None:
             return pause  # a later attempt may have something to judge
-        error = last if isinstance(last, Exception) else None
+        error = outcome if isinstance(outcome, Exception) else None
         if error is not None and (rejection_of(error) or self._is_fatal(error)):
             raise error
         pause = next(self._pauses, None)
         if pause is None:
-            raise self._failure(f"no success in {self._seconds} s; the last call {_describe(last)}") from error
-        self._on_retry(last)
+            raise self._timeout_error(
+                f"no success in {self._seconds} s; the last call {_describe_outcome(outcome)}"
+            ) from error
+        self._on_retry(outcome)
         return pause
 
 
-def _describe(outcome: object) -> str:
+def _describe_outcome(outcome: object) -> str:
     """Return what a failed attempt did, as the end of a sentence."""
     if isinstance(outcome, AssertionError) and str(outcome):
         return f"failed: {outcome}"  # `repr` would put the lines of pytest's comparison into one

@@ -1,7 +1,10 @@
-"""Imports a test module in its peer after the set-up that pytest gives it: Django, and each `conftest.py` above it.
+"""Import a test module in the test peer after the setup that pytest would have done.
 
-This is the second attempt, for a module that fails to import alone. It is not the first, because most modules need no set-up,
-and many a `conftest.py` is slow or starts things that a peer cannot. The hooks and fixtures in these files do not run.
+That setup consists of initialising Django and importing each `conftest.py` above the module. Their
+hooks and fixtures do not run.
+
+`runner.py` uses this only after a plain import has failed. Most modules need no setup, and a
+`conftest.py` is often slow or starts things that cannot run in a simulated peer.
 """
 
 import os
@@ -21,33 +24,44 @@ _RELATIVE_IMPORT: Final = re.compile(rb"^\s*from \.", re.MULTILINE)
 
 
 def import_after_setup(
-    name: str, django_settings: str | None, kept: Collection[str], import_test: Callable[[str], ModuleType]
+    name: str, django_settings: str | None, preloaded_modules: Collection[str], import_test: Callable[[str], ModuleType]
 ) -> ModuleType:
-    """Return a test module. `kept` names the modules that were loaded before the first attempt."""
+    """Undo the failed import of module `name`, run the setup, and import it again with `import_test`.
+
+    `preloaded_modules` were loaded before the failed import, and stay loaded.
+    """
     files = (Path(folder, *name.split(".")).with_suffix(".py") for folder in sys.path)
     if (file := next(filter(Path.is_file, files), None)) is None:
         return import_test(name)  # raises the usual error
-    marked = (folder for folder in file.parents if any(folder.joinpath(mark).exists() for mark in PROJECT_FILES))
-    root = next(marked, None) or [folder for folder in file.parents if str(folder) in sys.path][-1]
-    _unload_project(root, kept)
+    root = _find_project_root(file)
+    _unload_project(root, preloaded_modules)
     folders = [folder for folder in reversed(file.parents) if folder.is_relative_to(root)]
     conftests = [path for folder in folders if (path := folder.joinpath("conftest.py")).is_file()]
     # pytest-django sets Django up before these files, unless one of them chooses the settings.
     if not any(DJANGO_SETTINGS.encode() in path.read_bytes() for path in conftests):
         _set_up_django(django_settings)
     for path in conftests:
-        sys.modules.pop("conftest", None)  # outside of packages, all have this name
+        sys.modules.pop("conftest", None)  # outside packages, every conftest has this module name
         import_module(_make_importable(path, root))
     _set_up_django(django_settings)
     return import_test(_make_importable(file, root))
 
 
-def _unload_project(root: Path, kept: Collection[str]) -> None:
-    """Forget the project's modules of the first attempt. They may have read a variable before the set-up has set it."""
-    for name in [name for name in sys.modules if name not in kept and not name.startswith("simharness.")]:
+def _find_project_root(file: Path) -> Path:
+    """Return the nearest parent with a project file, or else the outermost parent on `sys.path`."""
+    for folder in file.parents:
+        if any(folder.joinpath(name).exists() for name in PROJECT_FILES):
+            return folder
+    return [folder for folder in file.parents if str(folder) in sys.path][-1]
+
+
+def _unload_project(root: Path, preloaded_modules: Collection[str]) -> None:
+    """Unload the project's modules, which may have read environment variables that the setup will set."""
+    for name in [name for name in sys.modules if name not in preloaded_modules and not name.startswith("simharness.")]:
         file = Path(getattr(sys.modules[name], "__file__", None) or "")
         if file.is_relative_to(root) and not file.is_relative_to(sys.prefix):
-            module, (parent, _, child) = sys.modules.pop(name), name.rpartition(".")
+            module = sys.modules.pop(name)
+            parent, _, child = name.rpartition(".")
             if parent in sys.modules and vars(sys.modules[parent]).get(child) is module:
                 delattr(sys.modules[parent], child)  # else `from parent import child` still finds it
 
@@ -59,14 +73,18 @@ def _set_up_django(settings: str | None) -> None:
 
 
 def _make_importable(file: Path, root: Path) -> str:
-    """Return a name that imports a file. For relative imports, plain folders become packages, as with `--import-mode=importlib`."""
-    top = next(folder for folder in file.parents if not folder.joinpath("__init__.py").exists())
-    if top == file.parent and _RELATIVE_IMPORT.search(file.read_bytes()):
-        top, parts = root, file.parent.relative_to(root).parts
+    """Extend `sys.path` so that `file` can be imported, and return its module name."""
+    import_root = next(folder for folder in file.parents if not folder.joinpath("__init__.py").exists())
+    if import_root == file.parent and _RELATIVE_IMPORT.search(file.read_bytes()):
+        # Relative imports need a package. Like pytest's `--import-mode=importlib`, we register the
+        # plain folders between the project root and the file as packages.
+        import_root = root
+        parts = file.parent.relative_to(root).parts
         for length in range(1, len(parts) + 1):
-            if not (folder := root.joinpath(*parts[:length])).joinpath("__init__.py").exists():
+            folder = root.joinpath(*parts[:length])
+            if not folder.joinpath("__init__.py").exists():
                 spec = ModuleSpec(".".join(parts[:length]), None)
                 spec.submodule_search_locations = [str(folder)]
                 sys.modules.setdefault(spec.name, module_from_spec(spec))
-    sys.path.insert(0, str(top))
-    return ".".join(file.relative_to(top).with_suffix("").parts)
+    sys.path.insert(0, str(import_root))
+    return ".".join(file.relative_to(import_root).with_suffix("").parts)

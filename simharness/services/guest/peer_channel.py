@@ -1,4 +1,9 @@
-"""How the test peer records events and calls the orchestrator. Both are log records, which either runtime passes on."""
+"""The test peer's channel to the orchestrator, which supervises the run from the engine's process.
+
+Events and requests both leave as log records, because the engine receives those from Python
+programs and from executables alike. A reply comes back as JSON in one or more UDP datagrams. The
+first byte of each datagram says whether there is more, which `call` then fetches with `GetMore`.
+"""
 
 import json
 import logging
@@ -27,7 +32,7 @@ _log.propagate = False
 
 
 def ignore_mocks() -> None:
-    """Keep the world working while the test has mocked clocks, sockets or logging. Call this before the test is imported."""
+    """Keep `World` working if the test mocks clocks, sockets or logging. Call this before importing the test."""
     protect_modules()
     protect_logger(_log)
 
@@ -38,7 +43,7 @@ def record(kind: str, **fields: object) -> None:
 
 
 def record_return(**fields: object) -> None:
-    """Record that the test has returned, after the lines at which it could have stalled."""
+    """Record that the test has returned. If the search plans stalls by line, first report the visited lines."""
     if STALL_GATE.reports_lines:
         record(LINES_VISITED, lines=visited_lines())
     record(TEST_RETURNED, **fields)
@@ -48,10 +53,12 @@ def call(request: WorldRequest, reply_type: Any = Any) -> Any:
     """Send a request to the orchestrator of the run, and return its reply as a `reply_type`."""
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as channel:
         channel.bind(("", 0))
-        reply, has_more = b"", True
+        reply = b""
+        has_more = True
         while has_more:
             envelope = RequestEnvelope(channel.getsockname()[1], GetMore() if reply else request)
             record(REQUEST, **msgspec.to_builtins(envelope))
             datagram = channel.recv(65_536)
-            reply, has_more = reply + datagram[1:], bool(datagram[0])
+            has_more = bool(datagram[0])
+            reply += datagram[1:]
     return msgspec.convert(json.loads(reply), reply_type)

@@ -1,4 +1,9 @@
-"""Tells the exceptions with which a test function stops without a verdict from its errors. It runs in the peer of the test."""
+"""Distinguish rejections from errors in the test peer.
+
+A *rejection* is an exception that ends the test function without passing or failing it: a skip, an
+xfail, `pytest.exit` or a failed `assume`. A rejected example is discarded, so whenever a rejection
+and a real error occur together, the error must win.
+"""
 
 import sys
 from collections.abc import Iterable
@@ -13,9 +18,9 @@ class NothingToJudge(UnsatisfiedAssumption):
 
 
 def rejection_of(error: BaseException) -> tuple[Rejection, BaseException] | None:
-    """Return why an exception stops the test without a verdict, and the exception that says so; None if it is an error.
+    """Return the cause of a rejection and the exception that carries it, or None for a real error.
 
-    A group, as from `asyncio.TaskGroup`, is an error if one of its members is.
+    An exception group, as from `asyncio.TaskGroup`, is a rejection only if all its members are.
     """
     if isinstance(error, BaseExceptionGroup):
         members = [rejection_of(member) for member in error.exceptions]
@@ -24,20 +29,23 @@ def rejection_of(error: BaseException) -> tuple[Rejection, BaseException] | None
         NothingToJudge: Rejection.NOTHING_TO_JUDGE,
         UnsatisfiedAssumption: Rejection.ASSUME,
     }
-    # These modules are slow to import, and a test that uses one has done so.
+    # These modules are slow to import, and a test can only raise their exceptions if it has loaded them.
     if unittest := sys.modules.get("unittest"):
         causes[unittest.SkipTest] = Rejection.SKIP
     if pytest := sys.modules.get("pytest"):
         causes[pytest.skip.Exception] = Rejection.SKIP
         causes[pytest.xfail.Exception] = Rejection.XFAIL
         causes[pytest.exit.Exception] = Rejection.EXIT
-    return next(((cause, error) for kind, cause in causes.items() if isinstance(error, kind)), None)
+    for exception_class, cause in causes.items():
+        if isinstance(error, exception_class):
+            return cause, error
+    return None
 
 
 def raise_first(outcomes: Iterable[object]) -> None:
-    """Raise the first error among the outcomes of concurrent calls.
+    """Raise the most important exception among the outcomes of concurrent calls, if there is any.
 
-    A failed `assert` comes first, because the test may catch the other errors. A skip or an `assume` comes last.
+    A failed `assert` comes first, because the test may catch other errors. Rejections come last.
     """
     raised = [outcome for outcome in outcomes if isinstance(outcome, BaseException)]
     if raised:

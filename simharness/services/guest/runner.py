@@ -1,7 +1,12 @@
-"""The program of the peer `test`: it starts the services and calls the test function.
+"""The main program of the test peer, the simulated process in which the test function runs.
 
-The table `[test]` of the scenario names the function and its arguments. The arguments arrive only after the start, which
-is the start of the services and the function `prepare`. So that part of the run is the same for all arguments.
+It asks the orchestrator which test to run, imports the test's module, starts the services and calls
+the system's `prepare` function. Only then does it fetch the arguments and call the test. Everything
+before that point is independent of the example, so examples can share it as a snapshot.
+
+There are three outcomes. A test that returns records `TestReturned`. An error ends this program,
+which fails the run. A *rejection*, such as a skip or a failed `assume`, records `TestRejected` and
+leaves the example without a verdict.
 """
 
 import ast
@@ -55,6 +60,8 @@ class _RewritingLoader(importlib.machinery.SourceFileLoader):
 
 
 class _RewritingFinder(importlib.abc.MetaPathFinder):
+    """Applies `_RewritingLoader` to the test module only."""
+
     def __init__(self, module: str) -> None:
         self._module = module
 
@@ -80,43 +87,52 @@ def _import_test(name: str, django_settings: str | None) -> ModuleType | None:
     try:
         return import_after_setup(name, django_settings, loaded, _import_rewritten)
     except BaseException as error:  # noqa: BLE001  # a module may also exit or skip
-        lines = [frame for frame in traceback.extract_tb(error.__traceback__) if frame.name == "<module>"]
-        where = "".join(f" at {frame.filename.rpartition('/')[2]}:{frame.lineno}" for frame in lines[:1])
-        _reject(Rejection.NOT_IMPORTED, f"{type(error).__name__}{where}: {error}")
+        _reject(Rejection.NOT_IMPORTED, _describe_import_error(error))
         return None
 
 
-def _reject(cause: Rejection, reason: str = "", **more: object) -> None:
-    record(TEST_REJECTED, cause=cause.value, reason=reason, **more)
+def _describe_import_error(error: BaseException) -> str:
+    """Describe an error together with the outermost module-level line that led to it."""
+    for frame in traceback.extract_tb(error.__traceback__):
+        if frame.name == "<module>":
+            file_name = frame.filename.rpartition("/")[2]
+            return f"{type(error).__name__} at {file_name}:{frame.lineno}: {error}"
+    return f"{type(error).__name__}: {error}"
 
 
-def _result(returned: Any, loop: asyncio.Runner) -> Any:
+def _reject(cause: Rejection, reason: str = "", **extra_fields: object) -> None:
+    record(TEST_REJECTED, cause=cause.value, reason=reason, **extra_fields)
+
+
+def _await_if_needed(returned: Any, loop: asyncio.Runner) -> Any:
     return loop.run(returned) if inspect.iscoroutine(returned) else returned
 
 
-def _mismatch(function: Callable[..., Any], positional: Sequence[World], names: Mapping[str, str]) -> str:
-    """Return why a function does not take these arguments; an empty text if it does."""
+def _signature_mismatch(
+    function: Callable[..., Any], positional: Sequence[World], keywords: Mapping[str, str]
+) -> str | None:
+    """Return why a function does not accept these arguments, or None if it does."""
     try:
-        inspect.signature(function, follow_wrapped=False).bind(*positional, **names)
+        inspect.signature(function, follow_wrapped=False).bind(*positional, **keywords)
     except TypeError as mismatch:
         return str(mismatch)
-    return ""
+    return None
 
 
 def _reject_for(rejection: tuple[Rejection, BaseException], world: World) -> None:
-    world._check_forbidden_kinds()  # noqa: SLF001  # a rejection must not discard a claim that is already broken
+    world._check_forbidden_kinds()  # noqa: SLF001  # a rejection must not hide a violated `world.never`
     cause, raised = rejection
-    more = {"returncode": getattr(raised, "returncode", None)} if cause is Rejection.EXIT else {}
-    _reject(cause, "" if cause is Rejection.ASSUME else str(raised), **more)
+    extra_fields = {"returncode": getattr(raised, "returncode", None)} if cause is Rejection.EXIT else {}
+    _reject(cause, "" if cause is Rejection.ASSUME else str(raised), **extra_fields)
 
 
 def _watch_threads(world: World) -> None:
-    """Let a skip or a failed `assume` that ends a thread stop the test, as it does in the function itself."""
+    """Make a skip or a failed `assume` in any thread reject the example, as it does in the main thread."""
     report_error = threading.excepthook
 
     def on_error(failure: threading.ExceptHookArgs) -> None:
         if failure.exc_value is not None and (rejection := rejection_of(failure.exc_value)) is not None:
-            # Python passes an error of this hook to `sys.excepthook`, so a broken claim still fails the run.
+            # Python passes an error of this hook to `sys.excepthook`, so `world.never` can still fail the run.
             _reject_for(rejection, world)
         else:
             report_error(failure)
@@ -125,22 +141,25 @@ def _watch_threads(world: World) -> None:
 
 
 class _GlobalRandom:
-    """Lets the example decide the numbers of `random`, unless the user's code has chosen its state, as in a service."""
+    """Reseeds the `random` module for each example, unless the user's code has seeded it.
+
+    Otherwise, all examples that share a startup would get the same random numbers.
+    """
 
     def __init__(self) -> None:
-        self._is_chosen = False
-        before(random, "seed", lambda a=None, *_, **__: self._note(is_chosen=a is not None))
-        before(random, "setstate", lambda *_, **__: self._note(is_chosen=True))
+        self._is_user_seeded = False
+        before(random, "seed", lambda a=None, *_, **__: self._on_seed(is_user_seeded=a is not None))
+        before(random, "setstate", lambda *_, **__: self._on_seed(is_user_seeded=True))
 
-    def _note(self, *, is_chosen: bool) -> None:
-        self._is_chosen = is_chosen
+    def _on_seed(self, *, is_user_seeded: bool) -> None:
+        self._is_user_seeded = is_user_seeded
 
     def begin_example(self) -> None:
-        if not self._is_chosen:
+        if not self._is_user_seeded:
             random.seed()  # from the random bytes of the system, which now depend on the example
 
 
-def _finish(results: CheckerResults) -> None:
+def _report_return(results: CheckerResults) -> None:
     if results.problem:
         Failures.of_process.add("unread result", results.problem)
     record_return()
@@ -148,46 +167,54 @@ def _finish(results: CheckerResults) -> None:
 
 def main() -> None:
     """Run a test. An error of its function ends this program, which fails the run."""
-    STALL_GATE.is_open = False  # the world opens it
-    # The default is a directory of the template. With `directory`, `.hypothesis` is the one that pytest changes.
+    STALL_GATE.is_open = False  # no stalls until a fault block allows them
+    # This process was forked from a template, whose directory Hypothesis would keep using. We avoid
+    # the usual name because, in the project's directory, the outer pytest writes to `.hypothesis`.
     set_hypothesis_home_dir(".hypothesis-of-peer")
     declared = call(GetTest(), ServiceTestDecl)
     STALL_GATE.reports_lines = declared.max_stall_ns is not None
     global_random = _GlobalRandom()  # before a module can call `random.seed`, or bind it
-    module_name, _, name = declared.function.partition(":")
-    if declared.pytest is not None:
+    module_name, _, function_name = declared.function.partition(":")
+
+    if declared.pytest is not None:  # `pytest --simulate`: a nested session runs the test
         run_session = importlib.import_module(INNER_SESSION).run_session
         ignore_mocks()
         run_session(declared.pytest, global_random.begin_example)
         return
+
     ignore_mocks()
     if (module := _import_test(module_name, declared.django_settings)) is None:
         return
-    test = getattr(module, name).service_test
+    test = getattr(module, function_name).service_test
     record(TEST_IMPORTED, system=test.system.outline())
-    if sorted(test.system.by_peer) != sorted(declared.service_by_peer()):  # the file is older than the code
+    if sorted(test.system.by_peer) != sorted(declared.service_by_peer()):  # an outdated scenario file
         _reject(Rejection.OTHER_PEERS, ", ".join(test.system.by_peer))
         return
-    world, notes = World(test.system), list[str]()
+
+    world = World(test.system)
+    notes = list[str]()
     positional = (world,) if test.takes_world else ()
     world._start_all()  # noqa: SLF001  # no API for users
     _watch_threads(world)
-    CheckerResults.current = results = CheckerResults(NothingToJudge)
+    CheckerResults.current = checker_results = CheckerResults(NothingToJudge)
     try:
-        # `assume` and `note` need draws. Both functions have one event loop, because an async client is bound to its loop.
+        # `aimed_draws` provides the Hypothesis context that `assume` and `note` need. `prepare` and
+        # the test share one event loop, because an async client is bound to its loop.
         with aimed_draws(notes), closing(asyncio.Runner()) as loop:
             if (prepare := test.system.prepare) is not None:
-                world.prepared = _result(prepare(world), loop)
-            sources = call(BeginExample(), dict[str, str])
+                world.prepared = _await_if_needed(prepare(world), loop)
+
+            # The shared startup ends here.
+            argument_sources = call(BeginExample(), dict[str, str])
             global_random.begin_example()
-            if mismatch := _mismatch(test.function, positional, sources):
+            if mismatch := _signature_mismatch(test.function, positional, argument_sources):
                 _reject(Rejection.OTHER_PARAMETERS, mismatch)
                 return
-            arguments = {parameter: decode(source, vars(module)) for parameter, source in sources.items()}
+            arguments = {parameter: decode(source, vars(module)) for parameter, source in argument_sources.items()}
             prepared_by = {} if prepare is None else {"prepared_by": getattr(prepare, "__name__", "prepare")}
-            record(TEST_BEGAN, function=name, arguments=sources, **prepared_by)
+            record(TEST_BEGAN, function=function_name, arguments=argument_sources, **prepared_by)
             world._begin_test()  # noqa: SLF001  # as above
-            result = _result(test.function(*positional, **arguments), loop)
+            result = _await_if_needed(test.function(*positional, **arguments), loop)
     except BaseException as error:
         if (rejection := rejection_of(error)) is None:
             for note in notes:
@@ -195,11 +222,14 @@ def main() -> None:
             raise
         _reject_for(rejection, world)
         return
+
     world._check_forbidden_kinds()  # noqa: SLF001  # as above
     if result is not None:
-        raise TypeError(f"{name} returns {result!r}, which nothing checks; write `assert ...`")
+        raise TypeError(f"{function_name} returns {result!r}, which nothing checks; write `assert ...`")
     world._check_blocks()  # noqa: SLF001  # as above
-    atexit.register(_finish, results)  # Python first waits for the threads of the test, which may still fail
+    atexit.register(
+        _report_return, checker_results
+    )  # Python first waits for the threads of the test, which may still fail
     atexit.register(world._wait_for_replacements)  # noqa: SLF001  # the last handler runs first
 
 

@@ -1,4 +1,13 @@
-"""The first argument of a test function. It runs in the peer of the test, where clocks, threads and sockets are simulated."""
+"""`World`, through which a service test injects faults and observes its services.
+
+This code runs in the test peer, where clocks, threads and sockets are simulated. It cannot touch
+other peers directly, so it sends requests to the orchestrator with `call`. A `world.faults` block
+injects nothing itself: it records when it begins and ends, and the search places faults in between.
+
+`runner.py` creates one `World` per run. It calls `_start_all`, the user's `prepare`, `_begin_test`
+and the test function, then `_check_forbidden_kinds`, `_check_blocks` and `_wait_for_replacements`.
+These methods have underscores only to keep them out of the public API.
+"""
 
 import asyncio
 import socket
@@ -73,25 +82,29 @@ if TYPE_CHECKING:
 _T = TypeVar("_T")
 _P = ParamSpec("_P")
 
-_OWN_FAULTS: Final = (Stall.kind, PeerPause.kind)
-"""The kinds that may hit the peer of the test. Any other would end the function, or needs a link."""
+_TEST_PEER_FAULTS: Final = (Stall.kind, PeerPause.kind)
+"""The fault kinds that may hit the test peer. Other kinds would end the test function or need a link."""
 _RETRY_SECONDS: Final = 90
-"""Longer than the short faults of a block, with the time that TCP then needs to resend."""
+"""Long enough to outlast a block's short faults and the TCP retransmissions that follow."""
 _MAX_OUTAGE_SECONDS: Final = 86_400
 _RECOVERY_SECONDS: Final = 6
-"""A block stays open so long after a fault, to test the code that recovers. Many clients wait five seconds to reconnect."""
+"""How long a block stays open after a fault, to test the recovery. Many clients wait five seconds to
+reconnect."""
 _REPLACEMENT_SECONDS: Final = 30
 """After the test function, a supervisor has this long to replace a thread or task that has died."""
 _LAST_CALL_SECONDS: Final = 2
 """The last call of `eventually` begins at its deadline, so it gets this long to return."""
 _QUIET_SECONDS: Final = 10
-"""How long the first start waits for the `ReadyLine` of a preset before it asks the server."""
+"""How long a preset's first start waits for its `ReadyLine` before probing the server's port."""
 _LOADING_SECONDS: Final = 0.25
-"""The start waits so long for a server that still computes. That is 250,000 system calls; a server may also never rest."""
-_NOT_EVALUATED: Final = (GeneratorType, AsyncGeneratorType, map, filter)
-_OVERLAP: Final = "a block cannot overlap another one, or a partition by hand: the end of one partition heals all"
-_ONE_CHECK: Final = "a test has one `world.check_consistency` and no other block. Move each block into its own test"
-_LAST_LINES: Final = 15
+"""How long startup waits for a busy server to go idle, which some never do. It allows 250,000 system
+calls."""
+_LAZY_ITERATORS: Final = (GeneratorType, AsyncGeneratorType, map, filter)
+_OVERLAP_ERROR: Final = "a block cannot overlap another one, or a partition by hand: the end of one partition heals all"
+_ONE_CHECK_ERROR: Final = (
+    "a test has one `world.check_consistency` and no other block. Move each block into its own test"
+)
+_OUTPUT_LINES_IN_ERROR: Final = 15
 _CLIENT_ERROR: Final = 400
 _GRPC_REFUSALS: Final = (
     *("INVALID_ARGUMENT", "NOT_FOUND", "ALREADY_EXISTS", "PERMISSION_DENIED"),
@@ -99,7 +112,7 @@ _GRPC_REFUSALS: Final = (
 )
 
 
-def _events(kind: str) -> list[dict[str, Any]]:
+def _fetch_events(kind: str) -> list[dict[str, Any]]:
     return untagged(call(GetEvents(kind)))  # type: ignore[no-any-return]  # a list stays a list
 
 
@@ -109,16 +122,18 @@ def _extra_seconds(elapsed: float) -> float:
 
 
 def _is_permanent(error: Exception) -> bool:
-    """Tell whether another attempt would fail too: the error is a mistake, or the server has refused the request."""
+    """Return whether another attempt would fail too: the error is a mistake, or the server has refused the request."""
     is_refused = grpc_status(error) in _GRPC_REFUSALS
     is_mistake = type(error) in MISTAKES or isinstance(error, AssertionError)
     return is_mistake or is_refused or (http_status(error) >= _CLIENT_ERROR and not asks_for_retry(error))
 
 
 def _record_retry(outcome: object) -> None:
-    """Judge a failed attempt of `retry`. It may have done half of its work, so a later success does not excuse a bug.
+    """Report a failed attempt of `retry`, and fail the test if it raised anything but an outage error.
 
-    An outage error needs no fault here: a healthy cluster also refuses requests, during an election or above a rate limit.
+    Such an attempt may have done half its work, so a later success does not excuse it. Outage
+    errors are accepted even without a fault, because a healthy cluster also refuses requests during
+    an election or above a rate limit.
     """
     if not isinstance(outcome, Exception):
         Failures.of_process.add_retried_status(http_status(outcome))
@@ -132,7 +147,7 @@ def _record_retry(outcome: object) -> None:
 
 
 def _record_poll(outcome: object) -> None:
-    """List an error of a condition of `eventually`. It fails nothing, because the condition must still become true."""
+    """Report an error in an `eventually` condition. It is tolerated, since the condition must still succeed."""
     if isinstance(outcome, Exception) and not isinstance(outcome, AssertionError):
         Failures.of_process.add_handled_error(outcome, Excuse.RETRIED)
 
@@ -170,14 +185,19 @@ class World:
     def __init__(self, system: ServiceSystem) -> None:
         self._system = system
         self._has_begun = False
-        self._is_quiet: dict[str, bool] = {}  # by peer, once its first start has shown it
-        self._killed: list[str] = []
-        self._is_cut = False
+        """False during startup and `prepare`, when blocks are not allowed."""
+        self._needs_probe: dict[str, bool] = {}
+        """For each preset peer that has been ready: whether it stayed silent and had to be probed."""
+        self._killed_peers: list[str] = []
+        self._is_partitioned = False
         self._blocks: list[FaultBlock] = []
-        self._check: ConsistencyBlock | None = None
+        """At most one block is open, and never during a manual partition. A test has either these
+        blocks or a consistency block."""
+        self._consistency_block: ConsistencyBlock | None = None
         self._read_kinds: list[str] = []
         self._forbidden_kinds: dict[str, TracebackType] = {}
-        """Each with the call of `never`, so that a later failure shows that line."""
+        """The event kinds passed to `never`, each with a traceback so that a later failure points at
+        that call."""
 
     # --- the workload ----------------------------------------------------------------------------------------------
 
@@ -228,16 +248,21 @@ class World:
         if not callable(condition):
             raise TypeError(f"`eventually` takes a function, not {condition!r}; write `lambda: ...`")
         _refuse_generator(condition)
-        accepts_none, began = only_asserts(condition), time.monotonic()
+        accepts_none = only_asserts(condition)
+        began = time.monotonic()
 
         def is_good(result: object) -> bool:
-            if isinstance(result, _NOT_EVALUATED) or isroutine(result):
+            if isinstance(result, _LAZY_ITERATORS) or isroutine(result):
                 raise TypeError(f"the condition returns {result!r}, which is always true; call it, or use `all(...)`")
             is_true = accepts_none if result is None else bool(result)
+            if not is_true:
+                return False
+            elapsed = time.monotonic() - began
             limit = seconds + _LAST_CALL_SECONDS
-            if is_true and (elapsed := time.monotonic() - began) > limit and elapsed > limit + _extra_seconds(elapsed):
+            # `_extra_seconds` takes virtual time, so call it only once the plain limit has passed.
+            if elapsed > limit and elapsed > limit + _extra_seconds(elapsed):
                 raise AssertionError(f"no success in {seconds} s; the last call succeeded only after {elapsed:.0f} s")
-            return is_true
+            return True
 
         attempts = Attempts(
             condition,
@@ -268,9 +293,12 @@ class World:
             return NoResults()
         with ThreadPoolExecutor(len(calls), "client") as pool:
             futures = [pool.submit(function, *arguments) for arguments in calls]
-        raise_first([future.exception() for future in futures])  # each is read, so only one is reported
+        # Retrieve every exception, or the others would be reported as separate failures.
+        raise_first([future.exception() for future in futures])
         results = [future.result() for future in futures]
-        return gather_all(results) if any(map(is_pending, results)) and all(map(isawaitable, results)) else results
+        if any(map(is_pending, results)) and all(map(isawaitable, results)):
+            return gather_all(results)  # for example, from a lambda that calls an async function
+        return results
 
     # --- faults ----------------------------------------------------------------------------------------------------
 
@@ -307,22 +335,22 @@ class World:
         """
         if not self._has_begun:
             raise ArgumentError("world.faults", "all examples share `prepare`; move the block to the test function")
-        if self._check:
-            raise ArgumentError("world.faults", _ONE_CHECK)
+        if self._consistency_block:
+            raise ArgumentError("world.faults", _ONE_CHECK_ERROR)
         kind_names = checked_kinds(kinds, offered=FAULTS, where="world.faults(kinds)")
-        shortest = MAX_SHORT_NS // NS_PER_S
-        if type(outage_seconds) not in (int, float) or not shortest <= outage_seconds <= _MAX_OUTAGE_SECONDS:
-            rule = f"must be a number from {shortest} to {_MAX_OUTAGE_SECONDS}, not {outage_seconds!r}"
+        min_outage_seconds = MAX_SHORT_NS // NS_PER_S
+        if type(outage_seconds) not in (int, float) or not min_outage_seconds <= outage_seconds <= _MAX_OUTAGE_SECONDS:
+            rule = f"must be a number from {min_outage_seconds} to {_MAX_OUTAGE_SECONDS}, not {outage_seconds!r}"
             raise ArgumentError("world.faults(outage_seconds)", rule)
         if not self._system.services:
             raise ArgumentError(
                 "world.faults", "a test without services has faults from its first line; remove the block"
             )
-        everyone = {**self._system.by_peer, TEST_PEER: self._system.test}
-        peers = self._peers(services) if services else [peer for peer, service in everyone.items() if service.faults]
-        if peers == [TEST_PEER] and not (services and set(kind_names).issubset(_OWN_FAULTS)):
-            own_classes = " and ".join(FAULT_TYPES[kind].__name__ for kind in _OWN_FAULTS)
-            rule = f"name a service that faults may hit. `{TEST_PEER}` alone takes only {own_classes}"
+        all_peers = {**self._system.by_peer, TEST_PEER: self._system.test}
+        peers = self._peers(services) if services else [peer for peer, service in all_peers.items() if service.faults]
+        if peers == [TEST_PEER] and not (services and set(kind_names).issubset(_TEST_PEER_FAULTS)):
+            class_names = " and ".join(FAULT_TYPES[kind].__name__ for kind in _TEST_PEER_FAULTS)
+            rule = f"name a service that faults may hit. `{TEST_PEER}` alone takes only {class_names}"
             raise ArgumentError("world.faults(services)", rule)
         self._blocks.append(
             FaultBlock(self, kind_names or DEFAULT_FAULTS, peers, linger_seconds, round(outage_seconds * NS_PER_S))
@@ -360,13 +388,13 @@ class World:
 
         if not self._has_begun:
             block.refuse("all examples share `prepare`; move the block to the test function")
-        if self._check or self._blocks:
-            block.refuse(_ONE_CHECK)
+        if self._consistency_block or self._blocks:
+            block.refuse(_ONE_CHECK_ERROR)
         options = block.options_of(
             self._system, observe, settle_seconds, ignore=ignore, accept=accept, races=races, faults=faults
         )
         begin = partial(self._open_block, DEFAULT_FAULTS, statements=True)
-        self._check = block.ConsistencyBlock(
+        self._consistency_block = block.ConsistencyBlock(
             self._system,
             options,
             observe,
@@ -374,7 +402,7 @@ class World:
             wait_for_recovery=self._wait_for_recovery,
             check_claims=self._check_forbidden_kinds,
         )
-        return self._check
+        return self._consistency_block
 
     def kill(self, name: str) -> None:
         """Power off a service's machines, keeping their files.
@@ -386,7 +414,7 @@ class World:
             >>> assert urlopen("http://api-1:8000").status == 200
         """
         for peer in self._system.peers(name):
-            self._killed.append(peer)
+            self._killed_peers.append(peer)
             call(Inject(PeerKill(at_ns=0, peer=peer, keep_in_flight=True)))
 
     def start(self, name: str) -> None:
@@ -400,7 +428,7 @@ class World:
             >>> world.start("api")
         """
         peers = self._system.peers(name)
-        self._killed = [peer for peer in self._killed if peer not in peers]
+        self._killed_peers = [peer for peer in self._killed_peers if peer not in peers]
         for peer in peers:
             call(Inject(PeerResurrect(at_ns=0, peer=peer)))
         self._wait_until_ready(peers)
@@ -448,8 +476,8 @@ class World:
         if not (near and far):
             raise ArgumentError(f"world.partition({side!r})", "needs other peers on the other side")
         if self._has_open_block:
-            raise ArgumentError("world.partition", _OVERLAP)
-        self._is_cut = True
+            raise ArgumentError("world.partition", _OVERLAP_ERROR)
+        self._is_partitioned = True
         call(Inject(Partition(at_ns=0, peers_a=tuple(near), peers_b=tuple(far))))
 
     def heal(self) -> None:
@@ -459,7 +487,7 @@ class World:
             >>> world.heal()
             >>> assert world.retry(urlopen, "http://api-1:8000").status == 200
         """
-        self._is_cut = False
+        self._is_partitioned = False
         call(Inject(Heal(at_ns=0)))
 
     # --- observations ----------------------------------------------------------------------------------------------
@@ -478,7 +506,7 @@ class World:
         if kind not in self._read_kinds:
             self._read_kinds.append(kind)
             record(EVENTS_READ, of=kind)
-        return _events(kind)
+        return _fetch_events(kind)
 
     def never(self, kind: str) -> None:
         """Assert that this event kind never occurs, from service startup until the test function returns.
@@ -489,7 +517,7 @@ class World:
         Example:
             >>> world.never("Refunded")
         """
-        caller = sys._getframe(1)  # noqa: SLF001  # it is documented
+        caller = sys._getframe(1)  # noqa: SLF001  # a documented function, despite its name
         self._forbidden_kinds[kind] = TracebackType(None, caller, caller.f_lasti, caller.f_lineno)
         self._check_forbidden_kinds()
 
@@ -508,11 +536,12 @@ class World:
         return any(block.state is BlockState.OPEN for block in self._blocks)
 
     def _is_cut_off(self) -> bool:
-        return self._check is not None and self._check.is_open and bool(call(IsCutOff()))
+        """Return whether a consistency trial has cut off the test's requests, which makes retrying pointless."""
+        return self._consistency_block is not None and self._consistency_block.is_open and bool(call(IsCutOff()))
 
     def _check_forbidden_kinds(self) -> None:
         for kind, claimed_at in self._forbidden_kinds.items():
-            if events := _events(kind):
+            if events := _fetch_events(kind):
                 raise AssertionError(f"{kind} must never occur, but it did: {events[0]}").with_traceback(claimed_at)
 
     def _check_blocks(self) -> None:
@@ -520,7 +549,7 @@ class World:
         states = [block.state for block in self._blocks]
         if BlockState.UNUSED in states:
             raise TypeError("`world.faults()` injects nothing by itself; write `with world.faults():`")
-        if self._check and not self._check.has_ended:
+        if self._consistency_block and not self._consistency_block.has_ended:
             raise TypeError("`world.check_consistency()` checks nothing by itself; write it after `with`")
         if BlockState.FAILED in states:
             raise TypeError(
@@ -537,7 +566,10 @@ class World:
         self._wait_for_replacements()
 
     def _wait_for_replacements(self) -> None:
-        for pause in growing_pauses(_REPLACEMENT_SECONDS, _extra_seconds) if self._system.services else ():
+        """Give the services time to replace long-lived threads or tasks that an outage has killed."""
+        if not self._system.services:
+            return
+        for pause in growing_pauses(_REPLACEMENT_SECONDS, _extra_seconds):
             if not call(HasDeadWorkers(), bool):
                 break
             sleep(pause)
@@ -545,35 +577,54 @@ class World:
     def _open_block(
         self, kinds: Sequence[str], peers: Sequence[str], outage_ns: int = MAX_SHORT_NS, *, statements: bool = False
     ) -> None:
-        if self._has_open_block or self._is_cut:
-            raise ArgumentError("world.faults", _OVERLAP)
+        """Tell the search that faults of `kinds` may hit `peers` from now on.
+
+        With `statements`, faults can also strike at the services' SQLite statements.
+        """
+        if self._has_open_block or self._is_partitioned:
+            raise ArgumentError("world.faults", _OVERLAP_ERROR)
         # A fault would have no effect on a service that the test has killed.
-        services = [peer for peer in peers if peer not in (*self._killed, TEST_PEER)]
-        # Beside services the test function is their client, and a pause would only make its own timeouts expire.
+        service_peers = [peer for peer in peers if peer not in (*self._killed_peers, TEST_PEER)]
         is_alone = list(peers) == [TEST_PEER]
-        own = [kind for kind in kinds if TEST_PEER in peers and kind in (_OWN_FAULTS if is_alone else (Stall.kind,))]
-        faults = own if is_alone else kinds
-        extra = {"statements": True} if statements else {}
+        if is_alone:
+            test_peer_kinds = [kind for kind in kinds if kind in _TEST_PEER_FAULTS]
+        elif TEST_PEER in peers:
+            # The test is a client here, and pausing it would only make its own timeouts expire.
+            test_peer_kinds = [kind for kind in kinds if kind == Stall.kind]
+        else:
+            test_peer_kinds = []
+        extra_fields = {"statements": True} if statements else {}
         record(
-            FAULTS_BEGAN, faults=faults, peers=services, own_faults=own, is_alone=is_alone, outage_ns=outage_ns, **extra
+            FAULTS_BEGAN,
+            faults=test_peer_kinds if is_alone else kinds,
+            peers=service_peers,
+            own_faults=test_peer_kinds,
+            is_alone=is_alone,
+            outage_ns=outage_ns,
+            **extra_fields,
         )
-        STALL_GATE.is_open = Stall.kind in own
-        if own:
-            call(GetFaultTimeLeft())  # a process learns of a fault only when it waits for the engine
+        STALL_GATE.is_open = Stall.kind in test_peer_kinds
+        if test_peer_kinds:
+            # The reply is irrelevant: this process learns of its faults only when it waits for the engine.
+            call(GetFaultTimeLeft())
 
     def _begin_test(self) -> None:
-        """Open a block that never ends, if there are no services. Threads may outlive the function, and race there too."""
+        """Mark the start of the test function. Without services, also allow faults from here on.
+
+        That implicit block never ends, because threads can outlive the function and still race.
+        """
         self._has_begun = True
         if not self._system.services and self._system.test.faults:
-            self._open_block(_OWN_FAULTS, [TEST_PEER])
+            self._open_block(_TEST_PEER_FAULTS, [TEST_PEER])
 
     def _peers(self, names: str | Sequence[str]) -> list[str]:
         groups = [(name,) if name == TEST_PEER else self._system.peers(name) for name in as_tuple(names, "services")]
         return [peer for group in groups for peer in group]
 
     def _start_all(self) -> None:
-        """Start each service as soon as those before it are ready."""
-        waiting, ready = self._system.by_peer, list[str]()
+        """Start the services in dependency order, and wait until all are ready."""
+        waiting = self._system.by_peer
+        ready = list[str]()
         while waiting:
             due = [peer for peer, service in waiting.items() if set(self._peers(service.after)).issubset(ready)]
             for peer in due:
@@ -582,7 +633,8 @@ class World:
             self._wait_until_ready(due)
             ready += due
         for peer in [peer for peer in ready if isinstance(self._system.by_peer[peer].ready, int)]:
-            # Servers such as gunicorn open their port before they load the application. Examples should share that work too.
+            # Servers such as gunicorn open their port before they load the application. Wait for
+            # the loading too, so that it becomes part of the startup that examples share.
             for pause in growing_pauses(_LOADING_SECONDS, first=0.005):
                 if not call(GetStatus(peer, ""), ReplicaStatus).is_computing:
                     break
@@ -590,40 +642,35 @@ class World:
 
     def _wait_until_ready(self, peers: Iterable[str]) -> None:
         waited = 0.0
-        for peer in [peer for peer in peers if peer not in self._killed]:
+        for peer in [peer for peer in peers if peer not in self._killed_peers]:
             service = self._system.by_peer[peer]
             pauses = growing_pauses(service.ready_seconds, _extra_seconds, first=0.005)
-            while reason := self._why_not_ready(peer, is_late=waited >= min(_QUIET_SECONDS, service.ready_seconds / 2)):
+            probe_after = min(_QUIET_SECONDS, service.ready_seconds / 2)
+            while reason := self._why_not_ready(peer, is_late=waited >= probe_after):
                 pause = next(pauses, None)
                 if pause is None:
-                    self._give_up(peer, f"is not ready after {service.ready_seconds} s: {reason}")
+                    self._raise_not_ready(peer, f"is not ready after {service.ready_seconds} s: {reason}")
                 sleep(pause)
                 waited += pause
             record(SERVICE_READY, service=peer)
 
-    def _why_not_ready(self, peer: str, *, is_late: bool) -> str:
-        """Return why a peer is not ready; an empty text if it is."""
+    def _why_not_ready(self, peer: str, *, is_late: bool) -> str | None:
+        """Return why a peer is not ready yet, or None if it is. Raise if it has ended for good."""
         ready = self._system.by_peer[peer].ready
         text = ready.text if isinstance(ready, ReadyLine) else ready
         status = call(GetStatus(peer, text if isinstance(text, str) else ""), ReplicaStatus)
         may_exit = ready is None or (isinstance(text, str) and status.has_printed)  # a job, such as a migration
         if status.state is ReplicaState.FAILED or (status.state is ReplicaState.EXITED and not may_exit):
-            self._give_up(peer, "has ended")
+            self._raise_not_ready(peer, "has ended")
         if status.state in (ReplicaState.WAITING, ReplicaState.DOWN):
             return "it is not running"
         if status.state is ReplicaState.STOPPING:
             return "it has got its stop signal, and has not ended"
+
         if isinstance(ready, ReadyLine):
-            asks = self._is_quiet.get(peer, is_late)
-            if status.has_printed or (asks and ready.answers(peer)):
-                self._is_quiet[peer] = not status.has_printed
-                return ""
-            return (
-                f"it has not printed {ready!r}"
-                + asks * f" or answered on port {ready.port}. For another port, pass `ready`"
-            )
+            return self._why_preset_not_ready(peer, ready, has_printed=status.has_printed, is_late=is_late)
         if isinstance(ready, str):
-            return "" if status.has_printed else f"it has not printed {ready!r}"
+            return None if status.has_printed else f"it has not printed {ready!r}"
         try:
             if isinstance(ready, int):
                 socket.create_connection((peer, ready), timeout=1).close()
@@ -632,34 +679,48 @@ class World:
         except Exception as error:  # noqa: BLE001  # a user's function may raise anything
             hint = f". Does it listen on 0.0.0.0:{ready}?" if isinstance(ready, int) else ""
             return f"{type(error).__name__}: {error}{hint}"
-        return ""
+        return None
 
-    def _give_up(self, peer: str, reason: str) -> NoReturn:
-        lines = [f"  {line}" for line in call(GetOutput(peer), list[str])[-_LAST_LINES:]]
+    def _why_preset_not_ready(self, peer: str, ready: ReadyLine, *, has_printed: bool, is_late: bool) -> str | None:
+        # On the first start, probe only once the line is overdue. Later, repeat what worked before.
+        should_probe = self._needs_probe.get(peer, is_late)
+        if has_printed or (should_probe and ready.answers(peer)):
+            self._needs_probe[peer] = not has_printed
+            return None
+        reason = f"it has not printed {ready!r}"
+        if should_probe:
+            reason += f" or answered on port {ready.port}. For another port, pass `ready`"
+        return reason
+
+    def _raise_not_ready(self, peer: str, reason: str) -> NoReturn:
+        lines = [f"  {line}" for line in call(GetOutput(peer), list[str])[-_OUTPUT_LINES_IN_ERROR:]]
         raise ServiceNotReadyError(
             "\n".join([f"{peer} {reason}", "Its last output:" if lines else "It has no output.", *lines])
         )
 
 
 class BlockState(Enum):
-    """How far a block of faults has come."""
+    """The life cycle of a `FaultBlock`: unused, then open, then closed or failed."""
 
     UNUSED = auto()
     OPEN = auto()
     CLOSED = auto()
     FAILED = auto()
-    """An `AssertionError` has left it, and its faults may still be active."""
+    """An `AssertionError` escaped from the block, so its faults may still be active."""
 
 
 class FaultBlock:
-    """The result of `World.faults`."""
+    """The context manager that `World.faults` returns."""
 
     def __init__(
         self, world: World, kinds: Sequence[str], peers: Sequence[str], linger_seconds: float, outage_ns: int
     ) -> None:
         if not peers:
             raise ArgumentError("world.faults(services)", "name a service that faults may hit")
-        self._world, self._kinds, self._peers, self._linger_seconds = world, kinds, peers, linger_seconds
+        self._world = world
+        self._kinds = kinds
+        self._peers = peers
+        self._linger_seconds = linger_seconds
         self._outage_ns = outage_ns
         self.state = BlockState.UNUSED
 
@@ -676,7 +737,7 @@ class FaultBlock:
         if isinstance(error, AssertionError):  # the run ends now, so that its report shows nothing that came later
             self.state = BlockState.FAILED
             return
-        # Also after another error: the test may catch it, and then relies on a system without faults.
+        # Wait even after other errors: the test may catch them, and then expects a healthy system.
         self.state = BlockState.CLOSED
         self._world._wait_for_services()  # noqa: SLF001  # as above
 
