@@ -1,6 +1,8 @@
-"""Describes a system of services, in the words of Docker Compose.
+"""`sim.service` and `sim.system`, which describe the system under test much as Docker Compose does.
 
-The peer of the test function imports the test module again. So these functions only check and store their arguments.
+Each replica of a service becomes a *peer*, a simulated machine. The test function runs in one more
+peer, the *test peer*, which imports the test module a second time. These functions therefore only
+validate and store their arguments. `services/scenarios.py` later turns them into a scenario.
 """
 
 import dataclasses
@@ -28,18 +30,22 @@ Ready = int | str | ReadyLine | Callable[[str], object] | None
 
 _MAX_GRACE_SECONDS: Final = 86_400
 _SHELL_SYNTAX: Final = re.compile(r"[$&|;<>`\n]|^\s*\w+=")
-_IN_WORD: Final = r"""(?:\$\{[^{}]*\}|>&|'[^']*'|"[^"\\`]*"|[^\s'"\\;&|(){}`#])"""
+"""Matches what only a shell can run: expansions, operators, several lines, or a leading `NAME=`."""
+_WORD_PART: Final = r"""(?:\$\{[^{}]*\}|>&|'[^']*'|"[^"\\`]*"|[^\s'"\\;&|(){}`#])"""
+"""One piece of a shell word: `${...}`, `>&`, a quoted string, or an ordinary character."""
 _LAST_COMMAND: Final = re.compile(  # with atomic groups, since possessive ones are broken before Python 3.11.5
-    rf"(?:(?>(?:{_IN_WORD}| )+)(?:&&|;))* *(?>(?:\w+={_IN_WORD}* *)*)(?P<last>(?=[\w./$])(?>(?:{_IN_WORD}| )+))"
+    rf"(?:(?>(?:{_WORD_PART}| )+)(?:&&|;))* *"  # earlier commands
+    rf"(?>(?:\w+={_WORD_PART}* *)*)"  # the last command's variable assignments
+    rf"(?P<last>(?=[\w./$])(?>(?:{_WORD_PART}| )+))"
 )
-"""Matches simple commands that `&&` or `;` join. The group is the last one, without its variable assignments."""
+"""Matches simple commands joined by `&&` or `;`. The group `last` starts where `exec` can be inserted."""
 _NEEDS_SHELL: Final = re.compile(
     r"(?:^|[;&]|=\S* ) *(?:trap|exec|eval|exit|wait|command|read|done|fi)(?!\S)"
     r"|(?:^|[;&]|=\S* ) *(?:\.|cd|export|set|unset|umask|ulimit) [^;&]*$"
 )
 """Matches shell control flow, or a builtin as the last command."""
 _PORTS: Final = range(1, 65_536)
-_RESTARTS: Final = get_args(RestartPolicy)
+_RESTART_POLICIES: Final = get_args(RestartPolicy)
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
@@ -153,13 +159,14 @@ class ServiceTest:
 
     @property
     def takes_world(self) -> bool:
-        """Whether the first parameter is the world. A test of a library needs none, so there it must have that name."""
+        """Whether the first parameter receives the `World`. Without services, it must be named `world` for that."""
         return bool(self.system.services) or next(iter(signature(self.function).parameters), None) == "world"
 
     @property
     def parameters(self) -> list[Parameter]:
         """The parameters of the function, apart from the world."""
-        return list(signature(self.function).parameters.values())[self.takes_world :]
+        parameters = list(signature(self.function).parameters.values())
+        return parameters[1:] if self.takes_world else parameters
 
     @property
     def namespace(self) -> dict[str, Any]:
@@ -167,7 +174,7 @@ class ServiceTest:
         return unwrap(self.function).__globals__  # type: ignore[no-any-return]  # it is a function
 
     def bound_name(self) -> str:
-        """Return the name under which the peer of the test finds it in its module.
+        """Return the module-level name by which the test peer can look up this test.
 
         Raises:
             InputError: If there is none.
@@ -182,12 +189,12 @@ class ServiceTest:
         raise ArgumentError(self.function.__qualname__, rule)
 
     def is_own_wrapper(self, value: object) -> bool:
-        """Tell whether a value is the result of `test`. Another decorator may have copied its attributes."""
+        """Return whether `value` is this test's `sim.test` wrapper, rather than a decorator's copy of it."""
         attributes = value.__dict__ if isinstance(value, FunctionType) else {}
         return attributes.get("service_test") is self and attributes.get("service_wrapper") is value
 
     def take_decorators(self, decorated: Callable[..., Any]) -> None:
-        """Take Hypothesis' attributes from the decorated function. Its plugin refuses them on a test without `@given`."""
+        """Move Hypothesis' attributes into `decorators`, since its pytest plugin rejects them without `@given`."""
         names = [name for name in decorated.__dict__ if name.startswith(("_hypothesis_", "hypothesis_"))]
         self.decorators.update({name: decorated.__dict__.pop(name) for name in names})
 
@@ -246,33 +253,23 @@ def service(
         ...     env={"DATABASE_URL": "postgresql://db/postgres"},
         ... )
     """
-    is_ready = ready is None or (type(ready) is int and ready in _PORTS) or (isinstance(ready, str) and ready.strip())
-    is_function = callable(ready) and not iscoroutinefunction(ready)
-    _require(
-        is_ready or is_function or isinstance(ready, ReadyLine),
-        "ready",
-        "a port, a string in the output, or a plain function of the host name",
-    )
+    _require(_is_valid_ready(ready), "ready", "a port, a string in the output, or a plain function of the host name")
     _require(type(replicas) is int and replicas > 0, "replicas", "an integer of at least 1")
-    are_ports = isinstance(ports, list | tuple) and all(type(port) is int and port in _PORTS for port in ports)
+    are_ports = isinstance(ports, list | tuple) and all(_is_port(port) for port in ports)
     _require(are_ports, "ports", "a list of port numbers, such as [5432]")
     _require(type(ready_seconds) is int and ready_seconds > 0, "ready_seconds", "an integer of at least 1")
-    _require(restart in _RESTARTS, "restart", f"one of {', '.join(_RESTARTS)}")
-    is_grace = stop_grace_seconds is None or (
+    _require(restart in _RESTART_POLICIES, "restart", f"one of {', '.join(_RESTART_POLICIES)}")
+    is_valid_grace = stop_grace_seconds is None or (
         type(stop_grace_seconds) is int and 0 < stop_grace_seconds <= _MAX_GRACE_SECONDS
     )
-    _require(is_grace, "stop_grace_seconds", f"an integer from 1 to {_MAX_GRACE_SECONDS}, or None")
+    _require(is_valid_grace, "stop_grace_seconds", f"an integer from 1 to {_MAX_GRACE_SECONDS}, or None")
     _require(isinstance(faults, bool), "faults", "True or False; `world.faults` chooses the kinds")
     _require(isinstance(file_faults, bool), "file_faults", "True or False")
     for name in settings:
-        _require(name not in ("directory", "working_dir", "cwd"), name, 'given as `sim.system(directory=".")`')
-        if name not in _SETTINGS:
-            near = get_close_matches(_COMPOSE_NAMES.get(name, name), [*_SETTINGS, *signature(service).parameters], 1)
-            rule = f"unknown option. Did you mean {near[0]}?" if near else "unknown option; see `help(sim.service)`"
-            raise ArgumentError(f"sim.service({name})", rule)
+        _check_setting_name(name)
     return Service(
         command=command if callable(command) else service_words(command),
-        env=_variables(env),
+        env=_normalize_env(env),
         env_file=None if env_file is None else str(env_file),
         setup=tuple([words_of(line, "setup") for line in as_tuple(setup, "setup")]),
         ready=ready,
@@ -294,7 +291,30 @@ _SETTINGS: Final = (
     *("files", "tolerate", "outage_errors", "power_loss", "stop_signal", "base_steps"),
     *("preload", "writable", "thread_order", "turn_seconds", "max_busy_calls", "decoder"),
 )
+"""The extra options of `service`, which are passed on to the peer's host."""
 _COMPOSE_NAMES: Final = {"depends_on": "after", "environment": "env", "healthcheck": "ready", "volumes": "files"}
+"""Our names for Docker Compose's options, to suggest in error messages."""
+
+
+def _is_port(value: object) -> bool:
+    return type(value) is int and value in _PORTS
+
+
+def _is_valid_ready(ready: object) -> bool:
+    if isinstance(ready, str):
+        return bool(ready.strip())
+    if callable(ready):
+        return not iscoroutinefunction(ready)
+    return ready is None or isinstance(ready, ReadyLine) or _is_port(ready)
+
+
+def _check_setting_name(name: str) -> None:
+    _require(name not in ("directory", "working_dir", "cwd"), name, 'given as `sim.system(directory=".")`')
+    if name not in _SETTINGS:
+        known_names = [*_SETTINGS, *signature(service).parameters]
+        matches = get_close_matches(_COMPOSE_NAMES.get(name, name), known_names, 1)
+        rule = f"unknown option. Did you mean {matches[0]}?" if matches else "unknown option; see `help(sim.service)`"
+        raise ArgumentError(f"sim.service({name})", rule)
 
 
 def system(
@@ -355,11 +375,18 @@ def system(
         if name in (*_SETTINGS, *signature(service).parameters):
             wanted = f"given to a service or a preset, as in `sim.redis({name}=...)`"
         _require(isinstance(value, Service), name, wanted, "sim.system")
-        is_free = name not in (TEST_PEER, "localhost") and service_of(name) == name
-        _require(is_free, name, f"renamed: `{TEST_PEER}`, `localhost` and replica suffixes are reserved", "sim.system")
+        is_unreserved = name not in (TEST_PEER, "localhost") and service_of(name) == name
+        _require(
+            is_unreserved, name, f"renamed: `{TEST_PEER}`, `localhost` and replica suffixes are reserved", "sim.system"
+        )
         _require(is_valid_id(name), name, f"a host name: {ID_RULE}", "sim.system")
-        for other in value.after:
-            _require(other in services, f"{name}.after", f"among {', '.join(services)}, not {other!r}", "sim.system")
+        for dependency in value.after:
+            _require(
+                dependency in services,
+                f"{name}.after",
+                f"among {', '.join(services)}, not {dependency!r}",
+                "sim.system",
+            )
     _check_ports(services)
     try:
         TopologicalSorter({name: value.after for name, value in services.items()}).prepare()
@@ -368,7 +395,7 @@ def system(
     file = None if env_file is None else str(env_file)
     return ServiceSystem(
         services=services,
-        env=_variables(env),
+        env=_normalize_env(env),
         env_file=file,
         timeout_seconds=timeout_seconds,
         test=test_peer,
@@ -389,7 +416,7 @@ def _check_ports(services: Mapping[str, Service]) -> None:
 
 
 def _test_peer(settings: Mapping[str, Any]) -> Service:
-    """Check the settings of the peer `test`. It is never stopped or started again."""
+    """Validate the test peer's settings. That peer never restarts, so some service options do not apply."""
     wanted = f'a dictionary, such as {{"env": ...}}. The service names `{TEST_PEER}` and `localhost` are reserved'
     _require(isinstance(settings, Mapping), TEST_PEER, wanted, "sim.system")
     allowed = ["env", "env_file", "executable", "faults"]
@@ -400,7 +427,7 @@ def _test_peer(settings: Mapping[str, Any]) -> Service:
 
 
 def words_of(command: CommandLine, field: str = "command") -> tuple[str, ...]:
-    """Return the words of a command.
+    """Return a command as an argument list. A string with shell syntax is wrapped in `sh -c`.
 
     Raises:
         InputError: If it is empty, or has an open quote.
@@ -416,28 +443,28 @@ def words_of(command: CommandLine, field: str = "command") -> tuple[str, ...]:
 
 
 def service_words(command: CommandLine) -> tuple[str, ...]:
-    """Return the words of a service's command. If we add a shell, its last command replaces it where that is safe.
+    """Like `words_of`, but make an added shell `exec` its last command where that is safe.
 
-    Otherwise the stop signal would end the shell, and the service's shutdown code would never run.
+    Otherwise the stop signal would kill the shell, and the service's shutdown code would never run.
     """
     words = words_of(command)
+    if words != ("sh", "-c", command):
+        return words  # we added no shell
     script = words[-1].strip()
-    if (
-        words == ("sh", "-c", command)
-        and (match := _LAST_COMMAND.fullmatch(script))
-        and not _NEEDS_SHELL.search(script)
-    ):
-        return "sh", "-c", f"{script[: match.start('last')]}exec {match['last']}"
-    return words
+    match = _LAST_COMMAND.fullmatch(script)
+    if match is None or _NEEDS_SHELL.search(script):
+        return words
+    prefix = script[: match.start("last")]
+    return "sh", "-c", f"{prefix}exec {match['last']}"
 
 
 def as_tuple(value: Any, field: str) -> tuple[Any, ...]:
-    """Return the items of an option that takes one text or a list."""
+    """Normalize an option that takes either one string or a list."""
     _require(isinstance(value, str | list | tuple), field, "a text or a list")
     return (value,) if isinstance(value, str) else tuple(value)
 
 
-def _variables(env: Env | None) -> dict[str, str]:
+def _normalize_env(env: Env | None) -> dict[str, str]:
     _require(env is None or isinstance(env, Mapping), "env", 'a dictionary, such as {"PORT": "80"}')
     return {name: str(value) for name, value in (env or {}).items()}
 

@@ -1,4 +1,11 @@
-"""Services for common servers. Each is a call of `service`, and shows how to write another."""
+"""Ready-made services for common servers, such as `sim.postgres` and `sim.redis`.
+
+Each preset locates the installed server, builds its command and its `setup` commands, and passes
+them to `service`. The user's options override the preset's defaults. Setup commands prepare the
+peer's disk before the first start, and their result is cached.
+
+To add a preset, follow `nats` (or `postgres`, if it needs setup) and list it in `PRESETS`.
+"""
 
 import shlex
 from collections.abc import Callable, Mapping, Sequence
@@ -15,22 +22,29 @@ from simharness.support.errors import ArgumentError
 
 ServerPath = str | PurePath | None
 """The absolute path of a server's program, or its name. None means the installed one."""
-_COMMON: dict[str, Any] = {"file_faults": False}
+_COMMON_DEFAULTS: dict[str, Any] = {"file_faults": False}
 """A server's file changes would be most of the fault list, and they test the server rather than its clients."""
 _POSTGRES_STARTUP: Final = b"\0\0\0\x17\0\3\0\0user\0postgres\0\0"
-"""The first message of a client. The port is already open during recovery, but then the reply is an error."""
+"""A client's first message, used as a readiness probe. During recovery the port is open, but the
+reply is an error."""
 
 _POSTGRES_SYNCFS: Final = "sed -i 's/^#\\(recovery_init_sync_method =\\) fsync/\\1 syncfs/' data/postgresql.conf"
-"""Recovery then syncs the disk with one call, not one for each of 1,000 files. Before version 14, the file has no such line."""
+"""Makes crash recovery sync the disk with one call instead of one per file. It has no effect before
+version 14."""
 
 
-class _Server:
-    """The program of a preset: the one that the user has given, or else the first of `usual` that is installed."""
+class _ServerBinary:
+    """Locates a server: the path that the user has `given`, or else the first installed name in `usual`.
+
+    `program` is the command to run. `install` is the hint with which a test is skipped if the
+    server is missing. It is empty for a user's path, so that a typo fails the test instead.
+    """
 
     def __init__(self, given: object, package: str, *usual: str) -> None:
         if given is None:
             installed = filter(find_installed, usual)
-            self.program, self.install = next(installed, usual[0]), f"apt install {package}"
+            self.program = next(installed, usual[0])
+            self.install = f"apt install {package}"
             return
         path = PurePosixPath(given if isinstance(given, str | PurePath) else "")
         # A relative path would lead elsewhere in a script of `setup`, which runs on the disk of the peer.
@@ -39,10 +53,11 @@ class _Server:
                 f"must be the absolute path of the server's program, or a name such as {PurePosixPath(usual[0]).name!r}"
             )
             raise ArgumentError("server", rule)
-        self.program, self.install = str(path), ""  # a wrong path fails the test, and does not skip it
+        self.program = str(path)
+        self.install = ""
 
     def tool(self, name: str) -> str:
-        """Return a program of the server's installation: from its folder, or from `bin` or `scripts` beside that folder."""
+        """Locate a companion program, such as `initdb`, from the same installation as the server."""
         path = PurePosixPath(self.program)
         if not path.is_absolute():
             return name  # the PATH of the peer leads to the server's folder
@@ -72,47 +87,51 @@ def postgres(
         >>> db = sim.postgres("max_connections=20", setup="python -m shop.migrate")
         >>> shop = sim.system(db=db, env={"DATABASE_URL": "postgresql://db/postgres"})
     """
-    found = _Server(server, "postgresql", "postgres")
-    small = ("listen_addresses=*", "unix_socket_directories=/tmp", "shared_buffers=16MB", "autovacuum=off")
-    flags = [f"--{setting}" for setting in (*small, *settings)]
-    creations = [[found.tool("createuser"), "--superuser", user]] if user != "postgres" else []
-    creations += [[found.tool("createdb"), database]] if database not in ("", "postgres") else []
-    start = [found.tool("pg_ctl"), "start", "--pgdata=data", "--wait", "--silent", "--log=/tmp/log"]
-    while_up = _while_up(
-        f"echo host all all all trust >> data/pg_hba.conf && {_POSTGRES_SYNCFS} && {shlex.join([*start, '-o', shlex.join(flags)])}",
-        [[*words, "--host=/tmp", "--username=postgres"] for words in creations],
-        as_tuple(setup, "setup"),
-        [found.tool("pg_ctl"), "stop", "--pgdata=data", "--wait", "--silent"],
-        {"PGHOST": "localhost", "PGUSER": user, "PGDATABASE": database or "postgres"},
+    binary = _ServerBinary(server, "postgresql", "postgres")
+    base_settings = ("listen_addresses=*", "unix_socket_directories=/tmp", "shared_buffers=16MB", "autovacuum=off")
+    flags = [f"--{setting}" for setting in (*base_settings, *settings)]
+    create_commands = []
+    if user != "postgres":
+        create_commands.append([binary.tool("createuser"), "--superuser", user])
+    if database not in ("", "postgres"):
+        create_commands.append([binary.tool("createdb"), database])
+    start = [binary.tool("pg_ctl"), "start", "--pgdata=data", "--wait", "--silent", "--log=/tmp/log"]
+    start += ["-o", shlex.join(flags)]
+    setup_script = _script_with_server(
+        start=f"echo host all all all trust >> data/pg_hba.conf && {_POSTGRES_SYNCFS} && {shlex.join(start)}",
+        preset_commands=[[*words, "--host=/tmp", "--username=postgres"] for words in create_commands],
+        user_commands=as_tuple(setup, "setup"),
+        stop=[binary.tool("pg_ctl"), "stop", "--pgdata=data", "--wait", "--silent"],
+        client_env={"PGHOST": "localhost", "PGUSER": user, "PGDATABASE": database or "postgres"},
     )
     defaults: dict[str, Any] = {
         "ready": ReadyLine("database system is ready to accept connections", 5432, _POSTGRES_STARTUP, b"R"),
         "stop_signal": "SIGINT",  # after SIGTERM it would wait for its clients
         "base_steps": _base_steps(options),
-        "install": found.install,
+        "install": binary.install,
     }
-    described = service(
-        [found.program, "-D", "data", *flags],
+    preset_service = service(
+        [binary.program, "-D", "data", *flags],
         setup=[
             [
-                found.tool("initdb"),
+                binary.tool("initdb"),
                 "--pgdata=data",
                 "--username=postgres",
                 "--auth=trust",
                 "--encoding=UTF8",
                 "--no-sync",
             ],
-            while_up,
+            setup_script,
         ],
-        **(_COMMON | defaults | options),
+        **(_COMMON_DEFAULTS | defaults | options),
     )
     # Without a host, libpq looks for a Unix socket, which only the machine of the server has.
     return replace(
-        described,
+        preset_service,
         usual_port=5432,
-        sql_login=SqlLogin(dialect="postgres", port=_port(settings, 5432), user="postgres"),
+        sql_login=SqlLogin(dialect="postgres", port=_configured_port(settings, 5432), user="postgres"),
         client_env={"PGHOST": "localhost"},
-        version_command=(found.program, "--version"),
+        version_command=(binary.program, "--version"),
     )
 
 
@@ -132,26 +151,27 @@ def redis(
         >>> jobs = sim.system(queue=durable, env={"REDIS_URL": "redis://queue"})
     """
     flags = [word for setting in settings for word in shlex.split(f"--{setting.removeprefix('--')}")]
-    found = _Server(server, "redis-server", "redis-server", "valkey-server")
-    client = found.tool("valkey-cli" if found.program.endswith("valkey-server") else "redis-cli")
-    command = [found.program, "--protected-mode", "no", *flags]
+    binary = _ServerBinary(server, "redis-server", "redis-server", "valkey-server")
+    client = binary.tool("valkey-cli" if binary.program.endswith("valkey-server") else "redis-cli")
+    command = [binary.program, "--protected-mode", "no", *flags]
     # SIGTERM needs no password, unlike SHUTDOWN. It saves the data if the server has a save point.
     daemon = [*command, "--daemonize", "yes", "--pidfile", "setup.pid", "--save", "3600", "1"]
-    while_up = _while_up(
-        # Without a client, the loop would never end.
-        f"{shlex.quote(client)} --version && {shlex.join(daemon)} && until {shlex.quote(client)} ping; do sleep 1; done",
-        (),
-        as_tuple(setup, "setup"),
-        "kill $(cat setup.pid)",
+    wait_until_up = f"until {shlex.quote(client)} ping; do sleep 1; done"
+    setup_script = _script_with_server(
+        # `--version` fails early if the client is missing. Otherwise we would wait forever.
+        start=f"{shlex.quote(client)} --version && {shlex.join(daemon)} && {wait_until_up}",
+        preset_commands=(),
+        user_commands=as_tuple(setup, "setup"),
+        stop="kill $(cat setup.pid)",
     )
     defaults: dict[str, Any] = {
         "ready": ReadyLine("Ready to accept connections", 6379, b"PING\r\n", rb"\+PONG|-NOAUTH|-NOPERM"),
-        "install": found.install,
+        "install": binary.install,
     }
     return replace(
-        service(command, setup=[while_up] if setup else (), **(_COMMON | defaults | options)),
+        service(command, setup=[setup_script] if setup else (), **(_COMMON_DEFAULTS | defaults | options)),
         usual_port=6379,
-        version_command=(found.program, "--version"),
+        version_command=(binary.program, "--version"),
     )
 
 
@@ -168,11 +188,11 @@ def etcd(*flags: str, server: ServerPath = None, **options: Any) -> Service:
         >>> cluster.peers("store")
         ('store-1', 'store-2', 'store-3')
     """
-    found = _Server(server, "etcd-server", "etcd")
+    binary = _ServerBinary(server, "etcd-server", "etcd")
 
     def command(name: str, members: Sequence[str]) -> CommandLine:
         return [
-            *(found.program, f"--name={name}", "--data-dir=data"),
+            *(binary.program, f"--name={name}", "--data-dir=data"),
             *("--listen-client-urls=http://0.0.0.0:2379", f"--advertise-client-urls=http://{name}:2379"),
             *("--listen-peer-urls=http://0.0.0.0:2380", f"--initial-advertise-peer-urls=http://{name}:2380"),
             f"--initial-cluster={','.join(f'{member}=http://{member}:2380' for member in members)}",
@@ -181,12 +201,12 @@ def etcd(*flags: str, server: ServerPath = None, **options: Any) -> Service:
 
     defaults: dict[str, Any] = {
         "ready": ReadyLine("ready to serve client requests", 2379, b"GET /health HTTP/1.0\r\n\r\n", rb"HTTP/\S+ 200"),
-        "install": found.install,
+        "install": binary.install,
     }
     return replace(
-        service(command, **(_COMMON | defaults | options)),
+        service(command, **(_COMMON_DEFAULTS | defaults | options)),
         usual_port=2379,
-        version_command=(found.program, "--version"),
+        version_command=(binary.program, "--version"),
     )
 
 
@@ -214,42 +234,48 @@ def mariadb(
         >>> db = sim.mariadb("max_connections=20", user="shop", password="secret", database="shop")
         >>> shop = sim.system(db=db, env={"DATABASE_URL": "mysql://shop:secret@db/shop"})
     """
-    found = _Server(server, "mariadb-server", "mariadbd")
-    small = ("socket=/tmp/mysql.sock", "skip-name-resolve", "innodb_buffer_pool_size=16M", "innodb_log_file_size=8M")
-    flags = ["--no-defaults", "--datadir=./data", *[f"--{setting}" for setting in (*small, *settings)]]
+    binary = _ServerBinary(server, "mariadb-server", "mariadbd")
+    base_settings = (
+        "socket=/tmp/mysql.sock",
+        "skip-name-resolve",
+        "innodb_buffer_pool_size=16M",
+        "innodb_log_file_size=8M",
+    )
+    flags = ["--no-defaults", "--datadir=./data", *[f"--{setting}" for setting in (*base_settings, *settings)]]
     statements = [f"CREATE DATABASE IF NOT EXISTS `{database.replace('`', '``')}`"]
     for name, secret in {"root": "", user: password}.items():
-        account = f"{_sql_text(name)}@'%'"
-        statements += [f"CREATE USER {account} IDENTIFIED BY {_sql_text(secret)}"]
+        account = f"{_quote_sql_string(name)}@'%'"
+        statements += [f"CREATE USER {account} IDENTIFIED BY {_quote_sql_string(secret)}"]
         statements += [f"GRANT ALL ON *.* TO {account} WITH GRANT OPTION"]
-    client = [found.tool("mariadb"), "--no-defaults", "--socket=/tmp/mysql.sock", "--user=root", "--execute"]
-    while_up = _while_up(
-        f"{shlex.join([found.program, *flags])} & until {shlex.join(client)} 'DO 0'; do sleep 1; done",
-        [[*client, "; ".join(statements)]],
-        as_tuple(setup, "setup"),
-        f"{shlex.join(client)} SHUTDOWN",
+    client = [binary.tool("mariadb"), "--no-defaults", "--socket=/tmp/mysql.sock", "--user=root", "--execute"]
+    setup_script = _script_with_server(
+        start=f"{shlex.join([binary.program, *flags])} & until {shlex.join(client)} 'DO 0'; do sleep 1; done",
+        preset_commands=[[*client, "; ".join(statements)]],
+        user_commands=as_tuple(setup, "setup"),
+        stop=f"{shlex.join(client)} SHUTDOWN",
     )
-    install = [found.tool("mariadb-install-db"), *flags, "--auth-root-authentication-method=normal", "--skip-test-db"]
+    install = [binary.tool("mariadb-install-db"), *flags, "--auth-root-authentication-method=normal", "--skip-test-db"]
     defaults: dict[str, Any] = {
-        "ready": ReadyLine("ready for connections", 3306, reply=rb".{4}\x0a"),
+        "ready": ReadyLine("ready for connections", 3306, reply=rb".{4}\x0a"),  # a header, then protocol version 10
         "base_steps": _base_steps(options, settings),
-        "install": found.install,
+        "install": binary.install,
     }
     return replace(
-        service([found.program, *flags], setup=[install, while_up], **(_COMMON | defaults | options)),
+        service([binary.program, *flags], setup=[install, setup_script], **(_COMMON_DEFAULTS | defaults | options)),
         usual_port=3306,
-        sql_login=SqlLogin(dialect="mariadb", port=_port(settings, 3306), user=user, password=password),
-        version_command=(found.program, "--version"),
+        sql_login=SqlLogin(dialect="mariadb", port=_configured_port(settings, 3306), user=user, password=password),
+        version_command=(binary.program, "--version"),
     )
 
 
 _PLUGINS: Final = '"$(dirname "$(readlink -f "$(command -v "$1")")")/../plugins"'
-"""For a shell: the directory with the modules of RabbitMQ, whose program is `$1`."""
+"""A shell expression for RabbitMQ's plugin directory, given the server's command in `$1`."""
 _LINK_MODULES: Final = f"""# link the modules of Erlang
 ln -s {_PLUGINS} plugins && mkdir -p modules/all/ebin &&
 libraries=$(erl -noshell -eval 'io:put_chars(code:lib_dir()), halt().') &&
 ln -sf "$libraries"/*/ebin/*.beam "$PWD"/plugins/*/ebin/*.beam modules/all/ebin"""
-"""Erlang looks for each of 1,000 modules in up to 100 directories. That is most of a start, unless the first has them all."""
+"""Links all Erlang modules into one directory. Otherwise, most of the startup is spent searching up
+to 100 directories for each of 1,000 modules."""
 
 
 def rabbitmq(
@@ -275,7 +301,7 @@ def rabbitmq(
     from simharness.processes.tracer.shared.protocol import HOME  # noqa: PLC0415  # slow, and the peer of each test imports presets
 
     # The command that Debian and Red Hat put in the PATH is a wrapper that only root may run.
-    found = _Server(server, "rabbitmq-server", "/usr/lib/rabbitmq/bin/rabbitmq-server", "rabbitmq-server")
+    binary = _ServerBinary(server, "rabbitmq-server", "/usr/lib/rabbitmq/bin/rabbitmq-server", "rabbitmq-server")
     lines = ("loopback_users = none", f"default_user = {user}", f"default_pass = {password}", *settings)
     env = {
         "RABBITMQ_CONF_ENV_FILE": f"{HOME}/rabbitmq-env.conf",
@@ -292,17 +318,17 @@ def rabbitmq(
     defaults: dict[str, Any] = {
         "ready": ReadyLine("Server startup complete", 5672),
         "max_busy_calls": 2_000_000,
-        "install": found.install,
+        "install": binary.install,
     }
     setup = [
-        _write("rabbitmq.conf", lines),
-        ["sh", "-c", _LINK_MODULES, "sh", found.program],
+        _write_file_command("rabbitmq.conf", lines),
+        ["sh", "-c", _LINK_MODULES, "sh", binary.program],
         *as_tuple(options.pop("setup", ()), "setup"),
     ]
-    described = service([found.program], setup=setup, **(_COMMON | defaults | options))
+    preset_service = service([binary.program], setup=setup, **(_COMMON_DEFAULTS | defaults | options))
     # `rabbitmqctl version` would leave the daemon `epmd` on the real machine.
-    version = ("sh", "-c", f"cd {_PLUGINS} && ls -d rabbit-[0-9]*", "sh", found.program)
-    return replace(described, env=env | dict(described.env), usual_port=5672, version_command=version)
+    version = ("sh", "-c", f"cd {_PLUGINS} && ls -d rabbit-[0-9]*", "sh", binary.program)
+    return replace(preset_service, env=env | dict(preset_service.env), usual_port=5672, version_command=version)
 
 
 def nats(*flags: str, server: ServerPath = None, **options: Any) -> Service:
@@ -316,18 +342,18 @@ def nats(*flags: str, server: ServerPath = None, **options: Any) -> Service:
     Example:
         >>> events = sim.system(bus=sim.nats("--jetstream", replicas=3), env={"NATS_URL": "nats://bus"})
     """
-    found = _Server(server, "nats-server", "nats-server")
+    binary = _ServerBinary(server, "nats-server", "nats-server")
 
     def command(name: str, members: Sequence[str]) -> CommandLine:
         routes = ",".join(f"nats://{member}:6222" for member in members if member != name)
         cluster = ("--cluster_name=nats", "--cluster=nats://0.0.0.0:6222", f"--routes={routes}") if routes else ()
-        return [found.program, f"--name={name}", "--store_dir=data", *cluster, *flags]
+        return [binary.program, f"--name={name}", "--store_dir=data", *cluster, *flags]
 
-    defaults: dict[str, Any] = {"ready": ReadyLine("Server is ready", 4222, reply=b"INFO"), "install": found.install}
+    defaults: dict[str, Any] = {"ready": ReadyLine("Server is ready", 4222, reply=b"INFO"), "install": binary.install}
     return replace(
-        service(command, **(_COMMON | defaults | options)),
+        service(command, **(_COMMON_DEFAULTS | defaults | options)),
         usual_port=4222,
-        version_command=(found.program, "--version"),
+        version_command=(binary.program, "--version"),
     )
 
 
@@ -344,20 +370,20 @@ def nginx(*directives: str, server: ServerPath = None, **options: Any) -> Servic
         >>> proxy = sim.nginx("server { listen 80; location / { proxy_pass http://api:8000; } }")
         >>> from_file = sim.nginx("include site.conf;", files={"site.conf": "deploy/site.conf"})
     """
-    found = _Server(server, "nginx", "nginx")
+    binary = _ServerBinary(server, "nginx", "nginx")
     # The paths that are compiled in belong to root.
     paths = [f"{kind}_temp_path /tmp/{kind};" for kind in ("client_body", "proxy", "fastcgi", "uwsgi", "scgi")]
     http = ("access_log off;", *paths, *(directives or ["server { listen 80; return 404; }"]))
     lines = ("daemon off;", "pid /tmp/nginx.pid;", "error_log stderr;", "events {}", "http {", *http, "}")
-    defaults: dict[str, Any] = {"ready": 80, "install": found.install}
-    setup = [_write("nginx.conf", lines), *as_tuple(options.pop("setup", ()), "setup")]
+    defaults: dict[str, Any] = {"ready": 80, "install": binary.install}
+    setup = [_write_file_command("nginx.conf", lines), *as_tuple(options.pop("setup", ()), "setup")]
     if isinstance(files := options.get("files", {}), Mapping):  # else `service` refuses it
         options["files"] = {"/var/log/nginx": "", **files}  # most configurations write their logs there
-    command = [found.program, "-p", ".", "-c", "nginx.conf", "-e", "stderr"]
+    command = [binary.program, "-p", ".", "-c", "nginx.conf", "-e", "stderr"]
     return replace(
-        service(command, setup=setup, **(_COMMON | defaults | options)),
+        service(command, setup=setup, **(_COMMON_DEFAULTS | defaults | options)),
         usual_port=80,
-        version_command=(found.program, "-v"),
+        version_command=(binary.program, "-v"),
     )
 
 
@@ -373,10 +399,11 @@ def mongodb(*flags: str, replicas: int = 1, server: ServerPath = None, **options
     Example:
         >>> shop = sim.system(db=sim.mongodb(replicas=3), env={"MONGO_URL": "mongodb://db-1,db-2,db-3/?replicaSet=rs"})
     """
-    found = _Server(server, "", "mongod")
-    small = ("--dbpath=.", "--bind_ip_all", "--quiet", "--wiredTigerCacheSizeGB=0.25")
+    binary = _ServerBinary(server, "", "mongod")
+    base_settings = ("--dbpath=.", "--bind_ip_all", "--quiet", "--wiredTigerCacheSizeGB=0.25")
 
     def has_joined(host: str) -> bool:
+        """Return whether a member is ready. Polling the first member also creates the replica set."""
         import pymongo  # noqa: PLC0415  # only a replica set needs it
 
         members = replica_ids(service_of(host), replicas)
@@ -392,11 +419,12 @@ def mongodb(*flags: str, replicas: int = 1, server: ServerPath = None, **options
     defaults: dict[str, Any] = {
         "ready": ReadyLine("Waiting for connections", 27017) if replicas == 1 else has_joined,
         "ready_seconds": 60,
-        "install": found.install and "conda install -c conda-forge mongodb",
+        "install": "conda install -c conda-forge mongodb" if server is None else "",
     }
-    command = [found.program, *small, *(["--replSet=rs"] if replicas != 1 else []), *flags]
-    described = service(command, replicas=replicas, **(_COMMON | defaults | options))
-    return replace(described, usual_port=27017, version_command=(found.program, "--version"))
+    replica_flags = [] if replicas == 1 else ["--replSet=rs"]
+    command = [binary.program, *base_settings, *replica_flags, *flags]
+    preset_service = service(command, replicas=replicas, **(_COMMON_DEFAULTS | defaults | options))
+    return replace(preset_service, usual_port=27017, version_command=(binary.program, "--version"))
 
 
 PRESETS: Final[Mapping[str, Callable[[], Service]]] = {
@@ -404,51 +432,64 @@ PRESETS: Final[Mapping[str, Callable[[], Service]]] = {
 }
 
 
-def _write(file: str, lines: Sequence[str]) -> CommandLine:
+def _write_file_command(file: str, lines: Sequence[str]) -> CommandLine:
     """Return a command that writes a file."""
     return ["sh", "-c", f'# write {file}\nprintf "%s\\n" "$@" > {file}', "sh", *lines]
 
 
-def _port(settings: Sequence[str], default: int) -> int:
-    port = dict(str(setting).partition("=")[::2] for setting in settings).get("port", "")
+def _configured_port(settings: Sequence[str], default: int) -> int:
+    port = ""
+    for setting in settings:
+        name, _, value = str(setting).partition("=")
+        if name == "port":
+            port = value
     return int(port) if port.isdecimal() else default
 
 
 def _base_steps(options: Mapping[str, Any], settings: Sequence[str] = ()) -> int:
-    """Return 1 if the command that creates the data directory with these settings needs none of the peer's `files`, else 0."""
+    """Return how many leading setup commands can be cached independently of the peer's `files`.
+
+    Only the first command, which creates the data directory with `settings`, is a candidate.
+    """
     files = options.get("files")
     targets = [PurePosixPath(str(target)) for target in files] if isinstance(files, Mapping) else []
     # A setting may name a file, and an absolute path may replace a part of the installation.
-    may_need = any(settings or target.is_absolute() or target.parts[:1] in ((), ("data",)) for target in targets)
-    return 0 if may_need or options.get("writable") else 1
+    may_need_files = any(settings or target.is_absolute() or target.parts[:1] in ((), ("data",)) for target in targets)
+    return 0 if may_need_files or options.get("writable") else 1
 
 
-def _sql_text(text: str) -> str:
+def _quote_sql_string(text: str) -> str:
     return "'" + text.replace("\\", "\\\\").replace("'", "''") + "'"
 
 
-def _while_up(
+def _script_with_server(
+    *,
     start: CommandLine,
-    own: Sequence[CommandLine],
-    setup: Sequence[CommandLine],
+    preset_commands: Sequence[CommandLine],
+    user_commands: Sequence[CommandLine],
     stop: CommandLine,
-    env: Mapping[str, str] | None = None,
+    client_env: Mapping[str, str] | None = None,
 ) -> CommandLine:
-    """Return one command that starts a server, runs our and the user's commands, and stops it. Each command has its own boot.
+    """Return a setup command that starts a server, runs commands against it, and stops it.
 
-    `env` has defaults for the variables that lead a client to the server.
+    This has to be a single script, because the machine boots afresh for each setup command.
+    `client_env` has defaults for the variables that point the user's commands at the server.
     """
-    first, *middle, last = (shlex.join(words_of(command, "setup")) for command in (start, *own, *setup, stop))
-    # The server's files are in HOME. The user's commands run in the `directory` of the system, if it has one.
-    middle[len(own) :] = [f'(cd "${{SIMHARNESS_DIRECTORY:-.}}" && {line})' for line in middle[len(own) :]]
-    # Progress and errors show the first line of a script.
-    title = "; ".join(line if isinstance(line, str) else shlex.join(words_of(line)) for line in setup or own)
-    comment = f"# {' '.join(title.split())}\n" if title else ""
-    defaults = env.items() if env and setup else ()
-    exports = "".join(f'[ "${name}" ] || export {name}={shlex.quote(value)}; ' for name, value in defaults)
-    # The server stops after a failure too. Else the set-up would not end.
-    return [
-        "sh",
-        "-c",
-        f"{comment}{exports}{first} && {{ {' && '.join(middle or ['true'])}; status=$?; {last} && exit $status; }}",
-    ]
+    steps = [_shell_line(command) for command in preset_commands]
+    # The server's files are in HOME, but the user's commands run in the system's `directory`, if any.
+    steps += [f'(cd "${{SIMHARNESS_DIRECTORY:-.}}" && {_shell_line(command)})' for command in user_commands]
+    body = " && ".join(steps) if steps else "true"
+
+    # Progress and error messages show a script's first line, so we put a title there.
+    title = "; ".join(line if isinstance(line, str) else _shell_line(line) for line in user_commands or preset_commands)
+    script = f"# {' '.join(title.split())}\n" if title else ""
+    if client_env and user_commands:
+        for name, value in client_env.items():
+            script += f'[ "${name}" ] || export {name}={shlex.quote(value)}; '
+    # Stop the server even after a failure, or the setup would never end.
+    script += f"{_shell_line(start)} && {{ {body}; status=$?; {_shell_line(stop)} && exit $status; }}"
+    return ["sh", "-c", script]
+
+
+def _shell_line(command: CommandLine) -> str:
+    return shlex.join(words_of(command, "setup"))

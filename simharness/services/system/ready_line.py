@@ -1,4 +1,4 @@
-"""How a preset shows that it is ready."""
+"""Detect when a preset's server, such as `sim.postgres`, is ready. `World` polls for this after each start."""
 
 import re
 import socket
@@ -7,30 +7,34 @@ from dataclasses import dataclass
 
 @dataclass(frozen=True)
 class ReadyLine:
-    """A text in the output of a server, and a request that replaces it if the log is quiet or goes to a file.
+    """The log message that a server prints when it is ready, with a network probe as a fallback.
 
-    Flags, variables and included files can all change the log, so only the first start shows which of the two applies.
-    The text comes first because it needs no connection, and holds for any port and for TLS.
+    We prefer the message because it needs no connection, and works with any port and with TLS.
+    However, the user's configuration can silence or redirect the log. If `text` does not appear
+    during the first start, `World` sends `request` to `port` instead.
     """
 
     text: str
     port: int
     request: bytes = b""
     reply: bytes = b""
-    """A pattern for the start of the reply. If it is empty, an open port is enough."""
+    """A regular expression for the start of the reply. If it is empty, an open port is enough."""
 
     def __repr__(self) -> str:
         """Return the text alone, which is what a run records."""
         return repr(self.text)
 
     def answers(self, host: str) -> bool:
-        """Tell whether the server gives the reply."""
+        """Probe the server, and return whether it sends the expected reply."""
         try:
             with socket.create_connection((host, self.port), timeout=1) as connection:
                 connection.sendall(self.request)
                 received = b""
-                while not (found := re.match(self.reply, received, re.DOTALL)) and (data := connection.recv(4096)):
+                while not re.match(self.reply, received, re.DOTALL):
+                    data = connection.recv(4096)
+                    if not data:
+                        return False
                     received += data
-                return found is not None
+                return True
         except OSError:
             return False
