@@ -1,4 +1,9 @@
-"""The arguments of a test function cross into its peer as text. This module refuses those that cannot."""
+"""Encode a service test's arguments as Python source, so that they can reach the test peer.
+
+The test function runs in another process, and its arguments travel there inside the scenario. That
+works only for *plain* values, such as numbers, enums and dataclasses (see
+`support/plain_values.py`). This module turns any other value into a helpful error.
+"""
 
 from collections.abc import Mapping
 from contextlib import suppress
@@ -16,12 +21,12 @@ from simharness.services.system.definitions import ServiceTest
 from simharness.support.errors import ArgumentError, InputError
 from simharness.support.plain_values import NotPlainError, encode
 
-_SAMPLE: Final = settings(max_examples=50, database=None, phases=[Phase.generate], verbosity=Verbosity.quiet)
-"""A strategy does not tell what it can draw, so a sample stands for it. 50 values cost less than one run of a system."""
+_SAMPLE_SETTINGS: Final = settings(max_examples=50, database=None, phases=[Phase.generate], verbosity=Verbosity.quiet)
+"""A strategy cannot list its values, so we check a sample. Drawing 50 costs less than one simulated run."""
 
 
 def argument_text(test: ServiceTest, name: str, value: object) -> str:
-    """Return the text of an argument. For `st.data()`, this draws the seed of its values.
+    """Return an argument as Python source. For `st.data()`, draw a seed that stands in for its values.
 
     Raises:
         InputError: If the value is not plain.
@@ -39,7 +44,7 @@ def argument_text(test: ServiceTest, name: str, value: object) -> str:
 
 
 def require_plain_arguments(test: ServiceTest, strategies: Mapping[str, st.SearchStrategy[Any]]) -> None:
-    """Try a sample of the arguments, so that a refusal comes before the search and does not depend on its seed.
+    """Check a fixed sample of arguments, so that a bad strategy fails early and regardless of the seed.
 
     Raises:
         InputError: If a value of the sample is not plain.
@@ -57,6 +62,6 @@ def require_plain_arguments(test: ServiceTest, strategies: Mapping[str, st.Searc
 
     if strategies:
         with suppress(NoSuchExample, Unsatisfiable):  # the search reports a strategy that has no values
-            find(st.fixed_dictionaries(dict(strategies)), is_refused, settings=_SAMPLE, random=Random(0))  # noqa: S311  # a fixed sample
+            find(st.fixed_dictionaries(dict(strategies)), is_refused, settings=_SAMPLE_SETTINGS, random=Random(0))  # noqa: S311  # a fixed sample
     if refusals:
         raise refusals[0]

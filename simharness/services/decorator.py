@@ -1,6 +1,11 @@
-"""The decorator `test`. The peer of the test function imports this module too, so the search is imported on first use."""
+"""The `sim.test` decorator, which turns a function into a service test.
 
-# ruff: noqa: PT028  # `test` is no test of pytest
+pytest collects the wrapper that the decorator returns, and calling that wrapper runs a search. The
+original function is called only in the *test peer*, a simulated process that imports the test
+module again. That peer has no use for the search code, so we import it lazily.
+"""
+
+# ruff: noqa: PT028  # `test` is not itself a pytest test
 
 import inspect
 from collections.abc import Callable
@@ -59,28 +64,29 @@ def test(system: Any = None, /, **strategies: SearchStrategy[Any]) -> Callable[.
 
     def decorate(function: Callable[..., Any]) -> Callable[..., None]:
         declared = ServiceTest(function=function, system=system, strategies=strategies)
-        others = _other_parameters(declared)
+        _check_signature(declared)
+        pytest_parameters = [parameter for parameter in declared.parameters if parameter.name not in strategies]
 
         @wraps(function)
-        def run(**fixed: Any) -> None:
-            from simharness.services.search import run_test  # noqa: PLC0415  # see the module
+        def run(**pytest_arguments: Any) -> None:
+            from simharness.services.search import run_test  # noqa: PLC0415  # not needed in the test peer
 
             __tracebackhide__ = True
             declared.take_decorators(run)
-            run_test(declared, fixed)
+            run_test(declared, pytest_arguments)
 
         def searchable() -> Any:
             """Return the test without fixtures, for a sweep."""
-            from simharness.services.search import searchable_for_sweep  # noqa: PLC0415  # see the module
+            from simharness.services.search import searchable_for_sweep  # noqa: PLC0415  # not needed in the test peer
 
             declared.take_decorators(run)
             return searchable_for_sweep(declared)
 
         run.__dict__.update(
-            service_test=declared,
-            service_wrapper=run,
+            service_test=declared,  # the test peer finds the original function here
+            service_wrapper=run,  # tells this wrapper from another that has copied its attributes
             searchable=searchable,
-            __signature__=inspect.Signature(others),
+            __signature__=inspect.Signature(pytest_parameters),  # pytest looks up fixtures for these
         )
         return run
 
@@ -90,10 +96,11 @@ def test(system: Any = None, /, **strategies: SearchStrategy[Any]) -> Callable[.
 test.__test__ = False  # type: ignore[attr-defined]  # else pytest collects it after `from simharness import test`
 
 
-def _other_parameters(declared: ServiceTest) -> list[inspect.Parameter]:
-    """Return the parameters that pytest provides."""
+def _check_signature(declared: ServiceTest) -> None:
+    """Raise `ArgumentError` if the test peer could not call the function with its strategies."""
     function = declared.function
-    parameters, name = list(inspect.signature(function).parameters.values()), function.__qualname__
+    parameters = list(inspect.signature(function).parameters.values())
+    name = function.__qualname__
 
     def refuse(rule: str) -> NoReturn:
         raise ArgumentError(name, rule)
@@ -109,4 +116,3 @@ def _other_parameters(declared: ServiceTest) -> list[inspect.Parameter]:
             refuse(f"has no parameter {argument}")
         if not isinstance(strategy, SearchStrategy):
             refuse(f"needs a strategy for {argument}, such as `st.just(...)`")
-    return [parameter for parameter in declared.parameters if parameter.name not in declared.strategies]

@@ -1,4 +1,8 @@
-"""The value of `st.data()` in a service test. The function runs outside the process of the search, so it draws from a seed."""
+"""The stand-in for `st.data()` in a service test.
+
+The test function runs in another process than Hypothesis, so it cannot draw interactively. The
+search draws a seed instead (see `arguments.py`), and the test derives its values from that seed.
+"""
 
 import dataclasses
 from contextlib import suppress
@@ -13,12 +17,12 @@ from simharness.search.draws._hypothesis import sampler
 _T = TypeVar("_T")
 
 _ATTEMPTS: Final = 100
-"""A filter may reject the values of some attempts. After so many, the example is abandoned, as after a failed `assume`."""
+"""If a filter rejects this many attempts in a row, the example is abandoned as if `assume` had failed."""
 
 
 @dataclasses.dataclass
 class DrawnData:
-    """Draws the values that a seed determines. They do not shrink one by one, as arguments do."""
+    """Draws values deterministically from a seed. Unlike arguments, they do not shrink individually."""
 
     seed: int
 
@@ -28,10 +32,13 @@ class DrawnData:
     def draw(self, strategy: SearchStrategy[_T], label: object = None) -> _T:
         """Return a value of a strategy. The report of a failure shows it, with its label."""
         self._count += 1
-        count, sample = self._count, sampler(strategy)
+        draw_number = self._count
+        sample = sampler(strategy)
         for attempt in range(_ATTEMPTS):
-            for value in sample(f"{self.seed} {count} {attempt}"):
-                with suppress(InvalidArgument):  # only the main thread of the test can have notes
-                    note(f"Draw {count}{'' if label is None else f' ({label})'}: {value!r}")
-                return value
+            values = sample(f"{self.seed} {draw_number} {attempt}")  # one value, or none if rejected
+            if values:
+                suffix = "" if label is None else f" ({label})"
+                with suppress(InvalidArgument):  # only the test's main thread can add notes
+                    note(f"Draw {draw_number}{suffix}: {values[0]!r}")
+                return values[0]
         return reject()

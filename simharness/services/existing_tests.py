@@ -1,4 +1,13 @@
-"""Turns an existing test of pytest into a service test without a `World` (ruling SV18). Its peer runs pytest."""
+"""Run an ordinary pytest test in the simulator, for `pytest --simulate`.
+
+The pytest plugin calls `search_existing` for each selected test. The test becomes a service test
+whose peer runs a nested pytest session, and that session decides whether it passes. The first
+example has no faults. Later examples inject *stalls*, which delay a thread or task at one line in
+order to expose races.
+
+A test that hangs, exits or aborts the run even without faults is reported as not simulated rather
+than as failed.
+"""
 
 from collections import defaultdict
 from collections.abc import Callable, Mapping
@@ -43,30 +52,33 @@ from simharness.support.errors import UnavailableError
 from simharness.support.units import NS_PER_S
 
 DEFAULT_EXAMPLES: Final = 30
-"""A suite has hundreds of tests, and each has far fewer sites than a system of services."""
-_LINK: Final = LinkPolicy(latency_ns=25_000)
+"""Kept low because a suite has hundreds of tests, each much smaller than a system of services."""
+_LOOPBACK_LINK: Final = LinkPolicy(latency_ns=25_000)
 """Tests expect their servers on the same machine."""
 
 
 class CannotSimulate(pytest.skip.Exception):  # type: ignore[misc, name-defined]  # as a skip, it ends a search at once
-    """An existing test has no verdict in the simulation. The pytest plugin reports it as not simulated."""
+    """The test neither passes nor fails in the simulator. The plugin reports it as not simulated."""
 
 
 @dataclass(frozen=True, kw_only=True)
 class ExistingTest:
-    """One test of a session of pytest."""
+    """A test that the outer pytest session has collected."""
 
     name: str
-    """Its node id, after the name of its file."""
+    """The part of the node id that follows the file name."""
     session: PytestDecl
+    """How to start the nested pytest session."""
     system: ServiceSystem
     root: str
-    """Where the relative paths of its services start."""
+    """The directory against which the services' relative paths are resolved."""
     max_stall_ns: int
 
 
 def search_existing(test: ExistingTest, on_unexpected_pass: Callable[[str], object]) -> None:
-    """Run a test without faults, then under stalls. `on_unexpected_pass` gets the reason of an `xfail` marker that has passed.
+    """Run a test without faults, then with stalls.
+
+    If the test passes despite an `xfail` marker, `on_unexpected_pass` gets the marker's reason.
 
     Raises:
         PropertyFailedError: If an example fails.
@@ -84,30 +96,42 @@ def search_existing(test: ExistingTest, on_unexpected_pass: Callable[[str], obje
             if "xfail" in event:
                 on_unexpected_pass(event["xfail"])
         if faults_of(run.scenario):
-            return defaultdict(list, {**events, TEST_REJECTED: [*map(_under_stalls, events[TEST_REJECTED])]})
+            rejections = [_reinterpret_under_stalls(event) for event in events[TEST_REJECTED]]
+            return defaultdict(list, {**events, TEST_REJECTED: rejections})
         return events
 
-    search(_searchable(test, check))
+    search(_make_searchable(test, check))
 
 
-def _under_stalls(rejection: Mapping[str, Any]) -> Mapping[str, Any]:
-    """Return what a skip or an expected failure means in a test that has passed without stalls."""
-    if Rejection(rejection["cause"]) is Rejection.SKIP:  # it ends only this example, or it would hide later failures
+def _reinterpret_under_stalls(rejection: Mapping[str, Any]) -> Mapping[str, Any]:
+    """Adjust the event of a skip or xfail that occurred only because of stalls."""
+    if Rejection(rejection["cause"]) is Rejection.SKIP:
+        # Discard only this example. Skipping the whole test would hide failures in later examples.
         return {**rejection, "cause": Rejection.ASSUME.value}
     return {**rejection, "reason": f"{rejection['reason']} (only under stalls; --runxfail shows the failure)".lstrip()}
 
 
-def _why_no_verdict(run: Run) -> str:
-    """Return why the peer has given no verdict: the run was aborted, the test hangs or has exited, or a service has failed."""
+def _why_no_verdict(run: Run) -> str | None:
+    """Describe the abort, hang, exit or service failure that kept pytest from a verdict, if any."""
     if run.abort is not None:
         return str(run.abort)
     events = (record.event for record in run.records if isinstance(record, EventRecord))
-    first = next((event for event in events if event["kind"] == PROGRAM_FAILED), None)
-    return "" if first is None or is_verdict(first) else program_output(first) or ""
+    first_failure = next((event for event in events if event["kind"] == PROGRAM_FAILED), None)
+    if first_failure is None or is_verdict(first_failure):
+        return None
+    return program_output(first_failure)
+
+
+def _scenario_name(test_name: str) -> str:
+    """Turn a name such as `TestCart::test_add[2]` into `test_add`."""
+    function_name = test_name.partition("[")[0].rpartition("::")[2]
+    sanitized = "".join(char if char.isascii() and char.isalnum() else "_" for char in function_name)
+    return sanitized or "test"
 
 
 @cache
-def _runtime() -> Runtime:
+def _choose_runtime() -> Runtime:
+    """Use traced executables if this machine supports them, and Python programs otherwise."""
     try:
         tracer()
     except UnavailableError as error:
@@ -115,21 +139,21 @@ def _runtime() -> Runtime:
     return Runtime(EXECUTABLE_KIND, "an existing test may start processes")
 
 
-def _searchable(test: ExistingTest, check: Callable[[Run, EventsByKind], EventsByKind]) -> Searchable:
-    runtime, name = _runtime(), test.name.partition("[")[0].rpartition("::")[2]
-    name = "".join(char if char.isascii() and char.isalnum() else "_" for char in name) or "test"
+def _make_searchable(test: ExistingTest, check: Callable[[Run, EventsByKind], EventsByKind]) -> Searchable:
+    runtime = _choose_runtime()
+    name = _scenario_name(test.name)
     declared = ServiceTestDecl(
         arguments={TEST_ARGUMENT: repr(test.name)},
         max_stall_ns=test.max_stall_ns,
         services=services_of(test.system),
         pytest=test.session,
     )
-    # The start is the same for all tests of a file, so they share its snapshot.
+    # With a fixed seed, all tests in a file start up identically and can share one snapshot.
     base = Scenario(
         name=name,
         seed=0,
         duration_ns=test.system.timeout_seconds * NS_PER_S,
-        default_link=_LINK,
+        default_link=_LOOPBACK_LINK,
         peers=peers_of_pytest(test.system, test.root, runtime),
         meshes=(MeshDecl(),),
         test=declared,

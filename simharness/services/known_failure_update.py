@@ -1,4 +1,13 @@
-"""Turns the scenario of a known failure into an example of the current service test (ruling V22)."""
+"""Adapt the saved scenario of a known failure to the current version of its service test.
+
+A known failure is a failing example from an earlier session, which is replayed before the next
+search. The user may have edited the test since, and the replay must not fail for an example that
+the test can no longer produce. So we take the services, timeout and parameters from the current
+test, and keep the saved seeds and faults.
+
+Only a run shows which faults the test's `world.faults` blocks still allow. The caller,
+`search/known_failures.py`, removes the others.
+"""
 
 from collections.abc import Mapping
 
@@ -18,55 +27,70 @@ def update_for_test(
     scenarios: st.SearchStrategy[Scenario],
     drawn: Mapping[str, st.SearchStrategy[str]],
     saved: Scenario,
-    then: Provenance | None,
+    provenance: Provenance | None,
 ) -> Scenario:
-    """Return the scenario of a known failure with the current services, timeout and parameters.
+    """Return the saved scenario with the current services, timeout and parameters.
 
-    Only a run shows which faults are still allowed.
-    An argument keeps its value if its strategy in `drawn` still draws it, or if no choices were saved to check that.
+    Args:
+        scenarios: The current test's scenarios, without faults.
+        drawn: For each drawn argument, a strategy for its value as Python source.
+        saved: The scenario that failed.
+        provenance: Holds the Hypothesis choices that produced `saved`, if they were stored.
 
     Raises:
         OutdatedError: If the test has no such example.
     """
-    choices = choices_of(then)
-    base = nearest(scenarios, choices)
-    if saved.test is None or base.test is None:
+    choices = choices_of(provenance)
+    current = nearest(scenarios, choices)
+    if saved.test is None or current.test is None:
         raise OutdatedError("it is not a service test's file")
-    kept = {
-        name: source
-        for name, source in saved.test.arguments.items()
-        if name in drawn and (not choices or source in redrawn(drawn[name], choices))
-    }
+
+    arguments = dict(current.test.arguments)
+    for name, source in saved.test.arguments.items():
+        if name not in drawn:
+            continue
+        # Keep a value that its strategy can still draw. Without choices, we cannot check that.
+        if not choices or source in redrawn(drawn[name], choices):
+            arguments[name] = source
     test = replace(
-        base.test,
+        current.test,
         seed=saved.test.seed,
         latency_ns=saved.test.latency_ns,
-        arguments=base.test.arguments | kept,
+        arguments=arguments,
         consistency=saved.test.consistency,
     )
-    # The faults of a replica that is gone move to the first replica of its service, if that service still exists.
-    services = test.service_by_peer()
-    first = {service: peer for peer, service in reversed(services.items())}
-    ids = {peer: first.get(service) for peer, service in saved.test.service_by_peer().items() if peer not in services}
-    scenario = passes.without_each(
-        saved, [fault for fault in faults_of(saved) if not passes.rename_peers([fault], ids)]
-    )
-    scenario = passes.with_mutations(scenario, passes.rename_peers(faults_of(scenario), ids))
-    scenario = replace(
-        scenario, triggered=tuple([_update_grace(entry, saved.test, test) for entry in scenario.triggered])
-    )
-    return passes.cut_at(
-        replace(scenario, peers=base.peers, test=test), timeout_ns(replace(base, test=test), scenario.triggered)
-    )
+
+    scenario = _retarget_faults(saved, saved.test, test)
+    triggered = tuple([_update_grace(entry, saved.test, test) for entry in scenario.triggered])
+    duration_ns = timeout_ns(replace(current, test=test), triggered)
+    return passes.cut_at(replace(scenario, peers=current.peers, test=test, triggered=triggered), duration_ns)
+
+
+def _retarget_faults(scenario: Scenario, saved: ServiceTestDecl, current: ServiceTestDecl) -> Scenario:
+    """Move a removed replica's faults to its service's first replica, or drop them if the service is gone too."""
+    current_services = current.service_by_peer()
+    first_replicas: dict[str, str] = {}
+    for peer, service in current_services.items():
+        first_replicas.setdefault(service, peer)
+    replacements = {
+        peer: first_replicas.get(service)
+        for peer, service in saved.service_by_peer().items()
+        if peer not in current_services
+    }
+    orphaned = [fault for fault in faults_of(scenario) if not passes.rename_peers([fault], replacements)]
+    scenario = passes.without_each(scenario, orphaned)
+    return passes.with_mutations(scenario, passes.rename_peers(faults_of(scenario), replacements))
 
 
 def _update_grace(entry: Triggered, saved: ServiceTestDecl, current: ServiceTestDecl) -> Triggered:
     """Give a stop signal the grace period of its service, if that has changed."""
-    fault, site = entry.mutation, entry.after.site
+    fault = entry.mutation
+    site = entry.after.site
     if not isinstance(fault, ProcessSignal):
         return entry
     name = site.service if site and fault.peer == RECORDER else current.service_by_peer().get(fault.peer, "")
-    old, new = saved.services.get(name), current.services.get(name)
-    if old is None or new is None or old.stop_grace_ns == new.stop_grace_ns:
+    old_service = saved.services.get(name)
+    new_service = current.services.get(name)
+    if old_service is None or new_service is None or old_service.stop_grace_ns == new_service.stop_grace_ns:
         return entry
-    return replace(entry, mutation=replace(fault, grace_ns=new.stop_grace_ns))
+    return replace(entry, mutation=replace(fault, grace_ns=new_service.stop_grace_ns))

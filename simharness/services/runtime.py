@@ -1,6 +1,13 @@
-"""Chooses the runtime of a service test: programs if each peer can be one, else executables.
+"""Choose whether a service test's peers run as programs or as executables.
 
-The choice reads the commands and the source of the project. It is the same wherever and however a package is installed.
+A *program* is Python code whose standard library is redirected to the simulator, so it cannot start
+processes or open sockets from C. An *executable* is any Linux process, simulated at the level of
+system calls. All peers of a test use the same runtime: programs, unless we find a reason why some
+peer cannot be one.
+
+`scenarios.py` calls `choose_runtime`, which looks for such reasons in the commands and in the
+project's imports. The choice must not depend on where or how a package is installed. If it misses a
+reason, the program is refused when it attempts the unsupported operation.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
@@ -11,20 +18,21 @@ from typing import Any, Final, NamedTuple
 from simharness.processes.shared import module_search
 from simharness.simulator.process_formats.program_events import EXECUTABLE_KIND, PROGRAM_KIND
 
-_NEED_A_KERNEL: Final = {
+_UNSUPPORTED_PACKAGES: Final = {
     **dict.fromkeys(("aiodns", "confluent_kafka", "gevent", "grpc", "psycopg", "psycopg2"), "has sockets in C"),
     **dict.fromkeys(("pycurl", "uvloop", "zmq"), "has sockets in C"),
     **dict.fromkeys(("celery", "gunicorn", "rq"), "starts processes"),
 }
 """Packages that a program cannot use, with the reason."""
-_START_PROCESSES: Final = ("multiprocessing", "subprocess")
-"""They count only in the project's code. Many libraries import them for a feature that is off, as uvicorn does for its workers."""
+_PROCESS_MODULES: Final = ("multiprocessing", "subprocess")
+"""These count only when the project itself imports them. Many libraries import them for an optional
+feature, as uvicorn does for its workers."""
 _WORKER_OPTIONS: Final = ("--workers", "--reload")
 _SETTINGS_OF_EXECUTABLES: Final = ("directory", "files", "setup", "base_steps", "stop_signal")
 
 
 class Runtime(NamedTuple):
-    """The host kind of all peers of a test, and why. Its text is for reports."""
+    """The host kind of all peers in a test, and the reason that reports give for it."""
 
     kind: str
     reason: str
@@ -50,7 +58,10 @@ def choose_runtime(configs: Mapping[str, Mapping[str, Any]], forced: Sequence[st
 def _reasons_for_executables(
     configs: Mapping[str, Mapping[str, Any]], forced: Sequence[str], root: Path
 ) -> Iterator[str]:
-    """Yield the reasons that the user has written down first. Imports are only read if each peer could be a program."""
+    """Yield the reasons for using executables, explicit settings first.
+
+    Take only the first reason: the import scan assumes that every command is Python.
+    """
     yield from (f"{name} has `executable=True`" for name in forced)
     for peer, config in configs.items():
         yield from (f"{peer} {reason}" for reason in _reasons_in_settings(config))
@@ -59,38 +70,40 @@ def _reasons_for_executables(
 
 
 def as_program(config: Mapping[str, Any]) -> dict[str, Any]:
-    """Return the settings of a peer as a program. It must be able to run as one."""
-    start = _start_of(config["command"])
-    assert start is not None
+    """Convert a peer's settings from an executable's to a program's. Its command must be Python."""
+    program = _parse_python_command(config["command"])
+    assert program is not None
     settings = {key: value for key, value in config.items() if key != "command"}
-    python_path = [*start.directories, *config["python_path"]]
-    return settings | {"entry": start.entry, "args": start.args, "python_path": python_path}
+    python_path = [*program.directories, *config["python_path"]]
+    return settings | {"entry": program.entry, "args": program.args, "python_path": python_path}
 
 
-class _Start(NamedTuple):
-    """A command as a program runs it. A script runs as a module of its directory."""
+class _ProgramEntry(NamedTuple):
+    """The module or `module:function` that a command runs, with its arguments."""
 
     entry: str
     args: list[str]
     directories: tuple[str, ...] = ()
+    """Additions to the search path. A script is imported as a module from its directory."""
 
 
-def _start_of(command: Sequence[str]) -> _Start | None:
+def _parse_python_command(command: Sequence[str]) -> _ProgramEntry | None:
+    """Parse `python -m module`, `python script.py` or a console script. Return None for anything else."""
     match command:
         case ["python" | "python3", "-m", module, *args]:
-            return _Start(module, args)
+            return _ProgramEntry(module, args)
         case ["python" | "python3", script, *args]:
             path = Path(script)
             is_module = path.suffix == ".py" and path.is_file() and path.stem.isidentifier()
-            return _Start(path.stem, args, (str(path.parent),)) if is_module else None
-        case [script, *args] if found := entry_points(group="console_scripts", name=script):
-            return _Start(found[script].value, args)
+            return _ProgramEntry(path.stem, args, (str(path.parent),)) if is_module else None
+        case [script, *args] if console_scripts := entry_points(group="console_scripts", name=script):
+            return _ProgramEntry(console_scripts[script].value, args)
     return None
 
 
 def _reasons_in_settings(config: Mapping[str, Any]) -> Iterator[str]:
     command = config["command"]
-    if _start_of(command) is None:
+    if _parse_python_command(command) is None:
         words = command[:2] if command[0] in {"python", "python3"} else [Path(command[0]).name]
         yield f"runs `{' '.join(words)}`, which is not a Python module or script"
     yield from (f"starts processes with `{word}`" for word in command if word.startswith(_WORKER_OPTIONS))
@@ -98,45 +111,63 @@ def _reasons_in_settings(config: Mapping[str, Any]) -> Iterator[str]:
 
 
 def _reasons_in_imports(program: Mapping[str, Any], root: Path) -> Iterator[str]:
-    """Follow the imports through the project, and through the packages that the command names. Other libraries are not read."""
+    """Search a program's imports breadth first, so that the most direct reason comes first.
+
+    We read the project's modules and the packages that the command names, but no other libraries.
+    """
     project = _project_folders(program["python_path"], root)
-    path = [*project, *module_search.search_path()]
+    search_path = [*project, *module_search.search_path()]
     entry = program["entry"].partition(":")[0]
-    # A plain word among the arguments is seldom the name of an installed module, unlike `shop.api:app`.
-    named = [
-        module
-        for word in program["args"]
-        if (module := module_search.module_in_argument(word))
-        and (":" in word or module_search.file_of(module, project))
-    ]
-    packages = {module.partition(".")[0] for module in (entry, *named)}
-    pending = [(module, "") for module in (entry, f"{entry}.__main__", *named)]
+    argument_modules = _modules_in_arguments(program["args"], project)
+    command_packages = {module.partition(".")[0] for module in (entry, *argument_modules)}
+
+    # Each item is a module and its importer, which is empty if the command names the module.
+    pending = [(module, "") for module in (entry, f"{entry}.__main__", *argument_modules)]
     visited: set[str] = set()
-    for module, importer in pending:  # it grows, so the nearest import is found first
+    for module, importer in pending:  # the list grows during the loop
         package = module.partition(".")[0]
-        is_own = module_search.file_of(module, project) is not None
-        if module_search.file_of(package, path) and not module_search.file_of(package, project):
-            verb = f"imports {package} in {importer}" if importer else f"runs {package}"
-            if package in _NEED_A_KERNEL:
-                yield f"{verb}, and {package} {_NEED_A_KERNEL[package]}"
-            elif package in _START_PROCESSES and module_search.file_of(importer, project):
-                yield f"{verb}, and {package} starts processes"
-        if module not in visited and package != "simharness" and (is_own or package in packages):
+        is_in_project = module_search.file_of(module, project) is not None
+        is_library = module_search.file_of(package, search_path) and not module_search.file_of(package, project)
+        if is_library:
+            usage = f"imports {package} in {importer}" if importer else f"runs {package}"
+            if package in _UNSUPPORTED_PACKAGES:
+                yield f"{usage}, and {package} {_UNSUPPORTED_PACKAGES[package]}"
+            elif package in _PROCESS_MODULES and module_search.file_of(importer, project):
+                yield f"{usage}, and {package} starts processes"
+        if module not in visited and package != "simharness" and (is_in_project or package in command_packages):
             visited.add(module)
-            pending += [(name, module) for name in module_search.direct_imports(module, path)]
+            pending += [(name, module) for name in module_search.direct_imports(module, search_path)]
+
+
+def _modules_in_arguments(arguments: Sequence[str], project: list[str]) -> list[str]:
+    modules = []
+    for argument in arguments:
+        module = module_search.module_in_argument(argument)
+        # `shop.api:app` surely names a module, but a bare word may match a library by coincidence.
+        if module and (":" in argument or module_search.file_of(module, project)):
+            modules.append(module)
+    return modules
 
 
 def _project_folders(python_path: Sequence[str], root: Path) -> list[str]:
-    """Return the directories with the project's modules. They are read there, also if the project is installed elsewhere."""
-    around = (root, *root.parents)
-    top = next((folder for folder in around if folder.joinpath("pyproject.toml").exists()), root)
+    """Return the project's source directories, even if the project is also installed elsewhere."""
+    enclosing = (root, *root.parents)
+    project_root = next((folder for folder in enclosing if folder.joinpath("pyproject.toml").exists()), root)
+    # The first entry holds the script or the test module, so it always belongs to the project.
+    entry_folder, *other_folders = [Path(folder).resolve() for folder in python_path]
+    folders = [str(entry_folder)]
+    for folder in (*other_folders, project_root, project_root / "src"):
+        is_library = folder not in enclosing and _holds_libraries(folder, enclosing)
+        if not is_library:
+            folders.append(str(folder))
+    return folders
 
-    def is_of_library(folder: Path) -> bool:
-        """Tell whether a directory of the search path has installed packages, or is in the checkout of another project."""
-        inner = [parent for parent in (folder, *folder.parents) if parent not in around]
-        is_checkout = any(parent.joinpath(name).exists() for parent in inner for name in ("pyproject.toml", "setup.py"))
-        return bool(inner) and (is_checkout or module_search.has_distributions(folder))
 
-    first, *others = [Path(folder).resolve() for folder in python_path]  # the first has the script, or the test module
-    folders = [first, *[folder for folder in (*others, top, top / "src") if not is_of_library(folder)]]
-    return [str(folder) for folder in folders]
+def _holds_libraries(folder: Path, enclosing: Sequence[Path]) -> bool:
+    """Return whether a directory holds installed packages, or lies in another project's checkout.
+
+    The `enclosing` directories contain the test, so their project files are the user's own.
+    """
+    parents = [parent for parent in (folder, *folder.parents) if parent not in enclosing]
+    is_checkout = any(parent.joinpath(name).exists() for parent in parents for name in ("pyproject.toml", "setup.py"))
+    return is_checkout or module_search.has_distributions(folder)

@@ -1,8 +1,9 @@
-"""Refuses a test that uses soft assertions, such as those of pytest-check (ruling SV8).
+"""Refuse a service test that uses soft assertions, such as pytest-check's.
 
-A soft assertion stores its failure, and a hook of its plugin fails the test later. No hook runs in the peer of the test, so the
-failure would be lost. Hence a test may not use any plugin with a hook that can change a verdict. An import alone is allowed,
-because the other tests of the module may need it.
+A soft assertion stores its failure, and a pytest hook fails the test later. Hooks do not run in the
+test peer, so the test would pass wrongly. Before a search, we therefore follow the names in the
+test function and refuse it if they lead to a plugin whose hooks can change a verdict. A
+module-level import alone is fine, because other tests in the module may need it.
 """
 
 import inspect
@@ -26,11 +27,11 @@ _VERDICT_HOOKS: Final = (
     "pytest_runtest_teardown",
 )
 _REQUIRES_PYTEST: Final = re.compile(r"pytest(?![\w.-])(?!.*extra)")
-"""Tells a plugin from a library that only comes with one, such as anyio."""
+"""Matches a mandatory dependency on pytest. Libraries that merely include a plugin, like anyio, have none."""
 
 
 def refuse_soft_assertions(*functions: Any) -> None:
-    """Raise an `ArgumentError` if a function, or the project's code that it names, uses such a plugin."""
+    """Raise `ArgumentError` if a function or its helpers use such a plugin. None is ignored."""
     set_project(project_packages())
     for function in filter(None, functions):
         if plugin := verdict_plugin_among(list(_modules_used_by(function))):
@@ -39,7 +40,7 @@ def refuse_soft_assertions(*functions: Any) -> None:
 
 
 def verdict_plugin_among(modules: Collection[str]) -> str:
-    """Return the name of a plugin that can change a verdict and has one of these modules; empty if there is none."""
+    """Return the name of a verdict-changing plugin that owns one of `modules`, or an empty string."""
     packages = {module.partition(".")[0] for module in modules} - {"simharness"}
     for entry in entry_points(group="pytest11"):
         if entry.module.partition(".")[0] in packages and entry.dist is not None:
@@ -50,7 +51,11 @@ def verdict_plugin_among(modules: Collection[str]) -> str:
 
 
 def _modules_used_by(function: object) -> Iterator[str]:
-    """Yield the module of each object that a function names, directly or through the project's functions and classes."""
+    """Yield the names of the modules that a function may use, directly or through the project's code.
+
+    Bytecode keeps imported modules in the same table as other names, so some results are not
+    modules.
+    """
     pending: list[Any] = [function]
     seen: set[object] = set()
     while pending:
@@ -67,16 +72,20 @@ def _modules_used_by(function: object) -> Iterator[str]:
                 yield str(value.__module__)
                 pending += [*value.__bases__, *vars(value).values()]
                 continue
-            yield (module := value.__globals__.get("__name__", ""))
+            module = value.__globals__.get("__name__", "")
+            yield module
             pending.append(inspect.unwrap(value))
-            is_own = SourceLine(value.__code__.co_filename, 0, "").is_own and not module.startswith("simharness.")
-            if is_own or value is function:
+            is_project_code = SourceLine(value.__code__.co_filename, 0, "").is_own and not module.startswith(
+                "simharness."
+            )
+            if is_project_code or value is function:
                 names = _names_in(value.__code__)
                 yield from names  # including the names that it imports
                 pending += [*(value.__defaults__ or ()), *_values_of(names, value)]
 
 
 def _names_in(code: CodeType) -> list[str]:
+    """Return the globals, attributes and imports that a code object and its nested functions name."""
     inner = [name for constant in code.co_consts if isinstance(constant, CodeType) for name in _names_in(constant)]
     return [*code.co_names, *inner]
 
@@ -87,9 +96,9 @@ def _values_of(names: list[str], function: FunctionType) -> list[object]:
     for cell in function.__closure__ or ():
         with suppress(ValueError):  # the variable has no value yet
             values.append(cell.cell_contents)
-    modules: set[ModuleType] = set()
-    for value in values:
-        if type(value) is ModuleType and value not in modules:
-            modules.add(value)
+    expanded_modules: set[ModuleType] = set()
+    for value in values:  # the list grows during the loop, which resolves `package.module.name`
+        if type(value) is ModuleType and value not in expanded_modules:
+            expanded_modules.add(value)
             values += [vars(value)[name] for name in names if name in vars(value)]
     return values
