@@ -14,13 +14,20 @@ from collections.abc import Mapping
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
+from simharness.search import session_options
+from simharness.search.judge_run import run_example
 from simharness.search.known_failure_update import OutdatedError, choices_of, nearest, redrawn
+from simharness.search.loop import EXAMPLE_DISPATCHES, EXAMPLE_PENDING
+from simharness.search.service_rules.fault_blocks import forbidden_faults
 from simharness.search.service_rules.long_faults import timeout_ns
 from simharness.search.shrink import passes
 from simharness.search.shrink.origin import Provenance
+from simharness.simulator.engine.execution import Limits
 from simharness.simulator.process_formats.service_test import ServiceTestDecl
 from simharness.simulator.scenario.mutations import RECORDER, ProcessSignal, Triggered
 from simharness.simulator.scenario.scenario import Scenario, faults_of
+from simharness.simulator.scenario_files.emit import emit
+from simharness.simulator.scenario_files.loader import loads
 
 
 def update_for_test(
@@ -63,7 +70,29 @@ def update_for_test(
     scenario = _retarget_faults(saved, saved.test, test)
     triggered = tuple([_update_grace(entry, saved.test, test) for entry in scenario.triggered])
     duration_ns = timeout_ns(replace(current, test=test), triggered)
-    return passes.cut_at(replace(scenario, peers=current.peers, test=test, triggered=triggered), duration_ns)
+    updated = passes.cut_at(replace(scenario, peers=current.peers, test=test, triggered=triggered), duration_ns)
+    if triggered != scenario.triggered:  # a grace period has changed
+        return _without_forbidden_kills(updated)
+    return updated
+
+
+def _without_forbidden_kills(scenario: Scenario) -> Scenario:
+    """Run a scenario, and remove the grace period from each stop signal that its block forbids.
+
+    A grace period ends in SIGKILL, which a search sends only if the block allows crashes (see
+    `with_grace`). If we left it in, the caller would drop the whole signal and lose the failure.
+    """
+    kinds = session_options.current().kinds
+    validated = loads(emit(scenario), kinds)
+    run = run_example(validated, kinds, Limits(EXAMPLE_DISPATCHES, EXAMPLE_PENDING)).run
+    forbidden = list(forbidden_faults(scenario, run.records, run.termination.at_ns))
+    triggered = []
+    for entry in scenario.triggered:
+        fault = entry.mutation
+        if isinstance(fault, ProcessSignal) and entry in forbidden:
+            fault = replace(fault, grace_ns=None)
+        triggered.append(replace(entry, mutation=fault))
+    return replace(scenario, triggered=tuple(triggered))
 
 
 def _retarget_faults(scenario: Scenario, saved: ServiceTestDecl, current: ServiceTestDecl) -> Scenario:

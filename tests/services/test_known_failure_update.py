@@ -16,10 +16,19 @@ from simharness.search.shrink.origin import Origin
 from simharness.search.shrink.shrinker import Shrinker
 from simharness.simulator.plugins.registry import KINDS
 from simharness.simulator.process_formats.interactions import INTERACTION, Site
-from simharness.simulator.scenario.mutations import RECORDER, After, ConnectionReset, PeerPause, ProcessExit, Triggered
+from simharness.simulator.scenario.mutations import (
+    RECORDER,
+    After,
+    ConnectionReset,
+    PeerPause,
+    ProcessExit,
+    ProcessSignal,
+    Triggered,
+)
 from simharness.simulator.scenario_files.emit import emit
 from simharness.simulator.scenario_files.loader import loads
 from simharness.support.errors import ScenarioError
+from simharness.support.units import NS_PER_S
 from tests.services.test_runs import scenario_of
 from tests.stateful.running import project, run_pytest
 
@@ -87,6 +96,29 @@ def test_a_saved_file_gets_the_current_services_and_timeout() -> None:
         ),
     )
     assert has_two_blocks.searchable().update_saved(read_saved(emit(old, brief=True)), None) == now
+
+
+@sim.test(sim.system(store=sim.service("python -m tests.services.apps.terse", ready=80, stop_grace_seconds=5)))
+def allows_crashes_in_second_block(world):
+    for kinds in ([ProcessSignal], [ProcessSignal, ProcessExit]):
+        with world.faults(*kinds), socket.create_connection(("store", 80)) as connection:
+            connection.sendall(b"PING")
+
+
+@pytest.mark.parametrize("old_grace_ns", [None, NS_PER_S])
+@pytest.mark.parametrize(("block", "grace_ns"), [(1, None), (2, 5 * NS_PER_S)])
+def test_a_new_grace_period_adds_sigkill_only_where_crashes_are_allowed(old_grace_ns, block, grace_ns) -> None:
+    current = scenario_of(allows_crashes_in_second_block)
+    signal = ProcessSignal(at_ns=0, peer="store")
+    after = After(event=INTERACTION, site=PING, nth=block, delay_ns=1_000)
+    old_store = replace(current.test.services["store"], stop_grace_ns=old_grace_ns)
+    saved = replace(
+        current,
+        test=replace(current.test, services={"store": old_store}),
+        triggered=(Triggered(after=after, mutation=signal),),
+    )
+    updated = allows_crashes_in_second_block.searchable().update_saved(saved, None)
+    assert [entry.mutation for entry in updated.triggered] == [replace(signal, grace_ns=grace_ns)]
 
 
 _STORE = """
