@@ -97,7 +97,7 @@ def measure(arguments: dict[str, Any]) -> dict[str, float]:
     system = test.system
     configs = {
         peer: {"files": {}, "setup": [], **config}
-        for peer, config in scenarios._resolve(test).configs.items()
+        for peer, config in scenarios._resolve_test(test).configs.items()
         if peer in system.by_peer
     }
     connect_peers(system)
