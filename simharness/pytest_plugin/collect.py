@@ -1,4 +1,14 @@
-"""Test items for scenario files, which are judged by their header, and for invalid machines, which report their error."""
+"""The pytest nodes for scenario files, and the helpers that collect properties.
+
+A scenario file is a TOML description of one simulated run. Its header comment says what to expect:
+
+- `pass-now`: every assertion passes.
+- `fail-until-fix`: the run shows a known bug, and pytest reports it as xfailed.
+- `sensitivity-study`: the verdicts do not matter, but a named coverage counter must be non-zero.
+
+A property is a subclass of `SimulationMachine`, and pytest runs it through its `TestCase` class.
+`session_hooks.py` calls this module during collection.
+"""
 
 import inspect
 from collections.abc import Iterator
@@ -25,7 +35,7 @@ from simharness.support.safe_repr import printable
 
 
 class ScenarioFailed(Exception):  # noqa: N818  # named like the outcome it reports
-    """A scenario does not give the result that its header expects. `failure` is that of its run, if it has one."""
+    """A run contradicts its file's header. `failure` is None if the run itself did not fail."""
 
     def __init__(self, text: str, failure: Failure | None) -> None:
         super().__init__(text)
@@ -36,7 +46,7 @@ class ScenarioFile(pytest.File):
     """One scenario file; it holds one test."""
 
     def collect(self) -> Iterator[pytest.Item]:
-        """Read the header."""
+        """Yield the file's test. Only the header is parsed at this point."""
         try:
             header = header_of(self.path.read_text(encoding="utf-8"), file=str(self.path))
         except RefusedError as error:
@@ -55,67 +65,78 @@ class ScenarioItem(pytest.Item):
 
     @watching_sources()
     def runtest(self) -> None:
-        """Load, run, judge."""
+        """Run the scenario, and raise `ScenarioFailed` if the result contradicts the header."""
         if reason := unmet_requirements(self.header.requires):
             raise UnavailableError(reason)
-        now = session_options.current()
-        loaded = load(self.path, now.kinds, reconfigure=with_session_options)
-        by_file = [line for line in option_warnings(loaded.scenario) if line not in now.options.overrides.warnings()]
-        for note in (*env_file_notes(loaded.scenario), *by_file):
+        session = session_options.current()
+        scenario = load(self.path, session.kinds, reconfigure=with_session_options).scenario
+        # Warnings about command-line options are printed once, in the session summary.
+        session_warnings = session.options.overrides.warnings()
+        file_warnings = [line for line in option_warnings(scenario) if line not in session_warnings]
+        for note in (*env_file_notes(scenario), *file_warnings):
             self.warn(pytest.PytestWarning(note))
-        example, reports = run_example(loaded.scenario, now.kinds), Reports(now)
+        example = run_example(scenario, session.kinds)
+        reports = Reports(session)
 
-        def report_early(first: ExampleResult) -> None:
-            """Write the report of a service test at once, because its second run takes seconds."""
-            if loaded.scenario.test and first.failure and self._wrong(first):
-                now.observer.announce(f"{self.name} failed; {reports.save(first.failure).files}")
+        def report_early(first_run: ExampleResult) -> None:
+            """Write the report of a service test at once, because its confirming run takes seconds."""
+            if scenario.test and first_run.failure and self._find_mismatch(first_run):
+                session.observer.announce(f"{self.name} failed; {reports.save(first_run.failure).files}")
 
-        result = judge_example(example, now.kinds, twice=now.options.twice, test_id=self.nodeid, between=report_early)
-        wrong = self._wrong(result)
-        if wrong is not None:
-            raise ScenarioFailed(self._explain(wrong, result, reports), result.failure)
+        result = judge_example(
+            example, session.kinds, twice=session.options.twice, test_id=self.nodeid, between=report_early
+        )
+        mismatch = self._find_mismatch(result)
+        if mismatch is not None:
+            raise ScenarioFailed(self._report_mismatch(mismatch, result, reports), result.failure)
         if self.header.expected == "fail-until-fix":
             pytest.xfail(f"reproduces: {self.header.reproduces}")
 
-    def _wrong(self, result: ExampleResult) -> str | None:
+    def _find_mismatch(self, result: ExampleResult) -> str | None:
         """Return how the run contradicts the header, or None."""
-        verdicts, counted = result.verdicts, result.counters[self.header.counter or ""]
         if result.outcome == "Diverged":
             return "two runs of it differ"
         if self.header.expected == "fail-until-fix":
-            return self._wrong_failure(result)
+            return self._find_known_bug_mismatch(result)
         if result.outcome == "Abort":
             return "its run is aborted"
         if self.header.expected == "sensitivity-study":
-            return None if counted else f"counter {self.header.counter} is zero: the study shows nothing"
-        if not (verdicts or self.header.failure.startswith("abort ")):  # the file of an abort needs no assertion
-            return "it has no assertions, so nothing was judged"
-        others = [verdict for verdict in verdicts if verdict.outcome != "Pass"]
-        return f"{len(others)} of {len(verdicts)} verdicts are not Pass" if others else None
+            count = result.counters[self.header.counter or ""]
+            return None if count else f"counter {self.header.counter} is zero: the study shows nothing"
 
-    def _wrong_failure(self, result: ExampleResult) -> str | None:
-        """Return why a run does not show the known bug of its file, or None (ruling S26)."""
+        verdicts = result.verdicts
+        # A regression test for an abort needs no assertions: reaching the end is the test.
+        if not verdicts and not self.header.failure.startswith("abort "):
+            return "it has no assertions, so nothing was judged"
+        not_passed = sum(verdict.outcome != "Pass" for verdict in verdicts)
+        return f"{not_passed} of {len(verdicts)} verdicts are not Pass" if not_passed else None
+
+    def _find_known_bug_mismatch(self, result: ExampleResult) -> str | None:
+        """Return why the run of a `fail-until-fix` file does not show its known bug, or None.
+
+        The header's `# failure:` line names the bug. Without that line any Fail matches, but no abort.
+        """
         if result.outcome == "Inconclusive":
             return "a verdict is Inconclusive, so the run shows neither the bug nor its fix"
         if result.failure is None:
             return "no verdict is Fail. If the bug is fixed, change the line to `# expected: pass-now`"
-        label, recorded = printable(result.failure.label).strip(), self.header.failure
+        label = printable(result.failure.label).strip()
+        recorded = self.header.failure
         if label == recorded or (not recorded and result.outcome == "Fail"):
             return None
-        wrong = f"its failure differs from `{recorded}`" if recorded else "its run is aborted"
-        return f"{wrong}. If this is the known bug, write `# failure: {label}` in the header"
+        mismatch = f"its failure differs from `{recorded}`" if recorded else "its run is aborted"
+        return f"{mismatch}. If this is the known bug, write `# failure: {label}` in the header"
 
-    def _explain(self, wrong: str, result: ExampleResult, reports: Reports) -> str:
-        now = session_options.current()
-        lines = [f"{self.path}", f"expected: {self.header.expected}; {wrong}"]
+    def _report_mismatch(self, mismatch: str, result: ExampleResult, reports: Reports) -> str:
+        """Save the run's failure, if any, and return the message that pytest shows."""
+        lines = [f"{self.path}", f"expected: {self.header.expected}; {mismatch}"]
         for verdict in result.verdicts:
             note = f": {printable(verdict.note)}" if verdict.note and verdict.outcome == "Inconclusive" else ""
-            lines.append(
-                f"  {verdict.outcome:12} {verdict.name} {default_claim(verdict.parameters) or verdict.kind}{note}"
-            )
-        if (failure := result.failure) is not None:
-            saved = reports.save(failure)
-            lines += ["", saved.text(now), saved.files]
+            claim = default_claim(verdict.parameters) or verdict.kind
+            lines.append(f"  {verdict.outcome:12} {verdict.name} {claim}{note}")
+        if result.failure is not None:
+            saved = reports.save(result.failure)
+            lines += ["", saved.text(session_options.current()), saved.files]
         return "\n".join(lines)
 
     def repr_failure(self, excinfo: pytest.ExceptionInfo[BaseException], style: Any = None) -> Any:
@@ -130,7 +151,7 @@ class ScenarioItem(pytest.Item):
 
 
 class RefusedMachine(pytest.Collector):
-    """Replaces the test of an invalid machine."""
+    """Stands in for an invalid property, so that pytest reports `reason` as a collection error."""
 
     reason = ""
 
@@ -140,44 +161,42 @@ class RefusedMachine(pytest.Collector):
 
 
 def is_uncollected_property(obj: object, collector: pytest.Collector) -> bool:
-    """Tell whether a member of a test module is a property that the module defines, and pytest would not run by itself.
-
-    A base class without scenarios or without a claim is none. Nor is a class with a leading underscore, or with `__test__ = False`.
-    """
+    """Return whether `obj` is a runnable property whose module defines it but exports no `TestCase`."""
     if not (issubclass(type(obj), type) and issubclass(obj, SimulationMachine)):  # type: ignore[arg-type]  # checked: it is a class
         return False
     machine: Any = obj
     module: Any = collector.getparent(pytest.Module)
     if machine.__module__ != module.obj.__name__ or machine.__name__.startswith("_"):
         return False
+    if not machine.__dict__.get("__test__", True):
+        return False
+
     has_claim = machine.assertions or machine._own_claims()  # noqa: SLF001  # no API for users
-    is_base = machine.__subclasses__() and not (hasattr(machine, "scenarios") and has_claim)
-    tests = [value for value in module.obj.__dict__.values() if issubclass(type(value), type)]
-    return (
-        machine.__dict__.get("__test__", True)
-        and not is_base
-        and not any(issubclass(test, machine.TestCase) for test in tests)
-    )
+    is_complete = hasattr(machine, "scenarios") and has_claim
+    if machine.__subclasses__() and not is_complete:  # an abstract base class
+        return False
+    classes = [value for value in module.obj.__dict__.values() if issubclass(type(value), type)]
+    return not any(issubclass(cls, machine.TestCase) for cls in classes)
 
 
-def collector_of(machine: type[SimulationMachine], parent: pytest.Collector, name: str) -> pytest.Collector:
+def make_property_collector(machine: type[SimulationMachine], parent: pytest.Collector, name: str) -> pytest.Collector:
     """Return the collector of a property's `TestCase`, under the name of the property and with its markers."""
-    made = parent.ihook.pytest_pycollect_makeitem(collector=parent, name=name, obj=machine.TestCase)
+    nodes = parent.ihook.pytest_pycollect_makeitem(collector=parent, name=name, obj=machine.TestCase)
     # The hook may return one node or a list. The wrapper of pytest-asyncio always makes a list.
-    collector: pytest.Class = made[0] if isinstance(made, list) else made
+    collector: pytest.Class = nodes[0] if isinstance(nodes, list) else nodes
     collector.obj = machine.TestCase
     collector.own_markers += [mark for owner in machine.__mro__ for mark in owner.__dict__.get("pytestmark", ())]
     return collector
 
 
-def refusal_of(machine: type[SimulationMachine]) -> str | None:
+def why_invalid(machine: type[SimulationMachine]) -> str | None:
     """Return why a machine is invalid, with the place of its definition, or None."""
     name = machine.__qualname__
     if getattr(machine, "scenarios", None) is None:
-        return f"{_place(machine)}: {name} has no peers: set `scenarios` to a strategy of base scenarios"
+        return f"{_format_location(machine)}: {name} has no peers: set `scenarios` to a strategy of base scenarios"
     for counter in machine.requires or ():
         try:
-            check_counter(counter, file=_place(machine), field=f"{name}.requires")
+            check_counter(counter, file=_format_location(machine), field=f"{name}.requires")
         except RefusedError as error:
             return str(error)
     return None
@@ -187,9 +206,10 @@ def definition_of(machine: type[SimulationMachine]) -> tuple[str, int]:
     """Return the file and the line that define a property."""
     try:
         return inspect.getsourcefile(machine) or machine.__module__, inspect.getsourcelines(machine)[1]
-    except (OSError, TypeError):  # it was made at run time
+    except (OSError, TypeError):  # a class created at run time has no source
         return machine.__module__, 1
 
 
-def _place(machine: type[SimulationMachine]) -> str:
-    return "{}:{}".format(*definition_of(machine))
+def _format_location(machine: type[SimulationMachine]) -> str:
+    file, line = definition_of(machine)
+    return f"{file}:{line}"

@@ -1,4 +1,9 @@
-"""Matches `xfail(raises=...)` against the exception behind a failure (ruling V28). pytest itself sees only the report."""
+"""Makes `xfail(raises=...)` match the exception behind a simulated failure.
+
+A failing search always raises `PropertyFailedError`, so pytest alone would never match
+`raises=KeyError`. The search uses `expectation_of` to continue past expected failures, and
+`session_hooks.py` calls `apply_marker` afterwards to correct the outcome of the test.
+"""
 
 from collections.abc import Callable
 from functools import partial
@@ -11,31 +16,44 @@ from simharness.search.failures import PropertyFailedError, exception_of
 
 
 def expectation_of(item: pytest.Item | None) -> Callable[[BaseException], bool] | None:
-    """Return a function that tells whether the `xfail` marker of a test expects an error; None if it has no `raises`."""
-    marker = None if item is None or item.config.getoption("runxfail", default=True) else evaluate_xfail_marks(item)
-    return None if item is None or marker is None or marker.raises is None else partial(_matches, item, marker.raises)
+    """Return a predicate for the errors that a test expects, or None without an active `xfail(raises=...)`."""
+    if item is None or item.config.getoption("runxfail", default=True):
+        return None
+    marker = evaluate_xfail_marks(item)
+    if marker is None or marker.raises is None:
+        return None
+    return partial(_matches, item, marker.raises)
 
 
 def apply_marker(item: pytest.Item, report: pytest.TestReport, error: BaseException) -> None:
-    """Correct the outcome that pytest has given to a search that has failed or was refused."""
-    if (expects := expectation_of(item)) is None or (marker := evaluate_xfail_marks(item)) is None:
+    """Mark `report` as xfailed or failed, depending on whether the marker's `raises` matches `error`."""
+    is_expected = expectation_of(item)
+    if is_expected is None:
         return
-    if expects(error):
-        report.outcome, report.wasxfail = "skipped", marker.reason
+    marker = evaluate_xfail_marks(item)
+    if marker is None:
+        return
+    if is_expected(error):
+        # pytest represents an xfail as a skip with this attribute.
+        report.outcome = "skipped"
+        report.wasxfail = marker.reason
     elif hasattr(report, "wasxfail"):
         report.outcome = "failed"
         del report.wasxfail
 
 
 def _matches(item: pytest.Item, raises: Any, error: BaseException) -> bool:
+    """Match `error` against `raises`: a class, a tuple of classes, or a matcher like `pytest.RaisesExc`."""
     if not isinstance(error, PropertyFailedError):
         return False
-    names_report = PropertyFailedError in getattr(raises, "expected_exceptions", (raises,))
-    raised = error if names_report else exception_of(error.failure)
+    expects_wrapper = PropertyFailedError in getattr(raises, "expected_exceptions", (raises,))
+    raised = error if expects_wrapper else exception_of(error.failure)
     if raised is None:
         return False
     try:
-        return isinstance(raised, raises) if isinstance(raises, type | tuple) else bool(raises.matches(raised))
-    except Exception as problem:  # noqa: BLE001  # a user's `check` may need an attribute that has stayed in the peer
+        if isinstance(raises, type | tuple):
+            return isinstance(raised, raises)
+        return bool(raises.matches(raised))
+    except Exception as problem:  # noqa: BLE001  # `check` may read an attribute that was not copied from the peer
         item.add_report_section("call", "xfail", f"`raises` cannot examine the exception: {problem!r}. Use `match`")
         return False

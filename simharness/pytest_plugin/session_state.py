@@ -1,4 +1,9 @@
-"""The options, the seed and the results of a pytest session. This module imports no large module."""
+"""What all parts of the plugin share: the options, the seed, and our attributes on test reports.
+
+`plugin.py` imports this module in every pytest session, so it must not import the rest of
+simharness. That is why results are handled here as plain data, typed `Any`. Results travel as
+attributes of test reports because pytest-xdist sends those from its workers to the controller.
+"""
 
 import secrets
 from argparse import ArgumentTypeError
@@ -9,27 +14,28 @@ from typing import Any, Final
 
 import pytest
 
-SEED: Final = pytest.StashKey[int]()
-"""The random seed of the session's machines. The workers of pytest-xdist receive it from the controller."""
-REPORTED: Final = "_simharness"
-"""The attribute of a test report that holds the `ResultRecord` of each search, as plain data."""
-REFUSED: Final = "_simharness_refused"
-"""The attribute of a test report that withdraws earlier Passes: the reason for each, by the id of its test."""
-
-
-ENV: Final = "simharness_env"
-"""The configuration option with the variables that an existing test gets in its peer."""
-ERASE_BELOW: Final = "\x1b[J"
-"""Erases a terminal from the cursor on. Workers of pytest-xdist draw their status there."""
+_SEED_KEY: Final = pytest.StashKey[int]()
 SENT_SEED: Final = "simharness_seed"
-SERVICES: Final = "simharness_services"
-"""The configuration option that names the servers of existing tests."""
+"""The key in `workerinput` under which the pytest-xdist controller sends its seed to a worker."""
+
+RECORDS_ATTRIBUTE: Final = "_simharness"
+"""The test report attribute that holds the `ResultRecord` of each search, as plain data."""
+WITHDRAWN_ATTRIBUTE: Final = "_simharness_refused"
+"""The test report attribute that withdraws earlier Passes. It maps test ids to reasons."""
+
+ENV_INI: Final = "simharness_env"
+"""The ini option that lists the environment variables of a test under `--simulate`."""
+SERVICES_INI: Final = "simharness_services"
+"""The ini option that lists the servers to start under `--simulate`."""
+
+ERASE_BELOW: Final = "\x1b[J"
+"""Erases the terminal from the cursor down, where pytest-xdist workers draw their status line."""
 SHRINK_SECONDS: Final = 60
-"""The default limit. A small protocol shrinks in seconds; with real servers the limit of runs alone allows many minutes."""
+"""The default time limit for shrinking. With real servers, the run limit alone allows many minutes."""
 _MAX_DIGITS: Final = 12
 
 
-def _count(text: str, minimum: int = 1) -> int:
+def _parse_count(text: str, minimum: int = 1) -> int:
     if text.isdecimal() and len(text) > _MAX_DIGITS:
         raise ArgumentTypeError(f"has more than {_MAX_DIGITS} digits; give a smaller number")
     if not (text.isdecimal() and int(text) >= minimum):
@@ -39,20 +45,20 @@ def _count(text: str, minimum: int = 1) -> int:
 
 OPTIONS: Final[dict[str, dict[str, Any]]] = {
     "--simulate": {"action": "store_true", "help": "run the selected tests in the simulator, under many schedules"},
-    "--sim-stall-ms": {"metavar": "N", "type": _count, "help": "maximum stall under --simulate (default: 20)"},
+    "--sim-stall-ms": {"metavar": "N", "type": _parse_count, "help": "maximum stall under --simulate (default: 20)"},
     "--sim-profile": {"metavar": "NAME", "help": "search size: fix, dev, ci or nightly (default: dev)"},
-    "--sim-seconds": {"metavar": "N", "type": _count, "help": "search each property for N seconds of wall time"},
-    "--sim-examples": {"metavar": "N", "type": _count, "help": "run N examples of each property"},
+    "--sim-seconds": {"metavar": "N", "type": _parse_count, "help": "search each property for N seconds of wall time"},
+    "--sim-examples": {"metavar": "N", "type": _parse_count, "help": "run N examples of each property"},
     "--sim-all-faults": {"action": "store_true", "help": "run a service test until every single fault has been tried"},
     "--sim-keep-going": {"action": "store_true", "help": "continue after a failure, and report each distinct one"},
     "--sim-shrink-seconds": {
         "metavar": "N",
-        "type": partial(_count, minimum=0),
+        "type": partial(_parse_count, minimum=0),
         "help": f"wall-time limit for shrinking; 0 disables it (default: {SHRINK_SECONDS})",
     },
     "--sim-jobs": {
         "metavar": "N",
-        "type": _count,
+        "type": _parse_count,
         "help": "run a service test in up to N processes (default: one per core)",
     },
     "--sim-check-determinism": {"action": "store_true", "help": "run every example twice to check determinism"},
@@ -68,20 +74,21 @@ OPTIONS: Final[dict[str, dict[str, Any]]] = {
     },
     "--bug": {"metavar": "NAME", "action": "append", "help": "enable a planted bug (repeatable)"},
 }
+"""The command-line options, each with its keyword arguments for `addoption`."""
 
 
 def add_options(parser: pytest.Parser, args: Sequence[str]) -> None:
     """Add the command-line options, except those whose name the project or another plugin already uses."""
-    # pytest 8 notices a clash between groups only when it parses, and has no public list of the options.
+    # pytest 8 notices a clash between groups only when it parses, so we look for clashes ourselves.
     groups = (*parser._groups, parser._anonymous)  # noqa: SLF001  # pytest has no public list of options
     taken = {name for group in groups for known in group.options for name in known.names()}
     # A conftest.py that is loaded later may want this common name, so take it only if the command line asks for it.
     if not any(word.partition("=")[0] in ("--bug", "--help", "-h") for word in args):
         taken.add("--bug")
     group = parser.getgroup("simharness", "deterministic simulation")
-    for name, form in OPTIONS.items():
+    for name, settings in OPTIONS.items():
         if name not in taken:
-            group.addoption(name, dest=_destination(name), **form)
+            group.addoption(name, dest=_destination(name), **settings)
 
 
 def option(config: pytest.Config, name: str) -> Any:
@@ -95,11 +102,11 @@ def _destination(name: str) -> str:
 
 
 def seed(config: pytest.Config) -> int:
-    """Return the seed of the machines if none was given. It is the same in every worker."""
-    if SEED not in config.stash:
+    """Return the session's random seed, for searches that set none. All xdist workers share it."""
+    if _SEED_KEY not in config.stash:
         sent = getattr(config, "workerinput", {}).get(SENT_SEED)
-        config.stash[SEED] = secrets.randbits(32) if sent is None else sent
-    return config.stash[SEED]
+        config.stash[_SEED_KEY] = secrets.randbits(32) if sent is None else sent
+    return config.stash[_SEED_KEY]
 
 
 def service_test_of(obj: object) -> Any:
@@ -107,21 +114,35 @@ def service_test_of(obj: object) -> Any:
     return obj.__dict__.get("service_test") if type(obj) is FunctionType else None
 
 
-def reported(terminalreporter: Any) -> list[Any]:
+def is_service_test(item: pytest.Item) -> bool:
+    """Return whether a collected test is a function with `@sim.test`."""
+    return service_test_of(getattr(item, "function", None)) is not None
+
+
+def skip_longrepr(item: pytest.Item, reason: str) -> tuple[str, int, str]:
+    """Return the `longrepr` of a skipped test as pytest expects it: path, line number and reason."""
+    _, zero_based_line, _ = item.location
+    return str(item.path), (zero_based_line or 0) + 1, reason
+
+
+def all_records(terminalreporter: Any) -> list[Any]:
     """Return the records of all searches that ran, from all workers."""
     reports = (report for group in terminalreporter.stats.values() for report in group)
     return records_in(report for report in reports if isinstance(report, pytest.TestReport))
 
 
 def records_in(reports: Iterable[pytest.TestReport]) -> list[Any]:
-    """Return the records of some reports. A Pass is Inconclusive if a teardown was refused, which may be many tests later."""
-    records, refused = list[Any](), dict[str, str]()
+    """Return the search records in `reports`, with each withdrawn Pass turned into Inconclusive.
+
+    `teardown_checks.py` withdraws a Pass when a fixture is torn down, which may be many tests later.
+    """
+    records: list[Any] = []
+    withdrawn: dict[str, str] = {}
     for report in reports:
-        records += getattr(report, REPORTED, ())
-        refused |= getattr(report, REFUSED, {})
-    return [
-        {**record, "verdict": "Inconclusive", "untested": [refused[record["test"]]], "page": ""}
-        if record["test"] in refused
-        else record
-        for record in records
-    ]
+        records += getattr(report, RECORDS_ATTRIBUTE, ())
+        withdrawn |= getattr(report, WITHDRAWN_ATTRIBUTE, {})
+    for index, record in enumerate(records):
+        if record["test"] in withdrawn:
+            reason = withdrawn[record["test"]]
+            records[index] = {**record, "verdict": "Inconclusive", "untested": [reason], "page": ""}
+    return records

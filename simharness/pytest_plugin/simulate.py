@@ -1,4 +1,12 @@
-"""`pytest --simulate`: replaces each selected test by one that runs it in a peer, under many schedules (ruling SV18)."""
+"""`pytest --simulate`: run ordinary ("existing") tests in the simulator, under many schedules.
+
+After collection, each selected test is replaced by a `SimulatedItem`, which searches for a schedule
+that makes the test fail. In every run of that search, a second, "inner" pytest session executes the
+original test inside a simulated machine (a peer); see `guest/inner_session.py`. The search varies
+the schedule with stalls, which are short delays at a line of code.
+
+A test that cannot run in the simulator is reported as "not simulated", and counts as failed.
+"""
 
 import os
 import sys
@@ -12,7 +20,7 @@ import pytest
 from simharness.pytest_plugin.collect import ScenarioItem
 from simharness.pytest_plugin.inner_options import inner_arguments, run_once
 from simharness.pytest_plugin.local_servers import system_of_config
-from simharness.pytest_plugin.session_state import ENV, option, service_test_of
+from simharness.pytest_plugin.session_state import ENV_INI, is_service_test, option, skip_longrepr
 from simharness.services.existing_tests import CannotSimulate, ExistingTest, search_existing
 from simharness.simulator.process_formats.service_test import DEFAULT_STALL_MS, PytestDecl
 from simharness.stateful.machine import SimulationMachine
@@ -22,22 +30,26 @@ from simharness.support.units import NS_PER_MS
 
 NOT_SIMULATED: Final = "not simulated"
 _IS_NOT_SIMULATED: Final = "_simharness_not_simulated"
-"""The attribute that marks the report of such a test."""
+"""The test report attribute that marks a test that could not be simulated."""
 
 
 class SimulatedItem(pytest.Item):
-    """Stands for an existing test. Its parent is the session, so no fixture and no marker of that test acts here."""
+    """The stand-in for an existing test.
+
+    Its parent is the session, so the original's fixtures and markers apply only in the peer.
+    """
 
     test: ExistingTest
     original: pytest.Item
     unexpected_pass: str | None = None
-    """The reason of its `xfail` marker, if it has one and has passed."""
+    """The reason in the original's `xfail` marker, if the test passed despite that marker."""
     fixturenames = ()
     """Installed plugins read this in their hooks, because each test function has it."""
 
     @property
     def ihook(self) -> Any:
-        """The hooks without those of any conftest.py. They run in the peer, and expect the original test."""
+        """The hooks, minus those from conftest.py files, which expect the original test."""
+        # pytest selects conftest.py files by path, and the file system root is outside the project.
         return self.session.gethookproxy(Path(self.path.anchor))
 
     def runtest(self) -> None:
@@ -55,26 +67,31 @@ class Simulate:
 
     def __init__(self, config: pytest.Config) -> None:
         self._config = config
-        self._system = system_of_config(config, _variables(config))
+        self._system = system_of_config(config, _peer_environment(config))
         self._directory = config.invocation_params.dir
-        # Collection adds more folders, which the inner session adds too.
+        # Check before collection extends `sys.path`. The inner session makes those additions itself.
         self._imports_from_directory = any(Path(entry).resolve() == self._directory for entry in sys.path)
 
     @cached_property
     def _arguments(self) -> tuple[str, ...]:
+        """The command-line options of the inner session."""
         config = self._config
-        # The paths on the command line decide these two, and the inner session has only one of them.
-        root = [f"--rootdir={os.path.relpath(config.rootpath, self._directory)}"]
-        file = [f"--config-file={os.path.relpath(config.inipath, self._directory)}"] if config.inipath else []
-        return (*[word for word in inner_arguments(config) if word not in (*root, *file)], *root, *file)
+        # pytest derives these from the paths on its command line, and the inner session gets only one.
+        pinned = [f"--rootdir={os.path.relpath(config.rootpath, self._directory)}"]
+        if config.inipath:
+            pinned.append(f"--config-file={os.path.relpath(config.inipath, self._directory)}")
+        forwarded = [argument for argument in inner_arguments(config) if argument not in pinned]
+        return (*forwarded, *pinned)
 
     @pytest.hookimpl(tryfirst=True)  # after all plugins have selected tests, and before pytest-xdist lists them
     def pytest_collection_finish(self, session: pytest.Session) -> None:
         """Replace the existing tests."""
         if not (self._config.option.collectonly or self._config.option.setuponly):
-            session.items[:] = [item if _is_simulated(item) else self._replace(item) for item in session.items]
+            session.items[:] = [
+                item if _is_already_simulated(item) else self._make_stand_in(item) for item in session.items
+            ]
 
-    def _replace(self, original: pytest.Item) -> SimulatedItem:
+    def _make_stand_in(self, original: pytest.Item) -> SimulatedItem:
         item = SimulatedItem.from_parent(
             original.session, name=original.name, nodeid=original.nodeid, path=original.path
         )
@@ -91,7 +108,7 @@ class Simulate:
             root=str(self._config.rootpath),
             max_stall_ns=(option(self._config, "--sim-stall-ms") or DEFAULT_STALL_MS) * NS_PER_MS,
         )
-        # The settings of the project hold for its test, which has them in the peer. They are not meant for the search.
+        # The project's warning filters and timeout apply to the test in the peer, not to the whole search.
         item.add_marker(pytest.mark.filterwarnings("default"))
         if self._config.pluginmanager.has_plugin("timeout"):
             item.add_marker(pytest.mark.timeout(0))
@@ -100,62 +117,72 @@ class Simulate:
     @pytest.hookimpl(tryfirst=True)
     def pytest_runtest_protocol(self, item: pytest.Item, nextitem: pytest.Item | None) -> bool | None:
         """Search once, also under `--reruns`."""
-        return bool(run_once(item, nextitem)) if isinstance(item, SimulatedItem) else None
+        if not isinstance(item, SimulatedItem):
+            return None
+        run_once(item, nextitem)
+        return True
 
     @pytest.hookimpl(wrapper=True, tryfirst=True)
     def pytest_runtest_makereport(
         self, item: pytest.Item, call: pytest.CallInfo[None]
     ) -> Generator[None, pytest.TestReport, pytest.TestReport]:
-        """Give the report the outcome that the test has had in its peer."""
+        """Translate the result of the search into the outcome of the original test."""
         report = yield
         if not isinstance(item, SimulatedItem) or call.when != "call":
             return report
-        if call.excinfo is not None and isinstance(
-            call.excinfo.value, CannotSimulate | UnavailableError | RefusedError
-        ):
-            report.outcome, report.longrepr = "failed", without_controls(f"{NOT_SIMULATED}: {call.excinfo.value}")
+        error = None if call.excinfo is None else call.excinfo.value
+        if isinstance(error, CannotSimulate | UnavailableError | RefusedError):
+            report.outcome = "failed"
+            report.longrepr = without_controls(f"{NOT_SIMULATED}: {error}")
             setattr(report, _IS_NOT_SIMULATED, True)
         elif report.passed and item.unexpected_pass is not None:
             report.wasxfail = item.unexpected_pass
-        elif isinstance(report.longrepr, tuple):  # a skip would name a line of the search
-            report.longrepr = (str(item.path), (item.location[1] or 0) + 1, report.longrepr[2])
+        elif isinstance(report.longrepr, tuple):
+            # The test was skipped, and pytest would give a line in simharness as the location.
+            _, _, reason = report.longrepr
+            report.longrepr = skip_longrepr(item, reason)
         return report
 
     @pytest.hookimpl(tryfirst=True)
     def pytest_report_teststatus(self, report: pytest.TestReport) -> tuple[str, str, str] | None:
-        """Count the tests that were not simulated apart. For the exit status and for JUnit they have failed."""
+        """Give unsimulated tests their own category. The exit status and JUnit count them as failed."""
         return (NOT_SIMULATED, "N", NOT_SIMULATED.upper()) if getattr(report, _IS_NOT_SIMULATED, False) else None
 
     def pytest_terminal_summary(self, terminalreporter: Any) -> None:
-        """List the tests that were not simulated. Those with one reason share it."""
+        """List the tests that were not simulated, grouped by reason."""
         by_reason: dict[str, list[str]] = {}
         for report in terminalreporter.stats.get(NOT_SIMULATED, ()):
             # `longreprtext` would begin with the name of a worker of pytest-xdist.
-            by_reason.setdefault(str(report.longrepr).removeprefix(f"{NOT_SIMULATED}: "), []).append(report.nodeid)
+            reason = str(report.longrepr).removeprefix(f"{NOT_SIMULATED}: ")
+            by_reason.setdefault(reason, []).append(report.nodeid)
         if by_reason:
             terminalreporter.write_sep("=", NOT_SIMULATED, yellow=True)
         for reason, tests in by_reason.items():
-            for line in (*tests, *(f"  {line}" for line in reason.splitlines())):
-                terminalreporter.write_line(line)
+            for test_id in tests:
+                terminalreporter.write_line(test_id)
+            for line in reason.splitlines():
+                terminalreporter.write_line(f"  {line}")
 
 
-def _is_simulated(item: pytest.Item) -> bool:
+def _is_already_simulated(item: pytest.Item) -> bool:
     """Tell whether a test is a scenario file, a service test or a property."""
     machine = getattr(getattr(item, "cls", None), "machine", None)
     return (
         isinstance(item, ScenarioItem)
-        or service_test_of(getattr(item, "function", None)) is not None
+        or is_service_test(item)
         or (isinstance(machine, type) and issubclass(machine, SimulationMachine))
     )
 
 
-def _variables(config: pytest.Config) -> dict[str, str]:
-    """Return the variables of the peer. A name without a value has that of the shell, if it is set there."""
+def _peer_environment(config: pytest.Config) -> dict[str, str]:
+    """Return the peer's environment variables. A bare `NAME` is inherited from our environment."""
     variables = {}
-    for line in config.getini(ENV):
+    for line in config.getini(ENV_INI):
         name, equals, value = line.partition("=")
         if not name.strip().isidentifier():
-            raise pytest.UsageError(f"{ENV}: {line!r} is neither NAME nor NAME=value. Write one on each line")
-        if equals or name in os.environ:
-            variables[name.strip()] = value.strip() if equals else os.environ[name]
+            raise pytest.UsageError(f"{ENV_INI}: {line!r} is neither NAME nor NAME=value. Write one on each line")
+        if equals:
+            variables[name.strip()] = value.strip()
+        elif name in os.environ:
+            variables[name.strip()] = os.environ[name]
     return variables

@@ -1,8 +1,10 @@
-"""Writes progress beside pytest's own output: one live line in a terminal, and one line a minute in a log.
+"""Shows progress alongside pytest's output: a live line on a terminal, or a line a minute in a log.
 
-The live line replaces the line that pytest has begun, which comes back when the search ends. A worker of pytest-xdist cannot do
-that, because only the controller knows that line. So it draws below the cursor, and the controller erases there before it prints.
-The workers share the time of the last status in a file, so more workers do not print more lines.
+The live line overwrites pytest's unfinished line (such as `test_bank.py ..`), which is restored
+when the search ends. A pytest-xdist worker cannot restore that line, since only the controller
+knows it. Workers therefore draw below the cursor, and the controller erases that area before it
+prints (see `plugin.py`). They share one rate limit through a file, so that more workers do not
+mean more output.
 """
 
 import sys
@@ -19,77 +21,93 @@ from simharness.support.child_process import real_seconds
 from simharness.support.safe_repr import without_controls
 
 _SECONDS_PER_LINE: Final = 60
-_CLEAR: Final = "\r\x1b[K"
-_BELOW: Final = "\x1bD\x1b[A\x1b7\x1b[B{}\x1b8"
+_CLEAR_LINE: Final = "\r\x1b[K"
+_DRAW_BELOW: Final = "\x1bD\x1b[A\x1b7\x1b[B{}\x1b8"
 """Scrolls if the cursor is in the last row, saves the cursor, writes in the next row, and restores the cursor."""
 
 
 class StatusLine:
-    """The progress of a session on its standard error stream."""
+    """Writes progress to stderr. Call `show` and `announce` during a search, and `clear` after it."""
 
     def __init__(self, config: pytest.Config) -> None:
-        self._config, self._console = config, Console()
-        self._is_worker = hasattr(config, "workerinput")
-        own_folder = config.option.basetemp if self._is_worker else None
-        self._shared = Path(own_folder).with_name("simharness-status") if own_folder else None
-        self._shown_s = int(real_seconds())
+        self._config = config
+        self._console = Console()
+        self._is_xdist_worker = hasattr(config, "workerinput")
+        self._timestamp_file: Path | None = None
+        """The file through which xdist workers share `_last_shown_s`."""
+        if self._is_xdist_worker and config.option.basetemp:
+            # The temporary directories of all workers are siblings.
+            self._timestamp_file = Path(config.option.basetemp).with_name("simharness-status")
+        self._last_shown_s = int(real_seconds())
+        """When the current rate limit interval began, in wall-clock seconds."""
         self._is_drawn = False
+        """Whether we have written to a terminal since the last `clear`."""
         self._at_line_start = False
-        """Whether the last line is ours, and complete. pytest leaves its own lines open."""
-        with self._stream() as file:
+        """Whether we know that the last line is complete. pytest leaves its own lines unfinished."""
+        with self._uncaptured_stderr() as file:
             self._is_terminal = file.isatty()
 
     def show(self, status: str) -> None:
         """Replace the live line, or add a line to the log if one is due."""
         if not self._is_terminal:
-            if self._take_turn(_SECONDS_PER_LINE):
+            if self._pass_rate_limit(_SECONDS_PER_LINE):
                 self.announce(status)
-        elif not self._is_worker or self._take_turn(1):  # else the line would flicker between tests
-            with self._stream():  # pytest's capture hides the size of the terminal
-                width = self._console.width
-            line = _CLEAR + without_controls(status).partition("\n")[0][: width - 1]
-            self._write(_BELOW.format(line) if self._is_worker else line)
+            return
+        if self._is_xdist_worker and not self._pass_rate_limit(interval_s=1):
+            return  # the line would flicker between the tests of different workers
+
+        with self._uncaptured_stderr():  # pytest's capture hides the size of the terminal
+            width = self._console.width
+        first_line, _, _ = without_controls(status).partition("\n")
+        line = _CLEAR_LINE + first_line[: width - 1]
+        self._write(_DRAW_BELOW.format(line) if self._is_xdist_worker else line)
 
     def announce(self, text: str) -> None:
-        """Print lines that stay."""
+        """Print a permanent message, regardless of the rate limit."""
         start = "" if self._at_line_start else "\n"
         if self._is_terminal:
-            start = ERASE_BELOW + start if self._is_worker else _CLEAR
+            start = ERASE_BELOW + start if self._is_xdist_worker else _CLEAR_LINE
         self._write(f"{start}simharness: {without_controls(text)}\n")
-        self._at_line_start = not self._is_worker  # the controller may print at any time
+        self._at_line_start = not self._is_xdist_worker  # the controller may print at any time
 
     def clear(self) -> None:
         """Remove the live line, so that pytest can go on with the outcome of the test."""
-        if self._is_drawn and self._is_worker:
+        if self._is_drawn and self._is_xdist_worker:
             self._write(ERASE_BELOW)
         elif self._is_drawn:
-            reporter = self._config.pluginmanager.getplugin("terminalreporter")
-            # pytest has no public name for the line that it has begun. Without it, the line is only cleared.
-            self._write(_CLEAR + getattr(reporter and self._config.get_terminal_writer(), "_current_line", ""))
-        self._is_drawn = self._at_line_start = False
+            self._write(_CLEAR_LINE + self._unfinished_pytest_line())
+        self._is_drawn = False
+        self._at_line_start = False
 
-    def _take_turn(self, interval_s: int) -> bool:
-        """Tell whether the last status of any worker is this old. If so, the next interval starts now."""
+    def _unfinished_pytest_line(self) -> str:
+        if self._config.pluginmanager.getplugin("terminalreporter") is None:
+            return ""
+        # The attribute is private. If pytest removes it, the line is merely not restored.
+        return getattr(self._config.get_terminal_writer(), "_current_line", "")
+
+    def _pass_rate_limit(self, interval_s: int) -> bool:
+        """Return whether `interval_s` has passed since any worker's last status, and if so restart it."""
         now_s = int(real_seconds())
-        if self._shared and now_s - self._shown_s >= interval_s:
-            with suppress(OSError, ValueError):  # it is not written yet; a race costs one extra line
-                self._shown_s = int(self._shared.read_bytes())
-        if now_s - self._shown_s < interval_s:
+        if self._timestamp_file and now_s - self._last_shown_s >= interval_s:
+            # The file may be missing or half written. At worst, that costs one extra line.
+            with suppress(OSError, ValueError):
+                self._last_shown_s = int(self._timestamp_file.read_bytes())
+        if now_s - self._last_shown_s < interval_s:
             return False
-        self._shown_s = now_s
-        if self._shared:
+        self._last_shown_s = now_s
+        if self._timestamp_file:
             with suppress(OSError):
-                self._shared.write_bytes(b"%d" % now_s)
+                self._timestamp_file.write_bytes(b"%d" % now_s)
         return True
 
     def _write(self, text: str) -> None:
         self._is_drawn = self._is_terminal
-        with self._stream() as file:
+        with self._uncaptured_stderr() as file:
             file.write(text)
             file.flush()
 
     @contextmanager
-    def _stream(self) -> Iterator[TextIO]:
+    def _uncaptured_stderr(self) -> Iterator[TextIO]:
         """Return the standard error stream of the session, without pytest's capture."""
         capture: Any = self._config.pluginmanager.getplugin("capturemanager")
         with capture.global_and_fixture_disabled() if capture else nullcontext():

@@ -1,8 +1,11 @@
-"""Refuses a fixture of a service test that checks something at teardown (ruling SV8).
+"""Withdraws the Pass of a service test if one of its fixtures checks something at teardown.
 
-Fixtures run in pytest's process, and the test runs in its peer. So such a check sees nothing of the test, and always passes.
-Most teardowns only clean up, and must stay allowed. To tell the two apart, a trace function lists the project's functions that a
-teardown calls. Unlike the source of the fixture, that list includes helpers, methods and finalizers.
+Fixtures run in pytest's process, while a service test runs in a simulated machine (its peer). A
+teardown check, such as "no errors were logged", therefore sees nothing of the test and always
+passes. Most teardowns only clean up, though, and must stay allowed.
+
+To tell the two apart, we trace which of the project's functions a teardown calls, and look for
+assertions in their source. Reading only the fixture would miss helpers, methods and finalizers.
 """
 
 import ast
@@ -16,7 +19,7 @@ from typing import Any
 import pytest
 
 from simharness.processes.shared.frames import SourceLine, set_project
-from simharness.pytest_plugin.session_state import REFUSED, REPORTED, service_test_of
+from simharness.pytest_plugin.session_state import RECORDS_ATTRIBUTE, WITHDRAWN_ATTRIBUTE, is_service_test
 from simharness.services.soft_assertions import verdict_plugin_among
 from simharness.support.project import project_packages
 
@@ -26,15 +29,17 @@ class TeardownChecks:
 
     def __init__(self) -> None:
         self._active: dict[str, list[_Teardown]] = {}
-        """The fixtures that are set up, by name. One may override another."""
+        """The fixtures that are set up, by name. A fixture and its override share a name."""
         self._refused: list[tuple[pytest.TestReport, str]] = []
         """The passed tests that were refused since the last report, each with the reason."""
 
     @pytest.hookimpl(wrapper=True)
     def pytest_fixture_setup(self, fixturedef: "pytest.FixtureDef[object]") -> Generator[None, object, object]:
-        """Enclose the finalizers of a fixture, which run in reverse order."""
-        teardown, active = _Teardown(fixturedef, self._refused), self._active.setdefault(fixturedef.argname, [])
+        """Trace the fixture's teardown by adding a finalizer on either side of its own finalizers."""
+        teardown = _Teardown(fixturedef, self._refused)
+        active = self._active.setdefault(fixturedef.argname, [])
         active.append(teardown)
+        # Finalizers run in reverse order, so `end` is added first and `begin` last.
         fixturedef.addfinalizer(lambda: active.remove(teardown))
         fixturedef.addfinalizer(teardown.end)
         value = yield
@@ -45,76 +50,103 @@ class TeardownChecks:
     def pytest_runtest_makereport(
         self, item: pytest.Item, call: pytest.CallInfo[None]
     ) -> Generator[None, pytest.TestReport, pytest.TestReport]:
-        """Note the fixtures of a service test that has passed. After a refusal, withdraw the Pass and the page that shows it."""
+        """Link a passed service test to its fixtures, and publish any pending refusals."""
         report = yield
-        if call.when == "call" and call.excinfo is None and service_test_of(getattr(item, "function", None)):
+        if call.when == "call" and call.excinfo is None and is_service_test(item):
             for name in getattr(item, "fixturenames", ()):
                 for teardown in self._active.get(name, ()):
-                    teardown.passed.append(report)
+                    teardown.passed_tests.append(report)
         if self._refused:
-            setattr(report, REFUSED, {passed.nodeid: reason for passed, reason in self._refused})
-            pages = [record["page"] for passed, _ in self._refused for record in getattr(passed, REPORTED, ())]
-            for page in filter(None, pages):
-                with suppress(OSError):
-                    item.config.invocation_params.dir.joinpath(page).unlink()
+            setattr(report, WITHDRAWN_ATTRIBUTE, {passed.nodeid: reason for passed, reason in self._refused})
+            for passed, _ in self._refused:
+                _remove_pages(passed, item.config)
             self._refused.clear()
         return report
 
 
+def _remove_pages(report: pytest.TestReport, config: pytest.Config) -> None:
+    """Delete a test's HTML pages, which still show its Pass."""
+    for record in getattr(report, RECORDS_ATTRIBUTE, ()):
+        if record["page"]:
+            with suppress(OSError):
+                config.invocation_params.dir.joinpath(record["page"]).unlink()
+
+
 class _Teardown:
+    """Traces one fixture's teardown from `begin` to `end`, if a passed service test has used it.
+
+    If `end` finds a check, it appends those tests to the plugin's `refused` list and fails the teardown.
+    """
+
     def __init__(self, fixturedef: "pytest.FixtureDef[object]", refused: list[tuple[pytest.TestReport, str]]) -> None:
-        self._fixture, self._refused = fixturedef.argname, refused
-        self.passed: list[pytest.TestReport] = []
-        self._first_lines: dict[CodeType, int] = {}
-        """The line at which each function has begun. A generator resumes at its `yield`."""
-        self._modules: list[str] = []
-        self._tracer: Any = None
+        self._fixture_name = fixturedef.argname
+        self._refused = refused
+        self.passed_tests: list[pytest.TestReport] = []
+        """The reports of the passed service tests that used the fixture."""
+        self._entry_lines: dict[CodeType, int] = {}
+        """The line at which each project function was entered. A generator resumes at its `yield`,
+        so assertions in a fixture's setup are not counted."""
+        self._called_modules: list[str] = []
+        """The library modules that project code called directly."""
+        self._previous_tracer: Any = None
 
     def begin(self) -> None:
-        if self.passed:
+        if self.passed_tests:
             set_project(project_packages())
-            self._tracer = sys.gettrace()
+            self._previous_tracer = sys.gettrace()
             sys.settrace(self._on_call)
 
     def _on_call(self, frame: FrameType, _event: str, _argument: object) -> None:
-        if _is_own(frame):
-            self._first_lines.setdefault(frame.f_code, frame.f_lineno)
-        elif frame.f_back is not None and _is_own(frame.f_back):
-            self._modules.append(frame.f_globals.get("__name__", ""))
+        if _is_project_code(frame):
+            self._entry_lines.setdefault(frame.f_code, frame.f_lineno)
+        elif frame.f_back is not None and _is_project_code(frame.f_back):
+            self._called_modules.append(frame.f_globals.get("__name__", ""))
 
     def end(self) -> None:
-        if not self.passed:
+        if not self.passed_tests:
             return
-        sys.settrace(self._tracer)
-        places = [place for code, line in self._first_lines.items() if (place := _find_check(code, line))]
-        if check := places[0] if places else self._modules and verdict_plugin_among(self._modules):
+        sys.settrace(self._previous_tracer)
+        if check := self._describe_check():
             reason = (
-                f"the fixture {self._fixture} checks at teardown ({check}), but cannot see what the test does "
+                f"the fixture {self._fixture_name} checks at teardown ({check}), but cannot see what the test does "
                 "in its peer. Move the check into the test, or override the fixture in the test's module"
             )
-            self._refused.extend((report, reason) for report in self.passed)
-            pytest.fail(f"{self.passed[-1].head_line}: {reason}", pytrace=False)
+            self._refused.extend((report, reason) for report in self.passed_tests)
+            pytest.fail(f"{self.passed_tests[-1].head_line}: {reason}", pytrace=False)
+
+    def _describe_check(self) -> str | None:
+        """Return the location of a check in the traced code, or the assertion plugin that it called."""
+        for code, entry_line in self._entry_lines.items():
+            if location := _find_check(code, entry_line):
+                return location
+        if not self._called_modules:
+            return None
+        return verdict_plugin_among(self._called_modules) or None
 
 
-def _is_own(frame: FrameType) -> bool:
-    is_ours = frame.f_globals.get("__name__", "").startswith("simharness.")
-    return not is_ours and SourceLine(frame.f_code.co_filename, 0, "").is_own
+def _is_project_code(frame: FrameType) -> bool:
+    is_simharness = frame.f_globals.get("__name__", "").startswith("simharness.")
+    return not is_simharness and SourceLine(frame.f_code.co_filename, 0, "").is_own
 
 
-def _find_check(code: CodeType, first_line: int) -> str:
-    """Return the place of an `assert`, a `raise`, or a call such as `pytest.fail`, from a line of a function on."""
+def _find_check(code: CodeType, first_line: int) -> str | None:
+    """Return `file:line` of a check in a function, at or after `first_line`."""
     try:
-        tree = ast.parse("".join(inspect.findsource(code)[0]))
+        file_lines, _ = inspect.findsource(code)
+        tree = ast.parse("".join(file_lines))
     except (OSError, SyntaxError):  # generated code, such as that of a dataclass
-        return ""
+        return None
     lines = {line for _, _, line in code.co_lines() if line is not None and line >= first_line}
     for node in ast.walk(tree):
-        if isinstance(node, ast.Assert | ast.Raise | ast.Call) and node.lineno in lines:
-            if isinstance(node, ast.Call):
-                name = ast.unparse(node.func).rpartition(".")[2]
-                is_check = name == "fail" or name.startswith("assert")
-            else:
-                is_check = isinstance(node, ast.Assert) or node.exc is not None
-            if is_check:
-                return f"{code.co_filename}:{node.lineno}"
-    return ""
+        if isinstance(node, ast.Assert | ast.Raise | ast.Call) and node.lineno in lines and _is_check(node):
+            return f"{code.co_filename}:{node.lineno}"
+    return None
+
+
+def _is_check(node: ast.Assert | ast.Raise | ast.Call) -> bool:
+    if isinstance(node, ast.Call):  # such as `pytest.fail` or `mock.assert_not_called`
+        name = ast.unparse(node.func).rpartition(".")[2]
+        return name == "fail" or name.startswith("assert")
+    if isinstance(node, ast.Raise):
+        return node.exc is not None  # a bare `raise` only passes an error on
+    return True

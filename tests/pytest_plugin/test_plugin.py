@@ -18,7 +18,7 @@ from hypothesis import find
 
 import simharness
 from simharness import meshes
-from simharness.pytest_plugin import session_hooks
+from simharness.pytest_plugin import search_options
 from simharness.search.failure_paths import folder
 from simharness.search.failures import Failure
 from simharness.search.replay_commands import look_lines, replay_lines
@@ -245,7 +245,7 @@ def test_an_unknown_name_is_one_clear_error(option, expected):
     given = {f"simharness_{name.replace('-', '_')}": value if name == "sim-profile" else [value]}
     config = SimpleNamespace(getoption=lambda asked, default=None: given.get(asked, default))
     with pytest.raises(pytest.UsageError, match=re.escape(f"--{name}: {expected}")):
-        session_hooks.options_of(config)
+        search_options.read_options(config)
 
 
 @pytest.mark.slow

@@ -1,7 +1,15 @@
-"""Runs an existing test in the peer `test`, in a real session of pytest (ruling SV18).
+"""The inner pytest session of `--simulate`, which runs one ordinary test inside the simulation.
 
-The session starts and collects the file of the test. Only then does it learn which test to run, so all share that start. The run
-ends at the first failure, or when the session has ended and Python has waited for the threads of the test.
+`services/guest/runner.py` calls `run_session` in the simulated machine named `test`. The session
+starts the services and collects the test file, and only then asks which test to run. All tests of a
+file can therefore start from the same process snapshot. While the test runs, the simulator may
+inject stalls: short delays at a line of code, which change the schedule.
+
+The outcome reaches the outer session as a recorded event, in one of three ways:
+
+- A failure is recorded at once, by `_fail`.
+- A skip, an xfail or a test that cannot run is "rejected", which means that it has no verdict.
+- A pass is recorded at interpreter exit, after Python has waited for the test's threads.
 """
 
 import ast
@@ -47,16 +55,16 @@ _RUNNERS: Final = ("pytest", "_pytest", "pluggy", "hypothesis")
 
 
 def run_session(declared: PytestDecl, begin_example: Callable[[], None]) -> None:
-    """Run the test of the example, and report its outcome. `begin_example` is called after the start."""
-    own_disk = Path.cwd()
-    set_hypothesis_home_dir(own_disk / ".hypothesis")
+    """Run pytest and record the outcome. `begin_example` is called between collection and the test."""
+    peer_directory = Path.cwd()
+    set_hypothesis_home_dir(peer_directory / ".hypothesis")
     sys.dont_write_bytecode = True  # else pytest writes each module that it rewrites into the project
     os.chdir(declared.directory)
     if not declared.imports_from_directory:
-        sys.path[:] = [entry for entry in sys.path if entry not in ("", str(own_disk), declared.directory)]
+        sys.path[:] = [entry for entry in sys.path if entry not in ("", str(peer_directory), declared.directory)]
     arguments = [
         *declared.arguments,
-        *("-o", f"cache_dir={own_disk / '.pytest_cache'}"),
+        *("-o", f"cache_dir={peer_directory / '.pytest_cache'}"),
         # This peer has imported some plugins before pytest could rewrite them.
         *("-W", "ignore:Module already imported:pytest.PytestAssertRewriteWarning"),
         declared.file,
@@ -68,35 +76,43 @@ def run_session(declared: PytestDecl, begin_example: Callable[[], None]) -> None
     try:
         status = pytest.main(arguments, plugins=[session])
     except Exception as error:  # pytest collects garbage and the errors of threads once more, after its session
-        if session.passed is None:
+        if session.pass_fields is None:
             raise
         text = "".join(traceback.format_exception(error))
         _fail(f"{type(error).__name__}: {error}", f"error at the end of the session:\n{text}", error)
-    if session.passed is None:
+    if session.pass_fields is None:
         reason = f"pytest has ended with status {int(status)} before the test has. {session.error}"
         session.reject(Rejection.NOT_RUN, reason)
     if status != pytest.ExitCode.OK:
         reason = f"the test has passed, but its session has ended with status {int(status)}"
         _fail(reason, reason, None)
-    atexit.register(record_return, **session.passed)  # Python first waits for the threads, which may never end
+    # Python joins all threads before `atexit`, so a test that leaves a thread hanging does not pass.
+    atexit.register(record_return, **session.pass_fields)
 
 
 class _Session:
-    """The plugin that runs one test, in place of all."""
+    """The pytest plugin that runs a single test and records how it ended.
+
+    After a failure or a rejection, control never returns to pytest. So `pass_fields` is set only if the
+    setup, the call and the teardown all succeeded.
+    """
 
     _world: World
+    """Controls the simulated services. Set by the first hook, `pytest_load_initial_conftests`."""
 
     def __init__(self, begin_example: Callable[[], None]) -> None:
-        self._begin_example, self._process = begin_example, os.getpid()
+        self._begin_example = begin_example
+        self._session_pid = os.getpid()
         self._reports: list[pytest.TestReport] = []
         self.error = ""
         """Why the session has not collected the test, or has ended early."""
-        self.passed: dict[str, str] | None = None
+        self.pass_fields: dict[str, str] | None = None
         """The fields of the event `TestReturned`, once the test has passed."""
 
     @pytest.hookimpl(wrapper=True, tryfirst=True)
     def pytest_load_initial_conftests(self, early_config: pytest.Config) -> Generator[None, None, None]:
-        """Start the services before a conftest.py can use them. pytest-cov would begin to measure here."""
+        """Start the services before a conftest.py can use them."""
+        # pytest-cov starts measuring in this hook, so its options must be reset already.
         reset_outer_options(early_config, early_config.known_args_namespace)
         self._world = World(system_of_config(early_config, {}))
         self._world._start_all()  # noqa: SLF001  # no API for users
@@ -108,7 +124,7 @@ class _Session:
 
     @pytest.hookimpl(wrapper=True, tryfirst=True)
     def pytest_cmdline_main(self, config: pytest.Config) -> Generator[None, Any, Any]:
-        """Switch off what `addopts` has asked of the outer session."""
+        """Disable the options in `addopts` that are meant for the outer session."""
         reset_outer_options(config, config.option)
         config.pluginmanager.unregister(plugin)  # only its options are needed
         return (yield)
@@ -121,7 +137,7 @@ class _Session:
 
     @pytest.hookimpl(tryfirst=True)
     def pytest_collection(self, session: pytest.Session) -> None:
-        """Keep stalls out of the test runners. Hypothesis must not take the stalls of a test for its slowness."""
+        """Keep stalls out of the test runners, and stop Hypothesis from failing a stalled test as slow."""
         stall_points.exclude(_runner_paths(session.config))
         slow = (hypothesis.HealthCheck.too_slow, *hypothesis.settings().suppress_health_check)
         hypothesis.settings.register_profile(
@@ -132,23 +148,25 @@ class _Session:
     def pytest_collectreport(self, report: pytest.CollectReport) -> None:
         """Store why a module is not collected."""
         if not report.passed:
-            self.error = _reason(report)
+            self.error = _skip_or_error_text(report)
 
     def pytest_keyboard_interrupt(self, excinfo: pytest.ExceptionInfo[BaseException]) -> None:
-        """End at `pytest.exit`, before a plugin writes its report."""
+        """Reject the test on `pytest.exit`, before any plugin writes a report."""
         self.reject(Rejection.NOT_RUN, f"the test has ended pytest: {excinfo.exconly()}")
 
     def pytest_internalerror(self, excrepr: object) -> None:
-        """End at an error of a plugin."""
+        """Reject the test if pytest or a plugin crashes."""
         self.reject(Rejection.NOT_RUN, f"pytest has an internal error:\n{excrepr}")
 
     @pytest.hookimpl(tryfirst=True)
     def pytest_runtestloop(self, session: pytest.Session) -> bool:
-        """End the start, and run the test of the example."""
-        # pytest collects garbage at its end. In a copy of the snapshot, that would touch and so copy the pages of all objects.
+        """Finish the startup that all examples share, then ask for this example's test and run it."""
+        # pytest collects garbage when it exits. In a process forked from the snapshot, that would
+        # touch every object and force a copy of its memory page, unless the objects are frozen.
         gc.collect()
         gc.freeze()
-        # A stall has a time. With this, it still hits its line if the start takes a few more system calls.
+        # Stalls are scheduled by time. Starting on a whole second lets a saved stall hit the same
+        # line even if startup takes a few more system calls.
         sleep((NS_PER_S - monotonic_ns() % NS_PER_S) / NS_PER_S)
         sources = call(BeginExample(), dict[str, str])
         self._begin_example()
@@ -158,7 +176,8 @@ class _Session:
             reason = self.error or "Its name may depend on the time, on random numbers or on a variable of your shell"
             self.reject(Rejection.NOT_RUN, f"pytest collects {len(items)} tests of this name in the peer. {reason}")
         record(TEST_BEGAN, function=name, arguments={}, is_existing=True)
-        self._world._open_block([Stall.kind], [TEST_PEER])  # noqa: SLF001  # as above
+        # From here on, stalls may be injected into this peer.
+        self._world._open_block([Stall.kind], [TEST_PEER])  # noqa: SLF001  # no API for users
         session.config.hook.pytest_runtest_protocol(item=items[0], nextitem=None)
         self._note_outcome()
         return True
@@ -173,7 +192,7 @@ class _Session:
     def pytest_runtest_makereport(
         self, call: pytest.CallInfo[None]
     ) -> Generator[None, pytest.TestReport, pytest.TestReport]:
-        """End the run at the first failure, also that of a subtest. Fixtures still exist then, as they do under `--pdb`."""
+        """End the run as soon as a test or subtest fails, while its fixtures still exist."""
         report = yield
         self._end_if_failed(report, None if call.excinfo is None else call.excinfo.value)
         return report
@@ -186,10 +205,11 @@ class _Session:
     def _end_if_failed(self, report: pytest.TestReport, error: BaseException | None) -> None:
         if report.passed or report.skipped:
             return
-        refusals = sys.modules.get("simharness.processes.program.guest.refusals")  # only a program has it
+        # This module is loaded only in peers of kind `program`.
+        refusals = sys.modules.get("simharness.processes.program.guest.refusals")
         if refusals is not None and isinstance(error, refusals.NotSimulatedError):
             self.reject(Rejection.NOT_RUN, str(error))
-        self._close_gate()
+        self._stop_stalls()
         crash = getattr(report.longrepr, "reprcrash", None)
         summary = report.longreprtext if crash is None else crash.message
         captured = [f"--- {title} ---\n{text.rstrip()}" for title, text in report.sections]
@@ -197,25 +217,28 @@ class _Session:
         _fail(summary, "\n".join((*phase, report.longreprtext, *captured)), error)
 
     def _note_outcome(self) -> None:
+        """Set `pass_fields`, or reject a test that was skipped. A failed test never gets here."""
         for report in self._reports:
             if report.skipped and hasattr(report, "wasxfail"):
                 self.reject(Rejection.XFAIL, report.wasxfail)
             if report.skipped:
-                self.reject(Rejection.SKIP, _reason(report).removeprefix("Skipped: "))
+                self.reject(Rejection.SKIP, _skip_or_error_text(report).removeprefix("Skipped: "))
         calls = [report for report in self._reports if report.when == "call"]
         if not calls:
             self.reject(Rejection.NOT_RUN, "a plugin has kept pytest from calling the test")
-        self._close_gate()
-        self.passed = {"xfail": calls[0].wasxfail} if hasattr(calls[0], "wasxfail") else {}
+        self._stop_stalls()
+        self.pass_fields = {"xfail": calls[0].wasxfail} if hasattr(calls[0], "wasxfail") else {}
 
     def reject(self, cause: Rejection, reason: str) -> NoReturn:
         """End the run without a verdict."""
-        self._close_gate()
+        self._stop_stalls()
         record(TEST_REJECTED, cause=cause.value, reason=reason.strip())
         _wait_for_end()
 
-    def _close_gate(self) -> None:
-        if os.getpid() != self._process:  # a child of the test has returned into pytest, and has no say in the verdict
+    def _stop_stalls(self) -> None:
+        """Allow no more stalls. Call this before recording any outcome."""
+        if os.getpid() != self._session_pid:
+            # A child forked by the test has returned into pytest. It must not decide the verdict.
             os._exit(1)
         STALL_GATE.is_open = False
 
@@ -238,21 +261,25 @@ def _fail(summary: str, text: str, error: BaseException | None) -> NoReturn:
 
 
 def _wait_for_end() -> NoReturn:
+    """Block until the simulator ends the run in response to the outcome just recorded."""
     while True:
         sleep(3600)
 
 
-def _reason(report: pytest.TestReport | pytest.CollectReport) -> str:
+def _skip_or_error_text(report: pytest.TestReport | pytest.CollectReport) -> str:
     return report.longrepr[2] if isinstance(report.longrepr, tuple) else report.longreprtext
 
 
 def _runner_paths(config: pytest.Config) -> Iterator[str]:
-    """Yield the code of pytest and of its installed plugins. A library that has a plugin, such as anyio, keeps its other code."""
+    """Yield the source paths of pytest, Hypothesis and the installed pytest plugins."""
     modules = list(_RUNNERS)
     for loaded, distribution in config.pluginmanager.list_plugin_distinfo():
         name = getattr(loaded, "__name__", type(loaded).__module__)
         # A plugin that is not a library is the project under test.
         if _is_library(name):
-            modules.append(name.partition(".")[0] if "pytest" in distribution.project_name.lower() else name)
+            # A library that merely ships a plugin, such as anyio, should still be stalled elsewhere.
+            is_only_plugin = "pytest" in distribution.project_name.lower()
+            package, _, _ = name.partition(".")
+            modules.append(package if is_only_plugin else name)
     for spec in filter(None, map(find_spec, modules)):
         yield from spec.submodule_search_locations or [str(spec.origin)]

@@ -1,0 +1,84 @@
+"""Turns pytest's command line into the `Options` that all searches of a session share.
+
+`session_state.py` declares the options. They are validated here, because that takes imports which
+a session without simharness tests should not pay for.
+"""
+
+from functools import partial
+from typing import Final
+
+import pytest
+
+from simharness.pytest_plugin import session_state
+from simharness.pytest_plugin.inner_options import inner_arguments
+from simharness.search.session_options import PROFILES, ROOT, Options
+from simharness.search.workers import available_cores
+from simharness.simulator.plugins.overrides import Overrides
+from simharness.support.errors import RefusedError
+
+_EXAMPLES_AFTER_FAILURE: Final = 15
+"""One bug should not hide the next, but a failing test should still end soon."""
+
+
+def read_options(config: pytest.Config) -> Options:
+    """Return the search options that the command line asks for.
+
+    Raises:
+        UsageError: If a profile, bug or system option is unknown, or two options conflict.
+    """
+    option = partial(session_state.option, config)
+    profile_name = option("--sim-profile")
+    if profile_name is not None and profile_name not in PROFILES:
+        raise pytest.UsageError(f"--sim-profile: {profile_name!r} is unknown; choose from {', '.join(PROFILES)}")
+    try:
+        overrides = Overrides.parse(option("--bug") or (), option("--sim-option") or ())
+    except RefusedError as error:
+        raise pytest.UsageError(describe_override_error(error)) from None
+    if option("--sim-seconds") and option("--sim-examples"):
+        raise pytest.UsageError("--sim-seconds: cannot be combined with --sim-examples; give one of them")
+    if option("--sim-stall-ms") and not option("--simulate"):
+        raise pytest.UsageError("--sim-stall-ms: applies only to --simulate; add that")
+
+    seed = config.getoption("hypothesis_seed", None)
+    if str(seed).lstrip("-").isdigit():
+        seed = int(seed)
+    shrink_seconds = option("--sim-shrink-seconds")
+    if shrink_seconds is None:
+        shrink_seconds = session_state.SHRINK_SECONDS
+    stops_at_first_failure = config.getoption("maxfail", 0) == 1
+    xdist_workers = getattr(config, "workerinput", {}).get("workercount", 1)
+    return Options(
+        profile=PROFILES[profile_name or "dev"],
+        has_profile=profile_name is not None,
+        seconds=option("--sim-seconds"),
+        examples=option("--sim-examples"),
+        shrink_seconds=shrink_seconds,
+        jobs=option("--sim-jobs") or max(1, available_cores() // xdist_workers),
+        twice=bool(option("--sim-check-determinism")),
+        all_faults=bool(option("--sim-all-faults")),
+        keep_going=bool(option("--sim-keep-going")),
+        examples_after_failure=0 if stops_at_first_failure else _EXAMPLES_AFTER_FAILURE,
+        fail_unreached=bool(option("--sim-fail-unreached")),
+        overrides=overrides,
+        seed=seed,
+        random_seed=session_state.seed(config),
+        hypothesis_profile=config.getoption("hypothesis_profile", None) or "",
+        simulate=_simulate_arguments(config),
+        artefacts=option("--sim-artefacts") or ROOT,
+        directory=str(config.invocation_params.dir),
+    )
+
+
+def _simulate_arguments(config: pytest.Config) -> tuple[str, ...]:
+    """Return the arguments needed to repeat a `--simulate` session. Other sessions need none."""
+    if not session_state.option(config, "--simulate"):
+        return ()
+    arguments = ["--simulate"]
+    if stall_ms := session_state.option(config, "--sim-stall-ms"):
+        arguments.append(f"--sim-stall-ms={stall_ms}")
+    return (*arguments, *inner_arguments(config))
+
+
+def describe_override_error(error: RefusedError) -> str:
+    """Format an error from `Overrides`, with pytest's name for the CLI's `--option`."""
+    return "; ".join(f"{field.replace('--option', '--sim-option')}: {rule}" for _, field, rule in error.problems)
