@@ -1,4 +1,8 @@
-"""The argument parser, and the types and options that commands share."""
+"""The argument parser, and the argument types and options that several commands share.
+
+`unsigned`, `count`, `small_count` and `seconds` are meant for argparse's `type=`. The commands of
+packaged systems use this module too.
+"""
 
 import argparse
 from collections.abc import Callable, Mapping
@@ -18,29 +22,31 @@ class ArgumentParser(argparse.ArgumentParser):
         super().__init__(**options, formatter_class=partial(argparse.HelpFormatter, width=80))
 
     def error(self, message: str) -> NoReturn:
-        """Raise the error. argparse words a mistake in one argument as `argument NAME: ...`."""
+        """Raise `UsageError`, naming the option if argparse's message has the form `argument NAME: ...`."""
         if message.startswith("argument "):
             option, _, rule = message.removeprefix("argument ").partition(": ")
             raise UsageError(option, rule)
         raise UsageError("(arguments)", f"{message}; see `{self.prog} --help`")
 
 
-def _integer(low: int, high: int, bounds: str) -> Callable[[str], int]:
-    """Return the type of an integer from `low` to `high`, in any notation of Python, such as `0xff` or `1_000`."""
+def _integer_parser(low: int, high: int, bounds: str) -> Callable[[str], int]:
+    """Return a parser for integers from `low` to `high`. It accepts Python literals such as `0xff`."""
 
     def parse(text: str) -> int:
         with suppress(ValueError):
-            if low <= (value := int(text, 0)) <= high:
+            value = int(text, 0)
+            if low <= value <= high:
                 return value
         raise argparse.ArgumentTypeError(f"must be an integer from {bounds}, not {text!r}")
 
     return parse
 
 
-unsigned: Final = _integer(0, 2**64 - 1, "0 to 2**64-1")
-count: Final = _integer(1, 2**63 - 1, "1 to 2**63-1")
-small_count: Final = _integer(1, 10_000, "1 to 10000")
+unsigned: Final = _integer_parser(0, 2**64 - 1, "0 to 2**64-1")
+count: Final = _integer_parser(1, 2**63 - 1, "1 to 2**63-1")
+small_count: Final = _integer_parser(1, 10_000, "1 to 10000")
 _MAX_DIGITS: Final = 9
+"""The limit on each side of the decimal point. Nine decimal places are nanoseconds."""
 
 
 def seconds(text: str) -> int:
@@ -52,7 +58,8 @@ def seconds(text: str) -> int:
 
 
 def add_json_option(parser: argparse.ArgumentParser) -> None:
-    """Add `--json`. It has no default here, because the default of an action would overwrite a `--json` before its name."""
+    """Add `--json` to a command or subcommand."""
+    # The root parser sets the default. A subcommand's default would overwrite an earlier `--json`.
     parser.add_argument("--json", action="store_true", default=argparse.SUPPRESS, help="print JSON instead of text")
 
 
@@ -73,19 +80,20 @@ def add_actions(parser: argparse.ArgumentParser, summaries: Mapping[str, str]) -
     subparsers = parser.add_subparsers(dest="action", metavar="ACTION", required=True)
     actions = []
     for name, summary in summaries.items():
-        actions.append(subparsers.add_parser(name, help=summary, description=summary, epilog=parser.epilog))
-        add_json_option(actions[-1])
+        action = subparsers.add_parser(name, help=summary, description=summary, epilog=parser.epilog)
+        add_json_option(action)
+        actions.append(action)
     return actions
 
 
 def refuse_with(args: argparse.Namespace, option: str, *names: str) -> None:
-    """Refuse arguments that have no effect together with `option`.
+    """Reject arguments that have no effect together with `option`. `names` are attributes of `args`.
 
     Raises:
         UsageError: If one of them was given.
     """
     for name in names:
         if getattr(args, name):
-            raise UsageError(
-                "NAME" if name == "names" else f"--{name.replace('_', '-')}", f"does nothing with {option}"
-            )
+            # `names` is a positional argument, which the help shows as NAME.
+            spelling = "NAME" if name == "names" else f"--{name.replace('_', '-')}"
+            raise UsageError(spelling, f"does nothing with {option}")

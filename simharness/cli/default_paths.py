@@ -1,4 +1,9 @@
-"""Default output names, derived from the path of the scenario file (rulings C1, C3)."""
+"""Default names for the output of commands, derived from the path of the scenario file.
+
+For example, `scenarios/raft/split.toml` becomes `raft-split`. Two different files must not get the
+same name, or one run would overwrite the other's output. A name that could be ambiguous therefore
+ends in a hash of the full path.
+"""
 
 import hashlib
 import os
@@ -6,37 +11,46 @@ import re
 from pathlib import Path
 from typing import Final
 
-_UNSAFE: Final = re.compile(r"[^A-Za-z0-9._-]")
-_PLAIN: Final = re.compile(r"[A-Za-z0-9_][A-Za-z0-9._]*")
+_UNSAFE_CHARACTER: Final = re.compile(r"[^A-Za-z0-9._-]")
+_PLAIN_COMPONENT: Final = re.compile(r"[A-Za-z0-9_][A-Za-z0-9._]*")
+"""A path component that `flat_name` keeps unchanged, and that does not contain its `-` separator."""
 _SCENARIOS: Final = "scenarios"
 _MAX_CHARS: Final = 120
 _HASH_DIGITS: Final = 8
 PICTURE_MARK: Final = b'class="lanes"'
-"""Each page and picture of a run contains it."""
+"""Occurs in every HTML page and SVG of a run, and so identifies files that we may overwrite."""
 SWEEPS: Final = Path(".simharness", "sweeps")
 """The folder for the failing scenarios of sweeps."""
 
 
 def flat_name(parts: tuple[str, ...]) -> str:
-    """Return a directory name for the path of a file: `-` between its parts, `_` for unusual characters, no suffix."""
+    """Join the components of a path with `-`, dropping the suffix and replacing unsafe characters."""
     path = Path(*parts)
-    return _UNSAFE.sub("_", "-".join((path.with_suffix("") if path.name else path).parts))
+    if path.name:
+        path = path.with_suffix("")
+    return _UNSAFE_CHARACTER.sub("_", "-".join(path.parts))
 
 
 def default_name(file: str) -> str:
-    """Return the name for a scenario file: its path below the working directory, without a leading `scenarios`.
-
-    If another file could get the same name, the name ends in the first digits of the SHA-256 of the file's full path.
-    """
-    real, cwd = Path(os.path.realpath(file)), Path.cwd()  # `resolve` raises for a link to itself
-    is_below_cwd = real.is_relative_to(cwd)
-    parts = real.relative_to(cwd).parts if is_below_cwd else real.parts[-2:]
-    in_tree = is_below_cwd and len(parts) > 1 and parts[0] == _SCENARIOS
-    parts = parts[1:] if in_tree else parts
+    """Return the output name of a scenario file, based on its path below the working directory."""
+    path = Path(os.path.realpath(file))  # `Path.resolve` raises on a symlink loop
+    cwd = Path.cwd()
+    is_below_cwd = path.is_relative_to(cwd)
+    parts = path.relative_to(cwd).parts if is_below_cwd else path.parts[-2:]
+    is_in_scenarios = is_below_cwd and len(parts) > 1 and parts[0] == _SCENARIOS
+    if is_in_scenarios:
+        parts = parts[1:]
     name = flat_name(parts).lstrip(".-") or _SCENARIOS
-    is_unique = is_below_cwd and len(name) <= _MAX_CHARS and all(_PLAIN.fullmatch(part) for part in parts)
-    if is_unique and real.suffix == ".toml" and (in_tree or not cwd.joinpath(_SCENARIOS, *parts).exists()):
-        return name
-    return (
-        f"{name[:_MAX_CHARS]}-{hashlib.sha256(str(real).encode(errors='surrogateescape')).hexdigest()[:_HASH_DIGITS]}"
-    )
+
+    is_lossless = is_below_cwd and path.suffix == ".toml" and all(_PLAIN_COMPONENT.fullmatch(part) for part in parts)
+    if not is_lossless or len(name) > _MAX_CHARS:
+        return _append_hash(name, path)
+    # If both `x.toml` and `scenarios/x.toml` exist, the latter gets the plain name.
+    if not is_in_scenarios and cwd.joinpath(_SCENARIOS, *parts).exists():
+        return _append_hash(name, path)
+    return name
+
+
+def _append_hash(name: str, path: Path) -> str:
+    digest = hashlib.sha256(str(path).encode(errors="surrogateescape")).hexdigest()
+    return f"{name[:_MAX_CHARS]}-{digest[:_HASH_DIGITS]}"

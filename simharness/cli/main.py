@@ -1,4 +1,9 @@
-"""The command `simharness`: parses the command line, runs one command, and turns errors into exit codes."""
+"""The `simharness` command: parses the command line, runs a subcommand, and reports its errors.
+
+To add a command, list it in `_COMMANDS_BY_PURPOSE` with its module, summary and exit codes. The
+module defines `add_options(parser)` and `run(args)`, which returns the exit code. Besides its own
+options, `args` has `json` and the raw `argv`. Only the chosen command is imported, to start quickly.
+"""
 
 import argparse
 import sys
@@ -88,18 +93,21 @@ _COMMANDS_BY_PURPOSE: Final = {
     },
 }
 COMMANDS: Final = {name: command for group in _COMMANDS_BY_PURPOSE.values() for name, command in group.items()}
-"""The commands of the harness. Systems add their own. Each command may also exit with 130."""
+"""The built-in commands. Installed systems (plugins) can add more."""
 _RUN_PROJECT_CODE: Final = ("run", "live", "check", "replay", "shrink", "explain", "sweep", "view", "watch")
-"""The other commands may read a stranger's directory, which must not choose what they import."""
+"""The commands that honour pytest's `pythonpath`. The others may run in an untrusted directory,
+whose configuration must not decide what they import."""
 
 
 def main(argv: Sequence[str] | None = None) -> int:
     """Run one command and return its exit code. A user's mistake never shows a traceback."""
+    if argv is None:
+        argv = sys.argv[1:]
     if "" not in sys.path:
         sys.path.append("")  # as with `python -m`: scenario files may name host kinds in the working directory
     try:
         with guarded_stdout():
-            code = _run_command((sys.argv[1:] if argv is None else argv) or ["--help"])
+            code = _run_and_report_errors(argv or ["--help"])
             sys.stdout.flush()
             return code
     except OperationalError as error:  # standard output cannot be written
@@ -139,7 +147,7 @@ def _system_commands() -> dict[str, Subcommand]:
 
 
 def build_parser(argv: Sequence[str]) -> ArgumentParser:
-    """Return the parser for a command line. Only the command that `argv` names is imported, so that each starts fast.
+    """Return a parser for the command in `argv`, or a parser for the help if `argv` names none.
 
     Raises:
         InputError: If the module of that command cannot be imported.
@@ -167,7 +175,7 @@ def build_parser(argv: Sequence[str]) -> ArgumentParser:
 
 
 def _find_command(name: str) -> Subcommand | None:
-    """Return the command of a name. A system cannot replace one of the harness."""
+    """Look up a command. Built-in commands take precedence over those of systems."""
     if name in COMMANDS:
         return COMMANDS[name]
     plugin = plugin_with("commands", name)
@@ -175,41 +183,53 @@ def _find_command(name: str) -> Subcommand | None:
 
 
 def _run_command(argv: Sequence[str]) -> int:
-    """Run one command, and report its errors."""
     try:
+        args = build_parser(argv).parse_args(argv, argparse.Namespace(argv=argv))
+    except SystemExit:  # --help or --version has printed its text
+        return PASSED
+    if args.command in _RUN_PROJECT_CODE:
+        sys.path[:0] = [folder for folder in pytest_pythonpath() if folder not in sys.path]
+    with ended_by_signals():
         try:
-            args = build_parser(argv).parse_args(argv, argparse.Namespace(argv=argv))
-        except SystemExit:  # --help or --version has printed its text
-            return PASSED
-        if args.command in _RUN_PROJECT_CODE:
-            sys.path[:0] = [folder for folder in pytest_pythonpath() if folder not in sys.path]
-        with ended_by_signals():
-            try:
-                code: int = args.run(args)
-            except KeyboardInterrupt:  # caught inside the block, where a second signal is still ignored
-                print_error("interrupted")
-                return INTERRUPTED
-            return code
+            code: int = args.run(args)
+        except KeyboardInterrupt:  # caught inside the block, where a second signal is still ignored
+            print_error("interrupted")
+            return INTERRUPTED
+        return code
+
+
+def _run_and_report_errors(argv: Sequence[str]) -> int:
+    """Run a command, and turn the errors that users can cause into a message and an exit code."""
+    try:
+        return _run_command(argv)
     except EngineAbort as abort:
         from simharness.cli.formatting import plain_abort  # noqa: PLC0415  # slow to import
 
-        _report(argv, abort, {"error": plain_abort(abort)})
+        _report_error(argv, abort, {"error": plain_abort(abort)})
         return ABORTED
     except RefusedError as error:
-        refusal = error
+        _report_refusal(argv, error)
     except (ImportError, SyntaxError) as error:
-        refusal = _import_error(error)
+        _report_refusal(argv, _import_error(error))
     except (OperationalError, OSError) as error:
-        if not isinstance(error, OSError) or error.filename is None:
-            _report(argv, error, {"message": printable(str(error))})
-            return BAD_INPUT
-        refusal = InputError(file=str(error.filename), field="(io)", rule=error.strerror or str(error))
-    problems = [{name: text and printable(text) for name, text in item._asdict().items()} for item in refusal.problems]
-    _report(argv, refusal, {"problems": problems})
+        if isinstance(error, OSError) and error.filename is not None:
+            rule = error.strerror or str(error)
+            _report_refusal(argv, InputError(file=str(error.filename), field="(io)", rule=rule))
+        else:
+            _report_error(argv, error, {"message": printable(str(error))})
     return BAD_INPUT
 
 
-def _report(argv: Sequence[str], error: Exception, as_json: object) -> None:
+def _report_refusal(argv: Sequence[str], refusal: RefusedError) -> None:
+    """Report bad input. Each of its problems has a file, a field and the rule that was broken."""
+    problems = []
+    for problem in refusal.problems:
+        fields = problem._asdict()
+        problems.append({name: printable(text) if text else text for name, text in fields.items()})
+    _report_error(argv, refusal, {"problems": problems})
+
+
+def _report_error(argv: Sequence[str], error: Exception, as_json: object) -> None:
     """Print an error to standard error, and with `--json` also to standard output."""
     if "--json" in argv:  # not `args.json`: parsing may have failed
         from simharness.support import canonical_json  # noqa: PLC0415  # slow to import
@@ -221,7 +241,9 @@ def _report(argv: Sequence[str], error: Exception, as_json: object) -> None:
 def _import_error(error: Exception) -> InputError:
     """Return the error for code that cannot be imported, with its file and line."""
     frame = responsible_frame(error)
-    file, line = ("(code)", None) if frame is None else (frame.filename, frame.lineno)
+    rule = f"cannot be loaded: {describe_exception(error)}"
     if isinstance(error, SyntaxError) and error.filename:
-        file, line = error.filename, error.lineno
-    return InputError(file=file, field=f"line {line}", rule=f"cannot be loaded: {describe_exception(error)}")
+        return InputError(file=error.filename, field=f"line {error.lineno}", rule=rule)
+    if frame is None:
+        return InputError(file="(code)", field="line None", rule=rule)
+    return InputError(file=frame.filename, field=f"line {frame.lineno}", rule=rule)

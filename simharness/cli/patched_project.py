@@ -1,4 +1,12 @@
-"""`simharness bugs PATCH_DIR`: apply each patch to a copy of the project in the working directory, and run its tests there."""
+"""`simharness bugs PATCH_DIR`: mutation testing with hand-written patches.
+
+Each patch plants one bug in the project in the working directory. We first check that the tests
+pass without any patch. Then each patch is applied to a fresh temporary copy of the project, and
+counts as "noticed" if pytest fails there.
+
+A failing simharness test also writes a shrunk (minimised) scenario file. We replay that file with
+and without the patch, to confirm that it shows the planted bug rather than some other failure.
+"""
 
 import argparse
 import ast
@@ -26,95 +34,113 @@ from simharness.support.errors import InputError, Problem, RefusedError, UsageEr
 from simharness.support.units import NS_PER_S
 
 _SUFFIXES: Final = (".patch", ".diff")
-_FAILED: Final = re.compile(r"^(?:FAILED|ERROR) (.+?)(?: - .*)?$", re.MULTILINE)
+_FAILED_TEST: Final = re.compile(r"^(?:FAILED|ERROR) (.+?)(?: - .*)?$", re.MULTILINE)
 _NOT_IMPORTED: Final = re.compile(
     r"^(?:ERROR \S+\.py(?: - .*)?$|ImportError while loading conftest.*"
     r"|(?:FAILED|ERROR) .* - (?:Syntax|Indentation|Tab|Import|ModuleNotFound)Error.*)",
     re.MULTILINE,
 )
-"""In the output of pytest if a test module, or a module that a test needs, cannot be imported."""
+"""Matches pytest's output if a test module, or a module that it needs, cannot be imported."""
 _WRONG_PATH: Final = re.compile(r"invalid path|No such file")
-"""In the error of git if a patch names no file of the project."""
-_HINT: Final = ". The path after `+++` is relative to the project, as in `+++ b/my_project/store.py`"
+"""Matches git's error if a patch names a file that the project does not have."""
+_WRONG_PATH_HINT: Final = ". The path after `+++` is relative to the project, as in `+++ b/my_project/store.py`"
 _NO_TEST: Final = re.compile(r"no tests ran|not found: ")
-"""In the last line of pytest if a patch has removed the tests."""
+"""Matches pytest's last line if it found no tests to run."""
 _REPLAY: Final = re.compile(r"## Replay\s+(?:PYTHONHASHSEED=(?P<hash_seed>\d+) )?(?P<words>simharness run .*)")
-"""In the report of a failure that one run of its file shows."""
+"""Matches the replay command in a failure's report. Only failures that a single run shows have one."""
 _TESTS_FAILED: Final = (1, 2)
 """Exit codes of pytest if a test fails, or a test module cannot be imported."""
 _MAX_SLOWDOWN: Final = 10
 _MIN_LIMIT_S: Final = 60
-"""The tests may take a minute, and ten times as long as without a patch. Then they count as failed."""
+"""Patched tests time out, and count as failed, after this long plus `_MAX_SLOWDOWN` times their usual time."""
+
+
+class _ShrunkCheck(NamedTuple):
+    """The result of replaying a shrunk scenario with and without its patch."""
+
+    text: str
+    is_wrong: bool = False
+    """Whether the replays prove that the scenario does not show the patch's bug."""
 
 
 class PatchResult(NamedTuple):
-    """The result of the tests."""
+    """The result of one pytest run in a copy of the project."""
 
     failed: bool
     detail: str
     """The first test that failed, or a module that no test imports, or why no test ran."""
     seconds: int
     ran: bool = True
+    """False if pytest ended with an error before it reported any failed test."""
     import_error: str = ""
-    """The line of pytest that says that a module cannot be imported, if there is one."""
+    """The line of pytest's output that reports a failed import, if any."""
     view: str = ""
-    """The page of the failed property, if there is one."""
-    shrunk: str = ""
-    """The outcomes of the failed property's shrunk file with the patch and without it; empty if there is no file."""
-
-    @property
-    def is_wrong(self) -> bool:
-        """Whether the shrunk file does not show the bug of the patch."""
-        return self.shrunk.startswith("WRONG")
+    """The path of the failure's HTML page or folder, if a test wrote one."""
+    shrunk: _ShrunkCheck | None = None
 
 
 def run(args: argparse.Namespace) -> int:
-    """Run the tests for each patch; exit 1 if they all pass with a patch, or if its shrunk file does not show its bug."""
-    planted = {"--system": args.system != "all", "--bug": args.bug, "--list": args.list, "--jobs": args.jobs}
-    planted["--out"] = args.out is not None
-    for option, given in planted.items():
-        if given:
-            raise UsageError(option, "applies only to packaged systems; omit it with PATCH_DIR")
-    patches = _patches(Path(args.patches))
+    """Test every patch. Exit with 1 if a patch goes unnoticed or its shrunk scenario is wrong."""
+    _reject_unused_options(args)
+    patches = _find_patches(Path(args.patches))
     limit_s = _check_project(patches, args.tests)
     rows: list[tuple[Path, PatchResult]] = []
     width = max(len(patch.name) for patch in patches)
     if not args.json:
         print(f"{'patch':<{width}}  noticed  seconds  detail")
     for patch in patches:
-        tested = _test_patch(patch, args.tests, limit_s)
-        rows.append((patch, tested))
+        result = _test_patch(patch, args.tests, limit_s)
+        rows.append((patch, result))
         if not args.json:
-            noticed = "yes" if tested.failed else "NO"
-            print(f"{patch.name:<{width}}  {noticed:<7}  {tested.seconds:>7}  {tested.detail}".rstrip(), flush=True)
-            if tested.shrunk:
-                print(f"{'':<{width}}  shrunk file: {tested.shrunk}", flush=True)
-            if tested.view:
-                print(f"{'':<{width}}  look at: {tested.view}", flush=True)
-    noticed_count = sum(tested.failed for _, tested in rows)
+            _print_row(patch, result, width)
+
+    noticed_count = sum(result.failed for _, result in rows)
     if args.json:
-        formatting.print_json([_as_json(patch, tested) for patch, tested in rows])
+        formatting.print_json([_as_json(patch, result) for patch, result in rows])
     else:
         print(f"noticed      {noticed_count} of {len(rows)}")
         if noticed_count < len(rows):
             print(
                 "A search draws different examples each time. `pytest --sim-profile=nightly` tries twenty times as many."
             )
-    return PASSED if noticed_count == len(rows) and not any(tested.is_wrong for _, tested in rows) else FAILED
+    has_wrong_scenario = any(result.shrunk is not None and result.shrunk.is_wrong for _, result in rows)
+    return FAILED if noticed_count < len(rows) or has_wrong_scenario else PASSED
 
 
-def _as_json(patch: Path, tested: PatchResult) -> dict[str, object]:
+def _reject_unused_options(args: argparse.Namespace) -> None:
+    is_given = {
+        "--system": args.system != "all",
+        "--bug": bool(args.bug),
+        "--list": args.list,
+        "--jobs": args.jobs is not None,
+        "--out": args.out is not None,
+    }
+    for option, given in is_given.items():
+        if given:
+            raise UsageError(option, "applies only to packaged systems; omit it with PATCH_DIR")
+
+
+def _print_row(patch: Path, result: PatchResult, width: int) -> None:
+    noticed = "yes" if result.failed else "NO"
+    print(f"{patch.name:<{width}}  {noticed:<7}  {result.seconds:>7}  {result.detail}".rstrip(), flush=True)
+    if result.shrunk is not None:
+        print(f"{'':<{width}}  shrunk file: {result.shrunk.text}", flush=True)
+    if result.view:
+        print(f"{'':<{width}}  look at: {result.view}", flush=True)
+
+
+def _as_json(patch: Path, result: PatchResult) -> dict[str, object]:
     return {
         "patch": str(patch),
-        "noticed": tested.failed,
-        "detail": tested.detail,
-        "seconds": tested.seconds,
-        "shrunk": tested.shrunk or None,
-        "view": tested.view or None,
+        "noticed": result.failed,
+        "detail": result.detail,
+        "seconds": result.seconds,
+        "shrunk": None if result.shrunk is None else result.shrunk.text,
+        "view": result.view or None,
     }
 
 
-def _patches(directory: Path) -> list[Path]:
+def _find_patches(directory: Path) -> list[Path]:
     """Return the patches of a directory, sorted by name.
 
     Raises:
@@ -128,33 +154,34 @@ def _patches(directory: Path) -> list[Path]:
 
 
 def _check_project(patches: Sequence[Path], tests: Sequence[str]) -> int:
-    """Check that every patch applies, and that the tests pass without one. Return the time limit for the tests, in seconds.
+    """Check that every patch applies and that the unpatched tests pass.
+
+    Returns:
+        The time limit for the patched tests, in seconds.
 
     Raises:
         RefusedError: If a patch does not apply, or a test fails.
     """
-    with _copy() as copy:
-        problems = [
-            Problem(
-                str(patch), "(patch)", f"does not apply: {git_error}{_HINT if _WRONG_PATH.search(git_error) else ''}"
-            )
-            for patch in patches
-            if (git_error := _git(copy, "apply", "--check", *_depth(patch), str(patch)))
-        ]
+    with _project_copy() as copy:
+        problems = []
+        for patch in patches:
+            if git_error := _git_apply(copy, patch, "--check"):
+                hint = _WRONG_PATH_HINT if _WRONG_PATH.search(git_error) else ""
+                problems.append(Problem(str(patch), "(patch)", f"does not apply: {git_error}{hint}"))
         if problems:
             raise RefusedError(problems)
         progress.step("running the tests without a patch first, which must pass")
-        tested = _test(copy, tests, None)
+        result = _run_pytest(copy, tests, limit_s=None)
         progress.step("")
-    if not tested.ran:
-        raise InputError(file="(tests)", field="pytest", rule=f"cannot run the tests: {tested.detail}")
-    if tested.failed:
-        raise InputError(file="(tests)", field=tested.detail, rule="fails without a patch; the tests must pass")
-    return _MIN_LIMIT_S + _MAX_SLOWDOWN * tested.seconds
+    if not result.ran:
+        raise InputError(file="(tests)", field="pytest", rule=f"cannot run the tests: {result.detail}")
+    if result.failed:
+        raise InputError(file="(tests)", field=result.detail, rule="fails without a patch; the tests must pass")
+    return _MIN_LIMIT_S + _MAX_SLOWDOWN * result.seconds
 
 
 @contextmanager
-def _copy() -> Iterator[Path]:
+def _project_copy() -> Iterator[Path]:
     """Copy the project, without hidden directories, caches, virtual environments and special files."""
 
     def ignored(directory: str, names: list[str]) -> list[str]:
@@ -170,88 +197,106 @@ def _copy() -> Iterator[Path]:
 def _is_copied(path: Path) -> bool:
     if not path.is_dir():
         return path.is_file()
-    hidden = path.name.startswith((".", "__pycache__")) or path.joinpath("pyvenv.cfg").exists()
-    return not hidden and not (path.is_symlink() and path.parent.resolve().is_relative_to(path.resolve()))  # no end
+    if path.name.startswith((".", "__pycache__")) or path.joinpath("pyvenv.cfg").exists():
+        return False
+    # Following a link to one of its own ancestors would recurse forever.
+    links_to_ancestor = path.is_symlink() and path.parent.resolve().is_relative_to(path.resolve())
+    return not links_to_ancestor
 
 
-def _git(copy: Path, *words: str) -> str:
-    """Run git in the copy, outside of any repository; return its first complaint, or nothing."""
+def _git_apply(copy: Path, patch: Path, *options: str) -> str | None:
+    """Run `git apply` in the copy. Return the first line of its error, or None on success."""
+    argv = ["git", "apply", *options]
+    strip_count = _strip_count(patch)
+    if strip_count != 1:  # git's default
+        argv.append(f"-p{strip_count}")
+    argv.append(str(patch))
+    # Keep git from finding a repository around the copy, and from translating its errors.
     environment = {name: value for name, value in os.environ.items() if not name.startswith("GIT_")}
     environment |= {"GIT_CEILING_DIRECTORIES": str(copy.parent.resolve()), "LC_ALL": "C"}
-    argv = ["git", *words]
     with structured_io(Path("git")):
         child = subprocess.run(argv, cwd=copy, env=environment, capture_output=True, text=True, check=False)  # noqa: S603  # no shell
-    return "" if child.returncode == 0 else child.stderr.strip().partition("\n")[0].removeprefix("error: ")
+    if child.returncode == 0:
+        return None
+    first_line, _, _ = child.stderr.strip().partition("\n")
+    return first_line.removeprefix("error: ")
 
 
-def _depth(patch: Path) -> tuple[str, ...]:
-    """Return the option for the paths of a patch.
+def _strip_count(patch: Path) -> int:
+    """Return how many leading components to strip from a patch's paths, as with `patch -p`.
 
-    Those of `diff -u` are whole. Those of `git diff` begin with a letter, and at the root of the repository, which may be above.
+    `diff -u` writes paths that are usable as they are. `git diff` writes `b/` followed by the path
+    from the repository root, which may be above the project.
     """
-    names = _patched(patch)
+    names = _patched_paths(patch)
     if any(Path(name).is_file() for name in names):
-        return ("-p0",)
+        return 0
     with structured_io(Path("git")):
         words = ["git", "rev-parse", "--show-prefix"]
         child = subprocess.run(words, capture_output=True, text=True, check=False)  # noqa: S603  # no shell
-    prefix = child.stdout.strip()
-    begins_there = bool(prefix) and any(name.startswith(f"b/{prefix}") for name in names)
-    return (f"-p{1 + prefix.count('/')}",) if begins_there else ()
+    project_prefix = child.stdout.strip()
+    if any(name.startswith(f"b/{project_prefix}") for name in names):
+        return 1 + project_prefix.count("/")
+    return 1
 
 
-def _patched(patch: Path) -> list[str]:
-    """Return the names of the files that a patch changes, as it gives them."""
+def _patched_paths(patch: Path) -> list[str]:
+    """Return the paths on the `+++` lines of a patch."""
     with structured_io(patch):
         return re.findall(r"^\+\+\+ ([^\t\n]+)", patch.read_text("utf-8", errors="replace"), re.MULTILINE)
 
 
 def _test_patch(patch: Path, tests: Sequence[str], limit_s: int) -> PatchResult:
-    """Run the tests with a patch, and keep what a failed property has written."""
+    """Run the tests with a patch applied. If they fail, save and verify the failure's files."""
     artefacts = Path(".simharness", "bugs", patch.name)
-    with _copy() as copy:
-        _git(copy, "apply", *_depth(patch), str(patch))
+    with _project_copy() as copy:
+        _git_apply(copy, patch)
         _check_syntax(copy, patch)
         progress.step(f"running the tests with {patch.name}")
-        tested = _test(copy, tests, limit_s, artefacts)
+        result = _run_pytest(copy, tests, limit_s, artefacts)
         progress.step("")
-        if tested.import_error:
-            raise _broken_patch(patch, tested.import_error)
-        if tested.failed:
-            return tested._replace(view=_keep_failure(copy, artefacts), shrunk=_check_shrunk(copy, artefacts, limit_s))
-        return tested._replace(detail=_unused(copy, patch)) if tested.ran else tested
+        if result.import_error:
+            raise _broken_patch_error(patch, result.import_error)
+        if not result.failed:
+            return result._replace(detail=_note_unimported_module(copy, patch)) if result.ran else result
+
+        failure_folders = sorted(copy.joinpath(artefacts, "failures").glob("*"))
+        if not failure_folders:
+            return result
+        folder = failure_folders[0]
+        return result._replace(view=_keep_failure(copy, folder), shrunk=_check_shrunk(copy, folder, limit_s))
 
 
 def _check_syntax(copy: Path, patch: Path) -> None:
-    """Refuse a patch that makes a syntax error. Tests may not report it as one: a program imports its modules itself."""
-    for name in _patched(patch):
-        parts = Path(name).parts[int(next(iter(_depth(patch)), "-p1").removeprefix("-p")) :]
+    """Reject a patch with a syntax error. Inside a simulated program, it could look like a real failure."""
+    for name in _patched_paths(patch):
+        parts = Path(name).parts[_strip_count(patch) :]
         file = copy.joinpath(*parts)
         if file.suffix == ".py" and file.is_file():
             try:
                 ast.parse(file.read_bytes(), str(Path(*parts)))
             except (SyntaxError, ValueError) as error:
-                raise _broken_patch(patch, f"{type(error).__name__}: {error}") from None
+                raise _broken_patch_error(patch, f"{type(error).__name__}: {error}") from None
 
 
-def _broken_patch(patch: Path, error: str) -> InputError:
-    """Return the error for a patch with which the code cannot be imported. Any test would notice it, so it shows nothing."""
+def _broken_patch_error(patch: Path, error: str) -> InputError:
+    """Return the error for a patch that breaks imports. Any test would notice that, so it proves nothing."""
     rule = f"the patched code cannot be imported, so no test judges it. Correct the patch. {error}"
     return InputError(file=str(patch), field="(patch)", rule=rule)
 
 
-def _check_shrunk(copy: Path, artefacts: Path, limit_s: int) -> str:
-    """Replay the file of a failed property with the patch and without it (ruling K14). Return the result in words."""
-    folder = next(iter(sorted(copy.joinpath(artefacts, "failures").glob("*"))), None)
-    if folder is None:
-        return ""
+def _check_shrunk(copy: Path, folder: Path, limit_s: int) -> _ShrunkCheck:
+    """Replay the failure saved in `folder`, both in the patched `copy` and in an unpatched copy."""
     replay = _REPLAY.search(folder.joinpath("report.md").read_text("utf-8"))
     if replay is None:
-        return "not checked: one run of it does not show this failure"
-    words, hash_seed = shlex.split(replay["words"], comments=True), replay["hash_seed"]
+        return _ShrunkCheck("not checked: one run of it does not show this failure")
+    words = shlex.split(replay["words"], comments=True)
+    hash_seed = replay["hash_seed"]
 
-    def exit_code(project: Path) -> int:
-        environment = _environment(project) | ({"PYTHONHASHSEED": hash_seed} if hash_seed else {})
+    def replay_in(project: Path) -> int:
+        environment = _environment(project)
+        if hash_seed:
+            environment["PYTHONHASHSEED"] = hash_seed
         scratch = str(project.parent)
         try:
             child = run_module(*words, scratch=scratch, directory=project, environment=environment, limit_s=limit_s)
@@ -260,32 +305,45 @@ def _check_shrunk(copy: Path, artefacts: Path, limit_s: int) -> str:
         return child.returncode
 
     progress.step("replaying the shrunk file with the patch and without it")
-    with _copy() as correct:
-        shutil.copytree(folder, correct / folder.relative_to(copy), dirs_exist_ok=True)
-        with_patch, without_patch = exit_code(copy), exit_code(correct)
+    with _project_copy() as unpatched:
+        shutil.copytree(folder, unpatched / folder.relative_to(copy), dirs_exist_ok=True)
+        with_patch = replay_in(copy)
+        without_patch = replay_in(unpatched)
     progress.step("")
-    if BAD_INPUT in (with_patch, without_patch):
-        return f"not checked: `simharness run` refuses it {'with' if with_patch == BAD_INPUT else 'without'} the patch"
+    return _judge_replays(with_patch, without_patch)
+
+
+def _judge_replays(with_patch: int, without_patch: int) -> _ShrunkCheck:
+    """Interpret the exit codes of the two replays."""
+    if with_patch == BAD_INPUT:
+        return _ShrunkCheck("not checked: `simharness run` refuses it with the patch")
+    if without_patch == BAD_INPUT:
+        return _ShrunkCheck("not checked: `simharness run` refuses it without the patch")
     if with_patch not in (FAILED, ABORTED):
-        return "WRONG: it does not fail with the patch"
+        return _ShrunkCheck("WRONG: it does not fail with the patch", is_wrong=True)
     if without_patch in (FAILED, ABORTED):
-        return "WRONG: it fails without the patch too; the code has another bug, or the property is wrong"
-    return f"fails with the patch, {'passes' if without_patch == PASSED else 'is inconclusive'} without it"
+        text = "WRONG: it fails without the patch too; the code has another bug, or the property is wrong"
+        return _ShrunkCheck(text, is_wrong=True)
+    outcome = "passes" if without_patch == PASSED else "is inconclusive"
+    return _ShrunkCheck(f"fails with the patch, {outcome} without it")
 
 
 def _environment(copy: Path) -> dict[str, str]:
-    """Return the variables with which imports find the packages of the copy before those that are installed."""
-    inside = [Path(entry).resolve() for entry in sys.path if Path(entry).resolve().is_relative_to(Path.cwd())]
-    roots = [copy, copy.joinpath("src"), *(copy.joinpath(path.relative_to(Path.cwd())) for path in inside)]
+    """Return environment variables that make Python import the copy instead of the original project."""
+    roots = [copy, copy.joinpath("src")]
+    for entry in sys.path:
+        path = Path(entry).resolve()
+        if path.is_relative_to(Path.cwd()):
+            roots.append(copy.joinpath(path.relative_to(Path.cwd())))
     return {
         "PYTHONPATH": os.pathsep.join(map(str, dict.fromkeys(roots))),
-        "PYTHONDONTWRITEBYTECODE": "",  # `_unused` looks at the bytecode
+        "PYTHONDONTWRITEBYTECODE": "",  # `_note_unimported_module` looks at the bytecode
         "PYTHONPYCACHEPREFIX": "",
         "COLUMNS": "500",  # pytest cuts the errors in its summary to this width
     }
 
 
-def _test(copy: Path, tests: Sequence[str], limit_s: int | None, artefacts: Path | None = None) -> PatchResult:
+def _run_pytest(copy: Path, tests: Sequence[str], limit_s: int | None, artefacts: Path | None = None) -> PatchResult:
     """Run pytest in the copy. Failed properties write their files to `artefacts`, if pytest has our plugin."""
     options: tuple[str, ...] = ("-x", "-q", "-rfE", "--tb=no", "--hypothesis-seed=0")
     if artefacts is not None and entry_points(group="pytest11", name="simharness"):
@@ -307,21 +365,28 @@ def _test(copy: Path, tests: Sequence[str], limit_s: int | None, artefacts: Path
     if child.returncode == 0:
         return PatchResult(failed=False, detail="", seconds=seconds)
     output = (child.stdout + child.stderr).decode(errors="replace")
-    first = _FAILED.search(output)
-    import_error = broken[0] if (broken := _NOT_IMPORTED.search(output)) else ""
-    if child.returncode in _TESTS_FAILED and first is not None:
-        return PatchResult(failed=True, detail=first[1], seconds=seconds, import_error=import_error)
-    last = (output.strip().splitlines() or [f"exit code {child.returncode}"])[-1]
+    return _parse_failed_run(output, child.returncode, seconds)
+
+
+def _parse_failed_run(output: str, returncode: int, seconds: int) -> PatchResult:
+    """Work out from pytest's output why it exited with a non-zero code."""
+    import_match = _NOT_IMPORTED.search(output)
+    import_error = import_match[0] if import_match else ""
+    failed_test = _FAILED_TEST.search(output)
+    if returncode in _TESTS_FAILED and failed_test is not None:
+        return PatchResult(failed=True, detail=failed_test[1], seconds=seconds, import_error=import_error)
+
+    lines = output.strip().splitlines()
+    last_line = lines[-1] if lines else f"exit code {returncode}"
+    # A patch that crashes pytest counts as noticed. A patch that removes the tests does not.
+    found_no_tests = _NO_TEST.search(last_line) is not None
     return PatchResult(
-        failed=_NO_TEST.search(last) is None, detail=last, seconds=seconds, ran=False, import_error=import_error
+        failed=not found_no_tests, detail=last_line, seconds=seconds, ran=False, import_error=import_error
     )
 
 
-def _keep_failure(copy: Path, artefacts: Path) -> str:
-    """Copy the files of a failed property to the same place in the project. Return its page, or its folder, or nothing."""
-    failure = next(iter(sorted(copy.joinpath(artefacts, "failures").glob("*"))), None)
-    if failure is None:
-        return ""
+def _keep_failure(copy: Path, failure: Path) -> str:
+    """Copy a failure's folder into the real project. Return the path to show, or why the copy failed."""
     folder = failure.relative_to(copy)
     try:
         put_folder(folder, {}, lambda new: shutil.copytree(failure, new, dirs_exist_ok=True))
@@ -330,9 +395,14 @@ def _keep_failure(copy: Path, artefacts: Path) -> str:
     return str(folder / VIEW if failure.joinpath(VIEW).exists() else folder)
 
 
-def _unused(copy: Path, patch: Path) -> str:
-    """Say which patched module the tests did not import, if there is one: it has no bytecode."""
-    names = [name.removeprefix("b/") for name in _patched(patch) if name.endswith(".py")]
-    names = [name for name in names if copy.joinpath(name).exists()]
-    unused = [name for name in names if not [*copy.joinpath(name).parent.glob(f"__pycache__/{Path(name).stem}.*")]]
-    return f"no test imports {unused[0]}" if unused else ""
+def _note_unimported_module(copy: Path, patch: Path) -> str:
+    """Return a note about the first patched module that no test imported, or "" if there is none."""
+    for patched_path in _patched_paths(patch):
+        name = patched_path.removeprefix("b/")
+        file = copy.joinpath(name)
+        if name.endswith(".py") and file.exists():
+            # The copy started without bytecode, so only imported modules have any.
+            has_bytecode = any(file.parent.glob(f"__pycache__/{file.stem}.*"))
+            if not has_bytecode:
+                return f"no test imports {name}"
+    return ""

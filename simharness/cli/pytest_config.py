@@ -15,7 +15,7 @@ _SECTIONS: Final = (
     ("tox.ini", "pytest"),
     ("setup.cfg", "tool:pytest"),
 )
-"""The files and their sections, in pytest's order. To import pytest and ask it would slow down each command."""
+"""The files and sections that pytest reads, in its order. Importing pytest to ask would be too slow."""
 
 
 def pytest_pythonpath() -> list[str]:
@@ -23,14 +23,14 @@ def pytest_pythonpath() -> list[str]:
     for name, section in _SECTIONS:
         with suppress(Exception):  # a missing file or key, or a malformed file, which pytest reports
             text = Path(name).read_text("utf-8") if Path(name).is_file() else ""
-            if "pythonpath" in text:
-                value = _table(name, text, section)["pythonpath"]
+            if "pythonpath" in text:  # most projects have none, and need not import a parser
+                value = _parse_section(name, text, section)["pythonpath"]
                 folders = shlex.split(value) if isinstance(value, str) else value
                 return [str(Path(folder).resolve()) for folder in folders]
     return []
 
 
-def _table(name: str, text: str, section: str) -> Any:
+def _parse_section(name: str, text: str, section: str) -> Any:
     if name.endswith(".toml"):
         import tomllib  # noqa: PLC0415  # slow to import
 

@@ -1,4 +1,8 @@
-"""Handles a standard output or standard error that is closed or full, or whose reader has ended (ruling C6)."""
+"""Keeps a command's exit code meaningful when stdout or stderr is closed, full or a broken pipe.
+
+In `simharness run ... | head`, the reader exits early, but the command should still finish and exit
+with its verdict. `main` therefore runs every command inside `guarded_stdout`.
+"""
 
 import os
 import sys
@@ -12,11 +16,12 @@ from simharness.support.safe_repr import without_controls
 
 
 class Output:
-    """Standard output that ignores a closed pipe. Later output is lost, but the command still runs to its verdict."""
+    """A wrapper for stdout that ignores a broken pipe and keeps control characters out of the text."""
 
     def __init__(self, stream: TextIO) -> None:
         self._stream = stream
-        self.gone = False
+        self.is_broken = False
+        """Whether a write has failed. From then on, all output goes to the null device."""
 
     def write(self, text: str) -> int:
         """Write text.
@@ -24,13 +29,13 @@ class Output:
         Raises:
             OperationalError: If the system reports an error other than a closed pipe.
         """
-        with self._guarded():
+        with self._handle_write_errors():
             self._stream.write(without_controls(text))
         return len(text)
 
     def flush(self) -> None:
         """Flush the buffer; raises the same errors as `write`."""
-        with self._guarded():
+        with self._handle_write_errors():
             self._stream.flush()
 
     def __getattr__(self, name: str) -> Any:
@@ -38,21 +43,21 @@ class Output:
         return getattr(self._stream, name)
 
     @contextmanager
-    def _guarded(self) -> Iterator[None]:
+    def _handle_write_errors(self) -> Iterator[None]:
         try:
             yield
         except BrokenPipeError:
-            self._forget()
+            self._redirect_to_null()
         except OSError as error:
-            self._forget()
+            self._redirect_to_null()
             raise OperationalError(f"cannot write to standard output: {error.strerror or error}") from None
 
-    def _forget(self) -> None:
+    def _redirect_to_null(self) -> None:
         """Discard the buffer and all later output, so that Python does not try to write it again at exit."""
-        self.gone = True
-        nowhere = os.open(os.devnull, os.O_WRONLY)
-        os.dup2(nowhere, self._stream.fileno())
-        os.close(nowhere)
+        self.is_broken = True
+        null_fd = os.open(os.devnull, os.O_WRONLY)
+        os.dup2(null_fd, self._stream.fileno())
+        os.close(null_fd)
 
 
 @contextmanager
@@ -83,4 +88,4 @@ def print_error(text: object) -> None:
 
 def reader_is_gone() -> bool:
     """Tell whether the reader of standard output has closed the pipe."""
-    return isinstance(sys.stdout, Output) and sys.stdout.gone
+    return isinstance(sys.stdout, Output) and sys.stdout.is_broken

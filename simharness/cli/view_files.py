@@ -1,4 +1,7 @@
-"""The files of pages: their default paths, and how they are written."""
+"""Chooses where the HTML page of a run goes, and writes the page of a failed run.
+
+An existing file is overwritten only if it is itself a page or picture of a run.
+"""
 
 from collections.abc import Callable
 from pathlib import Path
@@ -15,16 +18,15 @@ from simharness.support.safe_repr import printable, shown
 _VIEWS: Final = Path(".simharness", "views")
 
 
-def page_path(out: str | None, target: str, *others: str) -> Path:
+def page_path(out: str | None, target: str, *extra_suffixes: str) -> Path:
     """Return the path `out`, or else the default path for the page of a scenario file or bundle.
 
     Raises:
-        UsageError: If the path holds something other than a page or a picture, or if its suffix is neither .html nor one of the
-            `others`.
+        UsageError: If an unrelated file exists at the path, or the suffix is not allowed.
     """
     path = Path(out) if out else _VIEWS / f"{default_name(target)}.html"
-    _check_page(path)
-    suffixes = (".html", *others)
+    _check_may_overwrite(path)
+    suffixes = (".html", *extra_suffixes)
     if path.suffix not in ("", *suffixes):
         rule = f"unknown suffix {shown(path.suffix)}; choose from {', '.join(suffixes)}"
         raise UsageError("--out", rule)
@@ -32,16 +34,20 @@ def page_path(out: str | None, target: str, *others: str) -> Path:
 
 
 def write_failure_page(path: Path, record: Callable[[], RunReport], kinds: Kinds) -> str:
-    """Write the page of a failed run, which `record` returns. Return the path, or why the page was not written."""
+    """Write the page of a failed run. Return text for the user: the path, or why nothing was written.
+
+    `record` produces the run's data, usually by running the scenario again. Errors are returned as
+    text so that they do not replace the verdict of the original run.
+    """
     try:
-        _check_page(path)
+        _check_may_overwrite(path)
         write_file(path, draw_run(record(), kinds).encode())
     except RefusedError as error:
         return f"not written: {error.problems[0].file}: {error.problems[0].rule}"
-    except EngineAbort as abort:  # a host recorded what no file can hold
+    except EngineAbort as abort:  # a host recorded a value that cannot be serialised
         return f"not written: {abort}"
     return printable(str(path))
 
 
-def _check_page(path: Path) -> None:
+def _check_may_overwrite(path: Path) -> None:
     check_output_file(path, lambda data: PICTURE_MARK in data, by="simharness view")

@@ -6,8 +6,8 @@ from pathlib import Path
 import pytest
 
 import simharness as sim
-from simharness.cli.formatting import print_verdicts
 from simharness.cli.new_scenario import scenario_text
+from simharness.cli.verdict_output import VerdictDetails, print_verdicts
 from simharness.simulator.plugins.registry import Kinds
 from simharness.simulator.scenario.assertions import Verdict
 from simharness.simulator.scenario_files.default_assertions import with_default_assertions
@@ -102,7 +102,8 @@ def test_a_failed_program_fails_a_run_without_assertions(simharness: Terminal) -
 def test_an_added_guard_is_printed_unless_it_passes(outcome, total, capsys) -> None:
     kinds = {"rules_hold": "Pass", "test_applies": outcome}
     print_verdicts(
-        [Verdict(name="a", kind=kind, parameters={}, outcome=kinds[kind], evidence=()) for kind in kinds], {}
+        [Verdict(name="a", kind=kind, parameters={}, outcome=kinds[kind], evidence=()) for kind in kinds],
+        VerdictDetails(),
     )
     assert capsys.readouterr().out.endswith(f"verdict      {total}\n")
 

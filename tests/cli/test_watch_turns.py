@@ -33,7 +33,7 @@ def one_turn(simharness: Terminal, monkeypatch: pytest.MonkeyPatch) -> Path:
     root.joinpath("boom.py").write_text(_BOOM, encoding="utf-8")
     site = install(root, monkeypatch, boom='Plugin(kinds={"boom": "boom:KIND"})')
     monkeypatch.setenv("PYTHONPATH", f"{ROOT}:{site}")
-    monkeypatch.setattr(watch_command, "_changes", lambda _: iter([()]))
+    monkeypatch.setattr(watch_command, "_watch_files", lambda _: iter([()]))
     return root
 
 
@@ -94,7 +94,7 @@ def test_an_edit_cancels_the_run(simharness: Terminal, one_turn: Path, monkeypat
         os.utime(source, (1, 1))
         yield from [(source,), ()]
 
-    monkeypatch.setattr(watch_command, "_changes", edits)
+    monkeypatch.setattr(watch_command, "_watch_files", edits)
     simharness.write("x.toml", '[[peers]]\nid = "c"\nkind = "boom"\ninitial_state = "ready"\n')
     turn = orjson.loads(simharness("watch", "x.toml", "--json").out)
     assert turn["changed"] == ["boom.py"]
@@ -111,11 +111,11 @@ def test_only_the_saved_failures_of_the_target_run(tmp_path: Path) -> None:
     known.mkdir(parents=True)
     known.joinpath("a.json").write_bytes(orjson.dumps([*records, {**records[0], "needs_options": True}]))
     for target, count in (("p/t.py::A", 1), ("p/t.py", 2), ("p", 2), (".", 3)):
-        names = [name for name, _ in watch_command._runs(f"{tmp_path}/{target}")]
+        names = [name for name, _ in watch_command._plan_runs(f"{tmp_path}/{target}")]
         assert names == [*[f"saved failure 1 of {test_id}" for test_id in ids[:count]], f"{tmp_path}/{target}"]
     tmp_path.joinpath("p").mkdir()
     tmp_path.joinpath("p/t.py").write_text("# edited since the failure, so only pytest can replay it")
-    assert [name for name, _ in watch_command._runs(f"{tmp_path}/p")] == [f"{tmp_path}/p"]
+    assert [name for name, _ in watch_command._plan_runs(f"{tmp_path}/p")] == [f"{tmp_path}/p"]
 
 
 @pytest.mark.slow

@@ -1,4 +1,10 @@
-"""`simharness bugs`: search for planted bugs, and show which are found (ruling K1)."""
+"""`simharness bugs`: check that the tests find deliberately planted bugs.
+
+Each packaged system (such as SWIM) declares bugs that can be switched on. For each bug, this
+command searches for a failing scenario within the bug's budget of runs, saves the shrunk scenario,
+and prints a table row. `sweep/planted_bugs.py` does the search. With PATCH_DIR, the bugs are
+patches to the user's own project instead, and `patched_project.py` takes over.
+"""
 
 import argparse
 import os
@@ -19,7 +25,8 @@ from simharness.support.units import NS_PER_S
 from simharness.sweep.planted_bugs import BugRow, Detection, PlantedBug, bugs_of
 from simharness.sweep.process_pool import parallel_map
 
-_MARK: Final = "# Planted bug "
+_FILE_MARK: Final = "# Planted bug "
+"""The start of every file that this command writes. Other files are never overwritten."""
 
 
 class _TimedSearch(NamedTuple):
@@ -48,27 +55,31 @@ def add_options(parser: argparse.ArgumentParser) -> None:
 
 
 def run(args: argparse.Namespace) -> int:
-    """Search for the planted bugs, or only list them; exit 1 if one is not found, or its file fails without it."""
+    """Search for the bugs. Exit with 1 if one is missed, or its scenario also fails without the bug."""
     if args.patches is not None:
         return patched_project.run(args)
-    chosen = _chosen(args)
+    chosen = _select_bugs(args)
     if args.list:
         return _print_list(chosen, as_json=args.json)
-    chosen = _available(chosen, may_skip=args.system == "all" and not args.bug)
+    chosen = _drop_unavailable(chosen, may_skip=args.system == "all" and not args.bug)
     for _, bug in chosen:
-        check_output_file(_path(args, bug), lambda data: data.startswith(_MARK.encode()), by="simharness bugs")
-    rows, problems = list[BugRow](), list[str]()
+        check_output_file(
+            _scenario_path(args, bug), lambda data: data.startswith(_FILE_MARK.encode()), by="simharness bugs"
+        )
+
+    rows: list[BugRow] = []
+    problems: list[str] = []
     width = max(len(bug.title) for _, bug in chosen)
     if not args.json:
         print(f"{'system':<10}  {'bug':<{width}}  {'runs':>6}  {'budget':>6}  seconds  without bug   found by")
-    for (system, bug), result in zip(chosen, _search_all(args, [bug for _, bug in chosen]), strict=True):
-        row = _row(system, bug, result)
+    results = _search_all(args, [bug for _, bug in chosen])
+    for (system, bug), result in zip(chosen, results, strict=True):
+        row = _make_row(system, bug, result)
         rows.append(row)
         problems += bug.problems(result.search)
         if not args.json:
-            by = row.by or ("nothing (exempt)" if row.exempt else "NOTHING")
-            figures = f"{row.runs:>6}  {bug.budget:>6}  {row.seconds:>7}  {row.without_bug or '':<12}"
-            print(f"{system:<10}  {bug.title:<{width}}  {figures}  {by}", flush=True)
+            _print_row(row, bug, width)
+
     if args.json:
         formatting.print_json(msgspec.to_builtins(rows))
     else:
@@ -78,21 +89,30 @@ def run(args: argparse.Namespace) -> int:
     return FAILED if problems else PASSED
 
 
-def _chosen(args: argparse.Namespace) -> list[tuple[str, PlantedBug]]:
-    """Return the planted bugs that the command line names, each with its system. Bug names may be in any case.
+def _print_row(row: BugRow, bug: PlantedBug, title_width: int) -> None:
+    found_by = row.by
+    if not found_by:
+        found_by = "nothing (exempt)" if row.exempt else "NOTHING"
+    without_bug = row.without_bug or ""
+    figures = f"{row.runs:>6}  {bug.budget:>6}  {row.seconds:>7}"
+    print(f"{row.system:<10}  {bug.title:<{title_width}}  {figures}  {without_bug:<12}  {found_by}", flush=True)
+
+
+def _select_bugs(args: argparse.Namespace) -> list[tuple[str, PlantedBug]]:
+    """Return `(system name, bug)` for each selected bug. Bug names are case-insensitive.
 
     Raises:
         InputError: If a system or a bug is unknown.
     """
-    with_bugs = [name for name, declared in registry.plugins().items() if declared.bugs]
-    system = choose(args.system, (*with_bugs, "all"), what="system", field="--system")
-    bugs = bugs_of(with_bugs if system == "all" else [system])
+    systems = [name for name, declared in registry.plugins().items() if declared.bugs]
+    system = choose(args.system, (*systems, "all"), what="system", field="--system")
+    bugs = bugs_of(systems if system == "all" else [system])
     names = {bug.name.upper(): bug.name for _, bug in bugs}
     wanted = [choose(names.get(name.upper(), name), names.values(), what="bug", field="--bug") for name in args.bug]
     return [(system, bug) for system, bug in bugs if not wanted or bug.name in wanted]
 
 
-def _available(bugs: Sequence[tuple[str, PlantedBug]], *, may_skip: bool) -> list[tuple[str, PlantedBug]]:
+def _drop_unavailable(bugs: Sequence[tuple[str, PlantedBug]], *, may_skip: bool) -> list[tuple[str, PlantedBug]]:
     """Return the bugs of the systems that can run here, and print why the others cannot.
 
     Raises:
@@ -101,35 +121,37 @@ def _available(bugs: Sequence[tuple[str, PlantedBug]], *, may_skip: bool) -> lis
     errors: dict[str, UnavailableError] = {}
     for system, bug in bugs:
         try:
-            bug.target()
+            bug.target()  # loaded only to see whether the system can run
         except UnavailableError as error:
             errors[system] = error
-    left = [(system, bug) for system, bug in bugs if system not in errors]
+    runnable = [(system, bug) for system, bug in bugs if system not in errors]
     for system, reason in errors.items():
-        if not (may_skip and left):
+        if not (may_skip and runnable):
             raise reason
         print_error(f"skipped the bugs of {system}: {reason}")
-    return left
+    return runnable
 
 
 def _search_all(args: argparse.Namespace, bugs: Sequence[PlantedBug]) -> Iterator[_TimedSearch]:
-    """Search for each bug, one in each process, and write the scenario files."""
+    """Search for the bugs in parallel, save their scenarios, and yield the results in order."""
     jobs = min(args.jobs or os.cpu_count() or 1, len(bugs))
-    results = map(_search, bugs) if jobs == 1 else parallel_map(_search, iter(bugs), jobs)
+    results = map(_timed_search, bugs) if jobs == 1 else parallel_map(_timed_search, iter(bugs), jobs)
     for bug, result in zip(bugs, results, strict=True):
         if result.search.scenario:
-            text = f"{_MARK}{bug.name}, found by {result.search.by}.\n{result.search.scenario}"
-            write_file(_path(args, bug), text.encode())
+            text = f"{_FILE_MARK}{bug.name}, found by {result.search.by}.\n{result.search.scenario}"
+            write_file(_scenario_path(args, bug), text.encode())
         yield result
 
 
-def _search(bug: PlantedBug) -> _TimedSearch:
+def _timed_search(bug: PlantedBug) -> _TimedSearch:
     started = time.monotonic_ns()
     search = bug.search(bug.budget)
-    return _TimedSearch(search, (time.monotonic_ns() - started + NS_PER_S // 2) // NS_PER_S)
+    elapsed_ns = time.monotonic_ns() - started
+    rounded_seconds = (elapsed_ns + NS_PER_S // 2) // NS_PER_S
+    return _TimedSearch(search, rounded_seconds)
 
 
-def _row(system: str, bug: PlantedBug, result: _TimedSearch) -> BugRow:
+def _make_row(system: str, bug: PlantedBug, result: _TimedSearch) -> BugRow:
     search = result.search
     return BugRow(
         system=system,
@@ -145,19 +167,21 @@ def _row(system: str, bug: PlantedBug, result: _TimedSearch) -> BugRow:
     )
 
 
-def _path(args: argparse.Namespace, bug: PlantedBug) -> Path:
-    """Return the scenario file of a bug."""
-    return Path(args.out or ".simharness/bugs", "-".join([bug.name, *bug.variant.replace(",", "").split()]) + ".toml")
+def _scenario_path(args: argparse.Namespace, bug: PlantedBug) -> Path:
+    variant_words = bug.variant.replace(",", "").split()
+    stem = "-".join([bug.name, *variant_words])
+    return Path(args.out or ".simharness/bugs", f"{stem}.toml")
 
 
 def _print_list(bugs: Sequence[tuple[str, PlantedBug]], *, as_json: bool) -> int:
     """Print what each planted bug breaks, without a search."""
-    lines = {(system, bug.name): bug for system, bug in bugs}
+    # The variants of a bug share its name, and are listed once.
+    by_name = {(system, bug.name): bug for system, bug in bugs}
     if as_json:
-        named = [{"system": system, "bug": name, "breaks": bug.breaks} for (system, name), bug in lines.items()]
-        formatting.print_json(named)
+        entries = [{"system": system, "bug": name, "breaks": bug.breaks} for (system, name), bug in by_name.items()]
+        formatting.print_json(entries)
         return PASSED
-    width = max(len(name) for _, name in lines)
-    for (system, name), bug in lines.items():
+    width = max(len(name) for _, name in by_name)
+    for (system, name), bug in by_name.items():
         print(f"{system:<10}  {name:<{width}}  {bug.breaks}")
     return PASSED

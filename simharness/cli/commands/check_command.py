@@ -1,4 +1,4 @@
-"""`simharness check`: validate scenario files."""
+"""`simharness check`: validate scenario files without running them, and print what each contains."""
 
 import argparse
 
@@ -19,7 +19,8 @@ def add_options(parser: argparse.ArgumentParser) -> None:
 def run(args: argparse.Namespace) -> int:
     """Validate every file; report the mistakes of all files together."""
     kinds = Kinds()
-    reports, problems = [], list[Problem]()
+    reports = []
+    problems: list[Problem] = []
     for file in args.files:
         try:
             scenario = load(file, kinds).scenario

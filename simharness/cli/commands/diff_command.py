@@ -1,4 +1,4 @@
-"""`simharness diff`: the first line in which two bundles differ."""
+"""`simharness diff`: show the first line at which two bundles (the saved output of runs) differ."""
 
 import argparse
 from pathlib import Path
@@ -38,7 +38,7 @@ def run(args: argparse.Namespace) -> int:
 
 
 def _open_bundle(path: str) -> Bundle:
-    """Return a bundle after checking that its manifest is readable and matches its scenario. Its events may have been edited."""
+    """Open a bundle and verify only its scenario's hash, so that edited event logs can be compared."""
     bundle = Bundle(Path(path))
     if sha256_hex(bundle.scenario_text.encode()) != bundle.manifest["scenario_sha256"]:
         raise bundle.malformed(SCENARIO, "scenario_sha256", "the file does not match its hash in the manifest")

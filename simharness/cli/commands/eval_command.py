@@ -1,10 +1,10 @@
-"""`simharness eval`: judge a bundle again."""
+"""`simharness eval`: re-evaluate the assertions of a saved run (a bundle) without running it again."""
 
 import argparse
-from typing import Any
 
 from simharness.cli import formatting
-from simharness.simulator.bundle.reader import Bundle, open_checked
+from simharness.cli.verdict_output import print_verdicts, read_details
+from simharness.simulator.bundle.reader import open_checked
 from simharness.simulator.checks.post_run import write_verdicts
 from simharness.support.errors import InputError
 from simharness.support.safe_repr import printable
@@ -18,9 +18,15 @@ def add_options(parser: argparse.ArgumentParser) -> None:
 def run(args: argparse.Namespace) -> int:
     """Check the bundle's hashes, evaluate its assertions, rewrite `verdicts.json`."""
     bundle = open_checked(args.bundle)
-    before, readable = _old_verdicts(bundle)
+    try:
+        old_verdicts = bundle.verdicts  # None if the bundle has no verdicts yet
+        was_readable = True
+    except InputError:  # a damaged file is simply replaced
+        old_verdicts = None
+        was_readable = False
     verdicts = write_verdicts(bundle)
-    changed = not readable or (before is not None and before != bundle.verdicts)
+    changed = not was_readable or (old_verdicts is not None and old_verdicts != bundle.verdicts)
+
     if args.json:
         formatting.print_json(
             {
@@ -30,17 +36,9 @@ def run(args: argparse.Namespace) -> int:
             }
         )
     else:
-        formatting.print_verdicts(verdicts, formatting.quotes(verdicts, bundle))
-        if not readable:
+        print_verdicts(verdicts, read_details(verdicts, bundle))
+        if not was_readable:
             print("the verdicts replace a verdicts.json that could not be read")
         elif changed:
             print("the verdicts differ from the old ones in the bundle")
     return formatting.exit_code(verdicts)
-
-
-def _old_verdicts(bundle: Bundle) -> tuple[list[dict[str, Any]] | None, bool]:
-    """Return the old verdicts of the bundle, if any, and whether they are readable. They are replaced in either case."""
-    try:
-        return bundle.verdicts, True
-    except InputError:
-        return None, False

@@ -1,17 +1,21 @@
-"""`simharness explain`: which faults a failure needs, and from when on it was certain."""
+"""`simharness explain`: show which faults a failure needs, and when it became inevitable.
+
+`search/shrink/causes.py` finds this out by rerunning the scenario with fewer faults and with other
+seeds. This module prints the result, and writes it into the HTML page of the run.
+"""
 
 import argparse
 import shlex
 
 from simharness.cli import arguments, formatting
 from simharness.cli.exit_codes import PASSED
-from simharness.cli.progress import Pulse, tell
+from simharness.cli.progress import ThrottledStatus, show_status
 from simharness.cli.view_files import page_path
 from simharness.report.html.run_page import draw_run, history_of
 from simharness.report.story.causes import certainty_of, needed_faults, seeds_of, unneeded_faults
-from simharness.report.story.failure_history import history_lines
+from simharness.report.story.failure_history import History, history_lines
 from simharness.report.story.run_report import record_run
-from simharness.search.shrink.causes import explain
+from simharness.search.shrink.causes import Explanation, explain
 from simharness.simulator.bundle.files import write_file
 from simharness.simulator.plugins.registry import Kinds
 from simharness.simulator.scenario_files.loader import load
@@ -40,38 +44,49 @@ def run(args: argparse.Namespace) -> int:
     formatting.print_env_file_notes(scenario, is_json=args.json)
     out = page_path(args.out, args.file)
     try:
-        explanation = explain(scenario, kinds, args.runs, Pulse().tell)
-        tell("")
+        explanation = explain(scenario, kinds, args.runs, ThrottledStatus().show_status)
+        show_status("")
     except InputError as error:  # the error names the scenario, not its file
         raise InputError(file=printable(args.file), field=error.problem.field, rule=error.problem.rule) from None
-    seed = () if args.seed is None else ("--seed", str(args.seed))
-    view, _ = record_run(scenario, kinds, shlex.join(("simharness", "run", args.file, *seed)))
-    write_file(out, draw_run(view, kinds, explanation=explanation).encode())
-    history = history_of(view, kinds)
+
+    replay_command = ["simharness", "run", args.file]
+    if args.seed is not None:
+        replay_command += ["--seed", str(args.seed)]
+    run_report, _ = record_run(scenario, kinds, shlex.join(replay_command))
+    write_file(out, draw_run(run_report, kinds, explanation=explanation).encode())
+
+    history = history_of(run_report, kinds)
+    page = printable(str(out))
     if args.json:
-        formatting.print_json(
-            {
-                "failure": str(explanation.failure.signature),
-                "needed": [{"faults": needed, "instead": instead} for needed, instead in needed_faults(explanation)],
-                "others": unneeded_faults(explanation),
-                "complete": explanation.is_complete,
-                "failing": explanation.failing,
-                "certain_ns": explanation.certain_ns,
-                "over_time": [{"at_ns": at_ns, "failing": failing} for at_ns, failing in explanation.over_time],
-                "history": [{"at_ns": row.at_ns, "where": row.where, "text": row.text} for row in history.rows],
-                "view": printable(str(out)),
-            }
-        )
-        return PASSED
+        formatting.print_json(_as_json(explanation, history, page))
+    else:
+        _print_explanation(explanation, history, page)
+    return PASSED
+
+
+def _as_json(explanation: Explanation, history: History, page: str) -> dict[str, object]:
+    return {
+        "failure": str(explanation.failure.signature),
+        "needed": [{"faults": needed, "instead": instead} for needed, instead in needed_faults(explanation)],
+        "others": unneeded_faults(explanation),
+        "complete": explanation.is_complete,
+        "failing": explanation.failing,
+        "certain_ns": explanation.certain_ns,
+        "over_time": [{"at_ns": at_ns, "failing": failing} for at_ns, failing in explanation.over_time],
+        "history": [{"at_ns": row.at_ns, "where": row.where, "text": row.text} for row in history.rows],
+        "view": page,
+    }
+
+
+def _print_explanation(explanation: Explanation, history: History, page: str) -> None:
     print(f"failure      {explanation.failure.signature}")
-    for needed, instead in needed_faults(explanation):
+    for needed, alternatives in needed_faults(explanation):
         print(f"needed       {printable(needed)}")
-        for other in instead:
-            print(f"  or         {printable(other)}")
-    for other in unneeded_faults(explanation):
-        print(f"not needed   {printable(other)}")
+        for alternative in alternatives:
+            print(f"  or         {printable(alternative)}")
+    for fault in unneeded_faults(explanation):
+        print(f"not needed   {printable(fault)}")
     print(f"seeds        {seeds_of(explanation)}")
     print(f"certainty    {certainty_of(explanation)}")
     formatting.print_list("led to it", history_lines(history))
-    print(f"view         {printable(str(out))}")
-    return PASSED
+    print(f"view         {page}")

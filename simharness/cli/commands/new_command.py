@@ -1,4 +1,8 @@
-"""`simharness new`: write a small project with a planted bug."""
+"""`simharness new`: create an example project whose tests find a planted bug.
+
+The files come from `new_project/`, where each template has an extra `.txt` suffix and the word
+`PROJECT` stands for the project's name.
+"""
 
 import argparse
 import keyword
@@ -14,7 +18,7 @@ from simharness.support import canonical_json
 from simharness.support.errors import InputError, UsageError
 
 _TEMPLATES: Final = Path(__file__).with_name("new_project")
-_FILES: Final = {
+_PROTOCOL_FILES: Final = {
     "pyproject.toml": "pyproject.toml",
     "store.py": "{name}/store.py",
     "test_store.py": "tests/test_store.py",
@@ -25,29 +29,31 @@ _SERVICE_FILES: Final = {
     "pyproject.toml": "pyproject.toml",
     "wallet.py": "{name}/wallet.py",
     "test_wallet.py": "tests/test_wallet.py",
-    "scenarios.md": "scenarios/README.md",  # pytest needs the directory, and git keeps no empty one
+    "scenarios.md": "scenarios/README.md",  # pytest needs the directory, and git drops empty ones
 }
-_OWN_FOLDERS: Final = ("tests", "scenarios")
+_PROJECT_FOLDERS: Final = ("tests", "scenarios")
 
 
 def project_files(name: str, *, is_service: bool = False) -> dict[str, str]:
     """Return the files of a new project: path to content."""
-    return {
-        path.format(name=name): _TEMPLATES.joinpath(f"{template}.txt").read_text("utf-8").replace("PROJECT", name)
-        for template, path in (_SERVICE_FILES if is_service else _FILES).items()
-    }
+    layout = _SERVICE_FILES if is_service else _PROTOCOL_FILES
+    files = {}
+    for template, path in layout.items():
+        text = _TEMPLATES.joinpath(f"{template}.txt").read_text("utf-8")
+        files[path.format(name=name)] = text.replace("PROJECT", name)
+    return files
 
 
-def _is_taken(name: str) -> bool:
+def _is_existing_module(name: str) -> bool:
     """Tell whether Python, or an installed package, has a module of this name."""
     if name in sys.stdlib_module_names:
         return True
-    elsewhere = [path for path in sys.path if path not in ("", str(Path.cwd()))]
-    spec = PathFinder.find_spec(name, elsewhere)
-    return spec is not None and spec.origin is not None
+    search_path = [path for path in sys.path if path not in ("", str(Path.cwd()))]
+    spec = PathFinder.find_spec(name, search_path)
+    return spec is not None and spec.origin is not None  # a plain directory has no origin
 
 
-def _check_free(folder: Path) -> None:
+def _check_does_not_exist(folder: Path) -> None:
     if os.path.lexists(folder):
         raise InputError(file=str(folder), field="NAME", rule="already exists; choose another name")
 
@@ -59,20 +65,21 @@ def add_options(parser: argparse.ArgumentParser) -> None:
 
 
 def run(args: argparse.Namespace) -> int:
-    """Write the complete project, or nothing."""
+    """Create the project. If any file cannot be written, nothing is left behind."""
     folder = Path(args.name)
     name = folder.name
     if not name.isidentifier() or not name.isascii() or name.startswith("__") or keyword.iskeyword(name):
         rule = "must be a Python package name: ASCII letters, digits and underscores, with no leading digit"
         raise UsageError("NAME", rule)
-    if name in _OWN_FOLDERS or _is_taken(name):
+    if name in _PROJECT_FOLDERS or _is_existing_module(name):
         rule = f"the project would shadow the existing module {name!r}; choose another name"
         raise UsageError("NAME", rule)
     files = project_files(name, is_service=args.service)
-    with write_directory(folder, _check_free) as new:
+    with write_directory(folder, _check_does_not_exist) as staging:
         for file, content in files.items():
-            (new / file).parent.mkdir(parents=True, exist_ok=True)
-            (new / file).write_text(content, "utf-8")
+            path = staging / file
+            path.parent.mkdir(parents=True, exist_ok=True)
+            path.write_text(content, "utf-8")
     if args.json:
         print(canonical_json.pretty({"project": str(folder), "files": list(files)}).decode())
         return PASSED

@@ -1,4 +1,8 @@
-"""`simharness replay`: run a bundle's scenario again and compare."""
+"""`simharness replay`: check that a saved run (a bundle) can be reproduced exactly.
+
+The bundle's scenario runs again into a temporary bundle, and the digests of the two are compared.
+A difference means that the code has changed or is not deterministic.
+"""
 
 import argparse
 import tempfile
@@ -6,7 +10,7 @@ from pathlib import Path
 
 from simharness.cli import formatting, progress
 from simharness.cli.exit_codes import FAILED, PASSED
-from simharness.simulator.bundle.diff import bundle_divergence
+from simharness.simulator.bundle.diff import Divergence, bundle_divergence
 from simharness.simulator.bundle.digest import bundle_digest
 from simharness.simulator.bundle.reader import Bundle, open_checked
 from simharness.simulator.engine.execution import UNLIMITED
@@ -26,22 +30,19 @@ def add_options(parser: argparse.ArgumentParser) -> None:
 def run(args: argparse.Namespace) -> int:
     """Replay into a scratch directory; exit 1 if the digests differ, and show the first divergence."""
     original = open_checked(args.bundle)
-    if original.manifest["termination"].get("source") == "live":
-        rule = "a live run cannot be replayed; simulate its scenario with `simharness run` and compare the verdicts"
-        raise InputError(file=str(original.root.joinpath("manifest.json")), field="termination.source", rule=rule)
-    if original.manifest["termination"]["reason"] == "aborted":
-        rule = "this bundle is partial: its run was aborted; use `simharness run` on its scenario"
-        raise InputError(file=str(original.root.joinpath("manifest.json")), field="termination.reason", rule=rule)
+    _check_replayable(original)
     recorded = bundle_digest(original.root)
     kinds = Kinds()
     loaded = load(original.root.joinpath("scenario.toml"), kinds)
     if not args.json:
         formatting.print_bugs(bugs_switched_on(loaded.scenario), option_warnings(loaded.scenario))
     formatting.print_env_file_notes(loaded.scenario, is_json=args.json)
+
     with tempfile.TemporaryDirectory(prefix="simharness-replay-") as scratch:
         result = run_to_bundle(loaded, Path(scratch, "bundle"), kinds, drive=progress.finish, limits=UNLIMITED)
         same = result.bundle_digest == recorded
         difference = None if same else bundle_divergence(original, Bundle(result.bundle), context=3)
+
     if args.json:
         divergence = None if difference is None else difference._asdict()
         formatting.print_json(
@@ -52,6 +53,25 @@ def run(args: argparse.Namespace) -> int:
     else:
         assert difference is not None, "digests differ only where some file does"
         formatting.print_divergence(difference, "recorded", "replayed")
-        if all(f'"{PROGRAM_STARTED}"' in "".join(lines[:1]) for lines in (difference.left, difference.right)):
+        if _differs_at_program_start(difference):
             print("an executable or its files changed since the recorded run; install the same version")
     return PASSED if same else FAILED
+
+
+def _check_replayable(bundle: Bundle) -> None:
+    termination = bundle.manifest["termination"]
+    manifest_path = str(bundle.root.joinpath("manifest.json"))
+    if termination.get("source") == "live":
+        rule = "a live run cannot be replayed; simulate its scenario with `simharness run` and compare the verdicts"
+        raise InputError(file=manifest_path, field="termination.source", rule=rule)
+    if termination["reason"] == "aborted":
+        rule = "this bundle is partial: its run was aborted; use `simharness run` on its scenario"
+        raise InputError(file=manifest_path, field="termination.reason", rule=rule)
+
+
+def _differs_at_program_start(difference: Divergence) -> bool:
+    """Return whether the first differing line is, on both sides, the event that starts a program."""
+    if not (difference.left and difference.right):
+        return False
+    event_kind = f'"{PROGRAM_STARTED}"'
+    return event_kind in difference.left[0] and event_kind in difference.right[0]

@@ -1,15 +1,24 @@
-"""`simharness run`: load, run, write the bundle, judge."""
+"""`simharness run`: simulate scenario files and print their verdicts.
+
+Each run is saved as a bundle: a directory with the scenario, its event log and its verdicts. All
+files, options and output paths are validated before the first run. After a failure, the scenario
+may run a second time to draw an HTML page.
+
+Given `--program`, or a command after `--`, the command generates a scenario in which every peer
+(simulated machine) runs that code.
+"""
 
 import argparse
 import shlex
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path, PurePosixPath
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
-from simharness.cli import arguments, formatting, progress
+from simharness.cli import arguments, formatting, progress, verdict_output
 from simharness.cli.default_paths import PICTURE_MARK, default_name, flat_name
 from simharness.cli.exit_codes import ABORTED, FAILED, INCONCLUSIVE, PASSED
+from simharness.cli.link_waits import LinkWaits
 from simharness.cli.stdio import print_error
 from simharness.search.program_report import is_cut_off
 from simharness.simulator.bundle.files import structured_io, write_file
@@ -30,9 +39,7 @@ from simharness.simulator.process_formats.program_events import (
 )
 from simharness.simulator.run import BundleResult, run_to_bundle
 from simharness.simulator.scenario.assertions import Verdict
-from simharness.simulator.scenario.links import Delay
-from simharness.simulator.scenario.scenario import Scenario, trial_of
-from simharness.simulator.scenario.topology import DirectRoute, Topology
+from simharness.simulator.scenario.scenario import trial_of
 from simharness.simulator.scenario_files.loader import Loaded, Source, load, loads
 from simharness.support import canonical_json
 from simharness.support.errors import EngineAbort, InputError, OperationalError, Problem, ScenarioError, UsageError
@@ -44,13 +51,25 @@ from simharness.support.run_context.source_watch import watching_sources
 from simharness.support.safe_repr import printable
 from simharness.support.units import NS_PER_MS, NS_PER_S
 
-_RUNS: Final = Path(".simharness", "runs")
-_PROGRAMS: Final = Path(".simharness", "programs")
+_RUNS_DIR: Final = Path(".simharness", "runs")
+_PROGRAMS_DIR: Final = Path(".simharness", "programs")
 _MAX_PAGE_DISPATCHES: Final = 10_000
-"""The longest run whose page `run` writes by itself. A page takes three times as long as its run: here about half a second."""
+"""The longest run that gets a page by default. A page takes three times as long as its run, which
+is about half a second at this limit."""
 _TRIAL_ROWS: Final = 26
 _MAX_NOTES: Final = 3
 _WORST_FIRST: Final = (ABORTED, FAILED, INCONCLUSIVE, PASSED)
+_DEFAULT_PEERS: Final = 3
+_DEFAULT_SECONDS: Final = 60
+_DISK_FAULTS: Final = {"power_lost": "disk_crash", "full": "disk_full", "sync_failed": "disk_sync_failure"}
+"""The fault behind each reason of the event `DiskFault`."""
+
+
+class _GeneratedScenario(NamedTuple):
+    """The scenario file for `--program` or a command, before it is written."""
+
+    path: Path
+    text: str
 
 
 def add_options(parser: argparse.ArgumentParser) -> None:
@@ -119,59 +138,81 @@ def add_options(parser: argparse.ArgumentParser) -> None:
 
 @watching_sources()
 def run(args: argparse.Namespace) -> int:
-    """Run every file. If one of them is refused, nothing is run and nothing is written."""
+    """Run every scenario, and return the worst exit code."""
     kinds = Kinds()
-    program = _program_file(args)
-    loaded = _load_all(args, program, kinds)
-    setting = Debugging(at_breakpoints=True, line=_line_stop(args, loaded))
+    generated = None
+    if args.program is not None or _has_command(args):
+        generated = _generate_scenario(args)
+        # From here on, act as if the user had named the generated file and given `--output`.
+        args.files = [str(generated.path)]
+        args.output = True
+        loaded = [_load_generated(args, generated, kinds)]
+    else:
+        _check_file_arguments(args)
+        loaded = _load_files(args, kinds)
+    debug_state = Debugging(at_breakpoints=True, line=_debugger_stop(args, loaded))
     _set_call_trace(args, loaded)
     paths = _bundle_paths(args, loaded)
-    codes, reports = [], []
+
+    codes = []
+    reports = []
     for file, scenario, path in zip(args.files, loaded, paths, strict=True):
+        file_run = _FileRun(args, printable(file), scenario, path, kinds)
         try:
-            with listening(progress.step_of_run), debugging(setting):
-                code, report = _run_one(args, printable(file), scenario, path, kinds)
+            with listening(progress.step_of_run), debugging(debug_state):
+                codes.append(file_run.run())
         except NoTerminal as error:
             raise OperationalError(str(error)) from None
         except Exception as error:
             if is_quit(error):
                 raise DebuggerQuit from None
             raise
-        codes.append(code)
-        reports.append(report)
-    for file, text in program.items():  # only now: a refused program leaves nothing behind
-        write_file(file, text.encode())
+        reports.append(file_run.json_report)
+
+    if generated is not None:  # written last, so that a rejected program leaves no file behind
+        write_file(generated.path, generated.text.encode())
     if args.json:
         formatting.print_json({"runs": reports})
-    elif setting.line is not None:
+    elif debug_state.line is not None:  # reset to None when the debugger opens
         print(f"note         no debugger opened: the program of {args.debug} did nothing after {args.at or 0} s")
-    return next(code for code in _WORST_FIRST if code in codes)
+    return min(codes, key=_WORST_FIRST.index)
 
 
-def _program_file(args: argparse.Namespace) -> dict[Path, str]:
-    """Return the scenario file for `--program` or for a command, and its text; nothing if files are named."""
-    after_dashes = args.argv[args.argv.index("--") + 1 :] if "--" in args.argv else []
+# Preparing the runs
+
+
+def _has_command(args: argparse.Namespace) -> bool:
+    """Return whether the positional arguments are an executable's command line, not scenario files."""
+    if "--" not in args.argv or not args.files:
+        return False
+    after_dashes = args.argv[args.argv.index("--") + 1 :]
     # `run -- FILE` is also the way to name a file that starts with a dash.
-    is_command = after_dashes and list(after_dashes) == args.files and not args.files[0].endswith(".toml")
-    if args.program is None and not is_command:
-        if args.peers is not None or args.seconds is not None:
-            rule = "needs --program, or a command after --; a scenario file sets it itself"
-            raise UsageError("--seconds" if args.peers is None else "--peers", rule)
-        if not args.files:
-            raise UsageError("FILE", "name a scenario file, use --program MODULE:FUNCTION, or put a command after --")
-        return {}
+    return list(after_dashes) == args.files and not args.files[0].endswith(".toml")
+
+
+def _check_file_arguments(args: argparse.Namespace) -> None:
+    if args.peers is not None or args.seconds is not None:
+        rule = "needs --program, or a command after --; a scenario file sets it itself"
+        raise UsageError("--seconds" if args.peers is None else "--peers", rule)
+    if not args.files:
+        raise UsageError("FILE", "name a scenario file, use --program MODULE:FUNCTION, or put a command after --")
+
+
+def _generate_scenario(args: argparse.Namespace) -> _GeneratedScenario:
     from simharness.cli.new_scenario import scenario_text  # noqa: PLC0415  # few runs have programs
 
-    name = flat_name((f"{(args.program or Path(args.files[0]).name).replace(':', '-')}.toml",))
-    path = _PROGRAMS / f"{name}.toml"
-    text = scenario_text(args.program, args.files, peers=args.peers or 3, seconds=args.seconds or 60)
+    text = scenario_text(
+        args.program, args.files, peers=args.peers or _DEFAULT_PEERS, seconds=args.seconds or _DEFAULT_SECONDS
+    )
+    # Python represents undecodable bytes in its arguments as lone surrogates.
     if any("\ud800" <= char <= "\udfff" for char in text):
         raise UsageError("--program" if args.program else "--", "the arguments of a program must be UTF-8")
-    args.files, args.output = [str(path)], True
-    return {path: text}
+    program = args.program or Path(args.files[0]).name
+    stem = flat_name((f"{program.replace(':', '-')}.toml",))
+    return _GeneratedScenario(_PROGRAMS_DIR / f"{stem}.toml", text)
 
 
-def _line_stop(args: argparse.Namespace, loaded: list[Loaded]) -> LineStop | None:
+def _debugger_stop(args: argparse.Namespace, loaded: list[Loaded]) -> LineStop | None:
     """Return where `--debug` opens a debugger."""
     if args.debug is None:
         if args.at is not None:
@@ -179,56 +220,61 @@ def _line_stop(args: argparse.Namespace, loaded: list[Loaded]) -> LineStop | Non
         return None
     from simharness.processes.executable.kind import KIND  # noqa: PLC0415  # slow to import, and few runs have programs
 
-    known = [
-        peer.id
-        for item in loaded
-        for peer in item.scenario.peers
-        if peer.kind == PROGRAM_KIND or (peer.kind == KIND.kind_tag and KIND.may_run_python(peer.kind_config))
-    ]
-    if args.debug not in known:
-        rule = f"must name a peer that runs Python: {', '.join(known) or 'there is none'}"
+    eligible_peers = []
+    for item in loaded:
+        for peer in item.scenario.peers:
+            is_python_executable = peer.kind == KIND.kind_tag and KIND.may_run_python(peer.kind_config)
+            if peer.kind == PROGRAM_KIND or is_python_executable:
+                eligible_peers.append(peer.id)
+    if args.debug not in eligible_peers:
+        rule = f"must name a peer that runs Python: {', '.join(eligible_peers) or 'there is none'}"
         raise UsageError("--debug", f"{rule}. For another executable, use --trace-calls")
     return LineStop(args.debug, (args.at or 0) * NS_PER_S)
 
 
 def _set_call_trace(args: argparse.Namespace, loaded: list[Loaded]) -> None:
-    """Let the tracer write the system calls of one peer."""
+    """Apply `--trace-calls`, which prints the system calls of one peer."""
     if args.trace_calls is None:
         return
     from simharness.processes.executable.kind import KIND  # noqa: PLC0415  # slow to import
 
-    known = [peer.id for item in loaded for peer in item.scenario.peers if peer.kind == KIND.kind_tag]
-    if args.trace_calls not in known:
+    eligible_peers = [peer.id for item in loaded for peer in item.scenario.peers if peer.kind == KIND.kind_tag]
+    if args.trace_calls not in eligible_peers:
         raise UsageError(
-            "--trace-calls", f"must name a peer that runs an executable: {', '.join(known) or 'there is none'}"
+            "--trace-calls", f"must name a peer that runs an executable: {', '.join(eligible_peers) or 'there is none'}"
         )
     KIND.traced = (args.trace_calls,)
 
 
-def _load_all(args: argparse.Namespace, program: Mapping[Path, str], kinds: Kinds) -> list[Loaded]:
+def _load_generated(args: argparse.Namespace, generated: _GeneratedScenario, kinds: Kinds) -> Loaded:
+    overrides = Overrides.parse(args.bug, args.option)
+    scenario = loads(generated.text, kinds, name="(command line)", seed=args.seed, reconfigure=overrides.reconfigure)
+    overrides.refuse_if_unused([scenario])
+    return Loaded(scenario, (Source(generated.path.name, generated.text.encode()),))
+
+
+def _load_files(args: argparse.Namespace, kinds: Kinds) -> list[Loaded]:
     """Load every file; report the mistakes of all files together."""
-    options = Overrides.parse(args.bug, args.option)
-    if program:
-        ((path, text),) = program.items()
-        scenario = loads(text, kinds, name="(command line)", seed=args.seed, reconfigure=options.reconfigure)
-        options.refuse_if_unused([scenario])
-        return [Loaded(scenario, (Source(path.name, text.encode()),))]
+    overrides = Overrides.parse(args.bug, args.option)
     loaded: list[Loaded] = []
     problems: list[Problem] = []
     for file in args.files:
         _check_requirements(file, is_quiet=args.json)
         try:
-            loaded.append(load(file, kinds, seed=args.seed, reconfigure=options.reconfigure))
+            loaded.append(load(file, kinds, seed=args.seed, reconfigure=overrides.reconfigure))
         except ScenarioError as error:
             problems += error.problems
     if problems:
         raise ScenarioError(problems)
-    options.refuse_if_unused([item.scenario for item in loaded])
+    overrides.refuse_if_unused([item.scenario for item in loaded])
     return loaded
 
 
 def _check_requirements(file: str, *, is_quiet: bool) -> None:
-    """Refuse a file that requires a missing package. Another version only gets a note, so that one can try a fixed release."""
+    """Reject a file whose `# requires:` line names a missing package.
+
+    A different version only gets a note, so that users can try a release that fixes the bug.
+    """
     try:
         text = Path(file).read_text("utf-8") if Path(file).is_file() else ""
     except (OSError, ValueError):  # the loader reports it
@@ -240,109 +286,182 @@ def _check_requirements(file: str, *, is_quiet: bool) -> None:
     required = requirements_of(text, file=printable(file))
     if missing := unmet_requirements(required, any_version=True):
         raise InputError(file=printable(file), field="# requires:", rule=f"{missing}; install that with pip")
-    if (other := unmet_requirements(required)) and not is_quiet:
-        print(f"note         {printable(file)} {other}")
+    version_mismatch = unmet_requirements(required)
+    if version_mismatch and not is_quiet:
+        print(f"note         {printable(file)} {version_mismatch}")
 
 
 def _bundle_paths(args: argparse.Namespace, loaded: list[Loaded]) -> list[Path]:
-    """Return the path of each bundle: `--out` for a single file, else a directory named after the path of the scenario file.
+    """Return the bundle directory of each scenario. With several files, `--out` is their parent.
 
     Raises:
         InputError: If two bundles would have the same path, or the path holds something other than a bundle.
     """
-    if args.out is not None and len(loaded) == 1:
+    if args.out is None:
+        paths = [_RUNS_DIR / default_name(file) for file in args.files]
+    elif len(loaded) == 1:
         paths = [Path(args.out)]
     else:
-        root = _RUNS if args.out is None else Path(args.out)
-        if args.out is None:
-            names = [default_name(file) for file in args.files]
-        else:
-            names = [flat_name(PurePosixPath(item.scenario_path).parts) for item in loaded]
-        for index, name in enumerate(names):
-            if name in names[:index]:
-                earlier = printable(args.files[names.index(name)])
-                rule = f"this file and {earlier} would share the bundle directory {name}"
-                raise InputError(file=printable(args.files[index]), field="(arguments)", rule=rule)
-        paths = [root.joinpath(name) for name in names]
+        paths = [Path(args.out, flat_name(PurePosixPath(item.scenario_path).parts)) for item in loaded]
+
+    file_by_path: dict[Path, str] = {}
+    for file, path in zip(args.files, paths, strict=True):
+        if path in file_by_path:
+            rule = f"this file and {printable(file_by_path[path])} would share the bundle directory {path.name}"
+            raise InputError(file=printable(file), field="(arguments)", rule=rule)
+        file_by_path[path] = file
     for path in paths:
         check_bundle_output(path)
     return paths
 
 
-class _CountingDriver:
-    """Runs an engine to its end, and keeps the number of its dispatches."""
+# Running one scenario
 
-    dispatches = 0
 
-    def __call__(self, engine: Engine, end_ns: int) -> Termination:
-        """Run the engine."""
+class _FileRun:
+    """Runs one scenario and reports on it. Call `run` once, and then read `json_report`.
+
+    `run_to_bundle` calls back twice: `_drive` runs the engine, and `_inspect` reads what the report
+    needs from the finished bundle. An aborted run is not inspected.
+    """
+
+    def __init__(self, args: argparse.Namespace, file: str, loaded: Loaded, bundle_path: Path, kinds: Kinds) -> None:
+        self._args = args
+        self._display_name = file
+        self._loaded = loaded
+        self._scenario = loaded.scenario
+        self._bundle_path = bundle_path
+        self._kinds = kinds
+        self._has_programs = any(peer.kind in PROCESS_KINDS for peer in loaded.scenario.peers)
+        self._recording = Recording()
+        """The replies of executables, from which the page is drawn without running them again."""
+        self._dispatches = 0
+        """The number of events that the engine dispatched. It predicts the cost of the page."""
+        self._details = verdict_output.VerdictDetails()
+        self._ignored_errors: list[str] = []
+        self.json_report: dict[str, Any] = {"file": file, "seed": loaded.scenario.seed}
+
+    def run(self) -> int:
+        """Return the exit code. An abort is reported rather than raised, so that other files still run."""
+        args = self._args
+        self._report_start()
+        link_waits = None if args.json else LinkWaits(self._scenario)
+        try:
+            with using_recording(self._recording):
+                result = run_to_bundle(
+                    self._loaded,
+                    self._bundle_path,
+                    self._kinds,
+                    drive=self._drive,
+                    inspect=self._inspect,
+                    keep_partial=args.keep_partial,
+                    observer=link_waits,
+                    limits=Limits(args.max_dispatches, args.max_pending),
+                    max_messages=args.messages,
+                )
+        except EngineAbort as abort:
+            self._report_abort(abort)
+            return ABORTED
+
+        _remove_old_page(Path(f"{result.bundle}.html"))
+        if not args.json:
+            formatting.print_list("ignored", self._ignored_errors)
+            if link_waits is not None and link_waits.note is not None:
+                print(f"note         {link_waits.note}")
+            _print_result(result, self._details)
+            if any(verdict.outcome == "Fail" for verdict in result.verdicts):
+                bundle = str(self._bundle_path)
+                self._show_page(bundle, ["simharness", "replay", bundle])
+        self.json_report |= {
+            "bundle": printable(str(result.bundle)),
+            "digest": result.bundle_digest,
+            "termination": formatting.plain(result.termination),
+            "verdicts": [verdict.as_json() for verdict in result.verdicts],
+        }
+        return formatting.exit_code(result.verdicts)
+
+    def _drive(self, engine: Engine, end_ns: int) -> Termination:
         try:
             return progress.finish(engine, end_ns)
         finally:
-            self.dispatches = engine.dispatches
+            self._dispatches = engine.dispatches
 
-
-def _run_one(
-    args: argparse.Namespace, file: str, loaded: Loaded, path: Path, kinds: Kinds
-) -> tuple[int, dict[str, Any]]:
-    """Run one scenario; after an abort, the other files still run."""
-    scenario = loaded.scenario
-    bugs = bugs_switched_on(scenario)
-    report: dict[str, Any] = {"file": file, "seed": scenario.seed, "bugs": bugs}
-    warnings = option_warnings(scenario)
-    report |= {"warnings": warnings} if warnings else {}
-    if not args.json:
-        formatting.print_bugs(bugs, warnings)
-        duration = "at most " * (scenario.test is not None) + formatting.exact_seconds(scenario.duration_ns)
-        print(f"scenario     {file}  seed {scenario.seed}  {duration} virtual")
-    formatting.print_env_file_notes(scenario, is_json=args.json)
-    quotes: dict[str, str] = {}
-    ignored: list[str] = []
-    waits = None if args.json else LinkWaits(scenario)
-
-    drive, recording = _CountingDriver(), Recording()
-
-    def inspect(bundle: Bundle, verdicts: Sequence[Verdict]) -> None:
-        quotes.update(formatting.quotes(verdicts, bundle))
-        if any(peer.kind in PROCESS_KINDS for peer in scenario.peers):
-            ignored.extend(formatting.ignored(bundle))
-            report["program_failures"] = formatting.program_failures(bundle) if args.json else []
-        if args.output and not args.json:
+    def _inspect(self, bundle: Bundle, verdicts: Sequence[Verdict]) -> None:
+        self._details = verdict_output.read_details(verdicts, bundle)
+        if self._has_programs:
+            self._ignored_errors = verdict_output.read_ignored_errors(bundle)
+            if self._args.json:
+                self.json_report["program_failures"] = verdict_output.read_program_failures(bundle)
+        if self._args.output and not self._args.json:
             _print_output(bundle)
 
-    try:
-        with using_recording(recording):
-            result = run_to_bundle(
-                loaded,
-                path,
-                kinds,
-                drive=drive,
-                inspect=inspect,
-                keep_partial=args.keep_partial,
-                observer=waits,
-                limits=Limits(args.max_dispatches, args.max_pending),
-                max_messages=args.messages,
-            )
-    except EngineAbort as abort:
+    def _report_start(self) -> None:
+        scenario = self._scenario
+        bugs = bugs_switched_on(scenario)
+        warnings = option_warnings(scenario)
+        self.json_report["bugs"] = bugs
+        if warnings:
+            self.json_report["warnings"] = warnings
+        if not self._args.json:
+            formatting.print_bugs(bugs, warnings)
+            duration = formatting.exact_seconds(scenario.duration_ns)
+            if scenario.test is not None:  # a service test ends when its function does
+                duration = f"at most {duration}"
+            print(f"scenario     {self._display_name}  seed {scenario.seed}  {duration} virtual")
+        formatting.print_env_file_notes(scenario, is_json=self._args.json)
+
+    def _report_abort(self, abort: EngineAbort) -> None:
         print_error(abort)
-        kept = printable(str(path)) if args.keep_partial else None
-        if kept is not None and not args.json:
-            print(f"bundle       {kept} (partial)")
+        partial_bundle = printable(str(self._bundle_path)) if self._args.keep_partial else None
+        self.json_report |= {"bundle": partial_bundle, "error": formatting.plain_abort(abort)}
+        if self._args.json:
+            return
+        if partial_bundle is not None:
+            print(f"bundle       {partial_bundle} (partial)")
         if abort.rule not in BUDGET_RULES:
-            _show_page(args, path, ("run", file), drive.dispatches, scenario, kinds, recording=recording)
-        return ABORTED, report | {"bundle": kept, "error": formatting.plain_abort(abort)}
-    _remove_old_page(Path(f"{result.bundle}.html"))
-    if waits is not None:
-        formatting.print_list("ignored", ignored)
-        _print_result(result, quotes, waits.note)
-        if any(verdict.outcome == "Fail" for verdict in result.verdicts):
-            _show_page(args, path, ("replay", str(path)), drive.dispatches, scenario, kinds, recording=recording)
-    return formatting.exit_code(result.verdicts), report | {
-        "bundle": printable(str(result.bundle)),
-        "digest": result.bundle_digest,
-        "termination": formatting.plain(result.termination),
-        "verdicts": [verdict.as_json() for verdict in result.verdicts],
-    }
+            # There is no complete bundle to replay, so the page refers to the scenario file.
+            command = ["simharness", "run", self._display_name]
+            if self._args.seed is not None:
+                command += ["--seed", str(self._args.seed)]
+            self._show_page(self._display_name, command)
+
+    def _show_page(self, view_target: str, replay_command: Sequence[str]) -> None:
+        """Write the failure's page and print its path, or else print the command that would write it."""
+        if self._args.debug is not None:
+            return
+        if self._wants_page():
+            print(f"view         {self._write_page(shlex.join(replay_command))}")
+        else:
+            print(f"view         {shlex.join(('simharness', 'view', printable(view_target)))}")
+
+    def _wants_page(self) -> bool:
+        if self._args.page is not None:
+            return bool(self._args.page)
+        # A trial of a consistency check gets its text report from the run that draws the page.
+        is_trial = trial_of(self._scenario) is not None
+        return is_trial or self._dispatches <= _MAX_PAGE_DISPATCHES
+
+    @debugging(None)  # do not stop at the same breakpoints again
+    def _write_page(self, replay: str) -> str:
+        """Rerun the scenario to draw its page. For programs, also print what led to the failure."""
+        from simharness.cli.view_files import write_failure_page  # noqa: PLC0415  # slow to import
+        from simharness.report.html.run_page import history_of  # noqa: PLC0415  # as above
+        from simharness.report.story.failure_history import fault_lines, history_lines  # noqa: PLC0415  # as above
+        from simharness.report.story.run_report import RunReport, record_run  # noqa: PLC0415  # as above
+
+        def rerun() -> RunReport:
+            run_report, _ = from_recording(self._recording, lambda: record_run(self._scenario, self._kinds, replay))
+            if not self._has_programs:
+                return run_report
+            history = history_of(run_report, self._kinds)
+            if history.trial:
+                print("\n  ".join(["what the trial did:", *history.trial.lines(_TRIAL_ROWS)]))
+            else:
+                formatting.print_list("faults", fault_lines(history))
+                formatting.print_list("led to it", history_lines(history))
+            return run_report
+
+        return write_failure_page(Path(f"{self._bundle_path}.html"), rerun, self._kinds)
 
 
 def _remove_old_page(page: Path) -> None:
@@ -352,52 +471,8 @@ def _remove_old_page(page: Path) -> None:
             page.unlink()
 
 
-@debugging(None)
-def _show_page(
-    args: argparse.Namespace,
-    bundle: Path,
-    rerun: tuple[str, str],
-    dispatches: int,
-    scenario: Scenario,
-    kinds: Kinds,
-    *,
-    recording: Recording,
-) -> None:
-    """Write the page of a failed run, for which the engine runs again, and print its path. For programs, print what led to it too.
-
-    After a long run without `--page`, print the command for it. `rerun` is the command that repeats the run, and its file.
-    """
-    if args.json or args.debug is not None:
-        return
-    is_trial = trial_of(scenario) is not None  # its report needs the run of the page
-    if not (is_trial or dispatches <= _MAX_PAGE_DISPATCHES if args.page is None else args.page):
-        print(f"view         {shlex.join(('simharness', 'view', printable(rerun[1])))}")
-        return
-    from simharness.cli.view_files import write_failure_page  # noqa: PLC0415  # slow to import, and needed only here
-    from simharness.report.html.run_page import history_of  # noqa: PLC0415  # as above
-    from simharness.report.story.failure_history import fault_lines, history_lines  # noqa: PLC0415  # as above
-    from simharness.report.story.run_report import RunReport, record_run  # noqa: PLC0415  # as above
-
-    seed = () if rerun[0] == "replay" or args.seed is None else ("--seed", str(args.seed))
-    replay = shlex.join(("simharness", *rerun, *seed))
-
-    def record() -> RunReport:
-        run_report, _ = from_recording(recording, lambda: record_run(scenario, kinds, replay))
-        if any(peer.kind in PROCESS_KINDS for peer in scenario.peers):
-            history = history_of(run_report, kinds)
-            if history.trial:
-                print("\n  ".join(["what the trial did:", *history.trial.lines(_TRIAL_ROWS)]))
-            else:
-                formatting.print_list("faults", fault_lines(history))
-                formatting.print_list("led to it", history_lines(history))
-        return run_report
-
-    page = write_failure_page(Path(f"{bundle}.html"), record, kinds)
-    print(f"view         {page}")
-
-
-def _print_result(result: BundleResult, quotes: Mapping[str, str], note: str | None) -> None:
-    for text in (*([] if note is None else [note]), *result.not_applied[:_MAX_NOTES]):
+def _print_result(result: BundleResult, details: verdict_output.VerdictDetails) -> None:
+    for text in result.not_applied[:_MAX_NOTES]:
         print(f"note         {text}")
     if more := result.not_applied[_MAX_NOTES:]:
         print(f"note         and {len(more)} more that were not applied")
@@ -407,20 +482,18 @@ def _print_result(result: BundleResult, quotes: Mapping[str, str], note: str | N
         print(
             f"ended early  {formatting.exact_seconds(result.termination.at_ns)}: every assertion had its final verdict"
         )
-    formatting.print_verdicts(result.verdicts, quotes)
+    verdict_output.print_verdicts(result.verdicts, details)
     print(f"bundle       {printable(str(result.bundle))}")
     print(f"digest       {result.bundle_digest}", flush=True)  # the page of a failure takes longer than the run
 
 
-_DISK_FAULTS: Final = {"power_lost": "disk_crash", "full": "disk_full", "sync_failed": "disk_sync_failure"}
-"""The fault behind each reason of the event `DiskFault`."""
-
-
 def _print_output(bundle: Bundle) -> None:
     """Print the faults, and what programs printed, logged and recorded. Each line has its virtual time and peer."""
+    # A disk fault that interrupts a call also kills its peer. That kill is the next mutation (an
+    # injected change) in the log, and is labelled with its cause.
     cause = ""
     for line in bundle.events():
-        if line.event["kind"] == CALL_INTERRUPTED:  # the kill is the next mutation
+        if line.event["kind"] == CALL_INTERRUPTED:
             cause = " (by the disk fault)"
             continue
         if line.kind_tag == "mutation":
@@ -435,58 +508,8 @@ def _print_output(bundle: Bundle) -> None:
             output = program_output(line.event)
         else:
             continue
+        if output is None:  # an event without a text form
+            output = canonical_json.compact(line.event).decode()
         seconds, rest_ns = divmod(line.virtual_time_ns, NS_PER_S)
-        for text in (canonical_json.compact(line.event).decode() if output is None else output).split("\n"):
+        for text in output.split("\n"):
             print(f"{seconds:6}.{rest_ns // NS_PER_MS:03} {line.host_id or '(fault)'}  {text}")
-
-
-_MIN_WAITS: Final = 10
-"""The note needs more than this many waiting messages in a row, and a wait of more than this many times the latency."""
-
-
-class LinkWaits:
-    """A `DeliveryObserver` that keeps the first long wait for a link with the occupancy `arrival`."""
-
-    def __init__(self, scenario: Scenario) -> None:
-        self._topology = Topology(scenario)
-        self._waiting: dict[tuple[str, str], int] = {}
-        self.note: str | None = None
-        """A note for the user, or None."""
-
-    def delivered(self, source: str, target: str, tag: str, sent_at_ns: int, at_ns: int, delay: Delay) -> None:  # noqa: ARG002  # the protocol's
-        """Count the messages of a pair that had to wait one after the other."""
-        if self.note is not None:
-            return
-        pair = source, target
-        if not delay.occupancy_wait:
-            self._waiting.pop(pair, None)
-            return
-        count = self._waiting[pair] = self._waiting.get(pair, 0) + 1
-        # A slow link delays messages under either occupancy, and so does one late message.
-        slow = delay.serialisation >= delay.base_latency
-        if (
-            count > _MIN_WAITS
-            and delay.occupancy_wait > _MIN_WAITS * delay.base_latency
-            and not slow
-            and self._is_arrival(*pair)
-        ):
-            self.note = (
-                f"a message from {source} to {target} waited {delay.occupancy_wait // NS_PER_MS} ms until the ones before it "
-                'had arrived. Real links do not wait: set occupancy = "wire" in [default_link]'
-            )
-
-    def _is_arrival(self, source: str, target: str) -> bool:
-        route = self._topology.route(source, target)
-        if route is None:
-            return False
-        legs = (route.policy,) if isinstance(route, DirectRoute) else (route.inbound, route.outbound)
-        return any(leg.occupancy == "arrival" for leg in legs)
-
-    def duplicated(self, source: str, target: str, at_ns: int) -> None:
-        """A copy is a delivery like any other."""
-
-    def held(self, host_id: str, at_ns: int) -> None:
-        """Pauses of hosts are not a delay of a link."""
-
-    def skewed(self, host_id: str, at_ns: int, shown_ns: int) -> None:
-        """Clocks of hosts do not matter to a link."""

@@ -1,4 +1,9 @@
-"""`simharness shrink`: the smallest scenario that still fails in the same way."""
+"""`simharness shrink`: reduce a failing scenario to a minimal one that fails in the same way.
+
+`search/shrink/shrinker.py` does the search. This module saves the result as a scenario file that
+pytest can collect, and compares its size with the original. After Ctrl-C, the smallest scenario so
+far is still saved, so that the user can continue from it.
+"""
 
 import argparse
 import shlex
@@ -6,13 +11,13 @@ from collections.abc import Iterator
 from contextlib import closing
 from functools import partial
 from pathlib import Path
-from typing import Final
+from typing import Final, NamedTuple
 
 from simharness.cli import arguments, formatting, progress
 from simharness.cli.default_paths import default_name
 from simharness.cli.exit_codes import INCONCLUSIVE, PASSED
 from simharness.cli.view_files import write_failure_page
-from simharness.report.story.run_report import record_run
+from simharness.report.story.run_report import RunReport, record_run
 from simharness.search.shrink.shrinker import Progress, Shrinker, Shrunk
 from simharness.search.workers import Workers, available_cores
 from simharness.simulator.bundle.files import check_output_file, write_file
@@ -26,8 +31,19 @@ from simharness.support.run_context.recording import Recording, from_recording, 
 from simharness.support.run_context.source_watch import watching_sources
 from simharness.support.safe_repr import printable
 
-_SHRUNK: Final = Path(".simharness", "shrunk")
-_MARK: Final = "# Shrunk from "
+_SHRUNK_DIR: Final = Path(".simharness", "shrunk")
+_FILE_MARK: Final = "# Shrunk from "
+"""The start of every file that this command writes. Other files are never overwritten."""
+
+
+class _Outcome(NamedTuple):
+    """How a shrink ended."""
+
+    shrunk: Shrunk
+    recording: Recording
+    """The replies of executables in the final run, from which the HTML page is drawn."""
+    interrupt: KeyboardInterrupt | None = None
+    """The Ctrl-C to raise again once the result is saved."""
 
 
 def add_options(parser: argparse.ArgumentParser) -> None:
@@ -50,71 +66,108 @@ def run(args: argparse.Namespace) -> int:
     kinds = Kinds()
     scenario = load(args.file, kinds, seed=args.seed).scenario
     formatting.print_env_file_notes(scenario, is_json=args.json)
-    path = Path(args.out) if args.out is not None else _SHRUNK.joinpath(f"{default_name(args.file)}.toml")
-    check_output_file(path, lambda data: data.startswith(_MARK.encode()), by="shrink")
-    workers = Workers(available_cores())
-    writes = any(peer.kind_config.get("writable") for peer in scenario.peers)
-    workers.begin(kinds, [peer.kind for peer in scenario.peers], writes_real_files=writes)
+    path = Path(args.out) if args.out is not None else _SHRUNK_DIR.joinpath(f"{default_name(args.file)}.toml")
+    check_output_file(path, lambda data: data.startswith(_FILE_MARK.encode()), by="shrink")
     try:
-        with progress.bar("shrinking", hidden=args.json) as show:
-            shrinker = Shrinker(
-                scenario,
-                kinds,
-                max_runs=args.max_runs,
-                progress=lambda state: show(state.runs, _describe(state)),
-                workers=workers,
-            )
-            interrupted, recording = None, Recording()
-            try:
-                with using_snapshots(), closing(workers):
-                    shrunk = shrinker.run()
-                with using_recording(recording):
-                    shrinker.confirm()
-            except KeyboardInterrupt as signal:
-                shrunk, interrupted = shrinker.so_far(), signal
+        outcome = _shrink(args, scenario, kinds)
     except InputError as error:  # the error names the scenario, not its file
         raise InputError(file=printable(args.file), field=error.problem.field, rule=error.problem.rule) from None
-    write_file(path, (_header(args.file, shrunk) + emit(shrunk.scenario, brief=True)).encode())
-    before, after = _sizes(scenario), _sizes(shrunk.scenario)
+
+    shrunk = outcome.shrunk
+    write_file(path, (_file_header(args.file, shrunk) + emit(shrunk.scenario, brief=True)).encode())
     if args.json:
-        report = {
-            "file": printable(str(path)),
-            "failure": shrunk.failure.signature._asdict(),
-            "failed_at_ns": shrunk.failure.at_ns,
-        }
-        counts = {"before": before, "after": after, "runs": shrunk.runs, "complete": shrunk.complete}
-        formatting.print_json(report | counts)
+        formatting.print_json(_as_json(scenario, shrunk, path))
     else:
-        print(f"{shrunk}, at {formatting.exact_seconds(shrunk.failure.at_ns)}")
-        for what, count in before.items():
-            print(f"{what:<12} {count} -> {after.get(what, 0)}")
-        print(f"{'minimum' if shrunk.complete else 'stopped'}      after {formatting.count(shrunk.runs, 'run')}")
-        for note in _notes(scenario, shrunk.scenario):
-            print(f"note         {note}")
-        replay = shlex.join(("simharness", "run", printable(str(path))))
-        print(f"replay       {replay}")
-        if not shrunk.complete:
-            print(f"go on        {shlex.join(('simharness', 'shrink', printable(str(path))))}")
-        view = partial(record_run, shrunk.scenario, kinds, replay)
-        page = write_failure_page(path.with_suffix(".html"), lambda: from_recording(recording, view)[0], kinds)
-        print(f"view         {page}")
-    if interrupted is not None:
-        raise interrupted
+        _print_comparison(scenario, shrunk)
+        _show_next_steps(outcome, path, kinds)
+    if outcome.interrupt is not None:
+        raise outcome.interrupt
     return PASSED if shrunk.complete else INCONCLUSIVE
 
 
-def _notes(before: Scenario, after: Scenario) -> Iterator[str]:
-    """Yield what a file without limits has kept, and how to allow more."""
+def _shrink(args: argparse.Namespace, scenario: Scenario, kinds: Kinds) -> _Outcome:
+    workers = Workers(available_cores())
+    writes = any(peer.kind_config.get("writable") for peer in scenario.peers)
+    workers.begin(kinds, [peer.kind for peer in scenario.peers], writes_real_files=writes)
+    recording = Recording()
+    with progress.bar("shrinking", hidden=args.json) as show:
+        shrinker = Shrinker(
+            scenario,
+            kinds,
+            max_runs=args.max_runs,
+            progress=lambda state: show(state.runs, _describe_progress(state)),
+            workers=workers,
+        )
+        try:
+            with using_snapshots(), closing(workers):
+                shrunk = shrinker.run()
+            with using_recording(recording):
+                shrinker.confirm()
+        except KeyboardInterrupt as interrupt:
+            return _Outcome(shrinker.so_far(), recording, interrupt)
+    return _Outcome(shrunk, recording)
+
+
+def _as_json(original: Scenario, shrunk: Shrunk, path: Path) -> dict[str, object]:
+    return {
+        "file": printable(str(path)),
+        "failure": shrunk.failure.signature._asdict(),
+        "failed_at_ns": shrunk.failure.at_ns,
+        "before": _sizes(original),
+        "after": _sizes(shrunk.scenario),
+        "runs": shrunk.runs,
+        "complete": shrunk.complete,
+    }
+
+
+def _print_comparison(original: Scenario, shrunk: Shrunk) -> None:
+    print(f"{shrunk}, at {formatting.exact_seconds(shrunk.failure.at_ns)}")
+    new_sizes = _sizes(shrunk.scenario)
+    for name, old_size in _sizes(original).items():
+        print(f"{name:<12} {old_size} -> {new_sizes.get(name, 0)}")
+    print(f"{'minimum' if shrunk.complete else 'stopped'}      after {formatting.count(shrunk.runs, 'run')}")
+    for note in _suggest_settings(original, shrunk.scenario):
+        print(f"note         {note}")
+
+
+def _show_next_steps(outcome: _Outcome, path: Path, kinds: Kinds) -> None:
+    """Print the commands that replay or resume the result, and write its HTML page."""
+    shrunk = outcome.shrunk
+    replay = shlex.join(("simharness", "run", printable(str(path))))
+    print(f"replay       {replay}")
+    if not shrunk.complete:
+        print(f"go on        {shlex.join(('simharness', 'shrink', printable(str(path))))}")
+
+    def rerun() -> RunReport:
+        run_report, _ = from_recording(outcome.recording, partial(record_run, shrunk.scenario, kinds, replay))
+        return run_report
+
+    page = write_failure_page(path.with_suffix(".html"), rerun, kinds)
+    print(f"view         {page}")
+
+
+def _suggest_settings(before: Scenario, after: Scenario) -> Iterator[str]:
+    """Suggest `[shrink]` settings that would allow a smaller result.
+
+    Correct code may fail with fewer peers or with no faults at all, so the scenario file has to permit it.
+    """
     if before.shrink.faults is None and after.shrink.faults == ():
         yield "it also fails without faults. If correct code passes without them, list them as `faults` under [shrink]"
-    if before.shrink == ShrinkLimits() and len(before.peers) > len({peer.kind for peer in before.peers}) + 1:
+    has_spare_peers = len(before.peers) > len({peer.kind for peer in before.peers}) + 1
+    if before.shrink == ShrinkLimits() and has_spare_peers:
         yield "all peers stay. If correct code passes with N peers, add `min_peers = N` under [shrink]"
 
 
-def _header(file: str, shrunk: Shrunk) -> str:
-    name, failure = printable(Path(file).name), printable(str(shrunk.failure.signature))
-    expected = f"# expected: fail-until-fix\n# failure: {printable(shrunk.failure.label)}"
-    return f"{_MARK}{name}.\n#\n# reproduces: {failure}\n{expected}\n# extends: none\n\n"
+def _file_header(file: str, shrunk: Shrunk) -> str:
+    """Return the comment that tells pytest which failure to expect from the file."""
+    return (
+        f"{_FILE_MARK}{printable(Path(file).name)}.\n"
+        "#\n"
+        f"# reproduces: {printable(str(shrunk.failure.signature))}\n"
+        "# expected: fail-until-fix\n"
+        f"# failure: {printable(shrunk.failure.label)}\n"
+        "# extends: none\n\n"
+    )
 
 
 def _sizes(scenario: Scenario) -> dict[str, int]:
@@ -130,5 +183,5 @@ def _sizes(scenario: Scenario) -> dict[str, int]:
     }
 
 
-def _describe(state: Progress) -> str:
+def _describe_progress(state: Progress) -> str:
     return f"{state.runs} runs, {formatting.describe_size(state.best)}"

@@ -1,4 +1,13 @@
-"""`simharness sweep`: runs the seeds of a target on every core."""
+"""`simharness sweep`: run a target with many seeds in parallel, and summarise the results.
+
+The target is a scenario file, a property, a service test or a name that a system has registered.
+It may have several cases (combinations of options), and each seed runs once per case. Every run
+yields a row, and `Totals` adds the rows up. With `--out`, rows are also saved in a row file, so that
+a sweep can be resumed, or split into shards and merged later.
+
+The `sweep` package executes the runs. This module parses the options, prints the summary, and
+writes the scenario file and the command that reproduce the first failure.
+"""
 
 import argparse
 import shlex
@@ -6,7 +15,7 @@ import sys
 import time
 from collections import Counter
 from collections.abc import Iterable, Mapping
-from contextlib import closing, nullcontext
+from contextlib import closing, nullcontext, suppress
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
@@ -35,7 +44,8 @@ from simharness.sweep.service_target import ServiceTarget
 from simharness.sweep.target import FILE_MARK, RunFile, ShrinkInterrupted, SweepRow, SweepTarget, Totals, describe
 
 _HEADLINES: Final = {"Diverged": "lost determinism", "Fail": "violation", "Abort": "abort"}
-"""From the worst outcome on."""
+"""The headline for each failing outcome, worst first. "Diverged" means that two runs of a seed differ."""
+_SEED_LIMIT: Final = 2**64
 
 
 class _Summary(NamedTuple):
@@ -43,8 +53,9 @@ class _Summary(NamedTuple):
 
     totals: Totals
     comparison: Comparison
+    """The result of repeating one run in fresh processes. It has `lines` only if they differed."""
     uncovered: list[str] | None
-    """The gaps of the coverage; None if it was not checked."""
+    """The required coverage that no run reached, or None if coverage was not checked."""
     resumed: int
     """The number of rows that came from the row file."""
     seconds: int
@@ -52,16 +63,20 @@ class _Summary(NamedTuple):
     """For a service test: the single faults that it has tried. Each shard has its own entry."""
 
     @property
-    def failure(self) -> str:
-        """The worst failure in words; empty if there is none."""
-        outcomes = ["Diverged"] if self.comparison.lines else self.totals.outcomes
-        return next((text for outcome, text in _HEADLINES.items() if outcome in outcomes), "")
+    def worst_failure(self) -> str | None:
+        """The worst failing outcome, as a key of `_HEADLINES`, or None if nothing failed."""
+        if self.comparison.lines:
+            return "Diverged"
+        for outcome in _HEADLINES:
+            if outcome in self.totals.outcomes:
+                return outcome
+        return None
 
     @property
     def exit_code(self) -> int:
         """The exit code of the command."""
-        if self.failure:
-            return ABORTED if self.failure == _HEADLINES["Abort"] else FAILED
+        if self.worst_failure is not None:
+            return ABORTED if self.worst_failure == "Abort" else FAILED
         return INCONCLUSIVE if self.totals.is_inconclusive or self.uncovered else PASSED
 
 
@@ -97,54 +112,67 @@ def add_options(parser: argparse.ArgumentParser) -> None:
 
 def run(args: argparse.Namespace) -> int:
     """Run every seed that the row file does not have yet, and report on all of them."""
-    seeds = _seeds(args)
+    seeds = _select_seeds(args)
     task = Task(args.target, tuple(args.bug), tuple(args.option), args.twice)
     target = task.load()
     _check_options(args, target)
-    check_writable(SWEEPS.joinpath("x.toml"))
+    check_writable(SWEEPS.joinpath("x.toml"))  # any name will do: fail now rather than after the sweep
+
     started_ns = time.monotonic_ns()
-    totals, resumed = _sweep(args, task, seeds)
+    totals, resumed = _run_seeds(args, task, seeds)
     seconds = (time.monotonic_ns() - started_ns) // NS_PER_S
+
+    # A small sweep misses rare events by chance, so its coverage is checked only on request.
     is_large = target.coverage_from_seeds is not None and totals.seeds >= target.coverage_from_seeds
     uncovered = target.coverage_gaps(totals) if args.fail_unreached or is_large else None
-    tried = target.fault_coverage() if isinstance(target, ServiceTarget) else []
-    summary = _Summary(totals, _compare_processes(target, totals), uncovered, resumed, seconds, tried)
+    fault_coverage = target.fault_coverage() if isinstance(target, ServiceTarget) else []
+    summary = _Summary(totals, _compare_processes(target, totals), uncovered, resumed, seconds, fault_coverage)
+
     trace = list(target.trace(totals.first)) if args.trace and totals.first else []
     if args.emit is not None and totals.first:
-        _emit(target, totals.first, Path(args.emit))
+        _emit_scenario(target, totals.first, Path(args.emit))
     if args.json:
-        formatting.print_json(_as_json(args, target, summary) | ({"trace": trace} if args.trace else {}))
+        report = _as_json(args, target, summary)
+        if args.trace:
+            report["trace"] = trace
+        formatting.print_json(report)
     else:
         sys.stdout.writelines(f"{line}\n" for line in trace)
         _print_summary(args, target, summary)
     return summary.exit_code
 
 
-# --- the arguments ---------------------------------------------------------------------------------------------------
+# Parsing the options
 
 
-def _seeds(args: argparse.Namespace) -> range:
+def _select_seeds(args: argparse.Namespace) -> range:
     """Return the seeds of `--seeds` or `--seed`. With `--shard`, return only the seeds of that shard."""
     if (args.seeds is None) == (args.seed is None):
         raise UsageError("--seeds", "give either --seeds A..B or --seed S")
-    text = str(args.seed) if args.seeds is None else args.seeds
-    low, dots, high = text.partition("..")
-    try:
-        first = int(low, 0)
-        last = int(high, 0) if dots else first + 1
-    except ValueError:
-        first, last = 0, 0
-    if not 0 <= first < last <= 1 << 64:
-        rule = f"{text!r} is not a range of seeds; write A..B with 0 <= A < B <= 2**64, B excluded, or one seed"
-        raise UsageError("--seeds", rule)
-    index, count = _shard(args.shard)
-    seeds = range(first + (index - first) % count, last, count)
+    all_seeds = _parse_seed_range(str(args.seed) if args.seeds is None else args.seeds)
+    index, count = _parse_shard(args.shard)
+    # Skip ahead to the first seed with `seed % count == index`.
+    offset = (index - all_seeds.start) % count
+    seeds = range(all_seeds.start + offset, all_seeds.stop, count)
     if not seeds:
         raise UsageError("--shard", "has none of the seeds; use fewer shards")
     return seeds
 
 
-def _shard(text: str | None) -> tuple[int, int]:
+def _parse_seed_range(text: str) -> range:
+    """Parse `A..B`, or a single seed."""
+    low, dots, high = text.partition("..")
+    with suppress(ValueError):
+        start = int(low, 0)
+        stop = int(high, 0) if dots else start + 1
+        if 0 <= start < stop <= _SEED_LIMIT:
+            return range(start, stop)
+    rule = f"{text!r} is not a range of seeds; write A..B with 0 <= A < B <= 2**64, B excluded, or one seed"
+    raise UsageError("--seeds", rule)
+
+
+def _parse_shard(text: str | None) -> tuple[int, int]:
+    """Parse `I/K` into the shard's index and the number of shards."""
     if text is None:
         return 0, 1
     index, _, count = text.partition("/")
@@ -168,58 +196,70 @@ def _check_options(args: argparse.Namespace, target: SweepTarget) -> None:
             )
 
 
-# --- the runs --------------------------------------------------------------------------------------------------------
+# Running the seeds
 
 
-def _sweep(args: argparse.Namespace, task: Task, seeds: range) -> tuple[Totals, int]:
+def _run_seeds(args: argparse.Namespace, task: Task, seeds: range) -> tuple[Totals, int]:
     """Return the totals of all rows, and how many rows came from the row file."""
-    totals, pulse = Totals(requires_effect=task.target().requires_effect), progress.Pulse()
-    totals.goals |= task.target().goals()
-    count = ((seeds[-1] - seeds[0]) // seeds.step + 1) * len(task.target().cases)  # `len` is limited to 63 bits
+    target = task.target()
+    totals = Totals(requires_effect=target.requires_effect)
+    totals.goals |= target.goals()
+    seed_count = (seeds[-1] - seeds[0]) // seeds.step + 1  # `len` is limited to 63 bits
+    run_count = seed_count * len(target.cases)
+    log_status = progress.ThrottledStatus()
     is_log = not (args.json or sys.stderr.isatty())
-    out = nullcontext() if args.out is None else RowFile(Path(args.out), task.header(_shard(args.shard)))
-    with out as file, progress.bar("sweeping", count, hidden=args.json) as show:
+    out = nullcontext() if args.out is None else RowFile(Path(args.out), task.header(_parse_shard(args.shard)))
+    with out as row_file, progress.bar("sweeping", run_count, hidden=args.json) as show:
         if args.merge:
             source = merged_rows(task, seeds, [*map(Path, args.merge)])
         else:
-            source = rows(task, seeds, args.jobs or available_cores(), file, args.dask)
+            source = rows(task, seeds, args.jobs or available_cores(), row_file, args.dask)
         with closing(source):
             for row in source:
                 totals.add(row)
                 if totals.failing and args.stop_at_first:
                     break
-                failure = "".join([f"{_title(first)} is {first['outcome']}" for first in totals.failing[:1]])
-                state = ", ".join(filter(None, [f"{totals.runs} of {count}", failure]))
-                show(totals.runs, state)
-                if is_log:  # a log has no bar
-                    if totals.failing and totals.failing[0] is row and totals.runs < count:
+                status = f"{totals.runs} of {run_count}"
+                if totals.failing:
+                    first_failing = totals.failing[0]
+                    failure = f"{_run_name(first_failing)} is {first_failing['outcome']}"
+                    status += f", {failure}"
+                    if is_log and row is first_failing and totals.runs < run_count:
                         progress.step(f"{failure}; the sweep continues")
-                    pulse.tell(f"sweeping: {state}")
-    return totals, 0 if file is None else min(file.rows_read, totals.runs)
+                show(totals.runs, status)
+                if is_log:  # a log has no bar
+                    log_status.show_status(f"sweeping: {status}")
+    resumed = 0 if row_file is None else min(row_file.rows_read, totals.runs)
+    return totals, resumed
 
 
 def _compare_processes(target: SweepTarget, totals: Totals) -> Comparison:
-    """Return how the first failing run, or else the first run, differs between processes."""
+    """Check determinism by repeating the first failing run, or else the first run, in fresh processes."""
     row = totals.failing[0] if totals.failing else totals.first
     assert row is not None, "a sweep has at least one seed"
     comparison = target.compare_processes(row)
-    lines = comparison.lines
-    return comparison._replace(lines=lines and (f"{_title(row)}: {lines[0]}", *lines[1:]))
+    if not comparison.lines:
+        return comparison
+    headline, *details = comparison.lines
+    return comparison._replace(lines=(f"{_run_name(row)}: {headline}", *details))
 
 
-def _emit(target: SweepTarget, row: SweepRow, path: Path) -> None:
+def _emit_scenario(target: SweepTarget, row: SweepRow, path: Path) -> None:
     file = target.file_of(row)
     if file is None:
         raise UsageError("--emit", f"{target.name} has no scenario files")
     write_file(path, file.text.encode())
 
 
-# --- the report ------------------------------------------------------------------------------------------------------
+# Printing the summary
 
 
 def _as_json(args: argparse.Namespace, target: SweepTarget, summary: _Summary) -> dict[str, Any]:
     totals = summary.totals
-    first = totals.failing[0] if totals.failing else None
+    first_failing = None
+    if totals.failing:
+        row = totals.failing[0]
+        first_failing = {**row, "replay": _reproduce(args, target, row, summary.comparison).replay}
     return {
         "target": printable(target.name),
         "bugs": target.overrides.bugs,
@@ -229,93 +269,121 @@ def _as_json(args: argparse.Namespace, target: SweepTarget, summary: _Summary) -
         "runs": totals.runs,
         "resumed": summary.resumed,
         "digest": totals.digest,
-        "outcomes": _sorted(totals.outcomes),
-        "verdicts": _sorted(totals.verdicts),
-        "failed": _sorted(totals.failed),
-        "faults": _sorted(totals.faults),
-        "sums": _sorted(totals.sums),
-        "maxima": _sorted(totals.maxima),
-        "counters": {case: _sorted(counters) for case, counters in totals.counters.items()},
+        "outcomes": _json_counts(totals.outcomes),
+        "verdicts": _json_counts(totals.verdicts),
+        "failed": _json_counts(totals.failed),
+        "faults": _json_counts(totals.faults),
+        "sums": _json_counts(totals.sums),
+        "maxima": _json_counts(totals.maxima),
+        "counters": {case: _json_counts(counters) for case, counters in totals.counters.items()},
         "faults_without_effect": totals.faults_without_effect,
         "fault_coverage": msgspec.to_builtins(summary.fault_coverage),
         "untested": totals.untested,
         "uncovered": summary.uncovered,
         "differs": summary.comparison.lines,
         "left_out": summary.comparison.left_out,
-        "first_failing": first and first | {"replay": _reproduce(args, target, first, summary.comparison)["replay"]},
+        "first_failing": first_failing,
     }
 
 
-def _sorted(counts: Mapping[str, int]) -> dict[str, int]:
-    return {name: min(count, U63_MAX) for name, count in sorted(counts.items())}  # a file may state any figure
+def _json_counts(counts: Mapping[str, int]) -> dict[str, int]:
+    """Sort counts by name, and cap them to fit the JSON encoder, since a row file can hold any number."""
+    return {name: min(count, U63_MAX) for name, count in sorted(counts.items())}
+
+
+def _print_headline(args: argparse.Namespace, target: SweepTarget, summary: _Summary) -> None:
+    """Print the overall result, together with every option and planted bug that affects its meaning."""
+    totals = summary.totals
+    if summary.worst_failure is not None:
+        headline = _HEADLINES[summary.worst_failure]
+    else:
+        headline = "clean" if summary.exit_code == PASSED else "inconclusive"
+    subject = [target.name, formatting.count(totals.seeds, "seed")]
+    if totals.runs != totals.seeds:
+        subject.append(formatting.count(totals.runs, "run"))
+    subject += [*args.option, *target.warnings]
+    if target.overrides.bugs:
+        subject.append(f"bugs switched on: {', '.join(target.overrides.bugs)}")
+    _print_field(headline, ", ".join(subject))
 
 
 def _print_summary(args: argparse.Namespace, target: SweepTarget, summary: _Summary) -> None:
-    """Print the result. The first line names the failure, and the bugs that were switched on."""
     totals = summary.totals
-    headline = summary.failure or ("clean" if summary.exit_code == PASSED else "inconclusive")
-    subject = [target.name, formatting.count(totals.seeds, "seed")]
-    subject += [formatting.count(totals.runs, "run")] if totals.runs != totals.seeds else []
-    subject += [*args.option, *target.warnings]
-    subject += [f"bugs switched on: {', '.join(target.overrides.bugs)}"] if target.overrides.bugs else []
-    _print(headline, ", ".join(subject))
+    _print_headline(args, target, summary)
     for label, counts in (("outcomes", totals.outcomes), ("verdicts", totals.verdicts), ("effects", totals.faults)):
-        _print(label, _counts(counts))
+        _print_field(label, _format_counts(counts))
     for label, figures in (("failed", totals.failed), ("sums", totals.sums), ("maxima", totals.maxima)):
-        _print(label, ", ".join(f"{name}: {value}" for name, value in sorted(figures.items())))
-    _print("digest", totals.digest)
+        _print_field(label, ", ".join(f"{name}: {value}" for name, value in sorted(figures.items())))
+    _print_field("digest", totals.digest)
     if summary.resumed:
-        _print("resumed", f"{summary.resumed} of these rows were in {args.out} already; remove it to run them again")
+        _print_field(
+            "resumed", f"{summary.resumed} of these rows were in {args.out} already; remove it to run them again"
+        )
     elif summary.seconds and totals.runs >= summary.seconds and not args.merge:
-        _print("speed", f"{totals.runs // summary.seconds} runs/s")
+        _print_field("speed", f"{totals.runs // summary.seconds} runs/s")
     _print_coverage(args, target, summary)
-    for index, line in enumerate(summary.comparison.lines):
-        _print("" if index else "differs", line)
-    _print("left out", summary.comparison.left_out)
+    _print_block("differs", summary.comparison.lines)
+    _print_field("left out", summary.comparison.left_out)
     if totals.failing:
         _print_failures(args, target, summary)
-    elif not summary.failure and (row := totals.undecided) is not None:
-        _print("undecided", f"{_title(row)} is the first with an Inconclusive verdict, so the exit code is 3")
-        if (file := target.file_of(row)) is not None:
-            _print("look at", shlex.join(["simharness", "run", _write(target, row, file)]))
+    elif summary.worst_failure is None and totals.undecided is not None:
+        row = totals.undecided
+        _print_field("undecided", f"{_run_name(row)} is the first with an Inconclusive verdict, so the exit code is 3")
+        file = target.file_of(row)
+        if file is not None:
+            _print_field("look at", shlex.join(["simharness", "run", _write_scenario(target, row, file)]))
 
 
 def _print_coverage(args: argparse.Namespace, target: SweepTarget, summary: _Summary) -> None:
+    """Print which faults and events the sweep exercised, and which it did not."""
     totals = summary.totals
     for coverage in summary.fault_coverage:
-        for index, line in enumerate((*coverage.lines("--seeds"), *not_tried_lines(coverage.not_tried))):
-            _print("" if index else "tried", line)
-    if summary.uncovered is not None:
-        for case, counters in totals.counters.items():
-            _print(case or "counters", _counts(counters))
-        for gap in summary.uncovered:
-            _print("uncovered", gap)
-        _print("coverage", "" if summary.uncovered else "every required counter was reached")
-    elif target.coverage_from_seeds is not None and args.seed is None:
-        _print("coverage", f"not checked: that needs {target.coverage_from_seeds} seeds, or --fail-unreached")
+        _print_block("tried", [*coverage.lines("--seeds"), *not_tried_lines(coverage.not_tried)])
+    _print_counters(args, target, summary)
     for kind in totals.faults_without_effect:
         remark = "" if target.requires_effect(kind) else "; the property does not require one"
-        _print("no effect", f"{kind} was injected and never had an effect{remark}")
-    for line in () if summary.failure else totals.untested:
-        _print("untested", line)
+        _print_field("no effect", f"{kind} was injected and never had an effect{remark}")
+    if summary.worst_failure is None:
+        for line in totals.untested:
+            _print_field("untested", line)
     all_counters = sum(totals.counters.values(), Counter[str]())
-    _print("warning", FILES_UNSEEN if all_counters[f"event:{PROGRAM_FILES_UNSEEN}"] else "")
+    if all_counters[f"event:{PROGRAM_FILES_UNSEEN}"]:
+        _print_field("warning", FILES_UNSEEN)
     for line in ignored_lines(ignored_counts(all_counters)):
-        _print("ignored", line)
+        _print_field("ignored", line)
+
+
+def _print_counters(args: argparse.Namespace, target: SweepTarget, summary: _Summary) -> None:
+    if summary.uncovered is not None:
+        for case, counters in summary.totals.counters.items():
+            _print_field(case or "counters", _format_counts(counters))
+        for gap in summary.uncovered:
+            _print_field("uncovered", gap)
+        if not summary.uncovered:
+            _print_field("coverage", "every required counter was reached")
+    elif target.coverage_from_seeds is not None and args.seed is None:
+        _print_field("coverage", f"not checked: that needs {target.coverage_from_seeds} seeds, or --fail-unreached")
 
 
 def _print_failures(args: argparse.Namespace, target: SweepTarget, summary: _Summary) -> None:
     first, *others = summary.totals.failing
     for row in others:
-        _print("also", f"{_title(row)}: {describe(row)}")
-    _print("first", f"{_title(first)}: {describe(first)}")
+        _print_field("also", f"{_run_name(row)}: {describe(row)}")
+    _print_field("first", f"{_run_name(first)}: {describe(first)}")
     _print_lines(target.explain(first))
     sys.stdout.flush()  # shrinking may take long
-    for label, text in _reproduce(args, target, first, summary.comparison).items():
-        _print(label, text)
+    reproduction = _reproduce(args, target, first, summary.comparison)
+    _print_field("shrunk", reproduction.shrunk)
+    _print_field("replay", reproduction.replay)
+    _print_field("look at", reproduction.look_at)
 
 
-def _print(label: str, text: str) -> None:
+def _print_block(label: str, lines: Iterable[str]) -> None:
+    for index, line in enumerate(lines):
+        _print_field(label if index == 0 else "", line)
+
+
+def _print_field(label: str, text: str) -> None:
     """Print a line of the summary, unless it has no text."""
     if text:
         _print_lines([f"{label:<12} {text}"])
@@ -326,43 +394,67 @@ def _print_lines(lines: Iterable[str]) -> None:
         print(printable(line))
 
 
-def _counts(counts: Mapping[str, int]) -> str:
+def _format_counts(counts: Mapping[str, int]) -> str:
     return ", ".join(f"{count} {name}" for name, count in sorted(counts.items()))
 
 
-def _title(row: SweepRow) -> str:
+def _run_name(row: SweepRow) -> str:
     return str(RunId(row["seed"], row["case"]))
 
 
-# --- the files of a failure ------------------------------------------------------------------------------------------
+# Reproducing a failure
 
 
-def _reproduce(args: argparse.Namespace, target: SweepTarget, row: SweepRow, comparison: Comparison) -> dict[str, str]:
-    """Write the file of a failing run, shrunk on request. Return the lines that show the failure again, by their label."""
+class _Reproduction(NamedTuple):
+    """The lines that tell the user how to see a failure again. Empty lines are not printed."""
+
+    replay: str
+    shrunk: str = ""
+    """The size of the scenario before and after `--shrink`."""
+    look_at: str = ""
+    """Commands to inspect a failure that its scenario file alone does not show."""
+
+
+def _reproduce(args: argparse.Namespace, target: SweepTarget, row: SweepRow, comparison: Comparison) -> _Reproduction:
+    """Write the scenario file of a failing run, and shrink it if that was requested and is possible."""
     file = target.file_of(row)
-    path = "" if file is None else _write(target, row, file)
-    if file is None or (replay := target.replay_command(row, path)) is None:
-        again = target.sweep_command(row["seed"], row["case"], *(["--twice"] if args.twice else []))
-        if row.get("trial"):  # its faults follow from the rows before it
-            words = [f"--seeds={args.seeds}", *[f"--shard={args.shard}"] * bool(args.shard), *["--twice"] * args.twice]
-            again = shlex.join(
-                ["simharness", "sweep", target.name, *words, *target.overrides.words(), "--stop-at-first"]
-            )
-        note = "  (not shrunk: no assertion of the file shows it)" if args.shrink else ""
-        return {"replay": again + note, "look at": path and _inspection(row, path)}
-    if comparison.lines:  # it may not fail in this process, so it cannot shrink here
+    if file is None:
+        return _Reproduction(_repeat_sweep_command(args, target, row))
+    path = _write_scenario(target, row, file)
+    replay = target.replay_command(row, path)
+    if replay is None:
+        return _Reproduction(_repeat_sweep_command(args, target, row), look_at=_inspection_commands(row, path))
+    if comparison.lines:  # the run depends on its process, so it may not fail in ours
         note = "  # not shrunk; use `shrink` in place of `run`" if args.shrink else ""
-        return {"replay": with_hash_seed(replay, comparison.hash_seeds) + note}
+        return _Reproduction(with_hash_seed(replay, comparison.hash_seeds) + note)
+
     shrunk = _shrink(args, target, row) if args.shrink else None
     if shrunk is None:
-        return {"replay": replay}
-    return {
-        "shrunk": f"from {_size(file)} to {_size(shrunk)}{'' if shrunk.is_complete else '; stopped at its limit'}",
-        "replay": target.replay_command(row, _write(target, row, shrunk, "-shrunk")) or replay,
-    }
+        return _Reproduction(replay)
+    sizes = f"from {_describe_size(file)} to {_describe_size(shrunk)}"
+    if not shrunk.is_complete:
+        sizes += "; stopped at its limit"
+    shrunk_path = _write_scenario(target, row, shrunk, "-shrunk")
+    return _Reproduction(target.replay_command(row, shrunk_path) or replay, shrunk=sizes)
 
 
-def _size(file: RunFile) -> str:
+def _repeat_sweep_command(args: argparse.Namespace, target: SweepTarget, row: SweepRow) -> str:
+    """Return the sweep command that repeats a failure which no scenario file shows."""
+    twice = ["--twice"] if args.twice else []
+    if row.get("trial"):
+        # This run's faults were planned from the earlier rows, so those must run again too.
+        words = ["simharness", "sweep", target.name, f"--seeds={args.seeds}"]
+        if args.shard:
+            words.append(f"--shard={args.shard}")
+        command = shlex.join([*words, *twice, *target.overrides.words(), "--stop-at-first"])
+    else:
+        command = target.sweep_command(row["seed"], row["case"], *twice)
+    if args.shrink:
+        command += "  (not shrunk: no assertion of the file shows it)"
+    return command
+
+
+def _describe_size(file: RunFile) -> str:
     if file.scenario is None:
         return formatting.count(file.faults, "entry", "entries")
     return formatting.describe_size(file.scenario)
@@ -373,11 +465,11 @@ def _shrink(args: argparse.Namespace, target: SweepTarget, row: SweepRow) -> Run
         try:
             return target.shrink(row, lambda runs: show(runs, f"{runs} runs"))
         except ShrinkInterrupted as interrupt:
-            print(f"so far       {_write(target, row, interrupt.smallest, '-shrunk')}", file=sys.stderr)
+            print(f"so far       {_write_scenario(target, row, interrupt.smallest, '-shrunk')}", file=sys.stderr)
             raise
 
 
-def _write(target: SweepTarget, row: SweepRow, file: RunFile, suffix: str = "") -> str:
+def _write_scenario(target: SweepTarget, row: SweepRow, file: RunFile, suffix: str = "") -> str:
     """Write the file of a run, and return its path."""
     is_registered = registry.plugin_with("targets", target.name) or registry.plugin_with("properties", target.name)
     parts = [target.name if is_registered else default_name(target.name), str(row["seed"]), *row["case"].values()]
@@ -386,10 +478,11 @@ def _write(target: SweepTarget, row: SweepRow, file: RunFile, suffix: str = "") 
     return str(path)
 
 
-def _inspection(row: SweepRow, path: str) -> str:
-    """Return the commands that help with a failure that one run of its file does not show."""
+def _inspection_commands(row: SweepRow, path: str) -> str:
+    """Return commands to inspect a failure that a single run of its file does not show."""
     if row["outcome"] == "Fail":
         return f"{shlex.join(['simharness', 'view', path])}  (the run until the assert)"
     bundle = str(Path(path).with_suffix(""))
-    first, second = ["simharness", "run", path, "--out", bundle], ["simharness", "replay", bundle]
-    return f"{shlex.join(first)}; {shlex.join(second)}  (which shows the first difference)"
+    record = shlex.join(["simharness", "run", path, "--out", bundle])
+    replay = shlex.join(["simharness", "replay", bundle])
+    return f"{record}; {replay}  (which shows the first difference)"

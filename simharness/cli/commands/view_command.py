@@ -1,4 +1,9 @@
-"""`simharness view`: write the page of a run."""
+"""`simharness view`: draw a run as an HTML page or an SVG picture.
+
+The target is a scenario file or a bundle (a saved run). In both cases the scenario runs again in
+memory to collect the data for the page. For a bundle, the new run must match the saved events. A
+live run cannot be repeated, so its page is drawn from the bundle alone.
+"""
 
 import argparse
 import shlex
@@ -45,7 +50,7 @@ def add_options(parser: argparse.ArgumentParser) -> None:
 
 
 def run(args: argparse.Namespace) -> int:
-    """Run the scenario again, in memory, and write what happened."""
+    """Write the page, and print its path."""
     if args.end is not None and args.end <= (args.start or 0):
         rule = "must be later than 0" if args.start is None else "must be later than --from"
         raise UsageError("--to", rule)
@@ -55,9 +60,20 @@ def run(args: argparse.Namespace) -> int:
     kinds = Kinds()
     run_report = _record_target(args.target, kinds)
     _check_peers(args.peer, run_report)
-    start_ns, end_ns = _within(args.start, args.end, run_report.end_ns)
-    selection = {"only": args.peer, "start_ns": start_ns, "end_ns": end_ns, "segments": args.segments}
-    content = draw_run(run_report, kinds, fields=args.field, alone=out.suffix == ".svg", **selection)
+    if args.start is not None and args.start >= run_report.end_ns:
+        raise UsageError("--from", f"must be earlier than the end of the run, {seconds(run_report.end_ns)}")
+
+    end_ns = None if args.end is None else min(args.end, run_report.end_ns)
+    content = draw_run(
+        run_report,
+        kinds,
+        fields=args.field,
+        alone=out.suffix == ".svg",
+        only=args.peer,
+        start_ns=args.start,
+        end_ns=end_ns,
+        segments=args.segments,
+    )
     write_file(out, content.encode())
     if args.open:
         webbrowser.open(out.resolve().as_uri())
@@ -66,18 +82,6 @@ def run(args: argparse.Namespace) -> int:
     else:
         print(f"view         {printable(str(out))}")
     return PASSED
-
-
-def _within(start_ns: int | None, end_ns: int | None, last_ns: int) -> tuple[int | None, int | None]:
-    """Return the part of a time window that lies in a run.
-
-    Raises:
-        UsageError: If there is none.
-    """
-    if start_ns is not None and start_ns >= last_ns:
-        rule = f"must be earlier than the end of the run, {seconds(last_ns)}"
-        raise UsageError("--from", rule)
-    return start_ns, None if end_ns is None else min(end_ns, last_ns)
 
 
 def _check_peers(peers: Sequence[str], run_report: RunReport) -> None:
@@ -92,24 +96,26 @@ def _record_target(target: str, kinds: Kinds) -> RunReport:
     """Run a scenario file, or the scenario of a bundle.
 
     Raises:
-        InputError: If the bundle is partial, or its scenario now gives other events.
+        InputError: If the bundle is partial, or its scenario now produces different events.
     """
     if not Path(target).is_dir():
-        return record_run(load(target, kinds).scenario, kinds, shlex.join(("simharness", "run", target)))[0]
+        scenario = load(target, kinds).scenario
+        run_report, _ = record_run(scenario, kinds, shlex.join(("simharness", "run", target)))
+        return run_report
+
     bundle = open_checked(target)
     target = str(bundle.root)
     scenario = load(bundle.root / "scenario.toml", kinds).scenario
     if bundle.manifest["termination"].get("source") == "live":
         return read_live_run(bundle, scenario, shlex.join(("simharness", "live", f"{target}/scenario.toml")))
-    run_report, digest = record_run(scenario, kinds, shlex.join(("simharness", "replay", target)))
-    if digest != bundle.manifest["events_ndjson_sha256"]:
-        if bundle.manifest["termination"]["reason"] == "aborted":
-            view_command = shlex.join(("simharness", "view", f"{target}/scenario.toml"))
-            rule = f"this bundle is partial: its run was aborted. `{view_command}` shows the whole run"
-            raise InputError(file=target, field="termination.reason", rule=rule)
-        replay_command = shlex.join(("simharness", "replay", target))
-        rule = (
-            f"its scenario now gives different events: the code or the bundle changed. `{replay_command}` shows where"
-        )
-        raise InputError(file=target, field="events_ndjson_sha256", rule=rule)
-    return run_report
+    replay_command = shlex.join(("simharness", "replay", target))
+    run_report, digest = record_run(scenario, kinds, replay_command)
+    if digest == bundle.manifest["events_ndjson_sha256"]:
+        return run_report
+
+    if bundle.manifest["termination"]["reason"] == "aborted":
+        view_command = shlex.join(("simharness", "view", f"{target}/scenario.toml"))
+        rule = f"this bundle is partial: its run was aborted. `{view_command}` shows the whole run"
+        raise InputError(file=target, field="termination.reason", rule=rule)
+    rule = f"its scenario now gives different events: the code or the bundle changed. `{replay_command}` shows where"
+    raise InputError(file=target, field="events_ndjson_sha256", rule=rule)

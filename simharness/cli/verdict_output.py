@@ -1,0 +1,229 @@
+"""Prints the verdicts of a run for `simharness run`, `live` and `eval`.
+
+A verdict is the outcome of one assertion. Its evidence refers to lines of the event log in the
+run's bundle (its output directory). Printing takes two steps: `read_details` looks up everything
+needed in the bundle, and `print_verdicts` prints it.
+"""
+
+import re
+import sys
+import tomllib
+from collections import Counter
+from collections.abc import Mapping, Sequence
+from itertools import islice
+from typing import Any, Final, NamedTuple
+
+from simharness.cli.formatting import LABEL_WIDTH, coloured, count, exact_seconds
+from simharness.report.story.short_text import without_library_frames
+from simharness.search.program_report import IGNORED_KINDS, ignored_errors, ignored_lines, program_report
+from simharness.simulator.bundle.reader import Bundle
+from simharness.simulator.checks.claims import RULES_HOLD, default_claim, explanation_of, steps_of, suggests_hang
+from simharness.simulator.checks.typo_hint import bounded_kind, recordable, remark
+from simharness.simulator.hosts.kind import Kind
+from simharness.simulator.plugins.registry import Kinds
+from simharness.simulator.process_formats.program_events import PROGRAM_FAILED
+from simharness.simulator.process_formats.service_test import TEST_BEGAN
+from simharness.simulator.scenario.assertions import Verdict
+from simharness.support import canonical_json
+from simharness.support.errors import InputError
+from simharness.support.safe_repr import printable
+
+_WORST_FIRST: Final = ("Fail", "Abort", "Inconclusive", "Pass")
+_MAX_EVIDENCE: Final = 3
+_MAX_STEPS: Final = 12
+_MAX_QUOTE_CHARS: Final = 160
+_EVENT_LINE: Final = "events.ndjson:"
+"""The prefix of a reference to an event. A zero-based line number follows."""
+_GUARD_ASSERTIONS: Final = ("stalls_occur", "test_applies")
+"""Assertions that only check that a saved scenario still fits the code. Their Pass is not printed."""
+_INDENT: Final = " " * LABEL_WIDTH
+
+# These patterns pick lines from the event log without parsing every line as JSON.
+_PROGRAM_REPORT_EVENT: Final = re.compile(rb'\{"kind":"(Program|Mutation"|%s)' % TEST_BEGAN.encode())
+_IGNORED_ERROR_EVENT: Final = re.compile(rb'\{"kind":"(%s)"' % "|".join(IGNORED_KINDS).encode())
+_EVENT_KIND: Final = rb'"event":\{"kind":("(?:[^"\\]|\\.)*")'
+
+
+class VerdictDetails(NamedTuple):
+    """Text from a run's bundle that is printed under its verdicts."""
+
+    quotes: Mapping[str, str] = {}
+    """Each cited event as `host kind field=value ...`, keyed by the reference in the evidence."""
+    program_report: Sequence[str] = ()
+    """The tracebacks of failed programs, and where programs were waiting. Empty if all verdicts pass."""
+    typo_hints: Mapping[str, str] = {}
+    """A hint for each event kind that may be misspelled, since an upper bound on it would always pass."""
+
+
+# Printing
+
+
+def print_verdicts(verdicts: Sequence[Verdict], details: VerdictDetails) -> None:
+    """Print each verdict with its explanation, and then the number of verdicts per outcome."""
+    if not verdicts:
+        print("no assertion declared: nothing was judged")
+        return
+    shown = [verdict for verdict in verdicts if verdict.outcome != "Pass" or verdict.kind not in _GUARD_ASSERTIONS]
+    if not shown:
+        shown = list(verdicts)
+
+    # The program report belongs under a failure, not under a Pass that happens to come last.
+    failed = [verdict for verdict in shown if verdict.outcome == "Fail"]
+    report_after = failed[-1] if failed else shown[-1]
+    for verdict in shown:
+        _print_verdict(verdict, details)
+        if verdict is report_after:
+            for line in details.program_report:
+                print(f"{_INDENT}{printable(line)}")
+    counts = Counter[str](verdict.outcome for verdict in shown)
+    print("verdict      " + ", ".join(f"{counts[outcome]} {outcome}" for outcome in _WORST_FIRST if counts[outcome]))
+
+
+def _print_verdict(verdict: Verdict, details: VerdictDetails) -> None:
+    claim = default_claim(verdict.parameters) or f"{verdict.kind}  {printable(_format_parameters(verdict))}"
+    print(f"{coloured(verdict.outcome)} {verdict.name} {claim}".rstrip())
+    if lines := explanation_of(verdict):
+        print("\n".join(f"{_INDENT}{printable(line)}" for line in lines))
+        return
+    if verdict.note:
+        print(f"{_INDENT}{printable(verdict.note)}")
+    if verdict.outcome == "Pass":
+        event_kind = bounded_kind(verdict)
+        if event_kind is not None and event_kind in details.typo_hints:
+            print(f"{_INDENT}{details.typo_hints[event_kind]}")
+    elif verdict.kind == RULES_HOLD:  # a property's rules failed, so its steps are the evidence
+        _print_steps(steps_of(verdict))
+    else:
+        _print_evidence(verdict, details.quotes)
+
+
+def _print_evidence(verdict: Verdict, quotes: Mapping[str, str]) -> None:
+    for evidence in verdict.evidence[:_MAX_EVIDENCE]:
+        reference = evidence.event_or_snapshot_ref
+        quote = f"  {quotes[reference]}" if reference in quotes else ""
+        print(f"{_INDENT}at {exact_seconds(evidence.virtual_time_ns)}  {reference}{quote}")
+    if len(verdict.evidence) > _MAX_EVIDENCE:
+        print(f"{_INDENT}and {len(verdict.evidence) - _MAX_EVIDENCE} more")
+
+
+def _print_steps(steps: Sequence[tuple[int, str]]) -> None:
+    if len(steps) > _MAX_STEPS:
+        print(f"{_INDENT}after {count(len(steps) - _MAX_STEPS, 'earlier step')}:")
+    for at_ns, code in steps[-_MAX_STEPS:]:
+        print(f"{_INDENT}at {exact_seconds(at_ns)}  {_truncate(code)}")
+
+
+def _format_parameters(verdict: Verdict) -> str:
+    """Return an assertion's parameters as `name=value` words, times in seconds."""
+    words = []
+    for name, value in verdict.parameters.items():
+        if name == "kind" or (verdict.kind == RULES_HOLD and name != "machine"):  # the steps get lines of their own
+            continue
+        if name.endswith("_ns") and isinstance(value, int):
+            words.append(f"{name.removesuffix('_ns')}={exact_seconds(value)}")
+        elif isinstance(value, list | tuple):
+            words.append(f"{name}={','.join(map(str, value))}")
+        else:
+            words.append(f"{name}={value}")
+    return "  ".join(words)
+
+
+def _truncate(text: str) -> str:
+    return printable(text if len(text) <= _MAX_QUOTE_CHARS else text[:_MAX_QUOTE_CHARS] + "...")
+
+
+# Reading the bundle
+
+
+def read_details(verdicts: Sequence[Verdict], bundle: Bundle) -> VerdictDetails:
+    """Look up what `print_verdicts` shows under the verdicts."""
+    return VerdictDetails(
+        quotes=_read_quotes(verdicts, bundle),
+        program_report=_read_program_report(verdicts, bundle),
+        typo_hints=_find_typo_hints(verdicts, bundle),
+    )
+
+
+def read_ignored_errors(bundle: Bundle) -> list[str]:
+    """Return a line for each distinct program error that did not fail the run."""
+    records = [canonical_json.parse(line) for line in bundle.lines() if _IGNORED_ERROR_EVENT.search(line)]
+    counts = ignored_errors((record["host_id"], record["event"]) for record in records)
+    return [printable(line) for line in ignored_lines(counts)]
+
+
+def read_program_failures(bundle: Bundle) -> list[str]:
+    """Return the distinct signatures of the run's program failures, in order of occurrence."""
+    events = [canonical_json.parse(line)["event"] for line in bundle.lines() if PROGRAM_FAILED.encode() in line]
+    return list(dict.fromkeys(str(event.get("signature")) for event in events if event["kind"] == PROGRAM_FAILED))
+
+
+def _read_quotes(verdicts: Sequence[Verdict], bundle: Bundle) -> dict[str, str]:
+    cited_lines: set[int] = set()
+    for verdict in verdicts:
+        if verdict.outcome == "Pass":
+            continue
+        for evidence in verdict.evidence[:_MAX_EVIDENCE]:
+            reference = evidence.event_or_snapshot_ref
+            if reference.startswith(_EVENT_LINE):
+                cited_lines.add(int(reference.removeprefix(_EVENT_LINE)))
+
+    # Read the log in a single pass, skipping ahead to each cited line.
+    quotes = {}
+    lines = bundle.lines()
+    lines_read = 0
+    for number in sorted(cited_lines):
+        line = next(islice(lines, number - lines_read, None))
+        lines_read = number + 1
+        quotes[f"{_EVENT_LINE}{number}"] = _quote_event(canonical_json.parse(line))
+    return quotes
+
+
+def _quote_event(record: dict[str, Any]) -> str:
+    event = record["event"]
+    words = [record["host_id"] or record["kind_tag"], str(event.get("kind"))]
+    if event.get("kind") == PROGRAM_FAILED:  # its traceback follows the verdicts
+        event = {"signature": event.get("signature")}
+    words += [f"{name}={canonical_json.readable(value)}" for name, value in event.items() if name != "kind"]
+    return _truncate(" ".join(words))
+
+
+def _read_program_report(verdicts: Sequence[Verdict], bundle: Bundle) -> list[str]:
+    if all(verdict.outcome == "Pass" for verdict in verdicts):
+        return []
+    records = [canonical_json.parse(line) for line in bundle.lines() if _PROGRAM_REPORT_EVENT.search(line)]
+    events = [(record["host_id"], record["event"]) for record in records]
+    is_hang = any(suggests_hang(verdict) for verdict in verdicts)
+    return list(without_library_frames(program_report(events, is_hang=is_hang)))
+
+
+def _find_typo_hints(verdicts: Sequence[Verdict], bundle: Bundle) -> dict[str, str]:
+    """Return a hint for each asserted event kind that no host declares and that never occurred."""
+    asserted = [name for name in map(bounded_kind, verdicts) if name is not None]
+    if not asserted:
+        return {}
+    kinds = Kinds()
+    peers = tomllib.loads(bundle.scenario_text).get("peers", [])
+    host_kinds = dict.fromkeys(peer["kind"] for peer in peers)
+    declared, all_hosts_declare = recordable(_find_host_kind(kinds, name) for name in host_kinds)
+    undeclared = [name for name in dict.fromkeys(asserted) if name not in declared]
+    if not undeclared:
+        return {}
+    occurred = _recorded_kinds(bundle)
+    candidates = sorted({*declared, *occurred})
+    return {name: remark(name, candidates, complete=all_hosts_declare) for name in undeclared if name not in occurred}
+
+
+def _find_host_kind(kinds: Kinds, name: str) -> Kind | None:
+    """Return a host kind if it is installed or already imported."""
+    # Judging a bundle must not run code just because the bundle names it as `module:name`.
+    if ":" in name and name.partition(":")[0] not in sys.modules:
+        return None
+    try:
+        return kinds.get(name)
+    except InputError:  # the bundle comes from another machine, and the kind is not installed here
+        return None
+
+
+def _recorded_kinds(bundle: Bundle) -> frozenset[str]:
+    encoded_kinds = {match[1] for match in map(re.compile(_EVENT_KIND).search, bundle.lines()) if match is not None}
+    return frozenset(canonical_json.parse(text) for text in encoded_kinds)
