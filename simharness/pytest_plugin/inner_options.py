@@ -37,7 +37,7 @@ def _all_actions(config: pytest.Config) -> list[argparse.Action]:
     """Return the argparse action of every option that pytest and its plugins define."""
     parser: Any = config._parser  # noqa: SLF001  # pytest has no public list of options
     argparse_parser = getattr(parser, "optparser", None) or parser._getparser()  # noqa: SLF001  # as above; for pytest 8
-    return [action for action in argparse_parser._all_actions if action.option_strings]  # noqa: SLF001  # as above
+    return [action for action in argparse_parser._actions if action.option_strings]  # noqa: SLF001  # as above
 
 
 def _outer_actions(config: pytest.Config) -> list[argparse.Action]:
