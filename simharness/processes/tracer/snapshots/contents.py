@@ -1,4 +1,9 @@
-"""Keeps the contents of files and of shared memory outside the tracer's heap, whose page tables each branch has to copy."""
+"""Store the contents of files and shared memory for a snapshot.
+
+The contents go to a temporary file rather than the heap, because the tracer forks for every run
+that starts from the snapshot, and a larger heap makes `fork` slower. Data is split into chunks at
+multiples of `CHUNK_BYTES`. Chunks that hold only zeros are not stored.
+"""
 
 import errno
 import os
@@ -12,14 +17,14 @@ _ZEROS: Final = bytes(CHUNK_BYTES)
 
 
 class Store:
-    """A file without a name in a directory. It goes away with the last process that has it open."""
+    """An append-only temporary file, which disappears when the last process closes it."""
 
     def __init__(self, directory: str) -> None:
         self.file = tempfile.TemporaryFile(dir=directory, buffering=0)  # noqa: SIM115  # see `close`
         self._end = 0
 
     def add(self, size: int, chunks: Iterable[tuple[int, bytes]]) -> "Content":
-        """Save a content from its chunks, each with its offset. A missing chunk holds zeros."""
+        """Save `size` bytes, given as (offset, chunk) pairs. Omitted chunks read as zeros."""
         positions = {}
         for offset, chunk in chunks:
             if not _ZEROS.startswith(chunk):
@@ -33,7 +38,8 @@ class Store:
         descriptor = open_despite_mode(path, os.O_RDONLY)
         try:
             size = os.fstat(descriptor).st_size
-            return self.add(size, ((at, os.pread(descriptor, CHUNK_BYTES, at)) for at in _chunks_with_data(descriptor)))
+            chunks = ((offset, os.pread(descriptor, CHUNK_BYTES, offset)) for offset in _chunks_with_data(descriptor))
+            return self.add(size, chunks)
         finally:
             os.close(descriptor)
 
@@ -43,29 +49,32 @@ class Store:
 
 
 class Content(NamedTuple):
-    """Saved bytes."""
+    """The saved bytes of one file or memory region."""
 
     store: Store
     size: int
     positions: dict[int, int]
-    """Where the store has each chunk that is not all zeros, by its offset."""
+    """Maps the offset of each non-zero chunk to its position in the store."""
 
     def chunk(self, offset: int) -> bytes:
-        """Return the chunk at an offset."""
+        """Return the chunk at `offset`, which must be a multiple of `CHUNK_BYTES`."""
         length = min(CHUNK_BYTES, self.size - offset)
         if offset not in self.positions:
             return _ZEROS[:length]
         return os.pread(self.store.file.fileno(), length, self.positions[offset])
 
     def write_to(self, path: str) -> None:
-        """Give a file this content. Only chunks that differ are written, because a run changes little of a large file."""
+        """Overwrite an existing file with this content.
+
+        Only chunks that differ are written, because a run usually changes little of a large file.
+        """
         descriptor = open_despite_mode(path, os.O_RDWR)
         try:
             os.ftruncate(descriptor, self.size)
-            present = dict.fromkeys(_chunks_with_data(descriptor))
-            for offset in present | self.positions:
+            allocated_offsets = dict.fromkeys(_chunks_with_data(descriptor))
+            for offset in allocated_offsets | self.positions:
                 chunk = self.chunk(offset)
-                if offset not in present or chunk != os.pread(descriptor, len(chunk), offset):
+                if offset not in allocated_offsets or chunk != os.pread(descriptor, len(chunk), offset):
                     _write(descriptor, chunk, offset)
         finally:
             os.close(descriptor)
@@ -77,7 +86,7 @@ def _write(descriptor: int, data: bytes, offset: int) -> None:
 
 
 def _chunks_with_data(descriptor: int) -> Iterator[int]:
-    """Yield the offsets of the chunks that are not holes. Databases allocate large files, and write little of them."""
+    """Yield the offset of each chunk that is not a hole. Database files are often large and sparse."""
     offset = 0
     while True:
         try:
@@ -92,7 +101,10 @@ def _chunks_with_data(descriptor: int) -> Iterator[int]:
 
 
 def open_despite_mode(path: str, flags: int) -> int:
-    """Open a file. A guest may have opened it before it has taken away its own permissions."""
+    """Open a file, granting its owner access temporarily if necessary.
+
+    A program under test may hold a file open after it has removed its own permissions.
+    """
     try:
         return os.open(path, flags)
     except PermissionError:

@@ -1,4 +1,9 @@
-"""The machines and disks of a snapshot, and the order in which their parts are frozen and copied."""
+"""Take a snapshot of all machines and disks, and make copies from it.
+
+This is the entry point that `tracer.py` uses. It interleaves the work on processes
+(`frozen_processes.py`) with the work on their files and shared memory (`resources.py`). The frozen
+processes are the *originals*. A *branch* is a fork of the tracer that runs copies of them.
+"""
 
 import select
 import signal
@@ -13,10 +18,14 @@ from simharness.processes.tracer.snapshots.resources import SavedResources
 
 
 class FrozenMachines:
-    """Reads the state of machines and disks. That changes nothing, so a run can go on after an error.
+    """A snapshot of machines and disks.
+
+    The constructor only reads state, so the run can continue if it fails. `park` commits to the
+    snapshot. After that, each branch calls `copy` once, and the process that holds the snapshot
+    finally calls `kill_originals`.
 
     Raises:
-        CannotCopyError: If a copy would differ.
+        CannotCopyError: If the state cannot be copied exactly.
     """
 
     def __init__(self, machines: Collection[ExecutableMachine], disks: Iterable[PeerDisk], directory: str) -> None:
@@ -24,7 +33,7 @@ class FrozenMachines:
         self._resources = SavedResources(machines, disks, directory)
 
     def park(self) -> None:
-        """Turn the processes into originals. They never run again."""
+        """Save the remaining state, and leave the processes stopped. They can never run again."""
         for process in self._processes:
             process.take_over()
         self._resources.release()
@@ -32,7 +41,7 @@ class FrozenMachines:
             process.park()
 
     def copy(self) -> None:
-        """In a new branch: restore the disks, and let the objects of the tracer stand for new copies of the processes."""
+        """Restore the disks, copy the processes, and point the tracer's objects at the copies."""
         for process in self._processes:
             process.fork()
         self._resources.restore()
@@ -40,7 +49,7 @@ class FrozenMachines:
             process.finish_copy()
 
     def discard(self) -> None:
-        """Close what this process holds for the copies."""
+        """Close this process's descriptors of the saved data. Forked processes keep theirs."""
         self._resources.close()
 
     def kill_originals(self) -> None:
@@ -49,6 +58,7 @@ class FrozenMachines:
         for pidfd in pidfds:
             with suppress(ProcessLookupError):
                 system_call("pidfd_send_signal", pidfd, signal.SIGKILL)
+        # A pidfd becomes readable when its process exits.
         for pidfd in pidfds:
             poll = select.poll()
             poll.register(pidfd, select.POLLIN)

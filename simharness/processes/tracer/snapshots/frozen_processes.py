@@ -1,4 +1,9 @@
-"""Turns a process into an original that never runs again, and makes copies of it with `fork`."""
+"""Freeze a traced process for a snapshot, and copy it by making it fork.
+
+The frozen process, the *original*, never runs its own code again. The tracer only injects system
+calls into it with `call_in`. `fork` copies a single thread and skips memory that the program has
+excluded with `madvise`, so this module makes up for both. Files are left to `resources.py`.
+"""
 
 import os
 import re
@@ -24,55 +29,64 @@ from simharness.processes.tracer.threads import Process
 
 _THREAD_FLAGS: Final = CLONE_VM | CLONE_FS | CLONE_FILES | CLONE_SIGHAND | CLONE_THREAD | CLONE_SYSVSEM
 _ADVICE: Final = {b"dc": (MADV_DONTFORK, MADV_DOFORK), b"wf": (MADV_WIPEONFORK, MADV_KEEPONFORK)}
-"""The flags in `/proc/PID/smaps` that keep `fork` from copying memory, each with the advice that sets and that clears it."""
+"""The smaps flags that exclude memory from `fork`, with the advice that sets and clears each."""
 _DROPPABLE: Final = b"dp"
-"""Such memory is wiped too, and no advice changes that."""
-_SPAN: Final = re.compile(rb"^([0-9a-f]+)-([0-9a-f]+) ", re.MULTILINE)
+"""The smaps flag for MAP_DROPPABLE. `fork` wipes such memory, and no advice prevents that."""
+_ADDRESS_RANGE: Final = re.compile(rb"^([0-9a-f]+)-([0-9a-f]+) ", re.MULTILINE)
 
 
-class _Advice(NamedTuple):
-    """Memory that a guest has excluded from `fork`. Libraries for cryptography do that to notice a fork."""
+class _ForkAdvice(NamedTuple):
+    """Memory that is excluded from `fork`. Cryptographic libraries use this to detect a fork.
+
+    `exclude` and `include` are the `madvise` values that turn the exclusion on and off.
+    """
 
     start: int
     size: int
-    setting: int
-    clearing: int
+    exclude: int
+    include: int
 
 
 class FrozenProcess:
-    """The state of one process, apart from its files. Reading it changes nothing.
+    """The saved state of one process, apart from its files.
+
+    The constructor only reads. `FrozenMachines` then calls `take_over` and `park` once, followed by
+    `fork` and `finish_copy` for each run from the snapshot.
 
     Raises:
-        CannotCopyError: If a copy would differ.
+        CannotCopyError: If the process cannot be copied exactly.
     """
 
     def __init__(self, process: Process) -> None:
-        # The caller of `vfork` is stopped inside the kernel's call, from before its child runs until its own next slice.
+        # A thread that calls `vfork` stays inside the kernel until it is next scheduled.
+        # `call_address` is 0 between `execve` and the new program's first system call.
         in_vfork = any(thread.call and thread.call_name in {"clone", "vfork"} for thread in process.threads)
         if in_vfork or not process.call_address:
             raise CannotCopyError(f"{process.name} is in the middle of starting a program")
         if process.has_unusual_sharing:
             raise CannotCopyError(f"{process.name} uses `clone` for something between a thread and a process")
-        self.process, self._main = process, process.threads[0]
+        self.process = process
+        self._main = process.threads[0]
         self._threads = [FrozenThread(thread) for thread in process.threads]
-        self._advice = _advice_of(process)
+        self._advice = _read_fork_advice(process)
+        # Injected calls overwrite the scratch memory.
         self._scratch = self._main.read(SCRATCH_ADDRESS, SCRATCH_BYTES)
 
     def take_over(self) -> None:
-        """Make the original ready for `call_in` and for `fork`. It can never go on afterwards."""
+        """Prepare the original for `call_in` and `fork`. It cannot be resumed afterwards."""
         for thread in self._threads:
             thread.take_over()
         for advice in self._advice:
-            call_in(self._main, "madvise", advice.start, advice.size, advice.clearing)
+            call_in(self._main, "madvise", advice.start, advice.size, advice.include)
         prepare_to_park(self._main)
 
     def park(self) -> None:
-        """Leave the original to the branches."""
+        """Detach from the stopped original, so that a fork of the tracer can attach to it."""
         for thread in self.process.threads:
             park(thread)
 
     def fork(self) -> None:
-        """Make a copy with one thread, which is ready for `call_in`. From now on, `process` stands for the copy."""
+        """Create a single-threaded copy that accepts `call_in`, and point `self.process` at it."""
         main = self._main
         unpark(main)
         os.sched_setaffinity(main.tid, os.sched_getaffinity(0))
@@ -82,10 +96,10 @@ class FrozenProcess:
         self.process.replace_by_copy(pid)
 
     def finish_copy(self) -> None:
-        """Give the copy its other threads, and put each where its original was. The copy must have its mappings by now."""
+        """Recreate the other threads and restore their state. Shared memory must be mapped first."""
         main = self._main
         for advice in self._advice:
-            call_in(main, "madvise", advice.start, advice.size, advice.setting)
+            call_in(main, "madvise", advice.start, advice.size, advice.exclude)
         for thread in self.process.threads[1:]:
             main.machine.processes.replace_thread(thread, call_in(main, "clone", _THREAD_FLAGS, 0))
         for frozen in self._threads:
@@ -96,15 +110,17 @@ class FrozenProcess:
             frozen.restore_signals()
 
 
-def _advice_of(process: Process) -> list[_Advice]:
-    text, found = process.read_file("smaps"), []
-    for line in re.finditer(rb"VmFlags:.* (?:dc|wf|dp) .*", text):
+def _read_fork_advice(process: Process) -> list[_ForkAdvice]:
+    smaps = process.read_file("smaps")
+    advice = []
+    for line in re.finditer(rb"VmFlags:.* (?:dc|wf|dp) .*", smaps):
         flags = line[0].split()
         if _DROPPABLE in flags:
             raise CannotCopyError(f"{process.name} has memory that Linux may drop (MAP_DROPPABLE)")
-        # The flags are the last line about a mapping, and its addresses are in the first.
-        span = _SPAN.search(text, max(text.rfind(b"VmFlags:", 0, line.start()), 0))
-        assert span is not None
-        start, end = int(span[1], 16), int(span[2], 16)
-        found += [_Advice(start, end - start, *_ADVICE[flag]) for flag in flags if flag in _ADVICE]
-    return found
+        # `VmFlags` is the last line of an entry, so this entry starts after the previous such line.
+        address_range = _ADDRESS_RANGE.search(smaps, max(smaps.rfind(b"VmFlags:", 0, line.start()), 0))
+        assert address_range is not None
+        start = int(address_range[1], 16)
+        end = int(address_range[2], 16)
+        advice += [_ForkAdvice(start, end - start, *_ADVICE[flag]) for flag in flags if flag in _ADVICE]
+    return advice

@@ -1,4 +1,8 @@
-"""Runs system calls of the tracer's choice in a guest that is being frozen or copied."""
+"""Inject system calls into a traced process (a *guest*) that is being frozen or copied.
+
+Much kernel state, such as mappings and descriptor tables, can only be changed by the process that
+owns it. `call_in` points a stopped thread at a system call instruction and runs just that call.
+"""
 
 from typing import Final
 
@@ -10,38 +14,45 @@ from simharness.processes.tracer.ptrace import EXIT_STOP
 from simharness.processes.tracer.threads import Thread
 
 BUFFER: Final = SCRATCH_ADDRESS
-"""Memory of each guest for the arguments and results of such calls. A copy gets the former content back before it runs."""
+"""Guest memory for pointer arguments. Its old content is restored before a copy runs."""
 _MAX_ERRNO: Final = 4095
 
 
 class CannotCopyError(Exception):
-    """A machine has state that cannot be copied exactly. The message names it for users: "a process has an inotify watch"."""
+    """A snapshot is impossible because some state cannot be copied exactly.
+
+    The message is shown to users, for example "nginx of web watches files with inotify".
+    """
 
 
 def point_at_call(thread: Thread, name: str, *arguments: int, data: bytes = b"") -> None:
-    """Make a call the next thing that a thread does, in place of the call that it is in. `data` is stored at `BUFFER`."""
+    """Abandon the thread's current call and set up a new one, with `data` stored at `BUFFER`."""
     if data:
         thread.write(BUFFER, data)
     thread.set_next_call(thread.process.call_address, CALL_NUMBERS[name], arguments)
 
 
 def call_in(thread: Thread, name: str, *arguments: int, data: bytes = b"") -> int:
-    """Run a call in a thread, from any stop, and return its result. `data` is stored at `BUFFER` first.
+    """Run a system call in a stopped thread, and return its result.
 
-    The call must not block, and all signals of the thread must be blocked. The thread loses its registers and its stop, so this
-    is only for an original whose state is saved, and for a copy that has not got its state yet.
+    `data` is stored at `BUFFER` first. The call must not block, and the thread must have all signals
+    blocked. This destroys the thread's registers and its current stop, so use it only after the
+    thread's state has been saved, or before it is restored.
 
     Raises:
         OSError: If the call fails.
     """
     point_at_call(thread, name, *arguments, data=data)
-    registers, number = thread.registers, CALL_NUMBERS[name]
-    # The stops on entry and on exit look the same. The end of a call that the thread was in has another number.
+    registers = thread.registers
+    number = CALL_NUMBERS[name]
+    # ptrace reports both entry and exit as `EXIT_STOP`. Checking the number skips the exit from the
+    # call that the thread was in before.
     for _ in ("entry", "exit"):
         while thread.resume(0, PTRACE_SYSCALL) != EXIT_STOP or registers[NUMBER] != number:
             pass
     result: int = registers[RESULT]
-    if result == -ERESTARTNOINTR:  # `clone` gives way to a parked thread that stops only now
+    # `clone` is interrupted if another thread of a parked process is only now stopping.
+    if result == -ERESTARTNOINTR:
         return call_in(thread, name, *arguments)
     if -_MAX_ERRNO <= result < 0:
         raise failure(-result)

@@ -1,8 +1,11 @@
-"""The processes of the tracer that hold a snapshot or run a branch. Each is a `fork` of the one before.
+"""Fork the tracer to hold a snapshot or to run from one.
 
-    tracer -> holder of a snapshot -> branch -> holder of a later snapshot -> branch ...
+A *holder* is a fork of the tracer that preserves its state at the time of a snapshot. For each run
+from the snapshot, the holder forks a *branch*, which may take snapshots of its own:
 
-Each is killed when its parent ends. So each waits for its children before it ends in order.
+    tracer -> holder -> branch -> holder of a later snapshot -> branch ...
+
+Each process is killed when its parent exits, so call `wait_for_children` before a clean exit.
 """
 
 import os
@@ -18,13 +21,14 @@ from simharness.processes.tracer.ptrace import system_call
 
 
 def run_in_child(function: Callable[[], None]) -> int:
-    """Call a function in a copy of this process, which ends with it. Return the id of the copy."""
+    """Fork a child that calls `function` and then exits. Return the child's pid."""
     parent = os.getpid()
     if pid := os.fork():
         return pid
     try:
         system_call("prctl", PR_SET_PDEATHSIG, signal.SIGKILL)
-        if os.getppid() == parent:  # else it has ended before that call
+        # If the parent exited before the `prctl`, the signal will never come.
+        if os.getppid() == parent:
             function()
     except DisconnectedError:
         pass
@@ -35,19 +39,21 @@ def run_in_child(function: Callable[[], None]) -> int:
 
 
 def receive_connection(descriptor: int) -> int:
-    """Return the descriptor of a new connection that the engine passes over this one.
+    """Receive a new connection that the engine sends over a Unix socket, and return its descriptor.
 
     Raises:
-        DisconnectedError: If the engine has closed this one.
+        DisconnectedError: If the engine has closed the socket.
     """
     with socket.socket(fileno=os.dup(descriptor)) as connection, suppress(ConnectionResetError):
-        if descriptors := socket.recv_fds(connection, 1, 1)[1]:
+        _data, descriptors, _flags, _address = socket.recv_fds(connection, bufsize=1, maxfds=1)
+        if descriptors:
             return descriptors[0]
     raise DisconnectedError
 
 
 def wait_for_children() -> None:
-    """Wait until all holders and branches below this process have ended. Unlike guests, they are in its process group."""
+    """Wait for the holders and branches that this process has forked."""
     with suppress(ChildProcessError):
         while True:
+            # Pid 0 selects our own process group, which excludes the programs under test.
             os.waitpid(0, 0)

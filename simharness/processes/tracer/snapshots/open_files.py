@@ -1,4 +1,12 @@
-"""Saves the descriptors, locks and working directories of the processes of one machine, and gives their copies new ones."""
+"""Save one machine's descriptor tables, file locks and working directories for a snapshot.
+
+A forked process would share its open files with the frozen process (the *original*). So the
+originals close everything, and each copy starts without descriptors. The tracer then recreates
+every open file, and passes it to the copies over a Unix socket under its old number.
+
+`descriptions.py` saves and recreates individual files. This module tracks which process has which
+file. A file's *link* is its target in `/proc/PID/fd`, such as a path or `pipe:[123]`.
+"""
 
 import array
 import fcntl
@@ -43,18 +51,18 @@ from simharness.processes.tracer.threads import Process
 if TYPE_CHECKING:
     from simharness.processes.tracer.machine import ExecutableMachine
 
-_ANONYMOUS: Final[dict[str, type[Description]]] = {
+_CLASSES_BY_LINK: Final[dict[str, type[Description]]] = {
     "anon_inode:[eventfd]": EventFile,
     "anon_inode:[eventpoll]": epolls.SavedEpoll,
     "anon_inode:[signalfd]": SignalFile,
 }
 _LOCK: Final = re.compile(r"lock:\s*\d+: (\w+) +\w+ +(\w+) \S+ \S+ (\d+) (\w+)")
-_MAX_SENT: Final = 253
-"""So many descriptors fit into one message (`unix(7)`)."""
-_MAX_EXTRA: Final = 1024
-"""Room behind a table of descriptors, for the files that a process only maps."""
+_MAX_DESCRIPTORS_PER_MESSAGE: Final = 253
+"""The kernel's SCM_MAX_FD. See `unix(7)`."""
+_SPARE_DESCRIPTORS: Final = 1024
+"""Numbers that must be free above a process's own, to pass it the files that it maps."""
 _PROCESS_FILES: Final = ("fd", "fdinfo", "maps", "cmdline", "environ", "comm")
-"""The real files of `/proc/PID` that a guest can have a record of."""
+"""Entries of `/proc/PID` that may have simulated metadata, which must follow them to the new pid."""
 
 
 class _Lock(NamedTuple):
@@ -65,26 +73,32 @@ class _Lock(NamedTuple):
     is_exclusive: bool
     start: int
     length: int
+    """0 means up to the end of the file."""
 
     def request(self) -> bytes:
+        """Return the `struct flock` that acquires this lock."""
         kind = fcntl.F_WRLCK if self.is_exclusive else fcntl.F_RDLCK
         return bytes(Flock(type=kind, whence=os.SEEK_SET, start=self.start, len=self.length, pid=0))
 
 
-def _locks_in(info: str) -> list[_Lock]:
-    return [
-        _Lock(kind, mode == "WRITE", int(start), 0 if last == "EOF" else int(last) - int(start) + 1)
-        for kind, mode, start, last in _LOCK.findall(info)
-    ]
+def _parse_locks(info: str) -> list[_Lock]:
+    locks = []
+    for kind, mode, start, last in _LOCK.findall(info):
+        length = 0 if last == "EOF" else int(last) - int(start) + 1
+        locks.append(_Lock(kind, is_exclusive=mode == "WRITE", start=int(start), length=length))
+    return locks
 
 
-class _Table:
-    """What one process has."""
+class _DescriptorTable:
+    """The file state that belongs to one process rather than to an open file."""
 
     def __init__(self, process: Process) -> None:
         self.files: dict[int, Description] = {}
+        """Keyed by descriptor number, in ascending order."""
         self.inheritable: list[int] = []
+        """The descriptors without the close-on-exec flag."""
         self.locks: list[tuple[int, _Lock]] = []
+        """The process's POSIX locks, each with a descriptor of the locked file."""
         self.directory = process.link("cwd")
         self.process_files = _keys_in_proc(process)
 
@@ -93,100 +107,131 @@ def _keys_in_proc(process: Process) -> list[FileKey]:
     return [key_of(os.stat(name, dir_fd=process.directory)) for name in _PROCESS_FILES]
 
 
-def _numbers_in(directory: str) -> list[int]:
+def _list_descriptors(directory: str) -> list[int]:
     return sorted(map(int, sorted(os.listdir(directory))))
 
 
 def own_descriptors() -> dict[int, str]:
     """Return the link of each descriptor of the tracer."""
     links = {}
-    for number in _numbers_in("/proc/self/fd"):
-        with suppress(FileNotFoundError):  # the listing had a descriptor too
+    for number in _list_descriptors("/proc/self/fd"):
+        # The list includes the descriptor that `listdir` used, which is closed by now.
+        with suppress(FileNotFoundError):
             links[number] = os.readlink(own_path(number))
     return links
 
 
 def check_before_reading(machine: "ExecutableMachine") -> None:
-    """Raise CannotCopyError for what makes it useless or harmful to read the disk. A watch of inotify would report that."""
+    """Raise CannotCopyError if reading the disk would be pointless, or would trigger inotify events."""
     if machine.start.template.writable:
         raise CannotCopyError(f"{machine.start.peer} may change real files, by the setting `writable`")
     for process in machine.processes.alive:
-        for number in _numbers_in(f"/proc/{process.pid}/fd"):
+        for number in _list_descriptors(f"/proc/{process.pid}/fd"):
             is_inotify = process.link(f"fd/{number}") == inotify.LINK
             if is_inotify and not inotify.watches_only_names(process.read_file(f"fdinfo/{number}").decode()):
                 raise CannotCopyError(f"{process.name} of {machine.start.peer} watches files with inotify")
 
 
 class SavedFiles:
-    """The open files of one machine.
+    """The saved open files of one machine.
+
+    The constructor only inspects the files, and `release` takes them away from the originals. For
+    each copy of the machine, `SavedResources` then calls `create` and `install`.
 
     Args:
-        machine: The machine.
-        disk: Its disk.
-        own: The result of `own_descriptors`. Waiting calls hold descriptors of the files of guests.
-        originals: Gets the descriptors that this opens.
+        machine: The machine, with all threads stopped.
+        disk: The machine's saved disk.
+        tracer_links: The result of `own_descriptors`, from before the snapshot opened anything.
+        originals: Takes ownership of the descriptors that the constructor opens.
 
     Raises:
-        CannotCopyError: If one cannot be copied.
+        CannotCopyError: If a file cannot be copied.
     """
 
     def __init__(
-        self, machine: "ExecutableMachine", disk: SavedDisk, own: dict[int, str], originals: ExitStack
+        self, machine: "ExecutableMachine", disk: SavedDisk, tracer_links: dict[int, str], originals: ExitStack
     ) -> None:
-        self._machine, self._disk, self._originals = machine, disk, originals
+        self._machine = machine
+        self._disk = disk
+        self._originals = originals
         self.files: list[Description] = []
+        """Each open file description once, however many descriptors refer to it."""
         self._by_link: dict[str, list[Description]] = {}
-        system_call("close_range", INT_MAX, INT_MAX)  # Linux has it since 5.9
+        # `release` needs this call (Linux 5.9). Fail now, while the run can still continue.
+        system_call("close_range", INT_MAX, INT_MAX)
         self._tables = {process: self._read_table(process) for process in machine.processes.alive}
-        self._own: dict[int, Description] = {}
-        threads = [thread for process in self._tables for thread in process.threads]
-        polled = [number for thread in threads if thread.wait for number, _ in thread.wait.descriptors]
-        for number, link in own.items():
-            file = self._known(number, link)
-            is_guests = (
-                number in polled or link in machine.virtual_files.by_link or link.startswith(f"{disk.disk.root}/")
-            )
-            if file is None and is_guests and threads:  # a call keeps its file open, even if the guest has closed it
-                file = self._add(threads[0].process, os.dup(number), link)
-            if file is not None:
-                self._own[number] = file
+        self._tracer_files = self._find_tracer_files(tracer_links)
         for file in self.files:
             file.relate(self.files)
         self._epolls = [file for file in self.files if isinstance(file, epolls.SavedEpoll)]
         for epoll in self._epolls:
             epoll.find_items({process: table.files for process, table in self._tables.items()})
-        by_pid = {process.pid: process for process in self._tables}
-        owners = {
-            file: fcntl.fcntl(file.descriptor, fcntl.F_GETOWN) for file in self.files if not file.flags & os.O_PATH
-        }
-        self._owners = {file: by_pid[pid] for file, pid in owners.items() if pid in by_pid}
-        """The process that gets SIGIO for a file."""
+        self._sigio_owners = self._find_sigio_owners()
 
-    def _read_table(self, process: Process) -> _Table:
-        table, name = _Table(process), f"{process.name} of {self._machine.start.peer}"
+    def _find_tracer_files(self, tracer_links: dict[int, str]) -> dict[int, Description]:
+        """Return the machine's files that the tracer holds open for blocked calls, by descriptor."""
+        threads = [thread for process in self._tables for thread in process.threads]
+        polled: list[int] = []
+        for thread in threads:
+            if thread.wait is not None:
+                polled += [number for number, _ in thread.wait.descriptors]
+
+        tracer_files = {}
+        for number, link in tracer_links.items():
+            file = self._find_description(number, link)
+            is_virtual = link in self._machine.virtual_files.by_link
+            belongs_to_machine = number in polled or is_virtual or link.startswith(f"{self._disk.disk.root}/")
+            if file is None and belongs_to_machine and threads:
+                # A blocked call keeps its file open even if the program has closed the descriptor.
+                file = self._add_description(threads[0].process, os.dup(number), link)
+            if file is not None:
+                tracer_files[number] = file
+        return tracer_files
+
+    def _find_sigio_owners(self) -> dict[Description, Process]:
+        """Return the process that receives SIGIO for each file that has an owner."""
+        processes_by_pid = {process.pid: process for process in self._tables}
+        owners = {}
+        for file in self.files:
+            if not file.flags & os.O_PATH:
+                pid = fcntl.fcntl(file.descriptor, fcntl.F_GETOWN)
+                if pid in processes_by_pid:
+                    owners[file] = processes_by_pid[pid]
+        return owners
+
+    def _read_table(self, process: Process) -> _DescriptorTable:
+        table = _DescriptorTable(process)
+        name = f"{process.name} of {self._machine.start.peer}"
         if table.directory.startswith("/proc/") or not os.path.isdir(table.directory):
             raise CannotCopyError(f"the working directory of {name} is deleted, or in /proc")
-        for number in _numbers_in(f"/proc/{process.pid}/fd"):
-            link, info = process.link(f"fd/{number}"), process.read_file(f"fdinfo/{number}").decode()
-            if number + _MAX_EXTRA > resource.getrlimit(resource.RLIMIT_NOFILE)[0]:
+        for number in _list_descriptors(f"/proc/{process.pid}/fd"):
+            link = process.link(f"fd/{number}")
+            info = process.read_file(f"fdinfo/{number}").decode()
+            if number + _SPARE_DESCRIPTORS > resource.getrlimit(resource.RLIMIT_NOFILE)[0]:
                 raise CannotCopyError(f"{name} has the descriptor {number}, which is too close to the open-file limit")
             descriptor = process.copy_descriptor(number)
-            if (file := self._known(descriptor, link)) is not None:
+            file = self._find_description(descriptor, link)
+            if file is None:
+                file = self._add_description(process, descriptor, link)
+            else:
                 os.close(descriptor)
-            table.files[number] = file or self._add(process, descriptor, link)
+            table.files[number] = file
+            # fdinfo starts with "pos: N" and "flags: OCTAL".
             _, _position, _, flags, *_ = info.split()
             if not int(flags, 8) & os.O_CLOEXEC:
                 table.inheritable.append(number)
-            table.locks += [(number, lock) for lock in _locks_in(info) if lock.kind == "POSIX"]
+            table.locks += [(number, lock) for lock in _parse_locks(info) if lock.kind == "POSIX"]
         return table
 
-    def _known(self, descriptor: int, link: str) -> Description | None:
-        pid, files = os.getpid(), self._by_link.get(link, ())
-        return next(
-            (file for file in files if not system_call("kcmp", pid, pid, KCMP_FILE, file.descriptor, descriptor)), None
-        )
+    def _find_description(self, descriptor: int, link: str) -> Description | None:
+        """Return the saved description that one of the tracer's descriptors refers to, if any."""
+        pid = os.getpid()
+        for file in self._by_link.get(link, ()):
+            if system_call("kcmp", pid, pid, KCMP_FILE, file.descriptor, descriptor) == 0:
+                return file
+        return None
 
-    def _add(self, process: Process, descriptor: int, link: str) -> Description:
+    def _add_description(self, process: Process, descriptor: int, link: str) -> Description:
         self._originals.callback(os.close, descriptor)
         file = self._describe(FoundFile(self._machine, process, descriptor, link))
         self.files.append(file)
@@ -194,31 +239,34 @@ class SavedFiles:
         return file
 
     def _describe(self, found: FoundFile) -> Description:
-        """Choose the class of an open file. One of an unknown kind is refused."""
-        link, plain = found.link, Description(found)
-        mode, is_path = plain.status.st_mode, plain.flags & os.O_PATH
+        """Save an open file with the class for its kind, or refuse the snapshot if there is none."""
+        link = found.link
+        generic = Description(found)
+        mode = generic.status.st_mode
+        is_path_only = generic.flags & os.O_PATH
         if link in self._machine.virtual_files.by_link:
             return VirtualEnd(found)
-        if link in _ANONYMOUS and not is_path:
-            return _ANONYMOUS[link](found)
-        if link == inotify.LINK and not is_path:
+        if link in _CLASSES_BY_LINK and not is_path_only:
+            return _CLASSES_BY_LINK[link](found)
+        if link == inotify.LINK and not is_path_only:
             return inotify.Inotify(found, self._disk)
-        if link.startswith("socket:") and not is_path:
+        if link.startswith("socket:") and not is_path_only:
             return SavedUnixSocket(found, self._disk)
-        if link.startswith("pipe:") and not is_path:
+        if link.startswith("pipe:") and not is_path_only:
             return SavedPipeEnd(found)
         is_private = link.startswith((f"{self._disk.disk.root}/", MEMFD))
-        if link.startswith("/") and not link.startswith("/proc/") and _is_named(link, plain.status):
-            if is_path or not stat.S_ISFIFO(mode):
+        if link.startswith("/") and not link.startswith("/proc/") and _is_named(link, generic.status):
+            if is_path_only or not stat.S_ISFIFO(mode):
                 return NamedFile(found)
             if is_private:
                 return SavedPipeEnd(found)
-        if is_private and stat.S_ISREG(mode) and not plain.status.st_nlink:
+        if is_private and stat.S_ISREG(mode) and not generic.status.st_nlink:
             return NamelessFile(found)
-        return plain.refuse(f"has {self._machine.files.guest_path(link)} open")
+        return generic.refuse(f"has {self._machine.files.guest_path(link)} open")
 
     def release(self, store: Store) -> None:
-        """Save the rest of the state. Then close all that the originals have, because copies need their locks and names."""
+        """Save the remaining state, then close the originals' files to free their locks and names."""
+        # Releasing a file makes it ready, which must not send SIGIO.
         for file in self.files:
             if file.flags & os.O_ASYNC:
                 fcntl.fcntl(file.descriptor, fcntl.F_SETFL, file.flags & ~os.O_ASYNC)
@@ -226,19 +274,22 @@ class SavedFiles:
             for file in self.files:
                 file.release(store)
         for file in self.files:
-            if _locks_in(file.info):  # a mapping would keep these
+            # Closing does not release these locks if the file is also mapped.
+            if _parse_locks(file.info):
                 fcntl.flock(file.descriptor, fcntl.LOCK_UN)
                 fcntl.fcntl(file.descriptor, F_OFD_SETLK, bytes(Flock(type=F_UNLCK, whence=0, start=0, len=0, pid=0)))
         for process in self._tables:
             call_in(process.threads[0], "close_range", 0, INT_MAX, 0)
-        with open(os.devnull, "rb") as nothing:  # the numbers stay taken, because the waiting calls know them
-            for number in self._own:
-                os.dup2(nothing.fileno(), number, inheritable=False)
+        # Blocked calls remember these descriptor numbers, so reserve them until `create`.
+        with open(os.devnull, "rb") as placeholder:
+            for number in self._tracer_files:
+                os.dup2(placeholder.fileno(), number, inheritable=False)
 
     def create(self, rebuild: Rebuild) -> None:
-        """Make the new descriptions."""
+        """Recreate all open files in the tracer, and record their new inodes in `rebuild.moved`."""
         self._machine.virtual_files.renew_ends()
         self._machine.files.peer_ids.clear()
+        # Listeners go first, because connections are recreated by connecting to them.
         for file in sorted(self.files, key=lambda file: not (isinstance(file, SavedUnixSocket) and file.is_listener)):
             file.descriptor = file.create(rebuild)
         for file in self.files:
@@ -248,40 +299,44 @@ class SavedFiles:
                 os.fchmod(file.descriptor, file.status.st_mode)
             if not file.flags & os.O_PATH:
                 fcntl.fcntl(file.descriptor, fcntl.F_SETFL, file.flags & ~os.O_ASYNC)
-        for number, file in self._own.items():
+        for number, file in self._tracer_files.items():
             os.dup2(file.descriptor, number, inheritable=False)
         for process, table in self._tables.items():
             rebuild.moved.update(zip(table.process_files, _keys_in_proc(process), strict=True))
         opening = self._machine.files.opening_fifos
         for thread, (inode, mode) in opening.items():
-            opening[thread] = rebuild.moved[rebuild.disk.root.stat().st_dev, inode][1], mode
+            _, new_inode = rebuild.moved[rebuild.disk.root.stat().st_dev, inode]
+            opening[thread] = new_inode, mode
 
-    def install(self, extra: dict[Process, list[int]], use_extra: Callable[[Process, int], None]) -> None:
-        """Give the copies their descriptors. Each has its `extra` ones during `use_extra`, which gets the number of the first."""
+    def install(self, mapped_files: dict[Process, list[int]], map_files: Callable[[Process, int], None]) -> None:
+        """Give the copied processes their descriptors, working directories and locks.
+
+        Args:
+            mapped_files: Further descriptors that each process needs only to restore its mappings.
+            map_files: Called while a process holds those descriptors, with the number of the first.
+        """
         for process, table in self._tables.items():
-            thread, end = process.threads[0], max(table.files, default=-1) + 1
-            if sent := [file.descriptor for file in table.files.values()] + extra[process]:
-                # A descriptor that is received gets the lowest free number. So any file fills the gaps meanwhile.
-                filled = [table.files[number].descriptor if number in table.files else sent[0] for number in range(end)]
-                _send(process, filled + extra[process])
-                use_extra(process, end)
-                for before, after in itertools.pairwise([-1, *table.files, INT_MAX]):
-                    if after > before + 1:
-                        call_in(thread, "close_range", before + 1, after - 1, 0)
-            else:
-                use_extra(process, end)
+            thread = process.threads[0]
+            table_size = max(table.files, default=-1) + 1
+            descriptors = _padded_descriptors(table, table_size) + mapped_files[process]
+            if descriptors:
+                _send_descriptors(process, descriptors)
+            map_files(process, table_size)
+            if descriptors:
+                _close_all_except(process, list(table.files))
             for number in table.inheritable:
                 call_in(thread, "fcntl", number, F_SETFD, 0)
             call_in(thread, "chdir", BUFFER, data=os.fsencode(table.directory) + b"\0")
-            for number, lock in table.locks:  # only now, because closing any descriptor of a file drops them
+            # POSIX locks come last, because closing any descriptor of a file releases them.
+            for number, lock in table.locks:
                 call_in(thread, "fcntl", number, F_SETLK, BUFFER, data=lock.request())
         epolls.fill(self._epolls)
         for file in self.files:
             self._finish(file)
 
     def _finish(self, file: Description) -> None:
-        """Set what would have hindered the earlier steps, or have sent signals during them."""
-        for lock in _locks_in(file.info):
+        """Restore the state that would have blocked the earlier steps, or made them raise events."""
+        for lock in _parse_locks(file.info):
             if lock.kind == "FLOCK":
                 fcntl.flock(file.descriptor, fcntl.LOCK_NB | (fcntl.LOCK_EX if lock.is_exclusive else fcntl.LOCK_SH))
             elif lock.kind == "OFDLCK":
@@ -290,28 +345,55 @@ class SavedFiles:
             file.seal()
         if isinstance(file, inotify.Inotify):
             file.add_watches()
-        if file in self._owners:
-            fcntl.fcntl(file.descriptor, fcntl.F_SETOWN, self._owners[file].pid)
+        if file in self._sigio_owners:
+            fcntl.fcntl(file.descriptor, fcntl.F_SETOWN, self._sigio_owners[file].pid)
         if file.flags & os.O_ASYNC:
             fcntl.fcntl(file.descriptor, fcntl.F_SETFL, file.flags)
 
 
 def _is_named(link: str, status: os.stat_result) -> bool:
-    """Tell whether a link of `/proc` is a path of its file. The end of the text proves nothing, because a name may have it."""
+    """Return whether a link is a valid path of its file. A real name may end in " (deleted)" too."""
     return not link.endswith(DELETED) or (os.path.lexists(link) and key_of(os.lstat(link)) == key_of(status))
 
 
-def _send(process: Process, descriptors: list[int]) -> None:
-    """Give a process without descriptors these, as the numbers from 0, to be closed on exec. One more stays behind them."""
-    thread, door = process.threads[0], max(len(descriptors), 2)
+def _padded_descriptors(table: _DescriptorTable, table_size: int) -> list[int]:
+    """Return a descriptor to send for each number below `table_size`.
+
+    A received descriptor gets the lowest free number, so an arbitrary file fills each gap.
+    """
+    if not table.files:
+        return []
+    filler = next(iter(table.files.values()))
+    return [table.files.get(number, filler).descriptor for number in range(table_size)]
+
+
+def _close_all_except(process: Process, sorted_numbers: list[int]) -> None:
+    for before, after in itertools.pairwise([-1, *sorted_numbers, INT_MAX]):
+        if after > before + 1:
+            call_in(process.threads[0], "close_range", before + 1, after - 1, 0)
+
+
+def _send_descriptors(process: Process, descriptors: list[int]) -> None:
+    """Pass descriptors to a process that has none. They arrive as 0, 1, 2..., with close-on-exec.
+
+    The receiving socket stays open above them, and the caller must close it.
+    """
+    thread = process.threads[0]
+    receiver = max(len(descriptors), 2)
+    # The pair gets the numbers 0 and 1, so both ends have to move out of the way.
     call_in(thread, "socketpair", socket.AF_UNIX, socket.SOCK_DGRAM, 0, BUFFER)
     with socket.socket(fileno=process.copy_descriptor(1)) as sender:
-        call_in(thread, "dup3", 0, door, 0)
+        call_in(thread, "dup3", 0, receiver, 0)
         call_in(thread, "close_range", 0, 1, 0)
+        # The buffer holds the header, one iovec, the control data and one byte of payload, in
+        # order.
         vector_at = BUFFER + MsgHdr.SIZE
-        control_at, room = vector_at + IoVec.SIZE, socket.CMSG_SPACE(_MAX_SENT * array.array("i").itemsize)
-        header = MsgHdr(name=0, namelen=0, iov=vector_at, iovlen=1, control=control_at, controllen=room, flags=0)
-        message = bytes(header) + bytes(IoVec(base=control_at + room, len=len(BYTE)))
-        for start in range(0, len(descriptors), _MAX_SENT):
-            socket.send_fds(sender, [BYTE], descriptors[start : start + _MAX_SENT])
-            call_in(thread, "recvmsg", door, BUFFER, socket.MSG_CMSG_CLOEXEC, data=message)
+        control_at = vector_at + IoVec.SIZE
+        control_size = socket.CMSG_SPACE(_MAX_DESCRIPTORS_PER_MESSAGE * array.array("i").itemsize)
+        header = MsgHdr(
+            name=0, namelen=0, iov=vector_at, iovlen=1, control=control_at, controllen=control_size, flags=0
+        )
+        message = bytes(header) + bytes(IoVec(base=control_at + control_size, len=len(BYTE)))
+        for start in range(0, len(descriptors), _MAX_DESCRIPTORS_PER_MESSAGE):
+            socket.send_fds(sender, [BYTE], descriptors[start : start + _MAX_DESCRIPTORS_PER_MESSAGE])
+            call_in(thread, "recvmsg", receiver, BUFFER, socket.MSG_CMSG_CLOEXEC, data=message)

@@ -1,6 +1,9 @@
-"""Keeps a guest stopped without a tracer, so that any branch can trace it for a moment and make it fork.
+"""Park a process: keep it stopped while no tracer is attached.
 
-A thread has only one tracer, and each branch is another process. Templates and the originals of a snapshot are parked.
+A thread can have only one tracer at a time, but each run from a snapshot has its own fork of the
+tracer. That fork briefly attaches with `unpark`, makes the process fork, and calls `park` again.
+This is used for the frozen processes of a snapshot, and for templates (preloaded Python
+interpreters). Call `prepare_to_park` once before a process is first parked.
 """
 
 import os
@@ -15,16 +18,19 @@ from simharness.processes.tracer.threads import Thread
 
 
 def prepare_to_park(main: Thread) -> None:
-    """Let a process end with its real parent, which is a tracer. Let the descendants of this tracer trace it."""
+    """Make a process die with its real parent, a tracer, and allow this tracer's forks to attach."""
     call_in(main, "prctl", PR_SET_PDEATHSIG, signal.SIGKILL)
-    with suppress(OSError):  # only a kernel with Yama has this option, and only that needs it
+    # The option exists, and is needed, only on kernels with the Yama security module.
+    with suppress(OSError):
         call_in(main, "prctl", PR_SET_PTRACER, os.getpid())
 
 
 def park(thread: Thread) -> None:
-    """Stop tracing a thread, and leave it stopped. It loses its registers."""
-    # If a stranger sends SIGCONT, the thread crashes at address 0. It runs no code of the guest, and keeps its seccomp filter.
-    thread.registers[INSTRUCTION], thread.registers[NUMBER] = 0, NO_CALL
+    """Detach from a thread and leave it stopped. This overwrites its instruction pointer."""
+    # If an outside process sends SIGCONT, the thread crashes at address 0 instead of running the
+    # program untraced.
+    thread.registers[INSTRUCTION] = 0
+    thread.registers[NUMBER] = NO_CALL
     thread.store_registers()
     system_call("tkill", thread.tid, signal.SIGSTOP)
     thread.detach()
@@ -35,9 +41,11 @@ def unpark(main: Thread) -> None:
 
     Raises:
         OSError: If the process has ended.
-        ThreadEndedError: If it ends just now.
+        ThreadEndedError: If the process ends while we attach.
     """
-    system_call("pidfd_send_signal", main.process.pidfd, 0)  # else its id may belong to a stranger by now
+    # Check that the process is alive. Otherwise its pid may have been reused by an unrelated
+    # process.
+    system_call("pidfd_send_signal", main.process.pidfd, 0)
     seize(main.tid)
     main.tracees.by_tid[main.tid] = main
     while main.tracees.next_stop()[0] != main.tid:

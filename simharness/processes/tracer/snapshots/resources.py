@@ -1,6 +1,9 @@
-"""All that frozen machines have apart from processes and threads: disks, open files, working directories and shared memory.
+"""Save and restore the disks, open files and shared memory of a snapshot's machines.
 
-Virtual sockets, timers and semaphores of System V are objects of the tracer, so its `fork` copies them.
+`FrozenMachines` calls this module, which runs `disks.py`, `open_files.py` and `mappings.py` in the
+right order. The frozen processes are the *originals*, and a *branch* is a fork of the tracer that
+runs copies of them. Simulated sockets, timers and System V semaphores need no saving: they are
+Python objects, so forking the tracer copies them.
 """
 
 import os
@@ -21,21 +24,24 @@ if TYPE_CHECKING:
 
 
 class SavedResources:
-    """Saves the resources of machines. That changes nothing that a guest can see, so the run can still go on after `close`.
+    """The saved resources of all machines.
 
-    It copies the disks, so other reasons to refuse a snapshot should be checked first.
+    The constructor changes nothing that the programs can see, so the run can continue after an
+    error or `close`. It copies the disks, so check cheaper reasons to refuse a snapshot first.
+    `release` commits to the snapshot, and each branch then calls `restore` once.
 
     Args:
         machines: The machines. All their threads are stopped.
         disks: Further disks, such as those of machines that are down.
-        directory: The real directory of the tracer.
+        directory: Where to create the temporary file for the saved contents.
 
     Raises:
         CannotCopyError: If something cannot be copied exactly.
     """
 
     def __init__(self, machines: Iterable["ExecutableMachine"], disks: Iterable[PeerDisk], directory: str) -> None:
-        machines, own = list(machines), own_descriptors()
+        machines = list(machines)
+        tracer_links = own_descriptors()
         self._store = Store(directory)
         self._originals = ExitStack()
         """Closes the tracer's descriptors of the original files."""
@@ -43,9 +49,10 @@ class SavedResources:
         try:
             for machine in machines:
                 check_before_reading(machine)
-            self._disks = {disk: SavedDisk(disk) for disk in (*[machine.disk for machine in machines], *disks)}
+            all_disks = [machine.disk for machine in machines] + list(disks)
+            self._disks = {disk: SavedDisk(disk) for disk in all_disks}
             for machine in machines:
-                files = SavedFiles(machine, self._disks[machine.disk], own, self._originals)
+                files = SavedFiles(machine, self._disks[machine.disk], tracer_links, self._originals)
                 self._machines[machine.disk] = files, SavedMappings(machine, self._disks[machine.disk], files)
             for disk in self._disks.values():
                 disk.save_contents(self._store)
@@ -56,24 +63,25 @@ class SavedResources:
             raise
 
     def release(self) -> None:
-        """Take all files, locks and shared memory from the originals, which can never run again. It uses `call_in`.
+        """Take all files, locks and shared memory from the originals, which must accept `call_in`.
 
-        Some state can only be read by destroying it. So this must come before the tracer forks for a branch.
+        Some state can only be read by destroying it, so this must run before any branch is forked.
         """
         for files, mappings in self._machines.values():
             files.release(self._store)
             mappings.release(self._store)
         for disk in self._disks.values():
-            disk.disk.calls.log.note_result()  # it looks at the present inode numbers
+            # The log looks files up by their current inode numbers, which `restore` may change.
+            disk.disk.calls.log.note_result()
         self._originals.close()
 
     def restore(self) -> None:
-        """Reset the disks, and give the copies their files and shared memory. It uses `call_in`, and runs once in a branch.
+        """Reset the disks, and give the copies their files and shared memory.
 
-        Each `Process` must already stand for its copy, and have a main thread.
+        Each `Process` must already refer to its copy, whose main thread must accept `call_in`.
 
         Raises:
-            CannotCopyError: If an earlier branch has spoiled the snapshot.
+            CannotCopyError: If an earlier branch has changed a mapped program or library.
         """
         for disk, saved in self._disks.items():
             with ExitStack() as temporary:
@@ -81,11 +89,12 @@ class SavedResources:
                 if disk in self._machines:
                     files, mappings = self._machines[disk]
                     files.create(rebuild)
-                    files.install(mappings.create(rebuild), mappings.install)
+                    mapped_files = mappings.create(rebuild)
+                    files.install(mapped_files, mappings.install)
                     mappings.move_futexes()
                 disk.renumber(rebuild.moved)
 
     def close(self) -> None:
-        """Close this process's descriptors of what was saved. The contents go away with the last process that has them."""
+        """Close this process's descriptors. The saved data lives on while a fork has it open."""
         self._originals.close()
         self._store.close()
