@@ -1,27 +1,28 @@
-"""What a handler returns when it has no result for its call."""
+"""What a system call handler can tell the scheduler, instead of returning the call's result."""
 
 import enum
 from typing import Final
 
 
 class CallAction(enum.Enum):
-    """What happens to a call after its handler.
+    """What the scheduler does with a system call once its handler has returned.
 
-    A *free* call takes no virtual time and ends no time slice. Calls that read installed files are free, because their number
-    depends on caches, such as Python's bytecode. Only a handler that does not wait can make its call free.
+    A *free* call takes no virtual time and never ends the thread's time slice. Calls that read
+    installed files are free, because their number depends on caches such as Python's bytecode, and
+    must not affect the schedule. A handler that waits cannot make its call free.
     """
 
     RUN = enum.auto()
-    """The kernel runs the call as it is. It must not block."""
+    """Let the kernel run the call unchanged. The call must not block."""
     RUN_FREE = enum.auto()
     DONE = enum.auto()
     """The handler has run or finished the call, so the thread already has its result."""
     DONE_FREE = enum.auto()
     RESTART = enum.auto()
-    """The call would have blocked. The kernel makes it again, or fails it with EINTR if a signal handler runs first."""
+    """The call would have blocked. The kernel retries it, unless a signal handler makes it fail."""
 
 
-# Each call needs one of these, and a global is several times faster than an attribute of an enum.
+# These are used on every system call, and a global is several times faster than an enum attribute.
 RUN: Final = CallAction.RUN
 RUN_FREE: Final = CallAction.RUN_FREE
 DONE: Final = CallAction.DONE

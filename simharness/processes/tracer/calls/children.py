@@ -1,7 +1,8 @@
-"""Waiting for children, process groups and sessions.
+"""Emulate parent-child relations: waiting for children, SIGCHLD, process groups and sessions.
 
-The tracer keeps these relations itself, and is the real parent of every guest. The copy of a process in a snapshot's branch
-could not get the copy of its parent as its real parent.
+The tracer is the real parent of every traced process, and keeps the family tree that programs see
+in its `Process` objects. Snapshots need this: each process is copied separately, and Linux cannot
+make one copy the child of another. All process ids here are virtual.
 """
 
 import errno
@@ -21,101 +22,126 @@ from simharness.processes.tracer.calls.handler import HandlerResult, handles
 from simharness.processes.tracer.calls.identity import USER_ID
 from simharness.processes.tracer.threads import INIT_ID, Blocking, Process, Thread, signal_bit
 
-_OWN_GROUP, _ANY_CHILD = 0, -1
-"""What `wait4` takes in place of an id. Any other negative id is that of a group."""
+_ANY_CHILD: Final = -1
 _WAIT4_OPTIONS: Final = os.WNOHANG | os.WUNTRACED | os.WCONTINUED | WNOTHREAD | WALL | WCLONE
 _WAITID_OPTIONS: Final = _WAIT4_OPTIONS | os.WEXITED | os.WNOWAIT
 
 
 def tell_parent(child: Process) -> bool:
-    """Send the signal for the end of a process to its parent. Return whether the process stays as a zombie."""
+    """Signal the parent that `child` has exited. Return whether the child becomes a zombie.
+
+    As on Linux, it does not if the parent ignores SIGCHLD or has set SA_NOCLDWAIT.
+    """
     parent = child.parent
     if parent is None:
         return False
-    is_plain = child.exit_signal == signal.SIGCHLD
-    if is_plain and parent.threads[0].signal_masks().ignored & signal_bit(signal.SIGCHLD):
+    sends_sigchld = child.exit_signal == signal.SIGCHLD
+    if sends_sigchld and parent.threads[0].signal_masks().ignored & signal_bit(signal.SIGCHLD):
         return False
     if 0 < child.exit_signal < signal.NSIG:
-        signals.send(parent.threads[0], child.exit_signal, signals.disguised(_end_of(child, child.exit_signal)))
-    return not (is_plain and parent.declines_zombies)
+        signals.send(parent.threads[0], child.exit_signal, signals.disguised(_exit_info(child, child.exit_signal)))
+    return not (sends_sigchld and parent.declines_zombies)
 
 
-def _end_of(child: Process, number: int) -> SigInfo:
+def _exit_info(child: Process, signal_number: int) -> SigInfo:
     status = child.status
     assert status is not None
     if os.WIFEXITED(status):
-        code, value = os.CLD_EXITED, os.WEXITSTATUS(status)
+        code = os.CLD_EXITED
+        value = os.WEXITSTATUS(status)
     else:
-        code, value = os.CLD_DUMPED if os.WCOREDUMP(status) else os.CLD_KILLED, os.WTERMSIG(status)
-    return SigInfo(signo=number, errno=0, code=code, pid=child.id, uid=USER_ID, status=value, utime=0, stime=0)
+        code = os.CLD_DUMPED if os.WCOREDUMP(status) else os.CLD_KILLED
+        value = os.WTERMSIG(status)
+    return SigInfo(signo=signal_number, errno=0, code=code, pid=child.id, uid=USER_ID, status=value, utime=0, stime=0)
 
 
 @handles("rt_sigaction")
 def _sigaction(thread: Thread, number: Int, action: int) -> HandlerResult:
-    """The filter stops this call only for SIGCHLD. `/proc` does not show the flags of an action."""
+    """Track SA_NOCLDWAIT, which `/proc` does not show. Only calls for SIGCHLD reach the tracer."""
     if number == signal.SIGCHLD and action:
         thread.process.declines_zombies = bool(SigAction.read(thread, action).flags & SA_NOCLDWAIT)
     return RUN_FREE
 
 
-def _ended_child(thread: Thread, kind: int, number: int, options: int) -> Process | None:
-    """Return the oldest zombie among the children that the arguments of `waitid` select, and remove it unless they say not to.
+def _is_selected(child: Process, parent: Process, id_type: int, wanted_id: int, options: int) -> bool:
+    """Return whether the arguments of `waitid` match a child."""
+    is_clone_child = child.exit_signal != signal.SIGCHLD
+    if not options & WALL and is_clone_child != bool(options & WCLONE):
+        return False
+    if id_type == os.P_ALL:
+        return True
+    if id_type == os.P_PID:
+        return child.id == wanted_id
+    wanted_group = parent.group if wanted_id == 0 else wanted_id
+    return child.group == wanted_group
+
+
+def _collect_zombie(thread: Thread, id_type: int, wanted_id: int, options: int) -> Process | None:
+    """Return the oldest matching zombie, if any, and reap it unless WNOWAIT is set.
 
     Raises:
-        OSError: ECHILD if they select no child.
+        OSError: ECHILD if there is no matching child to wait for.
     """
-    processes, own = thread.machine.processes, thread.process
+    processes = thread.machine.processes
+    caller = thread.process
+    candidates = list(processes.alive)
+    if options & os.WEXITED:
+        candidates += processes.zombies
     children = [
         child
-        for child in (*processes.alive, *(processes.zombies if options & os.WEXITED else ()))
-        if child.parent is own
-        and (kind == os.P_ALL or (child.id == number if kind == os.P_PID else child.group == (number or own.group)))
-        and (options & WALL or (child.exit_signal != signal.SIGCHLD) == bool(options & WCLONE))
+        for child in candidates
+        if child.parent is caller and _is_selected(child, caller, id_type, wanted_id, options)
     ]
     if not children:
         raise failure(errno.ECHILD)
-    zombie = min([child for child in children if child.status is not None], key=lambda child: child.id, default=None)
+    zombies = [child for child in children if child.status is not None]
+    zombie = min(zombies, key=lambda child: child.id, default=None)
     if zombie is not None and not options & os.WNOWAIT:
         processes.zombies.remove(zombie)
     return zombie
 
 
-def _wait_for_end(thread: Thread) -> Blocking:
-    """Make the call again after the next end of a process."""
+def _retry_after_next_exit(thread: Thread) -> Blocking:
+    """Block until any process on the machine exits, then restart the call."""
     processes = thread.machine.processes
-    ends = processes.ends
+    exits_so_far = processes.ends
     thread.interrupt(ERESTARTSYS)
-    return thread.wait_to_restart((), None, lambda: processes.ends != ends)
+    return thread.wait_to_restart((), None, lambda: processes.ends != exits_so_far)
 
 
 @handles("wait4")
-def _wait4(thread: Thread, pid: Int, status: int, options: Int, usage: int) -> HandlerResult:
+def _wait4(thread: Thread, pid: Int, status_at: int, options: Int, usage_at: int) -> HandlerResult:
     if as_uint(options) & ~_WAIT4_OPTIONS:
         raise failure(errno.EINVAL)
-    kind = os.P_ALL if pid == _ANY_CHILD else os.P_PID if pid > _OWN_GROUP else os.P_PGID
-    child = _ended_child(thread, kind, abs(pid), options | os.WEXITED)
+    if pid == _ANY_CHILD:
+        id_type = os.P_ALL
+    elif pid > 0:
+        id_type = os.P_PID
+    else:
+        id_type = os.P_PGID
+    child = _collect_zombie(thread, id_type, abs(pid), options | os.WEXITED)
     if child is None:
-        return 0 if options & os.WNOHANG else _wait_for_end(thread)
+        return 0 if options & os.WNOHANG else _retry_after_next_exit(thread)
     assert child.status is not None
-    INT.store(thread, status, child.status)
-    Rusage().store(thread, usage)
+    INT.store(thread, status_at, child.status)
+    Rusage().store(thread, usage_at)
     return child.id
 
 
 @handles("waitid")
-def _waitid(thread: Thread, kind: Int, pid: Int, info: int, options: Int, usage: int) -> HandlerResult:
-    is_id_valid = kind == os.P_ALL or (kind == os.P_PID and pid > 0) or (kind == os.P_PGID and pid >= 0)
-    if (
-        as_uint(options) & ~_WAITID_OPTIONS
-        or not options & (os.WEXITED | os.WSTOPPED | os.WCONTINUED)
-        or not is_id_valid
-    ):
+def _waitid(thread: Thread, id_type: Int, pid: Int, info_at: int, options: Int, usage_at: int) -> HandlerResult:
+    is_id_valid = id_type == os.P_ALL or (id_type == os.P_PID and pid > 0) or (id_type == os.P_PGID and pid >= 0)
+    has_unknown_options = as_uint(options) & ~_WAITID_OPTIONS
+    wanted_changes = options & (os.WEXITED | os.WSTOPPED | os.WCONTINUED)
+    if has_unknown_options or not wanted_changes or not is_id_valid:
         raise failure(errno.EINVAL)
-    child = _ended_child(thread, kind, pid, options)
+    child = _collect_zombie(thread, id_type, pid, options)
     if child is None and not options & os.WNOHANG:
-        return _wait_for_end(thread)
-    (SigInfo.unpack(b"") if child is None else _end_of(child, signal.SIGCHLD)).store(thread, info)
-    Rusage().store(thread, usage)
+        return _retry_after_next_exit(thread)
+    # A zeroed struct tells the caller that no child has exited yet.
+    info = SigInfo.unpack(b"") if child is None else _exit_info(child, signal.SIGCHLD)
+    info.store(thread, info_at)
+    Rusage().store(thread, usage_at)
     return 0
 
 
@@ -131,7 +157,7 @@ def _getpgrp(thread: Thread) -> HandlerResult:
 
 
 @handles("getpgid", "getsid")
-def _group_of(thread: Thread, pid: Int) -> HandlerResult:
+def _get_group_or_session(thread: Thread, pid: Int) -> HandlerResult:
     process = thread.machine.processes.process(pid) if pid else thread.process
     return process.session if thread.call_name == "getsid" else process.group
 
@@ -147,18 +173,21 @@ def _setsid(thread: Thread) -> HandlerResult:
 
 @handles("setpgid")
 def _setpgid(thread: Thread, pid: Int, group: Int) -> HandlerResult:
-    processes, own = thread.machine.processes, thread.process
+    """Move the caller or one of its children to a group, with the checks of `setpgid(2)`."""
+    processes = thread.machine.processes
+    caller = thread.process
     if group < 0:
         raise failure(errno.EINVAL)
-    process = processes.process(pid) if pid else own
-    if process is not own and process.parent is not own:
+    process = processes.process(pid) if pid else caller
+    if process is not caller and process.parent is not caller:
         raise failure(errno.ESRCH)
-    if process.session != own.session:
+    if process.session != caller.session:
         raise failure(errno.EPERM)
-    if process is not own and process.has_executed:
+    if process is not caller and process.has_executed:
         raise failure(errno.EACCES)
-    group = group or process.id
-    is_joinable = group == process.id or any(member.session == own.session for member in processes.members(group))
+    if group == 0:
+        group = process.id
+    is_joinable = group == process.id or any(member.session == caller.session for member in processes.members(group))
     if process.session == process.id or not is_joinable:
         raise failure(errno.EPERM)
     process.group = group

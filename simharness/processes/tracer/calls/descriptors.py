@@ -1,4 +1,16 @@
-"""Reading, writing and waiting on descriptors of every kind."""
+"""Handle the system calls that read, write, poll and control file descriptors.
+
+A handler classifies a descriptor by its *link*, the target of `/proc/PID/fd/N`:
+
+- *Virtual* files, such as TCP sockets and timerfds, are simulated. See `sockets.py`.
+- Random devices return seeded bytes, and stdout and stderr are captured.
+- Regular files never block, so the kernel runs the call. Writes first pass the simulated disk.
+- Pipes, Unix sockets and the like are *real*, and could block.
+
+The traced program (the *guest*) must never block in the kernel. `Thread.attempt` runs a call so
+that it gives up instead; the handler then waits in virtual time and has the call restarted.
+`handler.py` explains what handlers return.
+"""
 
 import errno
 import os
@@ -58,18 +70,19 @@ from simharness.processes.tracer.virtual_files import guest_socket, link_of
 
 Buffers = Sequence[tuple[int, int]]
 """The address and the length of each part of the guest's memory that a call reads or writes."""
-_RANDOM: Final = ("/dev/urandom", "/dev/random")
+_RANDOM_DEVICES: Final = ("/dev/urandom", "/dev/random")
 _MAX_RANDOM_BYTES: Final = 1 << 25
-"""Linux too returns at most 32 MiB in one call (`getrandom(2)`)."""
-_MILLISECOND, _MICROSECOND = 1_000_000, 1_000
+"""Like Linux, return at most 32 MiB per call. See `getrandom(2)`."""
+_NS_PER_MS: Final = 1_000_000
+_NS_PER_MICROSECOND: Final = 1_000
 _SIGNALFD: Final = "anon_inode:[signalfd]"
 _SENDFILE_BYTES: Final = 65_536
 """`sendfile` may send less than it is asked for. The limit keeps a large file out of the tracer's memory."""
-_NAME_LENGTH_AT: Final = MsgHdr.offset("namelen")
+_NAME_LENGTH_OFFSET: Final = MsgHdr.offset("namelen")
 _BITS_PER_WORD: Final = 8 * ULONG.size
 
 
-def buffers_at(thread: Thread, address: int, count: int) -> Buffers:
+def _read_iovecs(thread: Thread, address: int, count: int) -> Buffers:
     """Return an array of `struct iovec`."""
     if not 0 <= count <= UIO_MAXIOV:
         raise failure(errno.EINVAL)
@@ -81,6 +94,7 @@ def _gather(thread: Thread, buffers: Buffers) -> bytes:
 
 
 def _scatter(thread: Thread, buffers: Buffers, data: bytes) -> int:
+    """Spread data over the guest's buffers, and return how many bytes fit."""
     start = 0
     for address, length in buffers:
         if length and start < len(data):
@@ -89,7 +103,7 @@ def _scatter(thread: Thread, buffers: Buffers, data: bytes) -> int:
     return min(start, len(data))
 
 
-def _size(buffers: Buffers) -> int:
+def _total_size(buffers: Buffers) -> int:
     return sum([length for _, length in buffers])
 
 
@@ -103,57 +117,68 @@ def _read(thread: Thread, descriptor: Int, address: int, size: int) -> HandlerRe
 
 @handles("readv")
 def _readv(thread: Thread, descriptor: Int, address: int, count: Int) -> HandlerResult:
-    return _receive(thread, descriptor, buffers_at(thread, address, count))
+    return _receive(thread, descriptor, _read_iovecs(thread, address, count))
 
 
 @handles("pread64", "preadv")
 def _pread(thread: Thread, descriptor: Int, address: int, size: int) -> HandlerResult:
     link = link_of(thread, descriptor)
-    if link in _RANDOM:
-        return (_read if thread.call_name == "pread64" else _readv)(thread, descriptor, address, size)
+    if link in _RANDOM_DEVICES:
+        read_handler = _read if thread.call_name == "pread64" else _readv
+        return read_handler(thread, descriptor, address, size)
     return RUN if thread.machine.files.is_private(link) else RUN_FREE
 
 
 @handles("recvfrom")
 def _recvfrom(
-    thread: Thread, descriptor: Int, address: int, size: int, flags: Int, name: int, length: int
+    thread: Thread, descriptor: Int, address: int, size: int, flags: Int, name_at: int, length_at: int
 ) -> HandlerResult:
-    return _receive(thread, descriptor, ((address, size),), flags, sockets.Sender(name, length))
+    return _receive(thread, descriptor, ((address, size),), flags, sockets.Sender(name_at, length_at))
 
 
 @handles("recvmsg")
 def _recvmsg(thread: Thread, descriptor: Int, message: int, flags: Int) -> HandlerResult:
     header = MsgHdr.read(thread, message)
-    sender = sockets.Sender(header.name, message + _NAME_LENGTH_AT, message)
-    return _receive(thread, descriptor, buffers_at(thread, header.iov, header.iovlen), flags, sender)
+    sender = sockets.Sender(header.name, message + _NAME_LENGTH_OFFSET, message)
+    return _receive(thread, descriptor, _read_iovecs(thread, header.iov, header.iovlen), flags, sender)
 
 
 def _receive(
     thread: Thread, descriptor: int, buffers: Buffers, flags: int = 0, sender: "sockets.Sender | None" = None
 ) -> HandlerResult:
-    link, machine = link_of(thread, descriptor), thread.machine
+    """Dispatch a read by the kind of file. Only `recvfrom` and `recvmsg` pass a `sender`."""
+    link = link_of(thread, descriptor)
+    machine = thread.machine
     if (virtual := machine.virtual_files.by_link.get(link)) is not None:
         return sockets.receive(
-            thread, descriptor, virtual, _size(buffers), flags, sender, lambda data: _scatter(thread, buffers, data)
+            thread,
+            descriptor,
+            virtual,
+            _total_size(buffers),
+            flags,
+            sender,
+            lambda data: _scatter(thread, buffers, data),
         )
-    if link in _RANDOM:
-        return _scatter(thread, buffers, machine.random.randbytes(min(_size(buffers), _MAX_RANDOM_BYTES)))
-    if _is_file(thread, descriptor, link):
+    if link in _RANDOM_DEVICES:
+        return _scatter(thread, buffers, machine.random.randbytes(min(_total_size(buffers), _MAX_RANDOM_BYTES)))
+    if _never_blocks(thread, descriptor, link):
         return RUN if machine.files.is_private(link) else RUN_FREE
     return _receive_real(thread, descriptor, buffers, flags, link, sender)
 
 
-def _is_file(thread: Thread, descriptor: int, link: str) -> bool:
-    """Tell whether a descriptor is of a kind that never blocks."""
-    return link.startswith("/") and not (
-        thread.machine.files.has_fifos
-        and stat.S_ISFIFO(os.stat(f"fd/{descriptor}", dir_fd=thread.process.directory).st_mode)
-    )
+def _never_blocks(thread: Thread, descriptor: int, link: str) -> bool:
+    """Return whether a descriptor refers to a file with a path, other than a FIFO."""
+    if not link.startswith("/"):
+        return False
+    if not thread.machine.files.has_fifos:
+        return True
+    return not stat.S_ISFIFO(os.stat(f"fd/{descriptor}", dir_fd=thread.process.directory).st_mode)
 
 
 def _receive_real(
     thread: Thread, descriptor: int, buffers: Buffers, flags: int, link: str, sender: "sockets.Sender | None"
 ) -> Waiting[int | CallAction]:
+    """Let the kernel read, then replace any real pids and socket paths in the result."""
     capacity = 0 if sender is None else sockets.capacity_of(thread, sender.name, sender.length)
     result = yield from _transfer(thread, descriptor, select.POLLIN, flags, link)
     if result is RESTART or result < 0:
@@ -165,12 +190,12 @@ def _receive_real(
     if sender is not None:
         sockets.translate_unix_name(thread, sender.name, sender.length, capacity)
     if flags & (MSG_WAITALL | MSG_PEEK | MSG_DONTWAIT) == MSG_WAITALL:
-        return (yield from _complete(thread, descriptor, buffers, result, select.POLLIN, link))
+        return (yield from _finish_partial_transfer(thread, descriptor, buffers, result, select.POLLIN, link))
     return result
 
 
 def _transfer(thread: Thread, descriptor: int, event: int, flags: int, link: str) -> Blocking:
-    """Read or write a pipe, a Unix socket or a similar file of the kernel."""
+    """Attempt a read or write on a real file. If it would block, wait for `event` and restart."""
     result = thread.attempt()
     if result is not None:
         return result
@@ -180,33 +205,43 @@ def _transfer(thread: Thread, descriptor: int, event: int, flags: int, link: str
     return (yield from thread.wait_to_restart(((descriptor, event),), thread.deadline_after(timeout_ns)))
 
 
-def _complete(thread: Thread, descriptor: int, buffers: Buffers, done: int, event: int, link: str) -> Waiting[int]:
-    """Continue a blocking transfer that the attempt has cut short. As on Linux, a signal, a timeout or an error ends it early."""
-    if not 0 < done < _size(buffers) or not sockets.is_blocking(thread, descriptor):
-        return done
-    name, deadline_ns, start = "write", None, 0
+def _finish_partial_transfer(
+    thread: Thread, descriptor: int, buffers: Buffers, transferred: int, event: int, link: str
+) -> Waiting[int]:
+    """Transfer the rest of a blocking call's data, and return the total byte count.
+
+    An attempt returns a short count where Linux would have blocked halfway. Restarting the call
+    would repeat the first part, so issue new calls for the remainder. As on Linux, a signal, a
+    timeout or an error ends the transfer early.
+    """
+    if not 0 < transferred < _total_size(buffers) or not sockets.is_blocking(thread, descriptor):
+        return transferred
+    call_name = "write"
+    deadline_ns = None
+    buffer_start = 0
     if link.startswith("socket:"):
-        with guest_socket(thread, descriptor) as theirs:
-            if theirs.getsockopt(socket.SOL_SOCKET, socket.SO_TYPE) != socket.SOCK_STREAM:
-                return done
-        name = "recvfrom" if event == select.POLLIN else "sendto"
+        with guest_socket(thread, descriptor) as sock:
+            if sock.getsockopt(socket.SOL_SOCKET, socket.SO_TYPE) != socket.SOCK_STREAM:
+                return transferred
+        call_name = "recvfrom" if event == select.POLLIN else "sendto"
         deadline_ns = thread.deadline_after(sockets.timeout_ns_of(thread, descriptor, event))
     for address, length in buffers:
-        while done < start + length:
+        while transferred < buffer_start + length:
             if thread.has_signal():
-                return done
+                return transferred
             woken = yield Wait(deadline_ns, None, thread.copies_of(((descriptor, event),)))
             if woken is Woken.TIMEOUT or thread.has_signal():
-                return done
+                return transferred
             thread.rewind()
-            rest = address + done - start, start + length - done
-            count = thread.attempt(descriptor, *rest, MSG_NOSIGNAL, 0, 0, name=name)
-            if count is not None and count <= 0:
-                return done
-            done += count or 0
-            thread.finish(done)
-        start += length
-    return done
+            offset = transferred - buffer_start
+            count = thread.attempt(descriptor, address + offset, length - offset, MSG_NOSIGNAL, 0, 0, name=call_name)
+            if count is not None:
+                if count <= 0:
+                    return transferred
+                transferred += count
+            thread.finish(transferred)
+        buffer_start += length
+    return transferred
 
 
 @handles("write", "pwrite64")
@@ -216,14 +251,15 @@ def _write(thread: Thread, descriptor: Int, address: int, size: int) -> HandlerR
 
 @handles("writev", "pwritev")
 def _writev(thread: Thread, descriptor: Int, address: int, count: Int) -> HandlerResult:
-    return _send(thread, descriptor, buffers_at(thread, address, count))
+    return _send(thread, descriptor, _read_iovecs(thread, address, count))
 
 
 @handles("sendto")
 def _sendto(
     thread: Thread, descriptor: Int, address: int, size: int, flags: Int, name: int, length: Int
 ) -> HandlerResult:
-    return _send(thread, descriptor, ((address, size),), flags, thread.read(name, length) if name and length else b"")
+    target = thread.read(name, length) if name and length else b""
+    return _send(thread, descriptor, ((address, size),), flags, target)
 
 
 @handles("sendmsg")
@@ -232,17 +268,20 @@ def _sendmsg(thread: Thread, descriptor: Int, message: int, flags: Int) -> Handl
     if header.controllen:
         sockets.check_control_data(thread, descriptor, thread.read(header.control, header.controllen))
     target = thread.read(header.name, header.namelen) if header.name and header.namelen else b""
-    return _send(thread, descriptor, buffers_at(thread, header.iov, header.iovlen), flags, target)
+    return _send(thread, descriptor, _read_iovecs(thread, header.iov, header.iovlen), flags, target)
 
 
 @handles("sendmmsg", "recvmmsg")
-def _first_message(thread: Thread, descriptor: Int, messages: int, count: Int, flags: Int) -> Waiting[int | CallAction]:
-    """Both calls may do less than they are asked for. So they transfer one message."""
+def _transfer_first_message(
+    thread: Thread, descriptor: Int, messages: int, count: Int, flags: Int
+) -> Waiting[int | CallAction]:
+    """Transfer only the first message. Callers of both calls must expect a partial result."""
     if thread.machine.virtual_files.find(thread, descriptor) is None:
         raise failure(errno.ENOSYS)  # callers then use `sendmsg`
     if not count:
         return 0
-    handler_result = (_sendmsg if thread.call_name == "sendmmsg" else _recvmsg)(thread, descriptor, messages, flags)
+    handler = _sendmsg if thread.call_name == "sendmmsg" else _recvmsg
+    handler_result = handler(thread, descriptor, messages, flags)
     assert isinstance(handler_result, Generator), "each transfer of a virtual file may wait"
     size = yield from handler_result
     assert isinstance(size, int), "the kernel runs no transfer of a virtual file"
@@ -251,14 +290,16 @@ def _first_message(thread: Thread, descriptor: Int, messages: int, count: Int, f
 
 
 def _send(thread: Thread, descriptor: int, buffers: Buffers, flags: int = 0, target: bytes = b"") -> HandlerResult:
-    link, machine = link_of(thread, descriptor), thread.machine
+    """Dispatch a write by the kind of file. `target` is the destination `sockaddr`, or empty."""
+    link = link_of(thread, descriptor)
+    machine = thread.machine
     if (virtual := machine.virtual_files.by_link.get(link)) is not None:
         return sockets.send(thread, descriptor, virtual, _gather(thread, buffers), flags, target)
     if (stream := machine.streams.get(link)) is not None:
         data = _gather(thread, buffers)
         machine.output.print(stream, data, is_muted=thread.is_muted)
         return len(data)
-    if _is_file(thread, descriptor, link):
+    if _never_blocks(thread, descriptor, link):
         return machine.files.before_descriptor_call(thread, link)
     if target:
         return _send_to_name(thread, descriptor, flags, target)
@@ -266,18 +307,22 @@ def _send(thread: Thread, descriptor: int, buffers: Buffers, flags: int = 0, tar
 
 
 def _send_to_name(thread: Thread, descriptor: int, flags: int, target: bytes) -> Waiting[int | CallAction]:
-    """Send a datagram to a named Unix socket. No descriptor of the sender shows when that has room."""
-    name, length = sockets.store_real_name(thread, target)
+    """Send a datagram to a named Unix socket.
+
+    The sender cannot poll for room in the receiver's queue, so a blocked call is simply retried.
+    """
+    name_at, length = sockets.store_real_name(thread, target)
     if thread.call_name == "sendto":
         *arguments, _, _ = thread.arguments
-        arguments += name, length
+        arguments += name_at, length
     else:
-        # The guest's own header must not change, so the kernel gets a copy, which lies behind the name.
+        # The guest's header must not change, so pass a copy in scratch memory, after the name.
         _, message, *_ = thread.arguments
         header = MsgHdr.read(thread, message)
-        header.name, header.namelen = name, length
-        header.write(thread, name + length)
-        arguments = [descriptor, name + length]
+        header.name = name_at
+        header.namelen = length
+        header.write(thread, name_at + length)
+        arguments = [descriptor, name_at + length]
     timeout_ns = None if flags & MSG_DONTWAIT else sockets.timeout_ns_of(thread, descriptor, select.POLLOUT)
     return (yield from thread.retry(thread.deadline_after(timeout_ns), *arguments))
 
@@ -286,38 +331,42 @@ def _send_real(thread: Thread, descriptor: int, buffers: Buffers, flags: int, li
     result = yield from _transfer(thread, descriptor, select.POLLOUT, flags, link)
     if result is RESTART or flags & MSG_DONTWAIT:
         return result
-    return (yield from _complete(thread, descriptor, buffers, result, select.POLLOUT, link))
+    return (yield from _finish_partial_transfer(thread, descriptor, buffers, result, select.POLLOUT, link))
 
 
 @handles("sendfile")
 def _sendfile(thread: Thread, target: Int, source: Int, offset_at: int, size: int) -> Waiting[int | CallAction]:
+    """Emulate `sendfile` by reading the source in the tracer, unless the target is a regular file."""
     link = link_of(thread, target)
-    virtual, stream = thread.machine.virtual_files.by_link.get(link), thread.machine.streams.get(link)
-    if stream is None and _is_file(thread, target, link):
+    virtual = thread.machine.virtual_files.by_link.get(link)
+    stream = thread.machine.streams.get(link)
+    if stream is None and _never_blocks(thread, target, link):
         return thread.machine.files.before_descriptor_call(thread, link)
-    copy = thread.process.copy_descriptor(source)
+    source_copy = thread.process.copy_descriptor(source)
     try:
-        offset = LONG.read(thread, offset_at) if offset_at else os.lseek(copy, 0, os.SEEK_CUR)
-        data = os.pread(copy, min(size, _SENDFILE_BYTES), offset)
+        offset = LONG.read(thread, offset_at) if offset_at else os.lseek(source_copy, 0, os.SEEK_CUR)
+        data = os.pread(source_copy, min(size, _SENDFILE_BYTES), offset)
         if virtual is not None:
             count = yield from sockets.send(thread, target, virtual, data, 0, b"")
         elif stream is not None:
             count = len(data)
             thread.machine.output.print(stream, data)
-        else:  # the kernel's `sendfile` gives up before it starts if an interrupt is pending
+        else:
+            # `Thread.attempt` relies on a pending interrupt, which makes `sendfile` send nothing.
             count = yield from _write_for_guest(thread, target, data)
         LONG.store(thread, offset_at, offset + count)
         if not offset_at:
-            os.lseek(copy, offset + count, os.SEEK_SET)
+            os.lseek(source_copy, offset + count, os.SEEK_SET)
         return count
     finally:
-        os.close(copy)
+        os.close(source_copy)
 
 
 def _write_for_guest(thread: Thread, descriptor: int, data: bytes) -> Waiting[int]:
-    """Write to a pipe or a Unix socket as much as cannot block."""
+    """Wait until a pipe or Unix socket is writable, then write only as much as cannot block."""
     poll = select.poll()
-    poll.register(copy := thread.process.copy_descriptor(descriptor), select.POLLOUT)
+    copy = thread.process.copy_descriptor(descriptor)
+    poll.register(copy, select.POLLOUT)
     try:
         while not poll.poll(0):
             if os.get_blocking(copy):
@@ -339,21 +388,28 @@ def _epoll_wait(
     thread.machine.virtual_files.update()
     if not timeout_ms:
         return RUN
-    deadline_ns = thread.deadline_after(None if timeout_ms < 0 else timeout_ms * _MILLISECOND)
+    deadline_ns = thread.deadline_after(None if timeout_ms < 0 else timeout_ms * _NS_PER_MS)
     if thread.process.may_have_signal or (mask and thread.call_name == "epoll_pwait"):
+        # Called for its side effect: it clears `may_have_signal` if no signal is pending any more.
         thread.has_signal()
         return _block(thread, ((descriptor, select.POLLIN),), deadline_ns)
     return _wait_for_events(thread, descriptor, deadline_ns)
 
 
 def _wait_for_events(thread: Thread, descriptor: int, deadline_ns: int | None) -> Waiting[int | CallAction]:
-    """Wait before the call and not after an attempt. That saves two of three stops in each turn of an event loop."""
+    """Wait until an epoll set has events, and only then let the kernel run the call.
+
+    Compared with attempting the call first, this saves two of three ptrace stops per iteration of
+    an event loop.
+    """
     while True:
         poll = select.poll()
-        poll.register(copy := thread.process.copy_descriptor(descriptor), select.POLLIN)
+        copy = thread.process.copy_descriptor(descriptor)
+        poll.register(copy, select.POLLIN)
         if poll.poll(0):
             os.close(copy)
             return RUN
+        # The scheduler closes the copy.
         woken = yield Wait(deadline_ns, None, ((copy, select.POLLIN),))
         if woken is Woken.TIMEOUT:
             return 0
@@ -364,6 +420,7 @@ def _wait_for_events(thread: Thread, descriptor: int, deadline_ns: int | None) -
 def _block(
     thread: Thread, descriptors: Sequence[tuple[int, int]], deadline_ns: int | None
 ) -> Waiting[int | CallAction]:
+    """Run a polling call, which reports a timeout as zero ready descriptors."""
     return thread.block(descriptors, deadline_ns, on_timeout=0)
 
 
@@ -371,37 +428,37 @@ def _block(
 def _poll(thread: Thread, address: int, count: Int, timeout: int) -> Waiting[int | CallAction]:
     thread.machine.virtual_files.update()
     if thread.call_name == "poll":
-        timeout_ms, timeout = as_int(timeout), 0  # it is no pointer, so no remaining time is stored
-        timeout_ns = None if timeout_ms < 0 else timeout_ms * _MILLISECOND
+        timeout_at = 0  # `poll` takes its timeout by value
+        timeout_ms = as_int(timeout)
+        timeout_ns = None if timeout_ms < 0 else timeout_ms * _NS_PER_MS
     else:
-        timeout_ns = thread.read_time(timeout) if timeout else None
+        timeout_at = timeout
+        timeout_ns = thread.read_time(timeout_at) if timeout_at else None
     if timeout_ns == 0:
         return RUN
-    if thread.call_name == "ppoll" and not address and not timeout:  # arm64 has no call of its own for `pause`
+    # arm64 has no `pause` call, so C libraries use an empty `ppoll` instead.
+    if thread.call_name == "ppoll" and not address and not timeout:
         thread.call_name = "pause"
         return (yield from signals.pause(thread))
     descriptors = [(entry.fd, entry.events) for entry in PollFd.read_array(thread, address, count) if entry.fd >= 0]
     deadline_ns = thread.deadline_after(timeout_ns)
     result = yield from _block(thread, descriptors, deadline_ns)
-    _store_time_left(thread, timeout, deadline_ns, 1)
+    _store_time_left(thread, timeout_at, deadline_ns, unit_ns=1)
     return result
 
 
 @handles("select", "pselect6")
 def _select(
-    thread: Thread, count: Int, reading: int, writing: int, urgent: int, timeout: int
+    thread: Thread, count: Int, read_set_at: int, write_set_at: int, except_set_at: int, timeout_at: int
 ) -> Waiting[int | CallAction]:
     thread.machine.virtual_files.update()
-    unit_ns = _MICROSECOND if thread.call_name == "select" else 1
-    timeout_ns = thread.read_time(timeout, unit_ns) if timeout else None
+    unit_ns = _NS_PER_MICROSECOND if thread.call_name == "select" else 1
+    timeout_ns = thread.read_time(timeout_at, unit_ns) if timeout_at else None
     if timeout_ns == 0:
         return RUN
     size = aligned(count, _BITS_PER_WORD) // 8  # a set is an array of words, with one bit for each descriptor
-    sets = [
-        pair
-        for pair in ((reading, select.POLLIN), (writing, select.POLLOUT), (urgent, select.POLLPRI))
-        if pair[0] and size
-    ]
+    all_sets = ((read_set_at, select.POLLIN), (write_set_at, select.POLLOUT), (except_set_at, select.POLLPRI))
+    sets = [(address, event) for address, event in all_sets if address and size]
     descriptors = []
     for address, event in sets:
         bits = int.from_bytes(thread.read(address, size), "little")
@@ -409,19 +466,25 @@ def _select(
     deadline_ns = thread.deadline_after(timeout_ns)
     result: int | CallAction | None = thread.attempt()
     if result is None:
-        # `poll` reports each hangup, but `select` only as readable. Waiting for such a descriptor would end at once, for ever.
-        descriptors = [pair for pair in descriptors if pair[1] == select.POLLIN or not _is_ready(thread, *pair)]
+        # The scheduler waits with `poll`, which always reports a hangup, whereas `select` does so
+        # only in the read set. Leave out such descriptors, or the call would restart forever.
+        descriptors = [
+            (number, event)
+            for number, event in descriptors
+            if event == select.POLLIN or not _is_ready(thread, number, event)
+        ]
         result = yield from thread.wait_to_restart(descriptors, deadline_ns, on_timeout=0)
         if result is not RESTART:  # at the timeout, no descriptor is ready
             for address, _ in sets:
                 thread.write(address, bytes(size))
-    _store_time_left(thread, timeout, deadline_ns, unit_ns)
+    _store_time_left(thread, timeout_at, deadline_ns, unit_ns)
     return result
 
 
 def _is_ready(thread: Thread, descriptor: int, event: int) -> bool:
     poll = select.poll()
-    poll.register(copy := thread.process.copy_descriptor(descriptor), event)
+    copy = thread.process.copy_descriptor(descriptor)
+    poll.register(copy, event)
     try:
         return bool(poll.poll(0))
     finally:
@@ -429,7 +492,7 @@ def _is_ready(thread: Thread, descriptor: int, event: int) -> bool:
 
 
 def _store_time_left(thread: Thread, address: int, deadline_ns: int | None, unit_ns: int) -> None:
-    """Overwrite the real time that the kernel has stored."""
+    """Replace the remaining timeout, which the kernel measured in real time, with the virtual one."""
     if deadline_ns is not None:
         thread.write_time(address, max(deadline_ns - thread.machine.scheduler.now_ns, 0), unit_ns)
 
@@ -437,12 +500,12 @@ def _store_time_left(thread: Thread, address: int, deadline_ns: int | None, unit
 # --- control ---------------------------------------------------------------------------------------------------------
 
 PLAIN_COMMANDS: Final = (F_DUPFD, F_GETFD, F_SETFD, F_GETFL, F_SETFL, F_DUPFD_CLOEXEC)
-"""Commands of `fcntl` that run without a stop."""
+"""The `fcntl` commands that the seccomp filter lets through without involving the tracer."""
 _KERNEL_COMMANDS: Final = (
     *(F_SETLK, F_OFD_SETLK, F_SETPIPE_SZ, F_GETPIPE_SZ, F_ADD_SEALS, F_GET_SEALS),
     *(F_GET_RW_HINT, F_SET_RW_HINT, F_GET_FILE_RW_HINT, F_SET_FILE_RW_HINT),
 )
-"""The kernel runs these too, because they neither wait nor return an id."""
+"""Commands that reach the handler but can run unchanged, as they neither block nor return a pid."""
 
 
 @handles("fcntl")
@@ -450,10 +513,12 @@ def _fcntl(thread: Thread, descriptor: Int, command: Int, argument: int) -> Hand
     if command in {F_SETLKW, F_OFD_SETLKW}:
         return thread.retry()
     if command in {F_GETLK, F_OFD_GETLK}:
-        # A lock of an open file description has no owner, and the id -1.
-        if not thread.run() and (lock := Flock.read(thread, argument)).type != F_UNLCK and lock.pid > 0:
-            lock.pid = thread.machine.processes.virtual_id(lock.pid)
-            lock.write(thread, argument)
+        if thread.run() == 0:
+            lock = Flock.read(thread, argument)
+            # An open file description lock has no owning process, and reports the pid -1.
+            if lock.type != F_UNLCK and lock.pid > 0:
+                lock.pid = thread.machine.processes.virtual_id(lock.pid)
+                lock.write(thread, argument)
         return DONE
     if command == F_SETOWN:
         process = thread.machine.processes.thread(as_uint(argument)).process
@@ -466,7 +531,8 @@ def _fcntl(thread: Thread, descriptor: Int, command: Int, argument: int) -> Hand
 
 @handles("flock")
 def _flock(thread: Thread, descriptor: Int, operation: Int) -> HandlerResult:
-    if operation & LOCK_EX:  # on a real file it would stop real processes
+    # An exclusive lock counts as a write, since it could block processes outside the simulation.
+    if operation & LOCK_EX:
         thread.machine.files.check_change(thread, "", f"/proc/{thread.tid}/fd/{descriptor}", Change.CONTENT)
     return thread.retry()
 
@@ -480,7 +546,8 @@ def _ioctl(thread: Thread, descriptor: Int, request: Int, argument: int) -> Hand
     if virtual is not None and request in {FIONREAD, TIOCOUTQ}:
         INT.store(thread, argument, virtual.file.unread() if request == FIONREAD else virtual.file.unsent())
         return 0
-    if not is_terminal_request(request):  # the others belong to devices and file systems, which may lack any
+    # Other requests are specific to a device or file system, so callers must expect ENOTTY.
+    if not is_terminal_request(request):
         raise failure(errno.ENOTTY)
     return RUN_FREE
 

@@ -1,4 +1,14 @@
-"""The calls that take a path, and those that describe or sync a file."""
+"""Handle the system calls that take a path, and those that inspect, map or sync a file.
+
+A traced program (a *guest*) sees the host's installed files, combined with its machine's *private*
+files, which live in a real directory elsewhere. The user's project directory is an *overlay*: a
+file is copied to the private disk before its first change.
+
+`FileSystem.locate` translates a guest path into a `Location`. If the real path differs, the handler
+*rewrites* the argument to point at a copy of that path in the guest's scratch memory. Handlers also
+report changes to the simulated disk, and replace inode numbers, times and listing order with
+deterministic values. See `handler.py` for what handlers return.
+"""
 
 import errno
 import os
@@ -33,7 +43,7 @@ from simharness.processes.tracer.shared import bytecode
 from simharness.processes.tracer.threads import Thread, Waiting
 from simharness.processes.tracer.virtual_files import link_of
 
-_EXCLUSIVE: Final = os.O_CREAT | os.O_EXCL
+_CREATE_EXCLUSIVE: Final = os.O_CREAT | os.O_EXCL
 _BLOCK_BYTES: Final = 4096
 _DISK_BLOCKS: Final = (100 << 30) // _BLOCK_BYTES
 _FILE_SYSTEM: Final = StatFs(
@@ -48,44 +58,47 @@ _FILE_SYSTEM: Final = StatFs(
     frsize=_BLOCK_BYTES,
     flags=ST_VALID,
 )
-"""An ext4 of 100 GiB, half of it free."""
+"""What `statfs` reports for every path: a 100 GiB ext4 file system that is half full."""
 _FLAGS_OF_CREAT: Final = os.O_WRONLY | os.O_CREAT | os.O_TRUNC
 _SLOT_BYTES: Final = SCRATCH_BYTES // 2
 """The scratch memory has two slots, because a call has at most two paths."""
-_NAME_AT: Final = Dirent64.offset("name")
+_NAME_OFFSET: Final = Dirent64.offset("name")
 _OWNER_SHIFT: Final = 6
 """Moves the owner's permissions in a mode to where R_OK, W_OK and X_OK are."""
+_NS_PER_SECOND: Final = 1_000_000_000
 
 
-def _stored(thread: Thread, path: str, slot: int = 0) -> int:
-    """Put a path into the guest's memory, and return its address."""
+def _store_path(thread: Thread, path: str, slot: int = 0) -> int:
+    """Write a path to the guest's scratch memory, and return its address."""
     thread.write(SCRATCH_ADDRESS + slot * _SLOT_BYTES, os.fsencode(path) + b"\0")
     return SCRATCH_ADDRESS + slot * _SLOT_BYTES
 
 
-def _last(no_follow: int) -> Change:
+def _symlink_policy(no_follow: int) -> Change:
+    """Return the `Change` that tells `locate` whether to follow a symlink at the end of a path."""
     return Change.LINK if no_follow else Change.CONTENT
 
 
 def _locate(thread: Thread, directory: int, address: int, no_follow: int = 0) -> Location:
-    return thread.machine.files.locate(thread, thread.read_text(address), directory, _last(no_follow))
+    return thread.machine.files.locate(thread, thread.read_text(address), directory, _symlink_policy(no_follow))
 
 
-def _status(thread: Thread, real: str, *, follows: bool = True) -> os.stat_result:
-    """Return the real status of a file. Like the guest, the tracer must be allowed to pass its private directories."""
+def _real_status(thread: Thread, real: str, *, follows: bool = True) -> os.stat_result:
+    """Stat a file for the guest. Permissions on private directories apply even if the tracer is root."""
     with without_overrides() if thread.machine.files.is_private(real) else nullcontext():
         return os.stat(real, follow_symlinks=follows)  # noqa: PTH116  # faster
 
 
-def _arguments_for(thread: Thread, index: int, location: Location) -> list[int]:
+def _rewritten_arguments(thread: Thread, index: int, location: Location) -> list[int]:
+    """Return the current call's arguments, with the path at `index` rewritten if necessary."""
     arguments = thread.arguments
     if location.is_rewritten:
-        arguments[index] = _stored(thread, location.real)
+        arguments[index] = _store_path(thread, location.real)
     return arguments
 
 
-def _arguments_of_open(thread: Thread, location: Location) -> list[int]:
-    return _arguments_for(thread, 1 if thread.call_name == "openat" else 0, location)
+def _rewritten_open_arguments(thread: Thread, location: Location) -> list[int]:
+    return _rewritten_arguments(thread, 1 if thread.call_name == "openat" else 0, location)
 
 
 # --- opening and changing --------------------------------------------------------------------------------------------
@@ -93,30 +106,34 @@ def _arguments_of_open(thread: Thread, location: Location) -> list[int]:
 
 @handles("openat")
 def _openat(thread: Thread, directory: Int, address: int, flags: Int) -> HandlerResult:
-    files, path = thread.machine.files, thread.read_text(address)
-    last = _last(flags & os.O_NOFOLLOW or flags & _EXCLUSIVE == _EXCLUSIVE)
-    location = files.locate(thread, path, directory, last)
+    files = thread.machine.files
+    path = thread.read_text(address)
+    no_follow = flags & os.O_NOFOLLOW != 0 or flags & _CREATE_EXCLUSIVE == _CREATE_EXCLUSIVE
+    symlink_policy = _symlink_policy(no_follow)
+    location = files.locate(thread, path, directory, symlink_policy)
     files.note_opened(location)
     if path.endswith(bytecode.SUFFIX) and not location.is_private and not flags & WRITE_FLAGS:
         return _open_bytecode(thread, location)
+    # Opening a FIFO can block, so the shortcuts apply only while the machine has none.
     if not location.is_rewritten and not flags & WRITE_FLAGS and not files.has_fifos:
         return RUN if location.is_private else RUN_FREE
+
     is_new = False
     if flags & WRITE_FLAGS:
-        location = files.copy_on_write(thread, location, last)
-        target = files.check_change(thread, path, location.real, last, need_of_open(flags))
-        is_new = (
-            not os.path.lexists(target) and not target.startswith("/proc/")
-        ) or flags & os.O_TMPFILE == os.O_TMPFILE
+        location = files.copy_on_write(thread, location, symlink_policy)
+        target = files.check_change(thread, path, location.real, symlink_policy, need_of_open(flags))
+        is_missing = not os.path.lexists(target) and not target.startswith("/proc/")
+        is_new = is_missing or flags & os.O_TMPFILE == os.O_TMPFILE
         if is_new or flags & os.O_TRUNC:
             files.before_path_call(thread, [target])
         elif not location.is_rewritten and not files.has_fifos:
             return RUN
-    result = thread.attempt(*_arguments_of_open(thread, location))
+
+    result = thread.attempt(*_rewritten_open_arguments(thread, location))
     if result is None:
         return RESTART if thread.has_signal() else _open_fifo(thread, location, flags & os.O_ACCMODE)
     if result >= 0 and files.opening_fifos:
-        _release_other_ends(thread, os.stat(f"fd/{result}", dir_fd=thread.process.directory), flags & os.O_ACCMODE)
+        _wake_fifo_openers(thread, os.stat(f"fd/{result}", dir_fd=thread.process.directory), flags & os.O_ACCMODE)
     if result >= 0 and is_new:
         thread.machine.disk.note_created(f"/proc/{thread.tid}/fd/{result}", thread.machine.wall_ns())
         files.note_changed(posixpath.dirname(target))
@@ -126,41 +143,49 @@ def _openat(thread: Thread, directory: Int, address: int, flags: Int) -> Handler
 
 
 def _open_bytecode(thread: Thread, location: Location) -> HandlerResult:
-    """Open the bytecode of an installed module. If its cache is up to date, the call needs no second stop."""
+    """Open an installed module's `.pyc` file, or its replacement if that file is not up to date."""
     if real := bytecode.replacement_for(location.real, thread.machine.files.bytecode):
         location = Location(real, is_rewritten=True, is_private=False)
     if not location.is_rewritten:
         return RUN_FREE
-    thread.run(*_arguments_of_open(thread, location))
+    thread.run(*_rewritten_open_arguments(thread, location))
     return DONE_FREE
 
 
 def _open_fifo(thread: Thread, location: Location, mode: int) -> Waiting[int]:
-    """Wait for the other end of a named pipe. Meanwhile the tracer holds this end, so that the other can be opened."""
+    """Block in `open` until the other end of a FIFO is opened.
+
+    The guest is not really waiting in the kernel, so the tracer holds this end open in its place.
+    That lets the other side's `open` succeed.
+    """
     if not location.is_private:
         raise NotSimulatedCallError("a named pipe of the real machine", errno.ENXIO)
     waiting = thread.machine.files.opening_fifos
     thread.rewind()
-    both = os.open(location.real, os.O_RDWR)  # this never blocks, and with it neither end does
-    held = os.open(location.real, mode)
-    os.close(both)
+    # Opening a FIFO with O_RDWR never blocks, and keeps any other `open` from blocking.
+    both_ends = os.open(location.real, os.O_RDWR)
+    held_end = os.open(location.real, mode)
+    os.close(both_ends)
     try:
-        waiting[thread] = os.fstat(held).st_ino, mode
+        waiting[thread] = os.fstat(held_end).st_ino, mode
         yield from thread.suspend(None, lambda: thread not in waiting)
-        both = os.open(f"/proc/self/fd/{held}", os.O_RDWR)  # the other end may be closed again
+        # The other end may have been closed again by now, and the guest's call must not block.
+        both_ends = os.open(f"/proc/self/fd/{held_end}", os.O_RDWR)
         try:
-            return thread.run(*_arguments_of_open(thread, location))
+            return thread.run(*_rewritten_open_arguments(thread, location))
         finally:
-            os.close(both)
+            os.close(both_ends)
     finally:
         waiting.pop(thread, None)
-        os.close(held)
+        os.close(held_end)
 
 
-def _release_other_ends(thread: Thread, status: os.stat_result, mode: int) -> None:
+def _wake_fifo_openers(thread: Thread, status: os.stat_result, mode: int) -> None:
+    """End the `_open_fifo` wait of each thread that is opening the opposite end of this file."""
     waiting = thread.machine.files.opening_fifos
-    for other in [other for other, (inode, its_mode) in waiting.items() if inode == status.st_ino and its_mode != mode]:
-        del waiting[other]
+    for waiter, (inode, waiter_mode) in list(waiting.items()):
+        if inode == status.st_ino and waiter_mode != mode:
+            del waiting[waiter]
 
 
 @handles("open", "creat")
@@ -168,44 +193,57 @@ def _open(thread: Thread, address: int, flags: Int) -> HandlerResult:
     return _openat(thread, AT_FDCWD, address, flags if thread.call_name == "open" else _FLAGS_OF_CREAT)
 
 
-def _changed_file(thread: Thread, argument: PathArgument, arguments: list[int], slot: int) -> str:
-    """Check one path of a call that changes files, and rewrite it in `arguments`. Return the real path of the file."""
+def _prepare_changed_path(thread: Thread, argument: PathArgument, arguments: list[int], slot: int) -> str:
+    """Check that the guest may change one of a call's paths, and return the real path.
+
+    The path is rewritten in `arguments`. `slot` is 0 for the call's first path, and 1 for its
+    second.
+    """
     files = thread.machine.files
     directory = AT_FDCWD if argument.directory is None else as_int(arguments[argument.directory])
-    path = thread.read_text(arguments[argument.path]) if argument.path is not None and arguments[argument.path] else ""
+    path = ""
+    if argument.path is not None and arguments[argument.path]:
+        path = thread.read_text(arguments[argument.path])
     if not path and directory != AT_FDCWD:
+        # Without a path, the call acts on the descriptor itself, as `fchmod` does.
         return files.check_change(thread, "", f"/proc/{thread.tid}/fd/{directory}", Change.CONTENT, argument.need)
-    is_link = argument.flags is not None and arguments[argument.flags] & AT_SYMLINK_NOFOLLOW
-    if thread.call_name.startswith("link") and not slot:
+    no_follow = argument.flags is not None and arguments[argument.flags] & AT_SYMLINK_NOFOLLOW
+    if thread.call_name.startswith("link") and slot == 0:
+        # Unlike other calls, `linkat` follows a symlink only on request, and `link` never does.
         *_, flags, _ = arguments
-        is_link = thread.call_name == "link" or not flags & AT_SYMLINK_FOLLOW
-    change = Change.LINK if is_link else argument.change
+        no_follow = thread.call_name == "link" or not flags & AT_SYMLINK_FOLLOW
+    change = Change.LINK if no_follow else argument.change
     location = files.copy_on_write(thread, files.locate(thread, path, directory, change), change)
     if location.is_rewritten and argument.path is not None:
-        arguments[argument.path] = _stored(thread, location.real, slot)
+        arguments[argument.path] = _store_path(thread, location.real, slot)
     return files.check_change(thread, path, location.real, change, argument.need)
 
 
-def _changed_files(thread: Thread, arguments: list[int]) -> list[str]:
+def _prepare_changed_paths(thread: Thread, arguments: list[int]) -> list[str]:
     paths = CHANGING_CALLS[thread.registers[NUMBER]].paths
-    return [_changed_file(thread, argument, arguments, slot) for slot, argument in enumerate(paths)]
+    return [_prepare_changed_path(thread, argument, arguments, slot) for slot, argument in enumerate(paths)]
 
 
 @handles(
     *("unlink", "unlinkat", "rmdir", "mkdir", "mkdirat", "mknod", "mknodat", "rename", "renameat", "renameat2"),
     *("link", "linkat", "symlink", "symlinkat", "truncate", "chmod", "fchmod", "fchmodat"),
 )
-def _change(thread: Thread) -> HandlerResult:
-    machine, name, arguments = thread.machine, thread.call_name, thread.arguments
-    targets = _changed_files(thread, arguments)
+def _change_paths(thread: Thread) -> HandlerResult:
+    """Run a call that changes files by name, and keep the simulated disk and times up to date."""
+    machine = thread.machine
+    name = thread.call_name
+    arguments = thread.arguments
+    targets = _prepare_changed_paths(thread, arguments)
     if name.startswith("mknod"):
-        kind = stat.S_IFMT(as_uint(arguments[2 if name == "mknodat" else 1]))
+        mode_index = 2 if name == "mknodat" else 1
+        kind = stat.S_IFMT(as_uint(arguments[mode_index]))
         if kind in {stat.S_IFCHR, stat.S_IFBLK}:
             raise failure(errno.EPERM)
         machine.disk.has_fifos |= kind == stat.S_IFIFO
     machine.disk.has_links |= name.startswith("symlink")
     machine.files.check_one_file_system(targets)
-    if "chmod" in name and targets[0] in {*DEVICES, *machine.streams}:  # root could, and they are not the machine's
+    # These files belong to the host, and the kernel would allow the change if we run as root.
+    if "chmod" in name and targets[0] in {*DEVICES, *machine.streams}:
         raise failure(errno.EPERM)
     machine.files.before_path_call(thread, targets)
     if thread.run(*arguments) == 0 and "chmod" not in name:
@@ -217,37 +255,45 @@ def _change(thread: Thread) -> HandlerResult:
 
 
 def _status_of_changed(thread: Thread) -> os.stat_result:
-    """Return the status of the file that the current call changes. An open one may have no name."""
-    target = _changed_files(thread, thread.arguments)[0]
+    """Return the status of the file that the current call changes."""
+    target = _prepare_changed_paths(thread, thread.arguments)[0]
     if thread.call_name == "fchown" or (thread.call_name == "utimensat" and not thread.arguments[1]):
+        # These calls take a descriptor, whose file may have no path any more.
         return os.stat(f"fd/{as_int(thread.arguments[0])}", dir_fd=thread.process.directory)
-    return _status(thread, target, follows=False)
+    return _real_status(thread, target, follows=False)
 
 
 @handles("chown", "lchown", "fchown", "fchownat")
 def _chown(thread: Thread) -> HandlerResult:
-    arguments, first = thread.arguments, 1 + (thread.call_name == "fchownat")
-    _status_of_changed(thread)
-    return keep_user(as_int(arguments[first]), as_int(arguments[first + 1]))
+    arguments = thread.arguments
+    owner_index = 2 if thread.call_name == "fchownat" else 1
+    _status_of_changed(thread)  # raises if the file is missing or may not be changed
+    return keep_user(as_int(arguments[owner_index]), as_int(arguments[owner_index + 1]))
 
 
 @handles("utime", "utimes", "futimesat", "utimensat")
 def _set_times(thread: Thread) -> HandlerResult:
-    """Only the record changes. The real time of a file shows whether it differs from the image."""
-    name, arguments = thread.call_name, thread.arguments
+    """Set only the simulated time. The real time is used to detect changes from the disk image."""
+    name = thread.call_name
+    arguments = thread.arguments
     record = thread.machine.disk.record(_status_of_changed(thread))
     address = arguments[1 if name in {"utime", "utimes"} else 2]
     if not address:
-        seconds, rest = 0, UTIME_NOW
+        seconds = 0
+        fraction = UTIME_NOW
     elif name == "utime":
-        seconds, rest = UtimBuf.read(thread, address).modtime, 0
+        seconds = UtimBuf.read(thread, address).modtime
+        fraction = 0
     else:
-        _accessed, modified = Timespec.read_array(thread, address, 2)  # the older calls have microseconds there
-        seconds, rest = modified.sec, modified.nsec
-    if rest == UTIME_NOW:
+        # The older calls pass `struct timeval`, which has the same layout but counts microseconds.
+        _accessed, modified = Timespec.read_array(thread, address, 2)
+        seconds = modified.sec
+        fraction = modified.nsec
+    if fraction == UTIME_NOW:
         record.modified_ns = thread.machine.wall_ns()
-    elif rest != UTIME_OMIT:
-        record.modified_ns = seconds * 1_000_000_000 + rest * (1 if name == "utimensat" else 1_000)
+    elif fraction != UTIME_OMIT:
+        unit_ns = 1 if name == "utimensat" else 1_000
+        record.modified_ns = seconds * _NS_PER_SECOND + fraction * unit_ns
     return 0
 
 
@@ -264,13 +310,17 @@ def _sync(thread: Thread, _address: int, _length: int, flags: Int) -> HandlerRes
 
 
 @handles("mmap")
-def _map(
+def _mmap(
     thread: Thread, _address: int, length: int, _rights: Int, flags: Int, descriptor: Int, offset: int
 ) -> HandlerResult:
-    if not flags & MAP_SHARED:  # then it stops only for code
-        if not flags & MAP_ANONYMOUS and (address := thread.run()) > 0:
+    if not flags & MAP_SHARED:
+        # A private mapping reaches the tracer only if it is executable, as when a library loads.
+        if flags & MAP_ANONYMOUS:
+            return RUN_FREE
+        address = thread.run()
+        if address > 0:
             after_loading(thread, link_of(thread, descriptor), address, range(offset, offset + length))
-        return RUN_FREE if flags & MAP_ANONYMOUS else DONE_FREE
+        return DONE_FREE
     thread.process.shared_maps = None
     if flags & MAP_ANONYMOUS:
         return RUN
@@ -278,7 +328,7 @@ def _map(
 
 
 @handles("mprotect")
-def _protect(thread: Thread, address: int, length: int, rights: Int) -> HandlerResult:
+def _mprotect(thread: Thread, address: int, length: int, rights: Int) -> HandlerResult:
     if rights & PROT_WRITE and thread.machine.files.has_shared_map:
         thread.machine.disk.calls.before_writable(thread.tid, address, address + length)
     return RUN_FREE
@@ -287,25 +337,40 @@ def _protect(thread: Thread, address: int, length: int, rights: Int) -> HandlerR
 # --- programs and directories ----------------------------------------------------------------------------------------
 
 
-@handles("execve", "execveat")
-def _execute(thread: Thread, first: int, second: int) -> HandlerResult:
-    index = int(thread.call_name == "execveat")
-    directory, path = (as_int(first), thread.read_text(second)) if index else (AT_FDCWD, thread.read_text(first))
-    if not path and index:
-        processes.execute(thread, posixpath.basename(link_of(thread, directory)), thread.arguments)
-    else:
-        location = thread.machine.files.locate(thread, path, directory)
-        arguments = _arguments_for(thread, index, location)
-        if location.is_rewritten and (interpreter := _interpreter_of(location.real)):
-            arguments[index] = _stored(thread, thread.machine.files.locate(thread, os.fsdecode(interpreter[0])).real)
-            rest_at = arguments[index + 1] + POINTER.size  # as in the kernel, the path replaces the first word
-            arguments[index + 1] = _stored_words(thread, [*interpreter, os.fsencode(path)], rest_at)
-        processes.execute(thread, posixpath.basename(path), arguments)
+@handles("execve")
+def _execve(thread: Thread, path_at: int) -> HandlerResult:
+    return _execute_path(thread, AT_FDCWD, thread.read_text(path_at), path_index=0)
+
+
+@handles("execveat")
+def _execveat(thread: Thread, directory: Int, path_at: int) -> HandlerResult:
+    path = thread.read_text(path_at)
+    if path:
+        return _execute_path(thread, directory, path, path_index=1)
+    # Without a path, the descriptor is the program itself.
+    processes.execute(thread, posixpath.basename(link_of(thread, directory)), thread.arguments)
     return DONE
 
 
-def _interpreter_of(real: str) -> list[bytes]:
-    """Return the command after `#!` in a script. The kernel would give it the real path of the script, which no guest sees."""
+def _execute_path(thread: Thread, directory: int, path: str, path_index: int) -> HandlerResult:
+    """Start the program at `path`, which is argument number `path_index` of the current call."""
+    files = thread.machine.files
+    location = files.locate(thread, path, directory)
+    arguments = _rewritten_arguments(thread, path_index, location)
+    interpreter = _read_shebang(location.real) if location.is_rewritten else []
+    if interpreter:
+        # The kernel would reveal the script's real path to the interpreter, so start the
+        # interpreter directly. As in the kernel, the script's path replaces argv[0].
+        arguments[path_index] = _store_path(thread, files.locate(thread, os.fsdecode(interpreter[0])).real)
+        argv_index = path_index + 1
+        rest_at = arguments[argv_index] + POINTER.size
+        arguments[argv_index] = _store_argv(thread, [*interpreter, os.fsencode(path)], rest_at)
+    processes.execute(thread, posixpath.basename(path), arguments)
+    return DONE
+
+
+def _read_shebang(real: str) -> list[bytes]:
+    """Return an executable script's interpreter and its optional argument, or [] for other files."""
     status = Path(real).stat()
     if not (stat.S_ISREG(status.st_mode) and status.st_mode & stat.S_IXUSR):
         return []
@@ -314,28 +379,38 @@ def _interpreter_of(real: str) -> list[bytes]:
     return line[2:].strip().split(None, 1) if line.startswith(b"#!") else []
 
 
-def _stored_words(thread: Thread, first: list[bytes], rest_at: int) -> int:
-    """Put the arguments of a program into the guest's memory: some words, then those of an array. Return their address."""
-    address, texts, pointers = SCRATCH_ADDRESS + _SLOT_BYTES, b"", b""
-    for word in first:
-        pointers += POINTER.pack(address + len(texts))
-        texts += word + b"\0"
+def _store_argv(thread: Thread, prefix: list[bytes], rest_at: int) -> int:
+    """Build an argv array in the second scratch slot, and return its address.
+
+    The array holds `prefix`, followed by the entries of the guest's array at `rest_at`.
+    """
+    address = SCRATCH_ADDRESS + _SLOT_BYTES
+    strings = b""
+    pointers = b""
+    for word in prefix:
+        pointers += POINTER.pack(address + len(strings))
+        strings += word + b"\0"
     while any(pointers[-POINTER.size :]):  # a null pointer ends the array
         pointers += thread.read(rest_at, POINTER.size)
         rest_at += POINTER.size
-    if len(texts + pointers) > _SLOT_BYTES:
+    if len(strings + pointers) > _SLOT_BYTES:
         raise NotSimulatedCallError("a script with very many arguments", errno.E2BIG)
-    thread.write(address, texts + pointers)
-    return address + len(texts)
+    thread.write(address, strings + pointers)
+    return address + len(strings)
 
 
-@handles("chdir", "inotify_add_watch")
-def _with_path(thread: Thread, first: int, second: int, mask: Int) -> HandlerResult:
-    if thread.call_name == "chdir":
-        return thread.run(*_arguments_for(thread, 0, _locate(thread, AT_FDCWD, first)))
-    watched = _locate(thread, AT_FDCWD, second, mask & IN_DONT_FOLLOW)
-    watched = thread.machine.files.copy_on_write(thread, watched, Change.LINK)  # only the copy will change
-    return thread.run(*_arguments_for(thread, 1, watched))
+@handles("chdir")
+def _chdir(thread: Thread, path_at: int) -> HandlerResult:
+    location = _locate(thread, AT_FDCWD, path_at)
+    return thread.run(*_rewritten_arguments(thread, 0, location))
+
+
+@handles("inotify_add_watch")
+def _inotify_add_watch(thread: Thread, _descriptor: Int, path_at: int, mask: Int) -> HandlerResult:
+    watched = _locate(thread, AT_FDCWD, path_at, mask & IN_DONT_FOLLOW)
+    # Changes to an overlay file go to its private copy, so that is the file to watch.
+    watched = thread.machine.files.copy_on_write(thread, watched, Change.LINK)
+    return thread.run(*_rewritten_arguments(thread, 1, watched))
 
 
 @handles("getcwd")
@@ -343,7 +418,9 @@ def _getcwd(thread: Thread, address: int, size: int) -> HandlerResult:
     real = thread.process.link("cwd")
     if real.endswith(" (deleted)"):
         raise failure(errno.ENOENT)
-    if thread.machine.python.importing:  # a template stays on its own disk, so that it notices each relative path
+    # While a Python template preloads modules, it really stays on its own disk, so that any use of
+    # a relative path is noticed.
+    if thread.machine.python.importing:
         real = thread.machine.start.template.working_directory
     path = os.fsencode(thread.machine.files.guest_path(real)) + b"\0"
     if len(path) > size:
@@ -354,28 +431,34 @@ def _getcwd(thread: Thread, address: int, size: int) -> HandlerResult:
 
 @handles("getdents64")
 def _list_directory(thread: Thread, descriptor: Int, address: int, size: Int) -> HandlerResult:
-    """The names are sorted. The offset of the directory stands for the last name that was returned."""
-    machine, copy = thread.machine, thread.process.copy_descriptor(descriptor)
+    """List a directory in sorted order, since the real order varies between file systems.
+
+    The descriptor's offset holds a *cookie*, a number that identifies the last name returned. The
+    next call continues after that name, even if entries were added or removed in between.
+    """
+    machine = thread.machine
+    copy = thread.process.copy_descriptor(descriptor)
     try:
-        link, offset = link_of(thread, descriptor), os.lseek(copy, 0, os.SEEK_CUR)
+        link = link_of(thread, descriptor)
+        offset = os.lseek(copy, 0, os.SEEK_CUR)
         is_private = machine.files.is_private(link)
-        # A real directory numbers its own names, so other offsets do not depend on what it holds, or on whether it was listed.
-        # The private ones share one table, because they can be renamed during a listing.
+        # Each host directory has its own cookie table, so that its contents cannot affect the
+        # cookies of others. Private directories share a table, as they can be renamed mid-listing.
         cookies = machine.files.cookies.setdefault("" if is_private else link, {"": 0})
-        last = list(cookies)[offset] if 0 < offset < len(cookies) else ""
+        last_name = list(cookies)[offset] if 0 < offset < len(cookies) else ""
         path = f"/proc/self/fd/{copy}"  # listing the descriptor itself would move its offset
         if is_private:
             entries = {name: name for name in sorted(os.listdir(path))}  # noqa: PTH208  # names
         else:
-            if not last:
+            if not last_name:
                 machine.files.note_listed(link)
             entries = machine.files.overlay.entries(link, path) | machine.files.site_hooks_in(link)
         data = bytearray()
         for name in sorted([".", "..", *entries]):
-            if name <= last:
+            if name <= last_name:
                 continue
             encoded = os.fsencode(name)
-            length = aligned(_NAME_AT + len(encoded) + 1, LONG.size)  # with the zero that ends the name
+            length = aligned(_NAME_OFFSET + len(encoded) + 1, LONG.size)  # with the zero that ends the name
             if len(data) + length > size:
                 break
             status = os.lstat(entries.get(name, name), dir_fd=copy)
@@ -400,36 +483,41 @@ def _fstatat(thread: Thread, directory: Int, path_at: int, address: int, flags: 
     path = thread.read_text(path_at) if path_at else ""
     if not path and flags & AT_EMPTY_PATH and directory != AT_FDCWD:
         return _fstat(thread, directory, address)
-    location = thread.machine.files.locate(
-        thread, path or ("." if flags & AT_EMPTY_PATH else ""), directory, _last(flags & AT_SYMLINK_NOFOLLOW)
-    )
+    if not path and flags & AT_EMPTY_PATH:
+        path = "."
+    no_follow = flags & AT_SYMLINK_NOFOLLOW
+    location = thread.machine.files.locate(thread, path, directory, _symlink_policy(no_follow))
     if not location.is_private and (location.project_path or not location.is_rewritten):
-        return _stat_real(thread, location, address, follows=not flags & AT_SYMLINK_NOFOLLOW)
-    status = _status(thread, location.real, follows=not flags & AT_SYMLINK_NOFOLLOW)
+        return _stat_host_file(thread, location, address, follows=not no_follow)
+    status = _real_status(thread, location.real, follows=not no_follow)
     simulated = _simulated_status(thread, status)
     if stat.S_ISLNK(status.st_mode):  # its size is the length of its target
-        simulated.size = len(os.fsencode(_link_text(thread, location.real)))
+        simulated.size = len(os.fsencode(_guest_link_target(thread, location.real)))
     simulated.write(thread, address)
     return 0
 
 
-def _stat_real(thread: Thread, location: Location, address: int, *, follows: bool) -> HandlerResult:
-    """Give a directory that the peer has not changed the time 0.
+def _stat_host_file(thread: Thread, location: Location, address: int, *, follows: bool) -> HandlerResult:
+    """Stat a host file. A directory that the guest has not changed reports the time 0.
 
-    Its real time changes when a tool creates its cache there. Python would then list it again, which moves later objects.
+    The real time changes whenever a tool creates a cache there. Python would then list the
+    directory again, which would shift the addresses of objects allocated later.
     """
-    path, overlay = location.real, thread.machine.files.overlay
+    path = location.real
+    overlay = thread.machine.files.overlay
     try:
         status = os.stat(path, follow_symlinks=follows)  # noqa: PTH116  # faster
     except OSError:
         return _stat_in_kernel(thread, location)
     if not stat.S_ISDIR(status.st_mode) or f"{path}/".startswith(("/proc/", *thread.machine.start.template.writable)):
         return _stat_in_kernel(thread, location)
-    mode, modified_ns = status.st_mode, 0
+    mode = status.st_mode
+    modified_ns = 0
     if overlay.is_merged(location.project_path):
-        own = overlay.on_disk(location.project_path)
-        mode, modified_ns = os.lstat(own).st_mode, thread.machine.disk.modified_ns(own)
-    seconds, rest_ns = divmod(modified_ns, 1_000_000_000)
+        private_path = overlay.on_disk(location.project_path)
+        mode = os.lstat(private_path).st_mode
+        modified_ns = thread.machine.disk.modified_ns(private_path)
+    seconds, rest_ns = divmod(modified_ns, _NS_PER_SECOND)
     Stat(
         dev=status.st_dev,
         ino=status.st_ino,
@@ -455,7 +543,8 @@ def _stat_real(thread: Thread, location: Location, address: int, *, follows: boo
 def _stat_in_kernel(thread: Thread, location: Location) -> HandlerResult:
     if not location.is_rewritten:
         return RUN_FREE
-    thread.run(*_arguments_for(thread, int(thread.call_name == "newfstatat"), location))
+    path_index = 1 if thread.call_name == "newfstatat" else 0
+    thread.run(*_rewritten_arguments(thread, path_index, location))
     return DONE_FREE
 
 
@@ -475,9 +564,15 @@ def _fstat(thread: Thread, descriptor: Int, address: int) -> HandlerResult:
 
 def _simulated_status(thread: Thread, status: os.stat_result) -> Stat:
     """Return a status without the values that depend on the real file system."""
-    record, is_directory = thread.machine.disk.record(status), stat.S_ISDIR(status.st_mode)
-    size, links = (_BLOCK_BYTES, min(status.st_nlink, 1)) if is_directory else (status.st_size, status.st_nlink)
-    seconds, rest_ns = divmod(record.modified_ns, 1_000_000_000)
+    record = thread.machine.disk.record(status)
+    is_directory = stat.S_ISDIR(status.st_mode)
+    if is_directory:
+        size = _BLOCK_BYTES
+        links = min(status.st_nlink, 1)
+    else:
+        size = status.st_size
+        links = status.st_nlink
+    seconds, rest_ns = divmod(record.modified_ns, _NS_PER_SECOND)
     return Stat(
         dev=1,
         ino=record.number,
@@ -501,7 +596,7 @@ def _simulated_status(thread: Thread, status: os.stat_result) -> Stat:
 @handles("statfs", "fstatfs")
 def _statfs(thread: Thread, file: int, address: int) -> HandlerResult:
     if thread.call_name == "statfs":
-        _status(thread, _locate(thread, AT_FDCWD, file).real)
+        _real_status(thread, _locate(thread, AT_FDCWD, file).real)  # raises if the path is invalid
     _FILE_SYSTEM.write(thread, address)
     return 0
 
@@ -512,7 +607,7 @@ def _faccessat(thread: Thread, directory: Int, address: int, mode: Int, flags: I
     location = _locate(thread, directory, address, not follows)
     if not location.is_private and not location.is_rewritten and not mode & os.W_OK:
         return RUN_FREE
-    rights = _status(thread, location.real, follows=follows).st_mode >> _OWNER_SHIFT
+    rights = _real_status(thread, location.real, follows=follows).st_mode >> _OWNER_SHIFT
     writable = (*DEVICES, *thread.machine.start.template.writable)
     if mode & os.W_OK and not (location.is_private or location.project_path or location.real.startswith(writable)):
         return -errno.EACCES
@@ -524,12 +619,14 @@ def _access(thread: Thread, address: int, mode: Int) -> HandlerResult:
     return _faccessat(thread, AT_FDCWD, address, mode, 0)
 
 
-def _link_text(thread: Thread, real: str) -> str:
-    """Return the text of a symbolic link. Those that the kernel makes up for `/proc` hold real paths and inode numbers."""
-    machine, text = thread.machine, os.readlink(real)  # noqa: PTH115  # the target stays a text
+def _guest_link_target(thread: Thread, real: str) -> str:
+    """Return a symlink's target, hiding the real paths and inode numbers in the links of `/proc`."""
+    machine = thread.machine
+    text = os.readlink(real)  # noqa: PTH115  # `Path` would normalise the target
     if not real.startswith("/proc/"):
         return text
     text = "pipe:[0]" if text in machine.streams else machine.files.guest_path(text)
+    # Matches "pipe:[INODE]", "socket:[INODE]", and "DIRECTORY/#INODE (deleted)" for O_TMPFILE.
     if match := re.fullmatch(r"(pipe:\[|socket:\[|.*/#)\d+(\]| \(deleted\))", text):
         return f"{match[1]}{machine.disk.record(os.stat(real)).number}{match[2]}"  # noqa: PTH116  # as above
     return text
@@ -537,12 +634,13 @@ def _link_text(thread: Thread, real: str) -> str:
 
 @handles("readlinkat")
 def _readlinkat(thread: Thread, directory: Int, path_at: int, address: int, size: Int) -> HandlerResult:
-    machine, path = thread.machine, thread.read_text(path_at)
+    machine = thread.machine
+    path = thread.read_text(path_at)
     location = machine.files.locate(thread, path, directory, Change.LINK)
     if not location.is_private and not location.is_rewritten:
         return RUN_FREE
-    own_id = machine.processes.virtual_id(thread.process.pid)
-    target = str(own_id) if path == "/proc/self" else _link_text(thread, location.real)
+    virtual_pid = machine.processes.virtual_id(thread.process.pid)
+    target = str(virtual_pid) if path == "/proc/self" else _guest_link_target(thread, location.real)
     data = os.fsencode(target)[:size]
     thread.write(address, data)
     return len(data)

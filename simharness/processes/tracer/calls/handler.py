@@ -1,4 +1,15 @@
-"""What a handler of a system call is, and how it gets its arguments."""
+"""Register the functions that handle the system calls of traced programs.
+
+When a thread stops before a system call, the scheduler looks up its number in `HANDLERS`, decodes
+the arguments from the registers, and calls the handler. A handler does one of the following:
+
+- returns an integer, which becomes the call's result (a negative errno for failure);
+- raises OSError, which fails the call with that errno;
+- returns a `CallAction`, for example to let the kernel run the call;
+- returns a generator, which yields a `Wait` each time it blocks, then ends in one of these ways.
+
+Pointer arguments, often named `..._at`, are addresses in the traced process.
+"""
 
 import errno
 import inspect
@@ -15,54 +26,70 @@ from simharness.processes.tracer.shared.guest_script import REQUEST_CALL
 from simharness.processes.tracer.threads import Waiting
 
 HandlerResult: TypeAlias = int | CallAction | Waiting[int | CallAction]
-"""A handler returns the result of the call, an `CallAction`, or a generator that waits and then returns one of these.
-
-A handler may raise OSError, which fails the call.
-"""
 _Function = TypeVar("_Function", bound=Callable[..., HandlerResult])
 
 
 class NotSimulatedCallError(OSError):
-    """A call, or a use of it, that the tracer lacks. The call fails, and so does the run unless it tolerates `what`."""
+    """The program used a system call, or a feature of one, that is not simulated.
+
+    The call fails with `code`. The run fails too, unless it is configured to tolerate `what`.
+    """
 
     def __init__(self, what: str, code: int = errno.ENOSYS) -> None:
         super().__init__(code, what)
         self.what = what
 
 
-@dataclass(frozen=True, slots=True)  # each stop reads its fields, and slots are faster than those of a named tuple
+# The fields are read on every system call, and slots are faster than a named tuple.
+@dataclass(frozen=True, slots=True)
 class CallHandler:
-    """The function for one call."""
+    """A registered handler, invoked as `function(thread, *pick(unpack(registers)))`."""
 
     name: str
     function: Callable[..., HandlerResult]
     unpack: Callable[[Any], tuple[int, ...]]
+    """Extracts the arguments from the registers, in register order."""
     pick: Callable[[tuple[int, ...]], tuple[int, ...]]
-    """`pick(unpack(registers))` are its arguments."""
+    """Reorders those values into argument order."""
 
 
 HANDLERS: Final[dict[int, CallHandler]] = {}
-"""By the number of the call."""
+"""Keyed by system call number, and filled as the handler modules are imported."""
 _NUMBERS: Final = {**CALL_NUMBERS, "request": REQUEST_CALL}
+"""`request` is a pseudo system call with which our code inside a process talks to the tracer."""
+
+# `struct` formats for one 64-bit register.
+_LOWER_HALF: Final = "i4x"
+_WHOLE: Final = "q"
+_SKIPPED: Final = "8x"
 
 
 def handles(*names: str) -> Callable[[_Function], _Function]:
-    """Register a function for these calls. It gets the thread, and as many arguments of the call as it has further parameters.
+    """Register the decorated function as the handler of the named system calls.
 
-    A parameter with the type `Int` gets the lower half of its register. Each call also needs a row in `table.py`.
+    The function receives the thread, followed by as many of the call's arguments as it declares.
+    Annotate a C `int` as `Int`, so that the undefined upper half of its register is ignored. Each
+    call also needs a row in `table.py`.
     """
 
     def register(function: _Function) -> _Function:
-        _, *parameters = inspect.signature(function).parameters.values()
-        codes = {
-            index: "i4x" if parameter.annotation == Int else "q"
+        _thread, *parameters = inspect.signature(function).parameters.values()
+        formats_by_register = {
+            index: _LOWER_HALF if parameter.annotation == Int else _WHOLE
             for index, parameter in zip(ARGUMENTS, parameters, strict=False)
         }
-        # One `unpack` reads all arguments from the registers: half of one, all of one, or none of it. A loop would be slower.
-        unpack = struct.Struct("".join(codes.get(index, "8x") for index in range(max(ARGUMENTS) + 1))).unpack_from
-        # The registers lie in another order than the arguments. `itemgetter` returns a tuple only for several items.
-        pick: Any = itemgetter(*map(sorted(codes).index, codes)) if len(codes) > 1 else tuple
-        for name in filter(_NUMBERS.__contains__, names):  # arm64 lacks the older calls
+        # One precompiled struct decodes all arguments, which is faster than a loop on every call.
+        layout = "".join(formats_by_register.get(index, _SKIPPED) for index in range(max(ARGUMENTS) + 1))
+        unpack = struct.Struct(layout).unpack_from
+
+        register_order = sorted(formats_by_register)
+        positions = [register_order.index(index) for index in formats_by_register]
+        # `itemgetter` returns a tuple only for two or more items.
+        pick: Any = itemgetter(*positions) if len(positions) > 1 else tuple
+
+        for name in names:
+            if name not in _NUMBERS:  # arm64 lacks older calls, such as `open`
+                continue
             assert _NUMBERS[name] not in HANDLERS, name
             HANDLERS[_NUMBERS[name]] = CallHandler(name, function, unpack, pick)
         return function

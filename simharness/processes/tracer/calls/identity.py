@@ -1,4 +1,8 @@
-"""The user, the limits and the hardware of a machine. They are the same on every real one."""
+"""Handle the system calls that ask about the user, resource limits and hardware.
+
+The answers are fixed, so that a run does not depend on the host. Every simulated machine has one
+unprivileged user, one CPU and the same amount of memory. See `handler.py` for how handlers work.
+"""
 
 import errno
 import resource
@@ -41,16 +45,17 @@ from simharness.processes.tracer.calls.handler import HandlerResult, NotSimulate
 from simharness.processes.tracer.threads import Thread
 
 USER_ID: Final = 1_000
-"""The id of the user and the group of a machine."""
+"""The uid and the gid of every process."""
 MEMORY_BYTES: Final = 8 << 30
 STACK_BYTES: Final = 8 << 20
 OPEN_FILES: Final = 65_536
 KERNEL_RELEASE: Final = "6.0.0"
-_LIMITS: Final = {
+_DEFAULT_LIMITS: Final = {
     resource.RLIMIT_NOFILE: (OPEN_FILES, OPEN_FILES),
     resource.RLIMIT_STACK: (STACK_BYTES, RLIM_INFINITY),
     resource.RLIMIT_CORE: (0, RLIM_INFINITY),
 }
+"""The soft and hard limits. All other resources are unlimited."""
 _KERNEL_OPTIONS: Final = frozenset(
     {
         *(PR_SET_NAME, PR_GET_NAME, PR_SET_VMA),
@@ -58,27 +63,27 @@ _KERNEL_OPTIONS: Final = frozenset(
         *(PR_SET_TIMERSLACK, PR_GET_TIMERSLACK, PR_SET_THP_DISABLE, PR_GET_THP_DISABLE),
     }
 )
-"""The options of `prctl` that the kernel may run. They concern only the caller, and nothing that the tracer simulates."""
+"""The `prctl` options that can run unchanged: they affect only the caller, and nothing simulated."""
 _UNCHANGED: Final = -1
-"""In place of a user or a group, this keeps the present one."""
+"""Passed as a uid or gid to leave that id as it is."""
 _NICENESS_ZERO: Final = 20
 """The kernel returns 20 minus the niceness, because a negative result would be an error."""
 
 
 @handles("getuid", "geteuid", "getgid", "getegid", "setfsuid", "setfsgid")
-def _user(_thread: Thread) -> HandlerResult:
+def _get_user_id(_thread: Thread) -> HandlerResult:
     return USER_ID
 
 
 @handles("getresuid", "getresgid")
-def _all_users(thread: Thread, real: int, effective: int, saved: int) -> HandlerResult:
+def _get_all_user_ids(thread: Thread, real: int, effective: int, saved: int) -> HandlerResult:
     for address in (real, effective, saved):
         UINT.store(thread, address, USER_ID)
     return 0
 
 
 def keep_user(*ids: int) -> int:
-    """Allow a change of owner or user that changes nothing."""
+    """Return 0 if setting these uids or gids would change nothing. Otherwise raise EPERM."""
     if any(number not in {_UNCHANGED, USER_ID} for number in ids):
         raise failure(errno.EPERM)
     return 0
@@ -86,18 +91,23 @@ def keep_user(*ids: int) -> int:
 
 @handles("setuid", "setgid", "setreuid", "setregid", "setresuid", "setresgid")
 def _set_user(thread: Thread, first: Int, second: Int, third: Int) -> HandlerResult:
-    count = 3 if thread.call_name.startswith("setres") else 2 if thread.call_name.startswith("setre") else 1
-    return keep_user(*(first, second, third)[:count])
+    if thread.call_name in {"setresuid", "setresgid"}:
+        return keep_user(first, second, third)
+    if thread.call_name in {"setreuid", "setregid"}:
+        return keep_user(first, second)
+    return keep_user(first)
 
 
 @handles("getgroups")
 def _getgroups(thread: Thread, size: Int, address: int) -> HandlerResult:
-    UINT.store(thread, size and address, USER_ID)
+    if size:  # a size of 0 asks only for the number of groups
+        UINT.store(thread, address, USER_ID)
     return 1
 
 
 @handles("capget")
 def _capget(thread: Thread, header: int, data: int) -> HandlerResult:
+    """Report that the process has no capabilities."""
     UINT.store(thread, header, LINUX_CAPABILITY_VERSION_3)
     if data:
         thread.write(data, bytes(CapabilityData()) * LINUX_CAPABILITY_U32S_3)
@@ -125,27 +135,33 @@ def _sysinfo(thread: Thread, address: int) -> HandlerResult:
 
 
 @handles("prlimit64")
-def _prlimit(thread: Thread, pid: Int, kind: Int, new: int, old: int) -> HandlerResult:
-    """Limits are remembered and not enforced, as for programs."""
-    limits = (thread.machine.processes.thread(pid) if pid else thread).process.limits
-    soft, hard = limits.get(kind) or _LIMITS.get(kind, (RLIM_INFINITY, RLIM_INFINITY))
-    if new:
-        wanted = Rlimit.read(thread, new)
-        if wanted.cur > wanted.max or wanted.max > hard:
-            raise failure(errno.EINVAL if wanted.cur > wanted.max else errno.EPERM)
+def _prlimit(thread: Thread, pid: Int, kind: Int, new_at: int, old_at: int) -> HandlerResult:
+    """Get or set a resource limit. Limits are remembered, but not enforced."""
+    target = thread.machine.processes.thread(pid) if pid else thread
+    limits = target.process.limits
+    default = _DEFAULT_LIMITS.get(kind, (RLIM_INFINITY, RLIM_INFINITY))
+    soft, hard = limits.get(kind, default)
+    if new_at:
+        wanted = Rlimit.read(thread, new_at)
+        if wanted.cur > wanted.max:
+            raise failure(errno.EINVAL)
+        if wanted.max > hard:
+            raise failure(errno.EPERM)
         limits[kind] = wanted.cur, wanted.max
-    Rlimit(cur=soft, max=hard).store(thread, old)
+    Rlimit(cur=soft, max=hard).store(thread, old_at)
     return 0
 
 
 @handles("getrlimit", "setrlimit")
 def _rlimit(thread: Thread, kind: Int, address: int) -> HandlerResult:
-    return _prlimit(thread, 0, kind, *((address, 0) if thread.call_name == "setrlimit" else (0, address)))
+    if thread.call_name == "setrlimit":
+        return _prlimit(thread, 0, kind, new_at=address, old_at=0)
+    return _prlimit(thread, 0, kind, new_at=0, old_at=address)
 
 
 @handles("sched_getaffinity")
 def _sched_getaffinity(thread: Thread, _pid: Int, _size: Int, address: int) -> HandlerResult:
-    """There is one processor. With more, runtimes spin while they wait for a thread that cannot run."""
+    """Report one CPU. With more, runtimes would spin while waiting for a thread that cannot run."""
     ULONG.store(thread, address, 1)  # a mask with the bit of processor 0
     return ULONG.size
 
@@ -168,7 +184,7 @@ def _sched_getparam(thread: Thread, _pid: Int, address: int) -> HandlerResult:
     *("sched_get_priority_min", "sched_get_priority_max"),
 )
 def _ignore_priority(_thread: Thread) -> HandlerResult:
-    """A priority promises no order of threads, and the only processor is always allowed."""
+    """Succeed without effect. Priorities guarantee no thread order, and there is only one CPU."""
     return 0
 
 
@@ -179,12 +195,14 @@ def _getpriority(_thread: Thread) -> HandlerResult:
 
 @handles("personality")
 def _personality(_thread: Thread) -> HandlerResult:
-    return 0  # a change could switch random addresses on
+    # Ignore the call, because it could turn address space randomisation back on.
+    return 0
 
 
 @handles("prctl")
 def _prctl(thread: Thread, option: Int, argument: int) -> HandlerResult:
-    if option == PR_SET_PDEATHSIG:  # the kernel would send it in real time
+    # The tracer sends this signal itself, because the kernel would send it in real time.
+    if option == PR_SET_PDEATHSIG:
         thread.process.parent_death_signal = argument
     elif option == PR_GET_PDEATHSIG:
         INT.store(thread, argument, thread.process.parent_death_signal)
@@ -194,6 +212,8 @@ def _prctl(thread: Thread, option: Int, argument: int) -> HandlerResult:
         return RUN
     elif option == PR_SET_CHILD_SUBREAPER:
         raise NotSimulatedCallError("prctl with PR_SET_CHILD_SUBREAPER", errno.EINVAL)
-    elif option not in {PR_SET_DUMPABLE, PR_SET_PTRACER}:  # the tracer must stay able to read the process
+    elif option in {PR_SET_DUMPABLE, PR_SET_PTRACER}:
+        pass  # ignored, because the tracer must keep its access to the process
+    else:
         raise failure(errno.EINVAL)
     return 0

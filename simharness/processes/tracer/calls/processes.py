@@ -1,4 +1,9 @@
-"""The life of processes and threads, and their ids."""
+"""Track a machine's processes and threads, and handle `clone`, `execve` and `exit`.
+
+Every thread has two ids. The *real* id (`Thread.tid`, `Process.pid`) comes from the kernel and
+differs between runs. Traced programs (*guests*) see only the *virtual* id, which is assigned in
+order of creation. `Processes` translates between them. Waiting for children is in `children.py`.
+"""
 
 import errno
 import signal
@@ -40,105 +45,135 @@ if TYPE_CHECKING:
     from simharness.processes.tracer.machine import ExecutableMachine
 
 FIRST_ID: Final = 4_200_000
-"""Linux has no id above 4,194,304. So an id that a handler forgets to translate finds no real process."""
+"""Above Linux's maximum pid of 4,194,304, so an untranslated id can never hit a real process."""
 _NAMESPACES: Final = (
     CLONE_NEWNS | CLONE_NEWCGROUP | CLONE_NEWUTS | CLONE_NEWIPC | CLONE_NEWUSER | CLONE_NEWPID | CLONE_NEWNET
 )
 
 
 class Processes:
-    """The processes of one machine."""
+    """The process table of one machine.
+
+    `add` registers each new thread, and `thread_ended` removes it. A process is in `alive` as long
+    as it has a thread, and may then stay in `zombies`. Virtual ids are never reused.
+    """
 
     def __init__(self, machine: "ExecutableMachine", first_id: int) -> None:
-        self._machine, self._first_id, self._last_id = machine, first_id, first_id
+        self._machine = machine
+        self._first_id = first_id
+        self._last_id = first_id
         self.alive: list[Process] = []
+        """Oldest first."""
         self.ends = 0
-        self._virtual: dict[int, int] = {}
+        """How many processes have exited. A blocked `wait4` watches this number."""
+        self._virtual_ids: dict[int, int] = {}
+        """Maps real to virtual ids. Entries outlive their thread, which a pending signal may name."""
         self._threads: dict[int, Thread] = {}
+        """The live threads, by virtual id."""
         self.zombies: list[Process] = []
         """The processes that have ended, and that their parents have not waited for."""
 
     def add(self, tid: int, creator: Thread | None = None, flags: int = 0) -> Thread:
-        """Add a new thread, with the flags of the `clone` by which `creator` has made it."""
+        """Register a new thread, and make it runnable.
+
+        `creator` is the thread that called `clone` with `flags`, or None if the tracer started the
+        process. Without CLONE_THREAD, the thread gets a new `Process`.
+        """
         self._machine.tracees.wait_for_new(tid)
         self._last_id += 1
         if creator is not None and flags & CLONE_THREAD:
             process = creator.process
         else:
-            process = Process(tid, self._last_id, creator.process if creator else None)
-            process.start_ns = self._machine.scheduler.now_ns
+            process = self._create_process(tid, creator, flags)
             self.alive.append(process)
-            if creator is not None and flags & CLONE_PARENT:
-                process.parent, process.exit_signal = creator.process.parent, creator.process.exit_signal
-            elif creator is not None:
-                process.exit_signal = flags & CSIGNAL
-            if creator is not None and flags & CLONE_VM:
-                process.address_space = creator.process.address_space
-        if creator is not None and _is_unusual(flags):
+        if creator is not None and _has_unusual_sharing(flags):
             process.has_unusual_sharing = creator.process.has_unusual_sharing = True
-        self._virtual[tid] = self._last_id
+        self._virtual_ids[tid] = self._last_id
         thread = self._threads[self._last_id] = Thread(self._machine, process, tid)
         self._machine.scheduler.runnable.append(thread)
         return thread
 
+    def _create_process(self, pid: int, creator: Thread | None, flags: int) -> Process:
+        process = Process(pid, self._last_id, creator.process if creator else None)
+        process.start_ns = self._machine.scheduler.now_ns
+        if creator is None:
+            return process
+        if flags & CLONE_PARENT:
+            process.parent = creator.process.parent
+            process.exit_signal = creator.process.exit_signal
+        else:
+            process.exit_signal = flags & CSIGNAL
+        if flags & CLONE_VM:
+            process.address_space = creator.process.address_space
+        return process
+
     def replace_thread(self, thread: Thread, tid: int) -> None:
-        """Let a thread stand for a new real one, its copy."""
+        """Point `thread` at its copy from a snapshot, whose real id is `tid`. The virtual id stays."""
         self._machine.tracees.wait_for_new(tid)
-        self._virtual[tid], thread.tid = self._virtual[thread.tid], tid
+        self._virtual_ids[tid] = self._virtual_ids[thread.tid]
+        thread.tid = tid
         self._machine.tracees.by_tid[tid] = thread
 
-    def virtual_id(self, real: int) -> int:
-        """Return the id that guests know for a real one. An id of theirs stays as it is."""
-        return self._virtual.get(real, INIT_ID) if 0 < real < FIRST_ID else real
+    def virtual_id(self, real_id: int) -> int:
+        """Translate a real id. A process outside the machine appears as init.
 
-    def thread(self, virtual: int) -> Thread:
+        Zero, negative ids and ids that are already virtual are returned unchanged.
+        """
+        return self._virtual_ids.get(real_id, INIT_ID) if 0 < real_id < FIRST_ID else real_id
+
+    def thread(self, virtual_id: int) -> Thread:
         """Return the thread with this id. The id of a process is that of its main thread.
 
         Raises:
             OSError: ESRCH.
         """
-        thread = self._threads.get(virtual)
+        thread = self._threads.get(virtual_id)
         if thread is None or thread.has_ended:
             raise failure(errno.ESRCH)
         return thread
 
-    def has_ended(self, virtual: int) -> bool:
+    def has_ended(self, virtual_id: int) -> bool:
         """Tell whether this is the id of a thread that has ended."""
-        return self._first_id < virtual <= self._last_id and virtual not in self._threads
+        return self._first_id < virtual_id <= self._last_id and virtual_id not in self._threads
 
-    def process(self, virtual: int) -> Process:
+    def process(self, virtual_id: int) -> Process:
         """Return the process with this id, which may be a zombie.
 
         Raises:
             OSError: ESRCH.
         """
-        return next((zombie for zombie in self.zombies if zombie.id == virtual), None) or self.thread(virtual).process
+        for zombie in self.zombies:
+            if zombie.id == virtual_id:
+                return zombie
+        return self.thread(virtual_id).process
 
     def members(self, group: int) -> list[Process]:
         """Return the processes of a group, zombies included."""
         return [process for process in (*self.alive, *self.zombies) if process.group == group]
 
     def take_main_id(self, thread: Thread) -> None:
-        """Give the only thread of a process the id of the process, after `execve`."""
-        self._threads = {virtual: other for virtual, other in self._threads.items() if other is not thread}
-        self._threads[self._virtual[thread.tid]] = thread
+        """Re-register a thread after `execve`, which has made it the main thread of its process."""
+        self._threads = {virtual_id: other for virtual_id, other in self._threads.items() if other is not thread}
+        self._threads[self._virtual_ids[thread.tid]] = thread
 
     def reap(self, process: Process) -> None:
-        """Wait for the end of a process that is dying. Nothing else may run meanwhile, because it ends in real time."""
+        """Block until a dying process is gone. It dies in real time, so nothing else may run meanwhile."""
         while process.threads:
             self._machine.tracees.next_stop()
 
     def kill_all(self) -> None:
-        """Kill all processes."""
+        """Kill all processes, without letting them notice each other's deaths."""
         dying = list(self.alive)
         for process in dying:
-            process.parent, process.parent_death_signal, process.is_killed = None, 0, True
+            process.parent = None
+            process.parent_death_signal = 0
+            process.is_killed = True
             system_call("pidfd_send_signal", process.pidfd, signal.SIGKILL)
         for process in dying:
             self.reap(process)
 
     def forget_all(self) -> None:
-        """Drop all processes, and leave the real ones as they are. They are parked, and belong to another tracer."""
+        """Drop all processes without killing them. They are parked, and belong to another tracer."""
         for process in self.alive:
             for thread in process.threads:
                 self._machine.scheduler.end_wait(thread)
@@ -148,13 +183,14 @@ class Processes:
         self.alive.clear()
 
     def thread_ended(self, thread: Thread, status: int) -> None:
-        """Remove a thread, and with the last one its process."""
-        process, scheduler = thread.process, self._machine.scheduler
+        """Remove a thread that has exited, and its process if no other thread remains."""
+        process = thread.process
+        scheduler = self._machine.scheduler
         scheduler.end_wait(thread)
         if thread.call is not None and thread is not scheduler.running:
             thread.call.close()
         process.threads.remove(thread)
-        self._threads.pop(self._virtual[thread.tid], None)
+        self._threads.pop(self._virtual_ids[thread.tid], None)
         if not process.threads:
             self._process_ended(process, status)
         elif thread.call_name == "exit" and thread.clear_tid_address:
@@ -163,7 +199,8 @@ class Processes:
     def _process_ended(self, process: Process, status: int) -> None:
         self.alive.remove(process)
         self.ends += 1
-        self._machine.scheduler.calls += 1  # its locks are free
+        # The process's file locks are now free. Counting a call makes `Thread.retry` try again.
+        self._machine.scheduler.calls += 1
         process.close()
         process.status = status
         self.zombies = [zombie for zombie in self.zombies if zombie.parent is not process]
@@ -177,22 +214,36 @@ class Processes:
             self.zombies.append(process)
 
 
-def _is_unusual(flags: int) -> bool:
-    """Tell whether `clone` makes neither a plain thread nor a plain process. `vfork` shares memory only for a moment."""
-    shared = flags & (CLONE_FILES | CLONE_FS | (0 if flags & CLONE_VFORK else CLONE_VM))
-    return shared != (CLONE_FILES | CLONE_FS | CLONE_VM if flags & CLONE_THREAD else 0)
+def _has_unusual_sharing(flags: int) -> bool:
+    """Return whether these `clone` flags create neither a normal thread nor a normal process.
+
+    A thread shares descriptors, working directory and memory, and a process shares none of them.
+    Snapshots cannot copy anything in between.
+    """
+    all_resources = CLONE_FILES | CLONE_FS | CLONE_VM
+    shared = flags & all_resources
+    if flags & CLONE_VFORK:
+        shared &= ~CLONE_VM  # the memory is shared only until `execve`
+    expected = all_resources if flags & CLONE_THREAD else 0
+    return shared != expected
 
 
 def release_vfork_parent(process: Process) -> None:
     """Resume the thread that has created this process with `vfork`."""
-    parent, process.vfork_parent = process.vfork_parent, None
+    parent = process.vfork_parent
+    process.vfork_parent = None
     if parent is not None and not parent.has_ended:
         parent.machine.scheduler.wake(parent)
 
 
 def clone_into(thread: Thread, machine: "ExecutableMachine", flags: int) -> Thread | None:
-    """Run the `clone` or `fork` before which a thread has stopped, up to where the child exists. None if the call has failed."""
-    parent_word, child_word = thread.registers[CLONE_PARENT_TID], thread.registers[CLONE_CHILD_TID]
+    """Run the thread's pending `clone` or `fork`, and add the child to `machine`.
+
+    Return the child, or None if the call failed. On success the parent is still inside the call,
+    and the caller must complete it with `thread.enter()`.
+    """
+    parent_tid_at = thread.registers[CLONE_PARENT_TID]
+    child_tid_at = thread.registers[CLONE_CHILD_TID]
     saved: list[int] = thread.registers[:]
     stack = thread.arguments[1] if thread.call_name == "clone" else 0
     # The tracer becomes the real parent: see `children.py`.
@@ -203,55 +254,61 @@ def clone_into(thread: Thread, machine: "ExecutableMachine", flags: int) -> Thre
     child = machine.processes.add(thread.event_message(), thread, flags)
     child.load_registers()
     _restore_arguments(child, saved)
-    virtual = machine.processes.virtual_id(child.tid)
+    virtual_id = machine.processes.virtual_id(child.tid)
+    # Where the flags ask for the new thread's id, the guest must find the virtual one.
     if flags & CLONE_PARENT_SETTID:
-        INT.store(thread, parent_word, virtual)
+        INT.store(thread, parent_tid_at, virtual_id)
     if flags & CLONE_CHILD_SETTID:
-        INT.store(child, child_word, virtual)
+        INT.store(child, child_tid_at, virtual_id)
     if flags & CLONE_CHILD_CLEARTID:
-        child.clear_tid_address = child_word
+        child.clear_tid_address = child_tid_at
     return child
 
 
 def _restore_arguments(thread: Thread, saved: list[int]) -> None:
-    """The guest relies on a call to keep these registers. `vfork` even has its return address in one."""
+    """Restore the argument registers, which a call must preserve. `vfork` keeps its return address in one."""
     for index in ARGUMENTS:
         thread.registers[index] = saved[index]
     thread.store_registers()
 
 
 def fork_template(thread: Thread, machine: "ExecutableMachine") -> Thread:
-    """Run the `clone` before which a template has stopped, and return the child, which belongs to this machine."""
+    """Fork a template, a preloaded Python process waiting in `clone`. The child joins `machine`."""
     child = clone_into(thread, machine, thread.arguments[0] | CLONE_PARENT)
     if child is None:
         raise failure(-thread.registers[RESULT])
-    child.process.group = child.process.session = INIT_ID  # those of the template are ids of another machine
+    # The inherited ids belong to the template's machine.
+    child.process.group = child.process.session = INIT_ID
     thread.enter()
     return child
 
 
 @handles("clone", "fork", "vfork")
 def _clone(thread: Thread, flags: int) -> Waiting[int | CallAction]:
-    flags = {"fork": signal.SIGCHLD, "vfork": CLONE_VM | CLONE_VFORK | signal.SIGCHLD}.get(thread.call_name, flags)
+    if thread.call_name == "fork":
+        flags = signal.SIGCHLD
+    elif thread.call_name == "vfork":
+        flags = CLONE_VM | CLONE_VFORK | signal.SIGCHLD
     if flags & _NAMESPACES:
         raise failure(errno.EPERM)
     if flags & (CLONE_PIDFD | CLONE_UNTRACED):
         raise NotSimulatedCallError("clone with CLONE_PIDFD or CLONE_UNTRACED", errno.EINVAL)
     if thread is thread.machine.ready_template:
+        # A template stays stopped here, and `fork_template` runs the call on its behalf.
         yield Wait(is_interruptible=False)
     child = clone_into(thread, thread.machine, flags)
     if child is None:
         return DONE
-    virtual = thread.machine.processes.virtual_id(child.tid)
+    virtual_id = thread.machine.processes.virtual_id(child.tid)
     if flags & CLONE_VFORK:
         child.process.vfork_parent = thread
-        yield Wait(is_interruptible=False)
+        yield Wait(is_interruptible=False)  # until `release_vfork_parent`
     thread.enter()
-    return virtual
+    return virtual_id
 
 
 def execute(thread: Thread, name: str, arguments: list[int]) -> None:
-    """Run `execve` with these arguments. `name` is that of the new program."""
+    """Run the pending `execve` with these arguments, and rename the process to `name` on success."""
     saved: list[int] = thread.registers[:]
     if thread.enter(*arguments) != EXEC_STOP:
         result = thread.registers[RESULT]
@@ -259,6 +316,7 @@ def execute(thread: Thread, name: str, arguments: list[int]) -> None:
         thread.finish(result)
         return
     process = thread.process
+    # `execve` kills all other threads. Wait until they are gone.
     while len(process.threads) > 1:
         thread.tracees.next_stop()
     process.replace_program(name)
@@ -272,7 +330,8 @@ def execute(thread: Thread, name: str, arguments: list[int]) -> None:
 def _exit(thread: Thread) -> Waiting[CallAction]:
     process = thread.process
     if thread.tid == process.pid and len(process.threads) > 1:
-        # Linux would report the end of the main thread only after the others, so it stays.
+        # Linux reports the main thread's exit only after all other threads have exited. So pretend
+        # that it has exited, and delay the real call until then.
         INT.store(thread, thread.clear_tid_address, 0)
         futexes.wake_joiner(thread)
         yield Wait(is_ready=lambda: len(process.threads) == 1, is_interruptible=False)

@@ -1,4 +1,7 @@
-"""Semaphores of System V (`sysvipc(7)`). The tracer holds them, because a real one would outlive its machine."""
+"""Emulate System V semaphores (`sysvipc(7)`): `semget`, `semop` and `semctl`.
+
+The semaphores exist only in the tracer, because a real one would outlive its simulated machine.
+"""
 
 import errno
 from collections import Counter
@@ -34,34 +37,60 @@ from simharness.processes.tracer.calls.handler import HandlerResult, NotSimulate
 from simharness.processes.tracer.calls.shared_memory import owned_by_user
 from simharness.processes.tracer.threads import Process, Thread, Waiting
 
-_PERMISSIONS: Final = 0o777
+_PERMISSION_BITS: Final = 0o777
 
 
 class SemaphoreSet:
-    """Semaphores that one call can change together."""
+    """An array of semaphores that `semop` changes atomically. Values stay within 0 to SEMVMX."""
 
     def __init__(self, key: int, count: int, mode: int) -> None:
-        self.key, self.mode, self.used_s = key, mode, 0
-        self.values, self.last_users = [0] * count, [0] * count
+        self.key = key
+        self.mode = mode
+        self.last_operation_s = 0
+        self.values = [0] * count
+        self.last_pids = [0] * count
+        """The virtual pid of the process that last changed each semaphore."""
         self.undo: Counter[tuple[Process, int]] = Counter()
-        """What the end of a process adds to a semaphore."""
+        """The SEM_UNDO adjustment to apply when a process exits, by process and semaphore index."""
         self.is_removed = False
+        """Tells threads that are still waiting on the set to fail with EIDRM."""
 
     def blocking_flags(self, operations: list[SemBuf]) -> int | None:
-        """Return the flags of the first operation that has to wait, or None."""
+        """Return the flags of the first operation that would block, or None if all can proceed."""
         values = {operation.num: self.values[operation.num] for operation in operations}
         for operation in operations:
-            value = values[operation.num] = values[operation.num] + operation.op
-            if value < 0 or (value and not operation.op):  # adding 0 means to wait for the value 0
+            values[operation.num] += operation.op
+            value = values[operation.num]
+            waits_for_zero = operation.op == 0
+            if value < 0 or (waits_for_zero and value != 0):
                 return operation.flg
         return None
+
+    def apply(self, thread: Thread, operations: list[SemBuf]) -> None:
+        """Perform operations that do not block, or raise ERANGE and change nothing."""
+        values = {operation.num: self.values[operation.num] for operation in operations}
+        for operation in operations:
+            values[operation.num] += operation.op
+        self.assign(thread, values)
+        for operation in operations:
+            if operation.flg & SEM_UNDO:
+                self.undo[thread.process, operation.num] -= operation.op
+        self.last_operation_s = thread.machine.wall_ns() // 1_000_000_000
+
+    def overwrite(self, thread: Thread, values: dict[int, int]) -> None:
+        """Set values for `semctl`, which also discards their SEM_UNDO adjustments."""
+        self.assign(thread, values)
+        for process, index in list(self.undo):
+            if index in values:
+                del self.undo[process, index]
 
     def assign(self, thread: Thread, values: dict[int, int]) -> None:
         """Store values by index, or raise ERANGE."""
         if not all(0 <= value <= SEMVMX for value in values.values()):
             raise failure(errno.ERANGE)
         for index, value in values.items():
-            self.values[index], self.last_users[index] = value, thread.machine.processes.virtual_id(thread.process.pid)
+            self.values[index] = value
+            self.last_pids[index] = thread.machine.processes.virtual_id(thread.process.pid)
 
 
 class Semaphores:
@@ -71,86 +100,92 @@ class Semaphores:
         self.sets: dict[int, SemaphoreSet] = {}
         self.last_id = 0
 
-    def find(self, number: int) -> SemaphoreSet:
+    def find(self, set_id: int) -> SemaphoreSet:
         """Return a set, or raise EINVAL."""
-        if number not in self.sets:
+        if set_id not in self.sets:
             raise failure(errno.EINVAL)
-        return self.sets[number]
+        return self.sets[set_id]
 
     def process_ended(self, process: Process) -> None:
-        """Take back the operations of a process that have SEM_UNDO."""
-        for group in self.sets.values():
-            for index in [index for owner, index in group.undo if owner is process]:
-                group.values[index] = min(max(group.values[index] + group.undo.pop((process, index)), 0), SEMVMX)
+        """Undo the operations that an exited process made with SEM_UNDO."""
+        for semaphore_set in self.sets.values():
+            for index in [index for owner, index in semaphore_set.undo if owner is process]:
+                value = semaphore_set.values[index] + semaphore_set.undo.pop((process, index))
+                semaphore_set.values[index] = min(max(value, 0), SEMVMX)
 
 
 @handles("semget")
 def _semget(thread: Thread, key: Int, count: Int, flags: Int) -> HandlerResult:
     semaphores = thread.machine.semaphores
-    for number, group in semaphores.sets.items():
-        if key != IPC_PRIVATE and group.key == key:
-            is_refused = flags & IPC_CREAT and flags & IPC_EXCL
-            return -errno.EEXIST if is_refused else -errno.EINVAL if count > len(group.values) else number
+    for set_id, semaphore_set in semaphores.sets.items():
+        if key != IPC_PRIVATE and semaphore_set.key == key:
+            if flags & IPC_CREAT and flags & IPC_EXCL:
+                return -errno.EEXIST
+            if count > len(semaphore_set.values):
+                return -errno.EINVAL
+            return set_id
     if key != IPC_PRIVATE and not flags & IPC_CREAT:
         return -errno.ENOENT
     if not 0 < count <= SEMMSL:
         return -errno.EINVAL
     semaphores.last_id += 1
-    semaphores.sets[semaphores.last_id] = SemaphoreSet(key, count, flags & _PERMISSIONS)
+    semaphores.sets[semaphores.last_id] = SemaphoreSet(key, count, flags & _PERMISSION_BITS)
     return semaphores.last_id
 
 
 @handles("semop", "semtimedop")
-def _semop(thread: Thread, number: Int, address: int, count: Int, timeout: int) -> Waiting[int]:
-    group = thread.machine.semaphores.find(number)
+def _semop(thread: Thread, set_id: Int, address: int, count: Int, timeout_at: int) -> Waiting[int]:
+    semaphore_set = thread.machine.semaphores.find(set_id)
     if not 0 < count <= SEMOPM:
         return -errno.E2BIG if count else -errno.EINVAL
     operations = SemBuf.read_array(thread, address, count)
-    if any(operation.num >= len(group.values) for operation in operations):
+    if any(operation.num >= len(semaphore_set.values) for operation in operations):
         return -errno.EFBIG
-    has_timeout = timeout and thread.call_name == "semtimedop"
-    deadline_ns = thread.deadline_after(thread.read_time(timeout) if has_timeout else None)
-    while (flags := group.blocking_flags(operations)) is not None:
-        if flags & IPC_NOWAIT or not (
-            yield from thread.suspend(
-                deadline_ns, lambda: group.is_removed or group.blocking_flags(operations) is None, may_restart=False
-            )
-        ):
+    has_timeout = timeout_at and thread.call_name == "semtimedop"
+    deadline_ns = thread.deadline_after(thread.read_time(timeout_at) if has_timeout else None)
+    while (flags := semaphore_set.blocking_flags(operations)) is not None:
+        if flags & IPC_NOWAIT:
             return -errno.EAGAIN
-        if group.is_removed:
+        # Linux never restarts `semop` after a signal handler, even with SA_RESTART.
+        is_woken = yield from thread.suspend(
+            deadline_ns,
+            lambda: semaphore_set.is_removed or semaphore_set.blocking_flags(operations) is None,
+            may_restart=False,
+        )
+        if not is_woken:
+            return -errno.EAGAIN
+        if semaphore_set.is_removed:
             return -errno.EIDRM
-    values = {operation.num: group.values[operation.num] for operation in operations}
-    for operation in operations:
-        values[operation.num] += operation.op
-    group.assign(thread, values)
-    for operation in operations:
-        if operation.flg & SEM_UNDO:
-            group.undo[thread.process, operation.num] -= operation.op
-    group.used_s = thread.machine.wall_ns() // 1_000_000_000
+    semaphore_set.apply(thread, operations)
     return 0
 
 
 @handles("semctl")
-def _semctl(thread: Thread, number: Int, index: Int, command: Int, argument: int) -> HandlerResult:
-    group, command = thread.machine.semaphores.find(number), command & ~IPC_64
-    count = len(group.values)
+def _semctl(thread: Thread, set_id: Int, index: Int, command: Int, argument: int) -> HandlerResult:
+    semaphore_set = thread.machine.semaphores.find(set_id)
+    command = command & ~IPC_64
+    count = len(semaphore_set.values)
     if command in {GETPID, GETVAL, SETVAL} and not 0 <= index < count:
         return -errno.EINVAL
-    if command in {GETPID, GETVAL}:
-        return (group.values if command == GETVAL else group.last_users)[index]
-    if command in {SETVAL, SETALL}:
-        is_one = command == SETVAL
-        values = {index: as_uint(argument)} if is_one else dict(enumerate(USHORT.read_array(thread, argument, count)))
-        group.assign(thread, values)
-        group.undo = Counter({owner: change for owner, change in group.undo.items() if owner[1] not in values})
+    if command == GETVAL:
+        return semaphore_set.values[index]
+    if command == GETPID:
+        return semaphore_set.last_pids[index]
+    if command == SETVAL:
+        semaphore_set.overwrite(thread, {index: as_uint(argument)})
+    elif command == SETALL:
+        values = USHORT.read_array(thread, argument, count)
+        semaphore_set.overwrite(thread, dict(enumerate(values)))
     elif command == GETALL:
-        USHORT.store_array(thread, argument, group.values)
+        USHORT.store_array(thread, argument, semaphore_set.values)
     elif command == IPC_STAT:
-        SemidDs(perm=owned_by_user(group.key, group.mode), otime=group.used_s, nsems=count).write(thread, argument)
+        SemidDs(
+            perm=owned_by_user(semaphore_set.key, semaphore_set.mode), otime=semaphore_set.last_operation_s, nsems=count
+        ).write(thread, argument)
     elif command == IPC_SET:
-        group.mode = IpcPerm.read(thread, argument).mode & _PERMISSIONS
+        semaphore_set.mode = IpcPerm.read(thread, argument).mode & _PERMISSION_BITS
     elif command == IPC_RMID:
-        thread.machine.semaphores.sets.pop(number).is_removed = True
+        thread.machine.semaphores.sets.pop(set_id).is_removed = True
     else:
         raise NotSimulatedCallError(f"semctl command {command}", errno.EINVAL)
     return 0

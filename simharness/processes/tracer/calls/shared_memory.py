@@ -1,4 +1,9 @@
-"""Shared memory of System V (`sysvipc(7)`). Its keys belong to one machine, and no segment can outlive the tracer."""
+"""Handle System V shared memory (`sysvipc(7)`): `shmget`, `shmat` and `shmctl`.
+
+The segments are real, but the keys and ids that traced programs (*guests*) see are virtual and
+local to one machine. The tracer attaches each new segment and immediately marks it for removal. Its
+attachment keeps the segment alive, and nothing leaks even if the tracer crashes.
+"""
 
 import errno
 from typing import Final, NamedTuple
@@ -27,7 +32,7 @@ def new_segment(size: int) -> tuple[int, int]:
     try:
         return real_id, system_call("shmat", real_id)
     finally:
-        # Linux lets guests attach a removed segment, and frees it with its last user, even after a crash.
+        # Linux still lets guests attach a removed segment, and frees it after the last detach.
         system_call("shmctl", real_id, IPC_RMID)
 
 
@@ -54,51 +59,56 @@ class SharedMemory:
         self.segments[self._last_id] = MemorySegment(key, size, real_id, address)
         return self._last_id
 
-    def segment(self, number: int) -> MemorySegment:
+    def segment(self, segment_id: int) -> MemorySegment:
         """Return a segment, or raise EINVAL."""
-        if number not in self.segments:
+        if segment_id not in self.segments:
             raise failure(errno.EINVAL)
-        return self.segments[number]
+        return self.segments[segment_id]
 
-    def remove(self, number: int) -> None:
-        """Remove a segment. It stays in the guests that have attached it."""
-        system_call("shmdt", self.segments.pop(number).address)
+    def remove(self, segment_id: int) -> None:
+        """Remove a segment. Guests that have attached it can keep using it."""
+        system_call("shmdt", self.segments.pop(segment_id).address)
 
     def close(self) -> None:
         """Remove all segments."""
-        for number in list(self.segments):
-            self.remove(number)
+        for segment_id in list(self.segments):
+            self.remove(segment_id)
 
 
 @handles("shmget")
 def _shmget(thread: Thread, key: Int, size: int, flags: Int) -> HandlerResult:
     memory = thread.machine.shared_memory
-    for number, segment in memory.segments.items():
+    for segment_id, segment in memory.segments.items():
         if key != IPC_PRIVATE and segment.key == key:
-            is_refused = flags & IPC_CREAT and flags & IPC_EXCL
-            return -errno.EEXIST if is_refused else -errno.EINVAL if size > segment.size else number
+            if flags & IPC_CREAT and flags & IPC_EXCL:
+                return -errno.EEXIST
+            if size > segment.size:
+                return -errno.EINVAL
+            return segment_id
     if key != IPC_PRIVATE and not flags & IPC_CREAT:
         return -errno.ENOENT
     return -errno.ENOMEM if flags & SHM_HUGETLB else memory.create(key, size)
 
 
 @handles("shmat")
-def _shmat(thread: Thread, number: Int) -> HandlerResult:
-    thread.process.shared_maps = None
-    return thread.run(thread.machine.shared_memory.segment(number).real_id)
+def _shmat(thread: Thread, segment_id: Int) -> HandlerResult:
+    thread.process.shared_maps = None  # invalidate the cache of `futexes.futex_key`
+    return thread.run(thread.machine.shared_memory.segment(segment_id).real_id)
 
 
 @handles("shmctl")
-def _shmctl(thread: Thread, number: Int, command: Int, address: int) -> HandlerResult:
+def _shmctl(thread: Thread, segment_id: Int, command: Int, address: int) -> HandlerResult:
     memory = thread.machine.shared_memory
-    segment = memory.segment(number)
+    segment = memory.segment(segment_id)
     if command == IPC_RMID:
-        memory.remove(number)
-    elif command & ~IPC_64 != IPC_STAT:
+        memory.remove(segment_id)
+        return 0
+    if command & ~IPC_64 != IPC_STAT:
         raise failure(errno.EPERM)
-    elif result := thread.run(segment.real_id):
+    # Only the kernel knows the number of attachments. All other fields are replaced.
+    result = thread.run(segment.real_id)
+    if result != 0:
         return result
-    else:
-        attached = ShmidDs.read(thread, address).nattch - 1  # without the tracer
-        ShmidDs(perm=owned_by_user(segment.key, _MODE), segsz=segment.size, nattch=attached).write(thread, address)
+    attachments = ShmidDs.read(thread, address).nattch - 1  # not counting the tracer's
+    ShmidDs(perm=owned_by_user(segment.key, _MODE), segsz=segment.size, nattch=attachments).write(thread, address)
     return 0

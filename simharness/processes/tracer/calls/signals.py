@@ -1,4 +1,13 @@
-"""Signals. They are real, so the tracer only translates ids, and wakes the threads that can take one."""
+"""Send and deliver signals to traced programs (*guests*), and handle the calls related to them.
+
+Signals are real: the kernel queues them and runs their handlers. The tracer has two jobs. It
+translates between real process ids and the virtual ids that guests see. It also wakes threads that
+are blocked in a simulated wait, which the kernel regards as merely stopped.
+
+The tracer sometimes sends a signal in the kernel's name, such as SIGCHLD. Linux forbids forging the
+`si_code` of such a signal, so the code is *disguised* as a large negative number, and restored
+before the guest sees it.
+"""
 
 import ctypes
 import errno
@@ -16,16 +25,19 @@ from simharness.processes.tracer.calls.identity import USER_ID
 from simharness.processes.tracer.ptrace import ThreadEndedError, system_call
 from simharness.processes.tracer.threads import INIT_ID, Blocking, Process, Thread, Wait, Waiting, Woken, signal_bit
 
-_STOPS: Final = (signal.SIGSTOP, signal.SIGTSTP, signal.SIGTTIN, signal.SIGTTOU)
-_FROM_PROCESS: Final = (SI_USER, SI_QUEUE, SI_TKILL)
-"""The codes of signals that name their sender."""
+_STOP_SIGNALS: Final = (signal.SIGSTOP, signal.SIGTSTP, signal.SIGTTIN, signal.SIGTTOU)
+_CODES_WITH_SENDER: Final = (SI_USER, SI_QUEUE, SI_TKILL)
 _ALL_PROCESSES: Final = -1
-_DISGUISE: Final = -1_000
-"""Linux lets one process send another only negative codes. So the tracer adds this, and subtracts it before a guest looks."""
+_DISGUISE_OFFSET: Final = -1_000
+"""Added to an `si_code` to disguise it."""
+_MAX_DISGUISED_CODE: Final = _DISGUISE_OFFSET + SI_KERNEL
 
 
 def send(thread: Thread, number: int, info: bytes = b"", *, to_process: bool = True) -> None:
-    """Send a signal from the machine's kernel to the process of a thread, or to that thread. `info` is a `siginfo_t`."""
+    """Send a signal from the tracer to a thread's process, or to the thread itself.
+
+    `info` is the `siginfo_t` to deliver, or empty for a plain `kill`.
+    """
     queue(thread, number, info, to_process=to_process)
     notify(thread.process, number)
 
@@ -34,7 +46,8 @@ def queue(thread: Thread, number: int, info: bytes, *, to_process: bool) -> None
     """Make a signal pending as `send` does, but wake no thread."""
     thread.process.is_killed |= number == signal.SIGKILL
     buffer = ctypes.create_string_buffer(info)
-    pid = thread.process.pid  # the id stays its own until the tracer reaps it
+    # The pid cannot be reused until the tracer has reaped the process.
+    pid = thread.process.pid
     if to_process:
         system_call("rt_sigqueueinfo" if info else "kill", pid, number, ctypes.addressof(buffer))
     else:
@@ -42,7 +55,10 @@ def queue(thread: Thread, number: int, info: bytes, *, to_process: bool) -> None
 
 
 def notify(process: Process, number: int = 0) -> None:
-    """Act on a signal that a process may have got. Linux wakes no stopped thread for it, except for SIGKILL."""
+    """Wake the waiting threads that should react to a process's pending signals.
+
+    If `number` is SIGKILL, which ends even a stopped process, wait for the process to die instead.
+    """
     if not process.threads:
         return
     machine = process.threads[0].machine
@@ -50,27 +66,31 @@ def notify(process: Process, number: int = 0) -> None:
         machine.processes.reap(process)
         return
     process.may_have_signal = True
-    taken = 0
+    # A process-wide signal goes to the first thread that does not block it.
+    claimed = 0
     for thread in process.threads:  # as on Linux, the main thread is preferred
-        wait, masks = thread.wait, thread.signal_masks()
+        wait = thread.wait
+        masks = thread.signal_masks()
         if wait is not None and not wait.is_interruptible:
             continue
-        pending = masks.own | masks.shared & ~taken
-        taken |= pending & ~masks.blocked
+        pending = masks.own | (masks.shared & ~claimed)
+        claimed |= pending & ~masks.blocked
         if wait is not None and pending:
-            # A poll by the tracer would erase the event of a signalfd, so the guest has to look first.
+            # If the tracer polled a signalfd, the event would be lost. So let the guest check.
             reads_signals = thread.call_name == "rt_sigtimedwait" or (process.has_signalfd and wait.descriptors)
             if pending & masks.interrupting or reads_signals:
                 machine.scheduler.wake(thread, Woken.SIGNAL)
 
 
 def deliver(thread: Thread, number: int) -> None:
-    """Let a thread that has stopped for a signal receive it."""
-    if number in _STOPS or thread.restart is not None:
-        masks, bit = thread.signal_masks(), signal_bit(number)
+    """Pass on the signal that a thread has stopped for, unless it would suspend the process."""
+    if number in _STOP_SIGNALS or thread.restart is not None:
+        masks = thread.signal_masks()
+        bit = signal_bit(number)
         if masks.caught & bit:
-            thread.restart = None  # its call fails with EINTR
-        elif number in _STOPS and not masks.ignored & bit:
+            # A handler will run, so the interrupted call does not continue with its old deadline.
+            thread.restart = None
+        elif number in _STOP_SIGNALS and not masks.ignored & bit:
             thread.machine.report_not_simulated(thread, f"signal {signal.Signals(number).name}")
             return
     thread.set_signal_info(translated(thread, thread.signal_info()))
@@ -78,27 +98,28 @@ def deliver(thread: Thread, number: int) -> None:
 
 
 def disguised(info: SigInfo) -> bytes:
-    """Return what `send` needs for a guest to receive this `siginfo_t`, whatever its code is."""
+    """Encode a `siginfo_t` for `send`, disguising its code if Linux would reject it."""
     copy = SigInfo.unpack(bytes(info))
     if copy.code >= 0 or copy.code == SI_TKILL:
-        copy.code += _DISGUISE
+        copy.code += _DISGUISE_OFFSET
     return bytes(copy)
 
 
 def _check_sender(thread: Thread, info: SigInfo | SignalfdSigInfo) -> None:
-    """Notice a `kill` by a process that is neither the tracer nor a guest."""
-    is_stranger = info.pid not in {INIT_ID, os.getpid()} and thread.machine.processes.virtual_id(info.pid) == INIT_ID
-    if info.code == SI_USER and is_stranger and info.signo != signal.SIGCONT:
+    """Report a signal that was sent with `kill` from outside the simulation."""
+    is_outsider = info.pid not in {INIT_ID, os.getpid()} and thread.machine.processes.virtual_id(info.pid) == INIT_ID
+    if info.code == SI_USER and is_outsider and info.signo != signal.SIGCONT:
         thread.note_outside_signal(info.signo)
 
 
 def translated(thread: Thread, info: SigInfo) -> SigInfo:
-    """Give a `siginfo_t` its true code, and the ids of the machine."""
+    """Undo the disguise of `info` and make its ids virtual, in place. Return `info`."""
     _check_sender(thread, info)
-    if info.code <= _DISGUISE + SI_KERNEL:
-        info.code -= _DISGUISE
-    if info.code in _FROM_PROCESS:
-        info.pid, info.uid = thread.machine.processes.virtual_id(info.pid), USER_ID
+    if info.code <= _MAX_DISGUISED_CODE:
+        info.code -= _DISGUISE_OFFSET
+    if info.code in _CODES_WITH_SENDER:
+        info.pid = thread.machine.processes.virtual_id(info.pid)
+        info.uid = USER_ID
     return info
 
 
@@ -106,10 +127,14 @@ def translate_read_info(thread: Thread, address: int) -> None:
     """Translate a signal that a guest has read from a signalfd."""
     info = SignalfdSigInfo.read(thread, address)
     _check_sender(thread, info)
-    if info.code <= _DISGUISE + SI_KERNEL:
-        # Linux has taken it for a queued signal, whose value lies where the status of a child does.
-        info.code, info.status, info.int, info.ptr = info.code - _DISGUISE, info.int, 0, 0
-    info.pid, info.uid = thread.machine.processes.virtual_id(info.pid), USER_ID
+    if info.code <= _MAX_DISGUISED_CODE:
+        info.code -= _DISGUISE_OFFSET
+        # Linux decoded this as a queued signal, whose value overlaps a child's exit status.
+        info.status = info.int
+        info.int = 0
+        info.ptr = 0
+    info.pid = thread.machine.processes.virtual_id(info.pid)
+    info.uid = USER_ID
     info.write(thread, address)
 
 
@@ -121,7 +146,7 @@ def translate_stored_info(thread: Thread, address: int) -> None:
 
 @handles("kill", "rt_sigqueueinfo")
 def _kill(thread: Thread, pid: Int, number: Int) -> HandlerResult:
-    """Only a process that the tracer has not reaped can be a target: the real id of any other may belong to a stranger."""
+    """Signal a process or a process group."""
     processes = thread.machine.processes
     if pid == _ALL_PROCESSES:
         raise NotSimulatedCallError("a signal to all processes", errno.EPERM)
@@ -129,15 +154,24 @@ def _kill(thread: Thread, pid: Int, number: Int) -> HandlerResult:
         raise failure(errno.EPERM)
     if pid <= 0 and thread.call_name != "kill":
         raise failure(errno.ESRCH)
-    members = [processes.process(pid)] if pid > 0 else processes.members(-pid or thread.process.group)
+    if pid > 0:
+        members = [processes.process(pid)]
+    elif pid == 0:
+        members = processes.members(thread.process.group)
+    else:
+        members = processes.members(-pid)
     if not members:
         raise failure(errno.ESRCH)
-    # The sender comes last: with a signal pending it could make no further call.
-    targets = sorted([process for process in members if process.threads], key=lambda process: process is thread.process)
+    # Skip zombies: they are already reaped, so their real pids may have been reused.
+    targets = [process for process in members if process.threads]
+    if not targets:
+        return 0
+    # The sender comes last, because we cannot inject calls once it has a signal pending.
+    targets.sort(key=lambda process: process is thread.process)
     if number != signal.SIGKILL:
         for process in targets[:-1]:
             thread.inject("kill", process.pid, number)
-    return _signal(thread, targets, number, targets[-1].pid) if targets else 0
+    return _send_from_guest(thread, targets, number, targets[-1].pid)
 
 
 @handles("tgkill", "rt_tgsigqueueinfo")
@@ -145,29 +179,31 @@ def _tgkill(thread: Thread, pid: Int, tid: Int, number: Int) -> HandlerResult:
     target = thread.machine.processes.thread(tid)
     if thread.machine.processes.virtual_id(target.process.pid) != pid:
         raise failure(errno.ESRCH)
-    return _signal(thread, [target.process], number, target.process.pid, target.tid)
+    return _send_from_guest(thread, [target.process], number, target.process.pid, target.tid)
 
 
 @handles("tkill")
 def _tkill(thread: Thread, tid: Int, number: Int) -> HandlerResult:
     target = thread.machine.processes.thread(tid)
-    return _signal(thread, [target.process], number, target.tid)
+    return _send_from_guest(thread, [target.process], number, target.tid)
 
 
-def _signal(thread: Thread, targets: list[Process], number: int, *ids: int) -> Waiting[int]:
+def _send_from_guest(thread: Thread, targets: list[Process], number: int, *real_ids: int) -> Waiting[int]:
+    """Run the guest's call with `real_ids` as its first arguments, then wake the targets."""
     if number == signal.SIGKILL:
-        # One after the other, the sender last. If the kernel killed them all, they would end in any order.
+        # Kill the targets one at a time, so that they exit in a deterministic order.
         for process in targets:
             if process.threads:
                 send(process.threads[0], number)
         if thread.has_ended:
             raise ThreadEndedError
         return 0
-    result = thread.run(*ids)
+    result = thread.run(*real_ids)
     if not result and number:
         for process in targets:
             notify(process, number)
-        if any(other.woken is Woken.SIGNAL for other in thread.process.threads):  # else the sender would take it
+        # Let a woken sibling thread run first, or the sender would take the signal itself.
+        if any(other.woken is Woken.SIGNAL for other in thread.process.threads):
             yield Wait(thread.machine.scheduler.now_ns, is_interruptible=False)
     return result
 
@@ -187,7 +223,8 @@ def pause(thread: Thread) -> Blocking:
 
 @handles("rt_sigtimedwait")
 def _sigtimedwait(thread: Thread, _signals: int, info: int, timeout: int) -> Blocking:
-    result = yield from thread.block((), thread.deadline_after(thread.read_time(timeout) if timeout else None))
+    timeout_ns = thread.read_time(timeout) if timeout else None
+    result = yield from thread.block((), thread.deadline_after(timeout_ns))
     if result is not RESTART and result > 0:
         translate_stored_info(thread, info)
     return result

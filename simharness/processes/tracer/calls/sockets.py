@@ -1,4 +1,15 @@
-"""The calls of sockets. TCP and UDP go through the simulated network. Unix sockets are real, with private names."""
+"""Handle the socket system calls of traced programs (*guests*).
+
+TCP, UDP and netlink sockets are *virtual*: their state lives in the tracer, and the guest holds
+only a placeholder descriptor. After a call that may change a socket's readiness, the handler calls
+`VirtualFile.show`, which updates the placeholder so that `poll` and `epoll` work on it.
+
+Unix sockets are *real*, so `virtual_files.find` returns None for them. The kernel runs their calls,
+but their names are translated to keep each machine's sockets private.
+
+Reads and writes start in `descriptors.py`, which calls `receive` and `send` for virtual files.
+`handler.py` explains what handlers return.
+"""
 
 import errno
 import fcntl
@@ -70,15 +81,17 @@ from simharness.processes.tracer.interfaces import NetlinkSocket
 from simharness.processes.tracer.threads import Blocking, Thread, Wait, Waiting, Woken
 from simharness.processes.tracer.virtual_files import VirtualFile, guest_socket, link_of
 
-_UNIX: Final = USHORT.pack(socket.AF_UNIX)
-_PATH_AT: Final = SockAddrUn.offset("path")
+_UNIX_FAMILY: Final = USHORT.pack(socket.AF_UNIX)
+_PATH_OFFSET: Final = SockAddrUn.offset("path")
 _KERNEL_ADDRESS: Final = bytes(SockAddrNl(family=socket.AF_NETLINK, pid=0))
-_ENDS_WAITING: Final = FAILED | HUNG_UP
-_UNOBSERVABLE_CONTROL: Final = (
+_FAILED_OR_HUNG_UP: Final = FAILED | HUNG_UP
+_IGNORED_CONTROL_MESSAGES: Final = (
     *[(socket.IPPROTO_IP, kind) for kind in (IP_TOS, IP_TTL, IP_PKTINFO)],
     *[(socket.IPPROTO_IPV6, kind) for kind in (IPV6_TCLASS, IPV6_HOPLIMIT, IPV6_PKTINFO)],
 )
-"""The priority, hop limit and source of a datagram, for IPv4 and IPv6. A machine has one address, and there are no routers."""
+"""These set a datagram's priority, hop limit and source. They are safe to ignore, because a machine
+has one address and there are no routers.
+"""
 _REAL_CONTROL_OPTIONS: Final = (
     *(SO_PASSCRED, SO_PASSSEC, SO_PASSPIDFD),
     *(SO_TIMESTAMP_OLD, SO_TIMESTAMPNS_OLD, SO_TIMESTAMPING_OLD),
@@ -86,17 +99,20 @@ _REAL_CONTROL_OPTIONS: Final = (
 )
 """With these options, Linux adds real ids, labels or times to the messages of a Unix socket."""
 _REAL_VALUE_OPTIONS: Final = (SO_PEERSEC, SO_PEERGROUPS, SO_PEERPIDFD, SO_COOKIE, SO_NETNS_COOKIE)
-"""These describe the real machine: the label, the groups and the pidfd of the other end, and cookies."""
+"""These options would reveal values from the host, so reading them fails."""
 _MAX_OPTION_BYTES: Final = 128
-"""The tracer reads only so much of the value of an option, whatever length the guest gives."""
+"""An option's value is truncated to this size, whatever length the guest passes."""
 
 
 class Sender(NamedTuple):
-    """Where a receiving call stores the address of the sender, its length, and the flags of a `struct msghdr`."""
+    """The guest pointers through which `recvfrom` and `recvmsg` report who sent the data."""
 
     name: int
+    """Points to the buffer for the sender's address. May be null."""
     length: int
+    """Points to the size of that buffer."""
     message: int = 0
+    """Points to the `struct msghdr`, for `recvmsg` only."""
 
 
 def is_blocking(thread: Thread, descriptor: int) -> bool:
@@ -109,17 +125,18 @@ def is_blocking(thread: Thread, descriptor: int) -> bool:
 
 
 def timeout_ns_of(thread: Thread, descriptor: int, event: int) -> int | None:
-    """Return how long a blocking call on a Unix socket waits for an event of `poll`."""
-    with guest_socket(thread, descriptor) as theirs:
+    """Return a Unix socket's receive timeout (for POLLIN) or send timeout, or None if it has none."""
+    with guest_socket(thread, descriptor) as sock:
         option = socket.SO_RCVTIMEO if event == select.POLLIN else socket.SO_SNDTIMEO
-        timeout = Timeval.unpack(theirs.getsockopt(socket.SOL_SOCKET, option, Timeval.SIZE))
-    return timeout.sec * 1_000_000_000 + timeout.usec * 1_000 or None
+        timeout = Timeval.unpack(sock.getsockopt(socket.SOL_SOCKET, option, Timeval.SIZE))
+    timeout_ns = timeout.sec * 1_000_000_000 + timeout.usec * 1_000
+    return None if timeout_ns == 0 else timeout_ns
 
 
 def check_control_data(thread: Thread, descriptor: int, data: bytes) -> None:
-    """Refuse control messages of `sendmsg` that would have no effect, or that hold ids."""
+    """Reject the control messages of `sendmsg` whose effect is not simulated."""
     is_real = thread.machine.virtual_files.find(thread, descriptor) is None
-    allowed = ((socket.SOL_SOCKET, socket.SCM_RIGHTS),) if is_real else _UNOBSERVABLE_CONTROL
+    allowed = ((socket.SOL_SOCKET, socket.SCM_RIGHTS),) if is_real else _IGNORED_CONTROL_MESSAGES
     while len(data) >= CMsgHdr.SIZE:
         header = CMsgHdr.unpack(data)
         if (header.level, header.type) not in allowed:
@@ -127,33 +144,37 @@ def check_control_data(thread: Thread, descriptor: int, data: bytes) -> None:
         data = data[max(aligned(header.len, LONG.size), CMsgHdr.SIZE) :]
 
 
-def _wait(thread: Thread, descriptor: int, virtual: VirtualFile, event: int, flags: int = 0) -> Waiting[None]:
+def _wait_until_ready(
+    thread: Thread, descriptor: int, virtual: VirtualFile, event: int, flags: int = 0
+) -> Waiting[None]:
     """Wait until a virtual file is ready, if it is blocking.
 
     Raises:
-        OSError: EAGAIN, if it is not ready.
+        OSError: EAGAIN, if the call may not block or times out.
     """
     file = virtual.file
-    while not file.readiness() & (event | _ENDS_WAITING):
+    while not file.readiness() & (event | _FAILED_OR_HUNG_UP):
         if flags & MSG_DONTWAIT or not is_blocking(thread, descriptor):
             virtual.show(thread, descriptor)
             raise failure(errno.EAGAIN)
         deadline_ns = thread.deadline_after(file.timeouts_ns.get(event) or None)
         # A call keeps its file open, even if another thread closes the descriptor.
         with guest_socket(thread, descriptor):
-            if not (yield from thread.suspend(deadline_ns, lambda: file.readiness() & (event | _ENDS_WAITING))):
+            is_ready = yield from thread.suspend(deadline_ns, lambda: file.readiness() & (event | _FAILED_OR_HUNG_UP))
+            if not is_ready:
                 raise failure(errno.EAGAIN)
 
 
 def _wait_for_more(thread: Thread, descriptor: int, virtual: VirtualFile, event: int) -> Waiting[bool]:
-    """Wait in a call that has transferred a part of its data. Return False if a signal, a timeout or an error ends it."""
-    file, timeout_ns = virtual.file, virtual.file.timeouts_ns.get(event)
+    """Wait to continue a partial transfer. Return False after a signal, a timeout or an error."""
+    file = virtual.file
+    timeout_ns = virtual.file.timeouts_ns.get(event)
     virtual.show(thread, descriptor)
     if thread.has_signal():
         return False
     deadline_ns = thread.machine.scheduler.now_ns + timeout_ns if timeout_ns else None
-    with guest_socket(thread, descriptor):  # as above
-        woken = yield Wait(deadline_ns, lambda: file.readiness() & (event | _ENDS_WAITING))
+    with guest_socket(thread, descriptor):  # keeps the file open during the wait
+        woken = yield Wait(deadline_ns, lambda: file.readiness() & (event | _FAILED_OR_HUNG_UP))
     return woken is Woken.READY and file.readiness() & (event | FAILED) == event
 
 
@@ -171,26 +192,31 @@ def receive(
     sender: Sender | None,
     store: Callable[[bytes], int],
 ) -> Waiting[int]:
-    """Read a virtual file. `store` puts the data into the guest, and returns how much has fitted."""
-    file, keep, name = virtual.file, bool(flags & MSG_PEEK), b""
+    """Read from a virtual file. `store` copies data to the guest, and returns how many bytes fit."""
+    file = virtual.file
+    is_peek = bool(flags & MSG_PEEK)
+    sender_name = b""
     _refuse_flags(flags)
-    if flags & MSG_ERRQUEUE:  # it is always empty
+    if flags & MSG_ERRQUEUE:  # the error queue is always empty
         raise failure(errno.EAGAIN)
+    # A zero-length `read` returns at once, whereas a zero-length `recv` waits for data.
     if not size and sender is None:
         return 0
-    yield from _wait(thread, descriptor, virtual, READABLE, flags)
+    yield from _wait_until_ready(thread, descriptor, virtual, READABLE, flags)
     try:
         if isinstance(file, StreamSocket):
-            data = file.read(size, keep=keep)
-            while flags & MSG_WAITALL and 0 < len(data) < size and not keep and is_blocking(thread, descriptor):
-                if not (yield from _wait_for_more(thread, descriptor, virtual, READABLE)) or not file.unread():
+            data = file.read(size, keep=is_peek)
+            while flags & MSG_WAITALL and 0 < len(data) < size and not is_peek and is_blocking(thread, descriptor):
+                can_continue = yield from _wait_for_more(thread, descriptor, virtual, READABLE)
+                if not can_continue or not file.unread():
                     break
                 data += file.read(size - len(data))
         elif isinstance(file, DatagramSocket):
-            data, source = file.receive(keep=keep)
-            name = _pack_address(file.family, source)
+            data, source = file.receive(keep=is_peek)
+            sender_name = _pack_address(file.family, source)
         elif isinstance(file, NetlinkSocket):
-            data, name = file.receive(keep=keep), _KERNEL_ADDRESS
+            data = file.receive(keep=is_peek)
+            sender_name = _KERNEL_ADDRESS
         else:
             data = file.read(size)
     finally:
@@ -198,40 +224,50 @@ def receive(
             virtual.show(thread, descriptor)
     count = store(data)
     if sender is not None:
-        _store_address(thread, sender.name, sender.length, name)
-        _describe_message(thread, sender.message, file, is_cut=count < len(data))
+        _store_with_length(thread, sender.name, sender.length, sender_name)
+        _update_message_header(thread, sender.message, file, is_truncated=count < len(data))
     return len(data) if flags & MSG_TRUNC else count
 
 
-def _describe_message(thread: Thread, message: int, file: OpenFile, *, is_cut: bool) -> None:
-    """Store the flags of `recvmsg`, and the only control message: the address that a datagram was sent to (RFC 3542)."""
+def _update_message_header(thread: Thread, message: int, file: OpenFile, *, is_truncated: bool) -> None:
+    """Fill in the flags and control data that `recvmsg` returns.
+
+    The only supported control message is a datagram's destination address (RFC 3542).
+    """
     if not message:
         return
-    header, control = MsgHdr.read(thread, message), b""
+    header = MsgHdr.read(thread, message)
+    control = b""
     if isinstance(file, DatagramSocket) and file.options.get("IPV6_RECVPKTINFO"):
-        target = In6PktInfo(addr=tuple(socket.inet_pton(socket.AF_INET6, as_ipv6(file.stack.address))))
-        start = CMsgHdr(len=CMsgHdr.SIZE + target.SIZE, level=socket.IPPROTO_IPV6, type=IPV6_PKTINFO)
-        if start.len <= header.controllen:
-            control = bytes(start) + bytes(target)
+        destination = In6PktInfo(addr=tuple(socket.inet_pton(socket.AF_INET6, as_ipv6(file.stack.address))))
+        control_header = CMsgHdr(len=CMsgHdr.SIZE + destination.SIZE, level=socket.IPPROTO_IPV6, type=IPV6_PKTINFO)
+        if control_header.len <= header.controllen:
+            control = bytes(control_header) + bytes(destination)
             thread.write(header.control, control)
-    header.controllen, header.flags = len(control), MSG_TRUNC if is_cut else 0
+    header.controllen = len(control)
+    header.flags = MSG_TRUNC if is_truncated else 0
     header.write(thread, message)
 
 
 def send(thread: Thread, descriptor: int, virtual: VirtualFile, data: bytes, flags: int, target: bytes) -> Waiting[int]:
     """Write to a virtual file. `target` is a `struct sockaddr`, or empty."""
-    file, machine = virtual.file, thread.machine
+    file = virtual.file
+    machine = thread.machine
     _refuse_flags(flags)
     if isinstance(file, DatagramSocket):
         endpoint = _unpack_address(target) if target else file.remote
-        return file.send_to(data, endpoint) if not machine.name_server.answer(file, data, endpoint) else len(data)
-    if not (isinstance(file, StreamSocket) and file.connection is not None and file.connection.room):
-        yield from _wait(thread, descriptor, virtual, WRITABLE, flags)
+        if machine.name_server.answer(file, data, endpoint):
+            return len(data)
+        return file.send_to(data, endpoint)
+    has_room = isinstance(file, StreamSocket) and file.connection is not None and file.connection.room
+    if not has_room:
+        yield from _wait_until_ready(thread, descriptor, virtual, WRITABLE, flags)
     view = memoryview(data)
     try:
         count = file.write(view)
         while count < len(data) and not flags & MSG_DONTWAIT and is_blocking(thread, descriptor):
-            if not (yield from _wait_for_more(thread, descriptor, virtual, WRITABLE)) or file.readiness() & HUNG_UP:
+            can_continue = yield from _wait_for_more(thread, descriptor, virtual, WRITABLE)
+            if not can_continue or file.readiness() & HUNG_UP:
                 break
             count += file.write(view[count:])
     except BrokenPipeError:
@@ -248,7 +284,7 @@ def send(thread: Thread, descriptor: int, virtual: VirtualFile, data: bytes, fla
 
 
 def _unpack_address(data: bytes) -> Endpoint:
-    """Return the endpoint of a `struct sockaddr`. The fields behind the address may be missing."""
+    """Decode an IPv4 or IPv6 `struct sockaddr`. The fields after the address may be omitted."""
     ipv4 = SockAddrIn.unpack(data)
     if ipv4.family == socket.AF_INET and len(data) >= SockAddrIn.offset("zero"):
         return Endpoint(socket.inet_ntoa(bytes(ipv4.addr)), ipv4.port)
@@ -266,8 +302,12 @@ def _pack_address(family: int, endpoint: Endpoint) -> bytes:
     return bytes(SockAddrIn(family=family, port=endpoint.port, addr=tuple(address)))
 
 
-def _store_address(thread: Thread, address: int, length_at: int, data: bytes) -> int:
-    """Store a value as the calls of sockets do: cut to the length that the guest gives, which becomes the full length."""
+def _store_with_length(thread: Thread, address: int, length_at: int, data: bytes) -> int:
+    """Store a result in a guest buffer, and return 0 for success.
+
+    As usual for socket calls, `length_at` holds the buffer's size on entry, and the untruncated
+    length of the data on return.
+    """
     if address:
         thread.write(address, data[: max(INT.read(thread, length_at), 0)])
         INT.store(thread, length_at, len(data))
@@ -275,38 +315,50 @@ def _store_address(thread: Thread, address: int, length_at: int, data: bytes) ->
 
 
 def _real_unix_name(thread: Thread, name: bytes, *, creates: bool = False) -> bytes:
-    """Return the `struct sockaddr_un` for the kernel. No socket outside the machine can be named."""
-    files, path = thread.machine.files, name[_PATH_AT:]
+    """Translate a guest's `struct sockaddr_un`, so that it cannot name a socket outside the machine."""
+    files = thread.machine.files
+    path = name[_PATH_OFFSET:]
     if path.startswith(b"\0"):
-        real = _UNIX + files.abstract_prefix + path
+        real = _UNIX_FAMILY + files.abstract_prefix + path
     elif not path:  # Linux would choose an abstract name of five random hexadecimal digits
-        real = _UNIX + files.abstract_prefix + b"\0%05x" % thread.machine.random.getrandbits(20)
+        real = _UNIX_FAMILY + files.abstract_prefix + b"\0%05x" % thread.machine.random.getrandbits(20)
     else:
-        real = _UNIX + os.fsencode(files.socket_path(thread, os.fsdecode(path.partition(b"\0")[0]), creates=creates))
+        guest_path = os.fsdecode(path.partition(b"\0")[0])
+        real = _UNIX_FAMILY + os.fsencode(files.socket_path(thread, guest_path, creates=creates))
     if len(real) > SockAddrUn.SIZE:
         raise NotSimulatedCallError("a long name of a Unix socket", errno.ENAMETOOLONG)
     return real
 
 
 def _guest_unix_name(thread: Thread, path: str | bytes) -> bytes:
+    """Return the guest's `struct sockaddr_un` for a real path (str) or abstract name (bytes)."""
     files = thread.machine.files
     if isinstance(path, bytes):
-        return _UNIX + path.removeprefix(files.abstract_prefix)
-    return _UNIX + (os.fsencode(files.guest_path(path)) + b"\0" if path else b"")
+        return _UNIX_FAMILY + path.removeprefix(files.abstract_prefix)
+    return _UNIX_FAMILY + (os.fsencode(files.guest_path(path)) + b"\0" if path else b"")
 
 
 def capacity_of(thread: Thread, address: int, length_at: int) -> int:
-    """Return the size of a buffer for an address. The call replaces it by the length of the address, which may be larger."""
+    """Return the size of an address buffer. Call this before the kernel overwrites the size."""
     return INT.read(thread, length_at) if address else 0
 
 
 def translate_unix_name(thread: Thread, address: int, length_at: int, capacity: int) -> None:
-    """Translate the name of a Unix socket that the kernel has stored. One that it has cut becomes empty."""
-    if address and (length := INT.read(thread, length_at)) > _PATH_AT:
-        path = thread.read(address, length)[_PATH_AT:] if length <= capacity else b""
-        name = _guest_unix_name(thread, path if path.startswith(b"\0") else os.fsdecode(path.partition(b"\0")[0]))
-        thread.write(address, name.ljust(length, b"\0")[:capacity])
-        INT.store(thread, length_at, len(name))
+    """Translate the Unix socket name that the kernel has written to a buffer of `capacity` bytes."""
+    if not address:
+        return
+    length = INT.read(thread, length_at)
+    if length <= _PATH_OFFSET:  # an unnamed socket
+        return
+    # A truncated name cannot be translated, so report it as empty.
+    path = thread.read(address, length)[_PATH_OFFSET:] if length <= capacity else b""
+    if path.startswith(b"\0"):
+        name = _guest_unix_name(thread, path)
+    else:
+        name = _guest_unix_name(thread, os.fsdecode(path.partition(b"\0")[0]))
+    # The padding erases the rest of the real name.
+    thread.write(address, name.ljust(length, b"\0")[:capacity])
+    INT.store(thread, length_at, len(name))
 
 
 # --- calls -----------------------------------------------------------------------------------------------------------
@@ -348,8 +400,10 @@ def store_real_name(thread: Thread, name: bytes, *, creates: bool = False) -> tu
 
 @handles("bind")
 def _bind(thread: Thread, descriptor: Int, address: int, length: Int) -> HandlerResult:
-    files, name = thread.machine.virtual_files, _read_address(thread, address, length)
-    files.update()  # a closed socket has released its port
+    files = thread.machine.virtual_files
+    name = _read_address(thread, address, length)
+    # The tracer does not see `close`, so look for closed sockets now to free their ports.
+    files.update()
     virtual = files.find(thread, descriptor)
     if virtual is None:
         result = thread.run(descriptor, *store_real_name(thread, name, creates=True))
@@ -366,12 +420,12 @@ def _listen(thread: Thread, descriptor: Int, backlog: Int) -> HandlerResult:
     virtual = thread.machine.virtual_files.find(thread, descriptor)
     if virtual is None:
         return RUN
-    _stream(virtual).listen(backlog if backlog >= 0 else socket.SOMAXCONN)
+    _require_stream(virtual).listen(backlog if backlog >= 0 else socket.SOMAXCONN)
     virtual.show(thread, descriptor)
     return 0
 
 
-def _stream(virtual: VirtualFile) -> StreamSocket:
+def _require_stream(virtual: VirtualFile) -> StreamSocket:
     if not isinstance(virtual.file, StreamSocket):
         raise failure(errno.EOPNOTSUPP)
     return virtual.file
@@ -388,28 +442,34 @@ def _accept(thread: Thread, descriptor: Int, address: int, length_at: int, flags
         if result is not RESTART and result >= 0:
             translate_unix_name(thread, address, length_at, capacity)
         return result
-    yield from _wait(thread, descriptor, virtual, READABLE)
-    accepted = _stream(virtual).accept()
+    yield from _wait_until_ready(thread, descriptor, virtual, READABLE)
+    accepted = _require_stream(virtual).accept()
     virtual.show(thread, descriptor)
     assert accepted.connection is not None
-    _store_address(thread, address, length_at, _pack_address(accepted.family, accepted.connection.remote))
+    _store_with_length(thread, address, length_at, _pack_address(accepted.family, accepted.connection.remote))
     return files.open(thread, accepted, flags if thread.call_name == "accept4" else 0)
 
 
 @handles("connect")
 def _connect(thread: Thread, descriptor: Int, address: int, length: Int) -> Blocking:
-    files, name = thread.machine.virtual_files, _read_address(thread, address, length)
-    files.update()  # a closed listener refuses
+    files = thread.machine.virtual_files
+    name = _read_address(thread, address, length)
+    # Look for closed sockets first, because a closed listener must refuse the connection.
+    files.update()
     virtual = files.find(thread, descriptor)
     if virtual is None:
         return (yield from thread.retry(None, descriptor, *store_real_name(thread, name)))
-    if isinstance(virtual.file, DatagramSocket):
-        virtual.file.connect(None if SockAddr.unpack(name).family == socket.AF_UNSPEC else _unpack_address(name))
-    if not isinstance(file := virtual.file, StreamSocket):
+    file = virtual.file
+    if isinstance(file, DatagramSocket):
+        disconnects = SockAddr.unpack(name).family == socket.AF_UNSPEC
+        file.connect(None if disconnects else _unpack_address(name))
+    if not isinstance(file, StreamSocket):
         return 0
     was_pending = file.is_connect_pending
-    if virtual.end is None and file.connection is None:  # an earlier attempt has failed, and a call has said so
-        if thread.has_signal():  # the calls that `reopen` injects would lose it
+    if virtual.end is None and file.connection is None:
+        # An earlier attempt failed, and its placeholder shows that for good, so replace it. Deliver
+        # any pending signal first, because the calls that `reopen` injects would lose the signal.
+        if thread.has_signal():
             yield from thread.suspend(None)
         virtual = files.reopen(thread, descriptor, virtual)
     file.connect(_unpack_address(name))
@@ -418,14 +478,17 @@ def _connect(thread: Thread, descriptor: Int, address: int, length: Int) -> Bloc
     else:
         error = file.finish_connect() if was_pending else errno.EALREADY
     virtual.show(thread, descriptor)
-    return -(errno.EINPROGRESS if error == errno.EALREADY and not was_pending else error)
+    if error == errno.EALREADY and not was_pending:
+        return -errno.EINPROGRESS
+    return -error
 
 
 def _wait_until_connected(thread: Thread, descriptor: int, virtual: VirtualFile, file: StreamSocket) -> Waiting[int]:
-    """Return how the pending attempt has ended, as `finish_connect` does."""
+    """Wait for a pending `connect`. Return 0 or an errno, which is EALREADY after a timeout."""
+    # Keep a failure off the placeholder, which could not be reset for another attempt.
     virtual.is_frozen = True
     with suppress(BlockingIOError):  # SO_SNDTIMEO has passed
-        yield from _wait(thread, descriptor, virtual, WRITABLE)
+        yield from _wait_until_ready(thread, descriptor, virtual, WRITABLE)
     virtual.is_frozen = False
     return file.finish_connect()
 
@@ -443,24 +506,26 @@ def _shutdown(thread: Thread, descriptor: Int, how: Int) -> HandlerResult:
 
 @handles("getsockname", "getpeername")
 def _get_name(thread: Thread, descriptor: Int, address: int, length_at: int) -> HandlerResult:
-    virtual, is_own = thread.machine.virtual_files.find(thread, descriptor), thread.call_name == "getsockname"
+    virtual = thread.machine.virtual_files.find(thread, descriptor)
+    wants_local = thread.call_name == "getsockname"
     if virtual is None:
-        with guest_socket(thread, descriptor) as theirs:
-            name = _guest_unix_name(thread, theirs.getsockname() if is_own else theirs.getpeername())
+        with guest_socket(thread, descriptor) as sock:
+            name = _guest_unix_name(thread, sock.getsockname() if wants_local else sock.getpeername())
     elif isinstance(file := virtual.file, InternetSocket):
-        name = _pack_address(file.family, file.local if is_own else file.remote)
+        name = _pack_address(file.family, file.local if wants_local else file.remote)
     elif isinstance(file, NetlinkSocket):
         name = bytes(SockAddrNl(family=socket.AF_NETLINK, pid=file.port))
     else:
         raise failure(errno.ENOTSOCK)
-    return _store_address(thread, address, length_at, name)
+    return _store_with_length(thread, address, length_at, name)
 
 
 def _option_name(thread: Thread, level: int, option: int, value: int | bytes | None = None) -> str:
     try:
         return socket_options.name_of(level, option, value)
     except socket_options.UnknownOptionError as error:
-        # Servers try many options, and must expect a kernel without them. But one may give up on a connection, and only log that.
+        # Servers try many options and must tolerate a kernel that lacks some. Record the refusal
+        # anyway, because a server may drop a connection over it and merely log that.
         thread.machine.report_not_simulated(thread, f"the socket option {error.option}", is_refused=True)
         raise failure(errno.ENOPROTOOPT) from None
 
@@ -487,10 +552,11 @@ def _getsockopt(
             raise failure(errno.ENOPROTOOPT)
         if not thread.run() and (level, option) == (socket.SOL_SOCKET, socket.SO_PEERCRED):
             pid = thread.machine.processes.virtual_id(Ucred.read(thread, address).pid)
+            # After a snapshot the kernel reports the tracer, which reconnected the socket.
             pid = thread.machine.files.peer_ids.get(link_of(thread, descriptor), pid)
             Ucred(pid=pid, uid=USER_ID, gid=USER_ID).write(thread, address)
         return DONE
     value = virtual.file.option(_option_name(thread, level, option))
     virtual.show(thread, descriptor)
     data = INT.pack(value) if isinstance(value, int) else value
-    return _store_address(thread, address, length_at, data[: INT.read(thread, length_at)])
+    return _store_with_length(thread, address, length_at, data[: INT.read(thread, length_at)])

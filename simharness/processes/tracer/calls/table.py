@@ -1,8 +1,10 @@
-"""For each system call: what runs it, and how far it is supported.
+"""The table of system calls: what runs each call, and how well it is supported.
 
-A call without a row is not simulated. It fails with ENOSYS, and so does the run, because the guest might hide the error.
+A call without a row is not simulated. It fails with ENOSYS, and the run fails too, because the
+program under test might hide the error.
 
-`launcher.py` makes the seccomp filter of this table. `python -m tests.generated_pages` makes docs/reference/system_calls.md of it.
+`launcher.py` builds the seccomp filter from this table. After a change, regenerate
+docs/reference/system_calls.md with `python -m tests.generated_pages`.
 """
 
 import enum
@@ -14,11 +16,11 @@ class Runner(enum.Enum):
     """What runs a call."""
 
     KERNEL = enum.auto()
-    """The real kernel, without a stop. Such a call never blocks, reads no clock, and reaches nothing outside its machine."""
+    """The kernel, unseen by the tracer. The call must not block, read a clock, or reach outside its machine."""
     HANDLER = enum.auto()
     """A function with `@handles`."""
     FILTER = enum.auto()
-    """The seccomp filter gives it a constant result, without a stop."""
+    """The seccomp filter, which returns a constant result without involving the tracer."""
 
 
 class Support(enum.Enum):
@@ -27,7 +29,7 @@ class Support(enum.Enum):
     SUPPORTED = enum.auto()
     PARTLY = enum.auto()
     REFUSED = enum.auto()
-    """It always fails, in a way that a program must expect on Linux too. So the run goes on."""
+    """The call always fails, with an error that programs must expect on Linux too. The run continues."""
 
 
 class CallRule(NamedTuple):
@@ -35,14 +37,18 @@ class CallRule(NamedTuple):
 
     runner: Runner
     note: str = ""
-    """How it differs from Linux, or why it is refused. Users read this, as Markdown."""
+    """How the call differs from Linux, or why it is refused. Published in the docs as Markdown."""
     error: int = 0
     """The errno of a call that the filter answers, or 0 for success."""
 
     @property
     def support(self) -> Support:
-        """How it compares with Linux."""
-        return Support.REFUSED if self.error else Support.PARTLY if self.note else Support.SUPPORTED
+        """How the call compares with Linux."""
+        if self.error:
+            return Support.REFUSED
+        if self.note:
+            return Support.PARTLY
+        return Support.SUPPORTED
 
 
 def _partly(note: str) -> CallRule:
