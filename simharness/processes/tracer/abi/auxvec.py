@@ -21,7 +21,7 @@ AT_SYSINFO_EHDR: Final = 33
 
 @c_struct("Elf64_auxv_t", "a_")
 class AuxiliaryEntry(Struct):
-    """One entry. `un` is its value."""
+    """One entry of the vector. `un` is its value, named after the C union `a_un`."""
 
     type: ULong
     un: ULong

@@ -1,4 +1,9 @@
-"""The types of C, and how a value of each is read from and written to the memory of a guest."""
+"""Declare C types, and read and write their values in the memory of a traced process (a *guest*).
+
+Aliases such as `Int` annotate the fields of a `@c_struct` class: type checkers see a Python `int`,
+and the decorator sees the ctypes type. Upper-case objects such as `INT` access a single integer, as
+in `INT.read(thread, address)`.
+"""
 
 import ctypes
 import errno
@@ -21,14 +26,14 @@ from typing import (
 from simharness.processes.net.errors import failure
 
 Byte: Final = ctypes.c_ubyte
-"""For arrays and padding. An array of `Char` ends at its first zero."""
+"""The element type for binary arrays and padding. A `Char` array would end at its first zero."""
 Char: Final = ctypes.c_char
 UChar: TypeAlias = Annotated[int, ctypes.c_ubyte]
 Short: TypeAlias = Annotated[int, ctypes.c_short]
 UShort: TypeAlias = Annotated[int, ctypes.c_ushort]
 BigEndianUShort: TypeAlias = Annotated[int, ctypes.c_ushort.__ctype_be__]
 Int: TypeAlias = Annotated[int, ctypes.c_int]
-"""As the argument of a call it fills half of a register. The other half is undefined."""
+"""On a system call handler's parameter, this also discards the undefined upper half of the register."""
 UInt: TypeAlias = Annotated[int, ctypes.c_uint]
 Long: TypeAlias = Annotated[int, ctypes.c_long]
 ULong: TypeAlias = Annotated[int, ctypes.c_ulong]
@@ -63,7 +68,7 @@ class Memory(Protocol):
 
 
 class Scalar:
-    """An integer type, for a value that is not part of a struct."""
+    """Reads and writes a standalone C integer. `code` is its format for the `struct` module."""
 
     def __init__(self, code: str) -> None:
         self._layout = struct.Struct(code)
@@ -83,7 +88,7 @@ class Scalar:
         return [self.read(memory, address + index * self.size) for index in range(count)]
 
     def store(self, memory: Memory, address: int, value: int) -> None:
-        """Write a value, unless the pointer is null. That is how a guest declines a result."""
+        """Write an optional result. A null pointer means that the guest does not want it."""
         if address:
             memory.write(address, self.pack(value))
 
@@ -93,13 +98,17 @@ class Scalar:
             memory.write(address, b"".join(map(self.pack, values)))
 
 
-USHORT, INT, UINT, LONG, ULONG = map(Scalar, "HiIlL")
+USHORT: Final = Scalar("H")
+INT: Final = Scalar("i")
+UINT: Final = Scalar("I")
+LONG: Final = Scalar("l")
+ULONG: Final = Scalar("L")
 POINTER: Final = ULONG
 
 if TYPE_CHECKING:
 
     class _Structure:
-        """Stands for `ctypes.Structure`, whose own stub would let a misspelt field pass."""
+        """Replaces `ctypes.Structure` for type checkers, since its stub accepts misspelt fields."""
 
         @classmethod
         def from_buffer_copy(cls, data: bytes, offset: int = 0) -> Self: ...
@@ -111,9 +120,9 @@ else:
 
 
 class Struct(_Structure):
-    """The base of each class with `@c_struct`. `bytes(value)` is its content.
+    """The base class for `@c_struct` classes. `bytes(value)` gives the C representation.
 
-    A value that was read keeps its padding. So a handler can read a struct, change a field, and write it back.
+    Padding is preserved, so a handler can read a struct, change a field, and write it back.
     """
 
     __slots__ = ()
@@ -123,7 +132,7 @@ class Struct(_Structure):
 
     @classmethod
     def offset(cls, field: str) -> int:
-        """Return where a field begins."""
+        """Return a field's offset in bytes."""
         offset: int = getattr(cls, field).offset
         return offset
 
@@ -149,15 +158,15 @@ class Struct(_Structure):
         return [cls.from_buffer_copy(data, start) for start in range(0, len(data), cls.SIZE)]
 
     def own_address(self) -> int:
-        """Return where it is in the tracer, for a call of the tracer itself."""
+        """Return the struct's address in the tracer's memory, for the tracer's own system calls."""
         return ctypes.addressof(self)  # type: ignore[arg-type]  # see `_Structure`
 
     def write(self, memory: Memory, address: int) -> None:
-        """Write it to an address. A null pointer raises EFAULT."""
+        """Write the struct to the guest. A null pointer raises EFAULT."""
         memory.write(address, bytes(self))
 
     def store(self, memory: Memory, address: int) -> None:
-        """Write it, unless the pointer is null. That is how a guest declines a result."""
+        """Write an optional result. A null pointer means that the guest does not want it."""
         if address:
             memory.write(address, bytes(self))
 
@@ -167,15 +176,23 @@ _Class = TypeVar("_Class", bound=type[Struct])
 
 @dataclass_transform(kw_only_default=True)
 def c_struct(c_type: str, prefix: str = "") -> Callable[[_Class], _Class]:
-    """Lay out the annotated fields of a class as a C compiler does. In C, the name of each field begins with `prefix`.
+    """Turn a class with annotated fields into a ctypes struct. Methods are not carried over.
 
-    A field whose name begins with an underscore is padding, or stands for fields that the tracer never uses. A field that the
-    constructor is not given is zero; a default only tells the type checker that this is intended.
+    A field whose name starts with an underscore is padding, or covers C fields that we never use.
+    Fields omitted from a constructor call are always zero; a default value only tells the type
+    checker that the field may be omitted.
+
+    Args:
+        c_type: The type's name in C. The tests use it to check the layout.
+        prefix: The prefix that the field names have in C, such as `st_`.
     """
 
     def lay_out(declared: _Class) -> _Class:
-        annotations = inspect.get_annotations(declared)
-        fields = [(name, getattr(kind, "__metadata__", (kind,))[0]) for name, kind in annotations.items()]
+        fields = []
+        for name, annotation in inspect.get_annotations(declared).items():
+            # A field is either `Annotated[python_type, ctypes_type]` or a nested struct.
+            field_type = annotation.__metadata__[0] if hasattr(annotation, "__metadata__") else annotation
+            fields.append((name, field_type))
         members = {"__module__": declared.__module__, "__doc__": declared.__doc__, "C_TYPE": c_type, "C_PREFIX": prefix}
         laid_out: Any = type(declared.__name__, (Struct,), {**members, "_fields_": fields, "__slots__": ()})
         laid_out.SIZE = ctypes.sizeof(laid_out)

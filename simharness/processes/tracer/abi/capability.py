@@ -12,7 +12,7 @@ LINUX_CAPABILITY_U32S_3: Final = 2
 
 @c_struct("struct __user_cap_data_struct")
 class CapabilityData(Struct):
-    """32 bits of each set. Version 3 has two of these."""
+    """32 bits of each capability set. Version 3 of the interface uses an array of two."""
 
     effective: UInt = 0
     permitted: UInt = 0

@@ -9,7 +9,7 @@ HEADERS: Final = ("dirent.h",)
 
 @c_struct("struct dirent64", "d_")
 class Dirent64(Struct):
-    """An entry. In a listing it is cut after its name, to `reclen` bytes."""
+    """A directory entry. In a listing it takes only `reclen` bytes, ending shortly after the name."""
 
     ino: ULong
     off: Long

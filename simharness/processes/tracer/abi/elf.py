@@ -14,7 +14,7 @@ STT_FUNC: Final = 2
 
 @c_struct("Elf64_Ehdr", "e_")
 class FileHeader(Struct):
-    """The start of the file. It says where the headers of the sections are, and how many."""
+    """The file header, which locates the table of section headers."""
 
     _before: Annotated[tuple[int, ...], Byte * 40] = ()
     shoff: ULong
@@ -24,7 +24,7 @@ class FileHeader(Struct):
 
 @c_struct("Elf64_Shdr")
 class SectionHeader(Struct):
-    """One section. In a table of symbols, `sh_link` is the index of the section with their names."""
+    """A section header. For a symbol table, `sh_link` is the index of its string table."""
 
     sh_name: UInt
     sh_type: UInt
@@ -38,7 +38,7 @@ class SectionHeader(Struct):
 
 @c_struct("Elf64_Sym", "st_")
 class Symbol(Struct):
-    """One symbol. `name` is an offset in the section of names, `shndx` the index of its own section, and `value` an address."""
+    """A symbol: `name` is a string table offset, `shndx` a section index, and `value` an address."""
 
     name: UInt
     info: UChar

@@ -1,4 +1,4 @@
-"""Sets of watched files (`epoll(7)`). `EpollEvent` depends on the processor."""
+"""Constants for `epoll(7)`. `EpollEvent` varies by architecture; see `native.py`."""
 
 from typing import Final
 

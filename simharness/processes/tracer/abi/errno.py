@@ -1,4 +1,4 @@
-"""The errors that make the kernel restart a call. A tracer sees them, but no guest does, so no installed header has them."""
+"""Kernel-internal errors that restart a call. Only tracers see them, so no header defines them."""
 
 from typing import Final
 

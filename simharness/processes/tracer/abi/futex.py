@@ -34,5 +34,5 @@ FUTEX_OP_CMP_GE: Final = 5
 
 
 def decode_wake_operation(code: int) -> tuple[int, int, int, int]:
-    """Return the four values that the macro `FUTEX_OP` has packed: the change, its operand, the comparison, its operand."""
+    """Unpack a `FUTEX_OP` value into (operation, operand, comparison, value to compare with)."""
     return code >> 28 & 0xF, code >> 12 & 0xFFF, code >> 24 & 0xF, code & 0xFFF

@@ -1,4 +1,4 @@
-"""Watches of files (`inotify(7)`)."""
+"""Event bits and flags for `inotify(7)`."""
 
 from typing import Final
 

@@ -20,10 +20,10 @@ SIOCGIFINDEX: Final = 0x8933
 
 
 def is_socket_request(request: int) -> bool:
-    """Tell whether a request is about a socket or an interface. The byte above the lowest is the type of a request."""
+    """Return whether a request is for a socket or interface. Bits 8 to 15 hold its type."""
     return request >> 8 == SOCK_IOC_TYPE
 
 
 def is_terminal_request(request: int) -> bool:
-    """Tell whether a request has the type of terminals. So have those that apply to any descriptor, such as FIONBIO."""
+    """Return whether a request has the terminal type, which includes generic ones like FIONBIO."""
     return request >> 8 == ord("T")

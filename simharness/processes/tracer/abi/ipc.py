@@ -1,4 +1,4 @@
-"""What shared memory and semaphores of System V have in common (`sysvipc(7)`)."""
+"""Definitions common to System V shared memory and semaphores (`sysvipc(7)`)."""
 
 from typing import Annotated, Final
 

@@ -12,7 +12,7 @@ KCMP_EPOLL_TFD: Final = 7
 
 @c_struct("struct kcmp_epoll_slot")
 class KcmpEpollSlot(Struct):
-    """An item of an `epoll` set: the set, the watched descriptor, and which of the items with that number it is."""
+    """Identifies an epoll item by its set, its descriptor, and its index among items with that number."""
 
     efd: UInt
     tfd: UInt

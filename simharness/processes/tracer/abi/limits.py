@@ -8,4 +8,4 @@ NAME_MAX: Final = 255
 PATH_MAX: Final = 4096
 UIO_MAXIOV: Final = 1024
 BINPRM_BUF_SIZE: Final = 256
-"""The kernel reads so many bytes of a script to find its interpreter."""
+"""How many bytes of a script the kernel reads to find its `#!` line."""

@@ -1,4 +1,4 @@
-"""Mappings of memory (`mmap(2)`)."""
+"""Flags for memory mappings (`mmap(2)`)."""
 
 from typing import Final
 

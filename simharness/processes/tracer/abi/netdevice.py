@@ -19,7 +19,7 @@ ARPHRD_LOOPBACK: Final = 772
 
 @c_struct("struct ifreq", "ifr_")
 class IfReq(Struct):
-    """The name of an interface, and a union. The union has the index here, and else the answer to the request."""
+    """An interface name, followed by a union for the result. Only its `ifindex` member is declared."""
 
     name: Annotated[bytes, Char * 16]
     ifindex: Int = 0

@@ -16,7 +16,7 @@ NLM_F_DUMP: Final = 0x300
 
 @c_struct("struct sockaddr_nl", "nl_")
 class SockAddrNl(Struct):
-    """The address of a netlink socket. That of the kernel has the `pid` 0."""
+    """The address of a netlink socket. The kernel's address has `pid` 0."""
 
     family: UShort
     pid: UInt
@@ -25,7 +25,7 @@ class SockAddrNl(Struct):
 
 @c_struct("struct nlmsghdr", "nlmsg_")
 class NlMsgHdr(Struct):
-    """The start of each message."""
+    """The header of every message."""
 
     len: UInt
     type: UShort

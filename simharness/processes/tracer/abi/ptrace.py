@@ -1,4 +1,4 @@
-"""Requests, options and events of `ptrace(2)`. Those for registers depend on the processor."""
+"""Requests, options and events of `ptrace(2)`. Register layouts are in `native.py`."""
 
 from typing import Final
 

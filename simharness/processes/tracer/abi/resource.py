@@ -19,7 +19,7 @@ class Rlimit(Struct):
 
 @c_struct("struct rusage", "ru_")
 class Rusage(Struct):
-    """Processor times and counters. Real ones would differ between runs, so all stay zero."""
+    """CPU times and usage counters. All are left at zero, since real values differ between runs."""
 
     _all: Annotated[tuple[int, ...], Byte * 144] = ()
 

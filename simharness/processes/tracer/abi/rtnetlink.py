@@ -26,14 +26,14 @@ RT_SCOPE_HOST: Final = 254
 
 @c_struct("struct rtgenmsg", "rtgen_")
 class RtGenMsg(Struct):
-    """What the bodies of all requests begin with."""
+    """The common prefix of all request bodies."""
 
     family: UChar
 
 
 @c_struct("struct rtattr", "rta_")
 class RtAttr(Struct):
-    """The start of an attribute. Its value follows."""
+    """An attribute header, which is followed by the value."""
 
     len: UShort
     type: UShort

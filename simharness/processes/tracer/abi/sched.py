@@ -5,7 +5,7 @@ from typing import Final
 HEADERS: Final = ("linux/sched.h",)
 
 CSIGNAL: Final = 0xFF
-"""These bits hold the signal that the end of the child sends."""
+"""The bits that hold the signal to send to the parent when the child exits."""
 CLONE_VM: Final = 0x100
 CLONE_FS: Final = 0x200
 CLONE_FILES: Final = 0x400

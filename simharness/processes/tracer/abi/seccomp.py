@@ -1,4 +1,4 @@
-"""Filters of system calls (`seccomp(2)`). `containment/confinement.py` has what both runtimes use."""
+"""The `seccomp(2)` constants that only the tracer needs. See also `containment/confinement.py`."""
 
 from typing import Final
 

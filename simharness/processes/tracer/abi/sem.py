@@ -1,4 +1,4 @@
-"""Semaphores of System V (`semop(2)`, `semctl(2)`). `SemidDs` depends on the processor."""
+"""System V semaphores (`semop(2)`, `semctl(2)`). `SemidDs` varies by architecture; see `native.py`."""
 
 from typing import Final
 

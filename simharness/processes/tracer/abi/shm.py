@@ -1,4 +1,4 @@
-"""Shared memory of System V (`shmget(2)`, `shmctl(2)`)."""
+"""System V shared memory (`shmget(2)`, `shmctl(2)`)."""
 
 from typing import Annotated, Final
 

@@ -1,4 +1,4 @@
-"""What accompanies a signal (`sigaction(2)`, `sigevent(7)`)."""
+"""Structs and codes for signals and their handlers (`sigaction(2)`, `sigevent(7)`)."""
 
 from typing import Annotated, Final
 
@@ -8,7 +8,7 @@ HEADERS: Final = ("linux/signal.h",)
 
 SI_USER: Final = 0
 SI_KERNEL: Final = 0x80
-"""No code is higher."""
+"""The highest `si_code`."""
 SI_QUEUE: Final = -1
 SI_TIMER: Final = -2
 SI_TKILL: Final = -6
@@ -22,7 +22,7 @@ SIGEV_THREAD_ID: Final = 4
 
 @c_struct("siginfo_t", "si_")
 class SigInfo(Struct):
-    """`siginfo_t` is a union. This is its form for a signal from a process; the last three fields are for SIGCHLD."""
+    """The `siginfo_t` variant for a signal from a process. `status` and the times are for SIGCHLD."""
 
     signo: Int
     errno: Int
@@ -52,7 +52,7 @@ class TimerSigInfo(Struct):
 
 @c_struct("struct sigaction", "sa_")
 class SigAction(Struct):
-    """What a signal does, as the kernel takes it."""
+    """A signal's disposition, in the kernel's layout rather than the C library's."""
 
     handler: Pointer
     flags: ULong
@@ -62,7 +62,7 @@ class SigAction(Struct):
 
 @c_struct("stack_t", "ss_")
 class SignalStack(Struct):
-    """The stack on which a thread runs its handlers of signals. Its size is 0 if there is none."""
+    """A thread's alternate stack for signal handlers. `size` is 0 if there is none."""
 
     sp: Pointer
     flags: Int
@@ -71,7 +71,7 @@ class SignalStack(Struct):
 
 @c_struct("struct sigevent", "sigev_")
 class SigEvent(Struct):
-    """How a POSIX timer tells that it has expired."""
+    """How a POSIX timer notifies its process when it expires."""
 
     value: Long
     signo: Int

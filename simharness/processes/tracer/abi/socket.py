@@ -46,7 +46,7 @@ class SockAddr(Struct):
 
 @c_struct("struct sockaddr_storage", "ss_")
 class SockAddrStorage(Struct):
-    """Has room for the longest address."""
+    """A buffer large enough for an address of any family."""
 
     family: UShort
     _rest: Annotated[tuple[int, ...], Byte * 126] = ()
@@ -54,7 +54,7 @@ class SockAddrStorage(Struct):
 
 @c_struct("struct sockaddr_un", "sun_")
 class SockAddrUn(Struct):
-    """The name of a Unix socket. It may be cut after the path. An abstract name begins with a zero."""
+    """A Unix socket address, which may end right after the path. Abstract names start with a zero byte."""
 
     family: UShort
     path: Annotated[tuple[int, ...], Byte * 108]
@@ -91,7 +91,7 @@ class MMsgHdr(Struct):
 
 @c_struct("struct cmsghdr", "cmsg_")
 class CMsgHdr(Struct):
-    """The start of a control message. The next one begins at a multiple of the size of a `long`."""
+    """A control message header. Messages are aligned to the size of a `long`."""
 
     len: ULong
     level: Int

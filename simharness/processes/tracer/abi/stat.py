@@ -1,4 +1,4 @@
-"""Times and sizes of files (`utimensat(2)`, `stat(2)`). `Stat` depends on the processor."""
+"""File times and sizes (`utimensat(2)`, `stat(2)`). `Stat` varies by architecture; see `native.py`."""
 
 from typing import Final
 

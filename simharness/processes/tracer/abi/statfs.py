@@ -13,7 +13,7 @@ ST_VALID: Final = 0x20
 
 @c_struct("struct statfs", "f_")
 class StatFs(Struct):
-    """Sizes are in blocks."""
+    """The result of `statfs`. Capacity and free space are counted in blocks."""
 
     type: Long
     bsize: Long

@@ -9,7 +9,7 @@ HEADERS: Final = ("linux/sysinfo.h",)
 
 @c_struct("struct sysinfo")
 class SysInfo(Struct):
-    """Sizes are in multiples of `mem_unit` bytes."""
+    """The result of `sysinfo`. Memory sizes are in units of `mem_unit` bytes."""
 
     uptime: Long
     loads: Annotated[tuple[int, ...], Byte * 24] = ()

@@ -1,4 +1,4 @@
-"""Questions to the kernel about a Unix socket (`sock_diag(7)`)."""
+"""Netlink messages that query the state of a Unix socket (`sock_diag(7)`)."""
 
 from typing import Annotated, Final
 
@@ -21,7 +21,7 @@ UNIX_DIAG_SHUTDOWN: Final = 6
 
 @c_struct("struct unix_diag_req")
 class UnixDiagReq(Struct):
-    """Asks for attributes of the socket with an inode number. A cookie with all bits set matches any socket."""
+    """A query for the socket with a given inode. A cookie with all bits set matches any socket."""
 
     sdiag_family: UChar
     udiag_states: UInt = 0
@@ -32,14 +32,14 @@ class UnixDiagReq(Struct):
 
 @c_struct("struct unix_diag_msg")
 class UnixDiagMsg(Struct):
-    """The start of the answer. Attributes follow."""
+    """The header of the reply, which is followed by attributes."""
 
     _fields: Annotated[tuple[int, ...], Byte * 16] = ()
 
 
 @c_struct("struct nlattr", "nla_")
 class NlAttr(Struct):
-    """The start of an attribute. The next one begins at a multiple of 4."""
+    """An attribute header. Attributes are aligned to 4 bytes."""
 
     len: UShort
     type: UShort
@@ -55,7 +55,7 @@ class UnixDiagVfs(Struct):
 
 @c_struct("struct unix_diag_rqlen", "udiag_")
 class UnixDiagRqlen(Struct):
-    """For a listener, its waiting connections and their maximum. For any other socket, its unread and its unsent bytes."""
+    """A listener's pending connections and backlog, or another socket's unread and unsent bytes."""
 
     rqueue: UInt
     wqueue: UInt

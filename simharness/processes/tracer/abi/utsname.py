@@ -11,7 +11,7 @@ NEW_UTS_LEN: Final = 64
 
 @c_struct("struct new_utsname")
 class UtsName(Struct):
-    """Each name has at most `NEW_UTS_LEN` bytes."""
+    """The result of `uname`. Each name has at most `NEW_UTS_LEN` bytes."""
 
     sysname: Annotated[bytes, Char * 65]
     nodename: Annotated[bytes, Char * 65]

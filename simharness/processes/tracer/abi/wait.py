@@ -6,6 +6,6 @@ HEADERS: Final = ("linux/wait.h",)
 
 WNOTHREAD: Final = 0x2000_0000
 WALL: Final = 0x4000_0000
-"""Also reports threads, and children whose end sends another signal than SIGCHLD."""
+"""Also wait for "clone" children: threads, and processes whose exit signal is not SIGCHLD."""
 WCLONE: Final = 0x8000_0000
-"""Reports only those."""
+"""Wait only for "clone" children."""

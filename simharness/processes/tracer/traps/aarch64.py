@@ -1,4 +1,9 @@
-"""On arm64, reads of the counter trap. A program learns of the other instructions from the auxiliary vector."""
+"""Keep arm64 programs from reading real time or randomness through CPU instructions.
+
+Reading the counter is made to raise SIGSEGV, and `emulate` supplies virtual time. Other
+nondeterministic features are hidden from the auxiliary vector, where programs look for them. The
+package docstring says when each function is called.
+"""
 
 from contextlib import suppress
 from typing import Final
@@ -14,57 +19,66 @@ from simharness.processes.tracer.traps.counter import FREQUENCY_HZ, read_counter
 
 REPLACED_FUNCTIONS: Final[dict[tuple[str, str], bytes]] = {}
 HIDDEN_CAPABILITIES: Final = {
-    AT_HWCAP: aarch64.HWCAP_CPUID,  # the registers that describe the processor would show the features below
-    # Random numbers; matrix registers, which a snapshot does not copy; waits until a value of the real counter.
+    # The CPU's ID registers would reveal the features that are hidden below.
+    AT_HWCAP: aarch64.HWCAP_CPUID,
+    # RNG gives random numbers, SME has registers that snapshots do not copy, and WFXT waits on the
+    # real counter.
     AT_HWCAP2: aarch64.HWCAP2_RNG | aarch64.HWCAP2_SME | aarch64.HWCAP2_WFXT,
 }
 """The bits that are cleared in entries of the auxiliary vector."""
+_TARGET_REGISTER_BITS: Final = 0b11111
 
 
 def prepare_tracer() -> None:
-    """Do nothing: no trap of arm64 makes a switch between processes slower."""
+    """Do nothing. Unlike on x86-64, the traps do not slow down context switches."""
 
 
 def after_execve(thread: Thread) -> None:
-    """Switch pointer authentication off, which has random keys. Trap the counter again, because `execve` has ended that.
+    """Disable pointer authentication, whose keys are random, and trap the counter again.
 
-    The dynamic linker reads the counter before its first call. So the first instruction is a system call for a moment.
+    `execve` resets the trap, and the dynamic linker reads the counter before its first system call.
+    So we temporarily patch a system call over the program's first instruction to run `prctl`.
     """
-    with suppress(OSError):  # the processor lacks it
+    with suppress(OSError):  # not every CPU has pointer authentication
         thread.set_register_set(aarch64.NT_ARM_PAC_ENABLED_KEYS, ULONG.pack(0))
     thread.enter()  # to the end of `execve`
-    saved, entry = thread.registers[:], thread.registers[INSTRUCTION]
-    mask, code = thread.blocked_signals(), thread.read(entry, len(SYSCALL))
+
+    saved_registers = thread.registers[:]
+    entry_point = thread.registers[INSTRUCTION]
+    saved_mask = thread.blocked_signals()
+    saved_code = thread.read(entry_point, len(SYSCALL))
     thread.block_signals(ALL_SIGNALS)
-    thread.write(entry, SYSCALL)
-    thread.set_next_call(entry, aarch64.CALL_NUMBERS["prctl"], (PR_SET_TSC, PR_TSC_SIGSEGV))
+    thread.write(entry_point, SYSCALL)
+    thread.set_next_call(entry_point, aarch64.CALL_NUMBERS["prctl"], (PR_SET_TSC, PR_TSC_SIGSEGV))
     while thread.resume() != CALL_STOP:
         pass
     result = thread.run()
     assert result == 0, "the tracer has tried this call"
-    thread.write(entry, code)
-    thread.block_signals(mask)
-    thread.registers[:] = saved
+
+    thread.write(entry_point, saved_code)
+    thread.block_signals(saved_mask)
+    thread.registers[:] = saved_registers
     thread.store_registers()
 
 
 def before_first_call(_thread: Thread) -> None:
-    """Do nothing: the only trap is set."""
+    """Do nothing, because `after_execve` has already set the only trap."""
 
 
 def emulate(thread: Thread) -> bool:
-    """Run the instruction that has raised SIGSEGV, if it is one that traps. Return whether it is."""
+    """Emulate the instruction that raised SIGSEGV. Return False if the fault was not one of our traps."""
     registers = thread.registers
     try:
         code = UINT.read(thread, registers[INSTRUCTION])
     except OSError:
         return False
-    operation, target = code & ~ZERO_REGISTER, code & ZERO_REGISTER
+    operation = code & ~_TARGET_REGISTER_BITS
+    target = code & _TARGET_REGISTER_BITS
     if operation not in {*aarch64.READ_COUNTER, aarch64.READ_FREQUENCY}:
         return False
     value = FREQUENCY_HZ if operation == aarch64.READ_FREQUENCY else read_counter(thread)
     if target != ZERO_REGISTER:
         registers[target] = value
-    registers[INSTRUCTION] += len(SYSCALL)
+    registers[INSTRUCTION] += len(SYSCALL)  # all instructions have the same length
     thread.store_registers()
     return True

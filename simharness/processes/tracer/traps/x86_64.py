@@ -1,4 +1,9 @@
-"""On x86-64, `rdtsc` and `cpuid` trap. A program learns of the other instructions from `cpuid`."""
+"""Keep x86-64 programs from reading real time or randomness through CPU instructions.
+
+`rdtsc`, `rdtscp` and `cpuid` are made to raise SIGSEGV, and `emulate` supplies their results.
+Instructions such as `rdrand` cannot be trapped, so the emulated `cpuid` reports them as missing.
+The package docstring says when each function is called.
+"""
 
 from contextlib import suppress
 from typing import Final
@@ -20,34 +25,38 @@ _RETURN_RANDOM_INT: Final = b"".join(
     )
 )
 REPLACED_FUNCTIONS: Final = {("libstdc++", "_ZNSt13random_device9_M_getvalEv"): _RETURN_RANDOM_INT}
-"""New code, by the start of a library's name and a symbol. C++'s `random_device` would run `rdseed` or `rdrand`."""
+"""Replacement machine code, by library name prefix and symbol. C++'s `random_device` would
+otherwise use `rdseed` or `rdrand` on CPUs that cannot trap `cpuid`.
+"""
 _CPUID_RESULTS: Final[dict[tuple[int, int], list[int]]] = {}
+"""Caches eax, ebx, ecx and edx for each leaf and subleaf."""
 
 
 def prepare_tracer() -> None:
-    """Make `cpuid` trap in this process too, if the processor can. Libraries run it when they load, so all must be loaded.
+    """Trap `cpuid` in the tracer too, if the CPU can, to speed up context switches.
 
-    A switch between a process with that trap and one without writes a register of the processor. In a virtual machine, that
-    takes as long as the rest of a stop.
+    Switching between processes with different settings writes a CPU register, which in a virtual
+    machine doubles the cost of a ptrace stop. Call this after all imports, because libraries run
+    `cpuid` when they load.
     """
     with suppress(OSError):
         system_call("arch_prctl", x86_64.ARCH_SET_CPUID, 0)
 
 
 def after_execve(_thread: Thread) -> None:
-    """Do nothing: the trap of `cpuid` needs a system call."""
+    """Do nothing. Trapping `cpuid` takes a system call, which `before_first_call` injects."""
 
 
 def before_first_call(thread: Thread) -> None:
-    """Make `cpuid` trap, if the processor can. `execve` has ended that."""
+    """Trap `cpuid` if the CPU can. `execve` has reset the setting."""
     thread.inject("arch_prctl", x86_64.ARCH_SET_CPUID, 0)
 
 
 def emulate(thread: Thread) -> bool:
-    """Run the instruction that has raised SIGSEGV, if it is one that traps. Return whether it is."""
+    """Emulate the instruction that raised SIGSEGV. Return False if the fault was not one of our traps."""
     registers = thread.registers
     try:
-        code = thread.read(registers[INSTRUCTION], len(x86_64.RDTSCP))  # the longest of them
+        code = thread.read(registers[INSTRUCTION], len(x86_64.RDTSCP))  # the longest trapped instruction
     except OSError:
         return False
     if code.startswith(x86_64.CPUID):
@@ -64,25 +73,33 @@ def emulate(thread: Thread) -> bool:
 
 
 def _cpuid(thread: Thread) -> list[int]:
-    """Return the result of `cpuid` without the hidden features. Python cannot run the instruction, so a guest does, once."""
+    """Return the result of `cpuid`, with the hidden features cleared.
+
+    Python cannot run the instruction. On a cache miss, we lift the trap and single-step the thread.
+    """
     registers = thread.registers
     leaf = as_uint(registers[RAX])
-    key = leaf, as_uint(registers[RCX]) if leaf in x86_64.LEAVES_WITH_INDEX else 0
+    subleaf = as_uint(registers[RCX]) if leaf in x86_64.LEAVES_WITH_INDEX else 0
+    key = (leaf, subleaf)
     if key not in _CPUID_RESULTS:
         saved: list[int] = registers[:]
-        _allow_cpuid(thread, 1)
+        _set_cpuid(thread, is_allowed=True)
         registers[:] = saved
         thread.step()
         hidden = x86_64.HIDDEN_FEATURES.get(leaf, (0, 0, 0, 0))
         values = (registers[RAX], registers[RBX], registers[RCX], registers[RDX])
         _CPUID_RESULTS[key] = [value & ~mask for value, mask in zip(values, hidden, strict=True)]
-        _allow_cpuid(thread, 0)
+        _set_cpuid(thread, is_allowed=False)
         registers[:] = saved
     return _CPUID_RESULTS[key]
 
 
-def _allow_cpuid(thread: Thread, value: int) -> None:
+def _set_cpuid(thread: Thread, *, is_allowed: bool) -> None:
+    """Run `arch_prctl` in a thread that is not stopped at a call. This clobbers its registers."""
     registers = thread.registers
-    registers[INSTRUCTION], registers[NUMBER] = thread.process.call_address, NO_CALL
-    registers[RAX], registers[RDI], registers[RSI] = x86_64.CALL_NUMBERS["arch_prctl"], x86_64.ARCH_SET_CPUID, value
+    registers[INSTRUCTION] = thread.process.call_address
+    registers[NUMBER] = NO_CALL
+    registers[RAX] = x86_64.CALL_NUMBERS["arch_prctl"]
+    registers[RDI] = x86_64.ARCH_SET_CPUID
+    registers[RSI] = int(is_allowed)
     thread.step()
