@@ -1,11 +1,13 @@
 """Symbolic links, images and the borders between a peer's file systems."""
 
+import errno
 import os
 from pathlib import Path
 
 import pytest
 
 from simharness.processes.executable.command import image_of, objection_to_copy
+from simharness.processes.tracer.abi.native import CALL_NUMBERS
 from simharness.processes.tracer.shared.peer_disk import PeerDisk
 from simharness.simulator.scenario.mutations import DiskCrash
 from tests.processes.executable.support import python, run, shell
@@ -101,3 +103,15 @@ print(buffer.raw[8:200] == b"x" * 192)
 def test_accept_stays_in_its_buffer() -> None:
     """The name of the client is longer."""
     assert run({"a": python("-S", "-c", SMALL_BUFFER)}).printed() == ["True"]
+
+
+@pytest.mark.slow
+def test_a_listing_fails_if_no_entry_fits_the_buffer() -> None:
+    """A result of 0 would make the directory look empty."""
+    code = (
+        "import ctypes, os\n"
+        "libc = ctypes.CDLL(None, use_errno=True)\n"
+        "buffer = ctypes.create_string_buffer(8)\n"
+        f"print(libc.syscall({CALL_NUMBERS['getdents64']}, os.open('.', os.O_RDONLY), buffer, 8), ctypes.get_errno())"
+    )
+    assert run({"a": python("-S", "-c", code)}).printed() == [f"-1 {errno.EINVAL}"]

@@ -460,6 +460,8 @@ def _list_directory(thread: Thread, descriptor: Int, address: int, size: Int) ->
             encoded = os.fsencode(name)
             length = aligned(_NAME_OFFSET + len(encoded) + 1, LONG.size)  # with the zero that ends the name
             if len(data) + length > size:
+                if not data:  # an empty result would mean the end of the directory
+                    raise failure(errno.EINVAL)
                 break
             status = os.lstat(entries.get(name, name), dir_fd=copy)
             # Real inode numbers differ between machines. The C library would skip an entry with the number 0.
