@@ -115,3 +115,9 @@ def test_a_listing_fails_if_no_entry_fits_the_buffer() -> None:
         f"print(libc.syscall({CALL_NUMBERS['getdents64']}, os.open('.', os.O_RDONLY), buffer, 8), ctypes.get_errno())"
     )
     assert run({"a": python("-S", "-c", code)}).printed() == [f"-1 {errno.EINVAL}"]
+
+
+@pytest.mark.slow
+def test_fstatfs_needs_an_open_descriptor() -> None:
+    code = "import os\ntry: os.fstatvfs(99)\nexcept OSError as error: print(error.errno, os.fstatvfs(1).f_bsize)"
+    assert run({"a": python("-S", "-c", code)}).printed() == [f"{errno.EBADF} 4096"]

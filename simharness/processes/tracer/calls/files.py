@@ -599,6 +599,8 @@ def _simulated_status(thread: Thread, status: os.stat_result) -> Stat:
 def _statfs(thread: Thread, file: int, address: int) -> HandlerResult:
     if thread.call_name == "statfs":
         _real_status(thread, _locate(thread, AT_FDCWD, file).real)  # raises if the path is invalid
+    else:
+        link_of(thread, as_int(file))  # raises if the descriptor is not open
     _FILE_SYSTEM.write(thread, address)
     return 0
 
