@@ -1,4 +1,16 @@
-"""The tracer's side of Python commands that start warm. The other side is in `tracer/guest/`."""
+"""The tracer's side of the instrumentation in a peer's Python processes.
+
+A process that has loaded `tracer/guest/` is called *warm*. It calls methods of `PythonGuests` by
+name, through `guest_script.request`. The tracer gets a warm process to act by sending it a signal,
+whose handler then asks for the `reason`. The main exchanges are:
+
+- Shared imports: a template, from which peers are forked, learns which of its imports depend on the
+  machine and so cannot be preloaded.
+- Stalls: a thread reports each `visit` to a stall point. If a fault strikes there, the thread calls
+  `stall` and sleeps.
+- Inspections: before a process is killed or the run ends, `inspect` asks it for deadlocks and
+  unread errors. The process fetches `thread_states`, and answers with `inspected`.
+"""
 
 import hashlib
 import os
@@ -44,10 +56,11 @@ _PATH_ARGUMENTS: Final = {
     **dict.fromkeys(("openat", "newfstatat", "statx", "faccessat", "faccessat2"), 1),
 }
 _ENDED_BY_ANY_SIGNAL: Final = ("pause", "rt_sigsuspend")
-"""Python repeats other calls after a signal, so the program does not notice `CALL_GUEST`."""
+"""Calls in which a program would notice `CALL_GUEST`. Python retries other calls after a signal."""
 _GIL_WAIT_NS: Final = 5_000_000
 """The timeout with which a thread waits for the GIL: Python's switch interval."""
-_ANSWER_NS, _ANSWER_STEP_NS = 20 * _GIL_WAIT_NS, 100_000
+_ANSWER_TIMEOUT_NS: Final = 20 * _GIL_WAIT_NS
+_ANSWER_STEP_NS: Final = 100_000
 """How long the tracer waits for an answer at the end of the run, and how often it looks."""
 
 
@@ -56,7 +69,7 @@ class StuckError(Exception):
 
 
 @dataclass
-class _Question:
+class _PendingInspection:
     """An inspection that a process has not answered yet, with its threads as they were before the signal."""
 
     reason: str
@@ -65,7 +78,7 @@ class _Question:
     answering: Thread | None = None
 
 
-class _Point(NamedTuple):
+class _StallPoint(NamedTuple):
     """The arguments of `StallFaults.visit_line`."""
 
     line: str
@@ -74,10 +87,16 @@ class _Point(NamedTuple):
 
 
 class PythonGuests:
-    """Answers the requests of the Python processes of one machine. The first argument of each is the thread that asks."""
+    """The state that the tracer keeps about the Python processes of one machine.
+
+    Methods marked "Request" are called by a guest. They get the calling thread first, and their
+    other arguments and results travel as JSON. Their names appear as strings in `tracer/guest/` and
+    `machine.py`. The machine and its scheduler call the remaining methods.
+    """
 
     def __init__(self, machine: "ExecutableMachine", shared: "Shared") -> None:
-        self._machine, self._shared = machine, shared
+        self._machine = machine
+        self._shared = shared
         self._debugger_answer = DebuggerAnswer()
         self.importing: Thread | None = None
         """The thread of a template that imports modules for the peers."""
@@ -90,135 +109,166 @@ class PythonGuests:
         """Whether the first process exits for an error that no outage causes."""
         self.exiting_in_handler: list[Process] = []
         """The processes that have begun to exit in their handler of the stop signal."""
-        self._questions: dict[Process, _Question] = {}
-        self._hits: dict[Thread, StallHit] = {}
-        self._points: list[_Point] = []
+        self._inspections: dict[Process, _PendingInspection] = {}
+        self._pending_stalls: dict[Thread, StallHit] = {}
+        """The stall that `visit` has chosen for a thread, until the thread calls `stall`."""
+        self._points: list[_StallPoint] = []
         """The stall points, by their numbers in a `VisitBatch`."""
-        self._valid_numbers: dict[_Point, int] = {}
-        """The last entries of `_points`: those since the latest fault began. No fault aims at their lines."""
-        self._places: dict[Process, list[str]] = {}
-        self._holds_errors = self.is_stack_asked = False
+        self._valid_numbers: dict[_StallPoint, int] = {}
+        """The points numbered since the latest fault began, which are the tail of `_points`.
+
+        No active fault targets their lines, so their visits may be batched.
+        """
+        self._waiting_places: dict[Process, list[str]] = {}
+        """The answers to the latest `inspect`."""
+        self._holds_errors = False
+        """Whether an inspection found an error that the program has not read yet, but still could."""
+        self.is_stack_asked = False
+        """Whether a stuck thread was sent `DUMP_GUEST`. Its output goes to `stack_dump`."""
         self.stack_dump = ""
 
     # --- imports and events ----------------------------------------------------------------------------------------------
 
     def watch_calls(self, thread: Thread, is_importing: bool) -> None:
-        """Begin or end the imports of a template."""
+        """Request: start or stop watching the system calls of a template's import."""
         self.importing = thread if is_importing else None
 
     def note_call(self, thread: Thread) -> None:
-        """Tell a template of a call that uses its machine. Only the template knows which module has made it."""
-        if thread is self.importing and _uses_machine(thread):
+        """Signal the template if its call depends on the machine.
+
+        Only the template knows which module made the call.
+        """
+        if thread is self.importing and _depends_on_machine(thread):
             self._last_use = f"the system call {thread.call_name}"
             signals.send(thread, CALL_GUEST, to_process=False)
 
     def last_use(self, _thread: Thread) -> str:
-        """Describe the last call of which a template was told."""
+        """Request: describe the system call that `note_call` last signalled."""
         return self._last_use
 
     def give_up_import(
         self, _thread: Thread, running: list[str], resource: str, loaded: list[str] | None, path: list[str]
     ) -> list[str] | None:
-        """Note that an import has used a peer, and return `remaining_imports`. `loaded` is None if it has changed variables."""
+        """Request: record that an import cannot be shared, and return its dependencies that still can.
+
+        Return None if the import changes the environment, so that no later import can be shared.
+
+        Args:
+            running: The modules that are being imported, outermost first.
+            resource: What the import has used, in words.
+            loaded: The names in `sys.modules`, or None if the environment has already changed.
+            path: The template's `sys.path`.
+        """
         names = None if loaded is None else remaining_imports(running, set(loaded), path)
-        reason = f"uses {resource}{' and changes the environment' * (names is None)} on import"
-        self.unshared[UnsharedImport(running[-1], reason, None if names is None else tuple(running))] = None
+        module = running[-1]
+        if names is None:
+            self.unshared[UnsharedImport(module, f"uses {resource} and changes the environment on import")] = None
+            return None
+        self.unshared[UnsharedImport(module, f"uses {resource} on import", tuple(running))] = None
         given_up = [package for cause in self.unshared for package in cause.packages or ()]
-        return names and [name for name in names if not is_in_packages(name, given_up)]
+        return [name for name in names if not is_in_packages(name, given_up)]
 
     def explain_listing(self, thread: Thread, directory: str, suffixes: list[str]) -> None:
-        """Note that one listing serves only to find names with these endings, and those of `look_for`."""
+        """Request: one listing needs only the names with these suffixes, and those given to `look_for`."""
         listing = self._machine.files.listing_of(thread, directory)
         listing.unexplained -= 1
         listing.suffixes.update(map(os.fsencode, suffixes))
 
     def look_for(self, thread: Thread, directory: str, names: list[str]) -> None:
-        """Note that an import depends on whether a directory has these names."""
+        """Request: an import depends on whether the directory contains these names."""
         self._machine.files.listing_of(thread, directory).wanted.update(map(os.fsencode, names))
 
     def begin_command(self, thread: Thread, statements_flag: int) -> None:
-        """Note that a process has a handler for `CALL_GUEST`."""
-        thread.process.is_warm, thread.process.stalls_itself = True, False
+        """Request: the process has installed its signal handlers, and is about to run its command."""
+        thread.process.is_warm = True
+        thread.process.stalls_itself = False
         thread.process.statements_flag = statements_flag
         self._machine.statements.set_flag(thread.process)
         if self._machine.may_stall:
             signals.send(thread, CALL_GUEST, to_process=False)
 
     def random_state(self, thread: Thread, address: int, size: int) -> None:
-        """Set `Process.random_state`."""
+        """Request: `reseed` may overwrite this memory. A size of 0 withdraws the permission."""
         thread.process.random_state = range(address, address + size)
 
     def reseed(self, seed: int) -> None:
-        """Give `random` a new state in each process that has left its seed to the system."""
+        """Give `random` a new state in each process that has not chosen its own seed."""
         for process in self._machine.processes.alive:
             if (state := process.random_state) and process.threads:
-                # Equal states stay equal. A server that forks in C gives them to its workers, and that may be the bug.
+                # Derive the new state from the old, so that equal states stay equal. A server that
+                # forks in C gives all workers the same state, and that may be the bug to find.
                 thread = process.threads[0]
                 mixed = hashlib.shake_128(seed.to_bytes(8) + thread.read(state.start, len(state)))
                 thread.write(state.start, mixed.digest(len(state)))
 
     def event(self, thread: Thread, kind: str, fields: dict[str, Any], even_if_closed: bool) -> None:
-        """Record an event."""
-        log, question = self._machine.log, self._questions.get(thread.process)
-        # The log is closed while the tracer waits for a late answer.
-        is_answer = question is not None and question.answering is thread and question.reason == "end"
+        """Request: record an event."""
+        log = self._machine.log
+        inspection = self._inspections.get(thread.process)
+        # `_wait_for_answers` closes the log, but the findings of the inspection must get through.
+        is_answer = inspection is not None and inspection.answering is thread and inspection.reason == "end"
         log.record(kind, fields, even_if_closed=even_if_closed or is_answer)
 
     def statement(self, thread: Thread, connection: int, text: str, is_in_transaction: bool) -> int:
-        """Return `Statements.wait_ns`."""
+        """Request: announce an SQLite statement. Return how long to sleep before asking again, or 0."""
         return self._machine.statements.wait_ns(
             thread, Statement(thread.process.id, connection, text, is_in_transaction)
         )
 
     def mute(self, thread: Thread, is_muted: bool) -> bool:
-        """Set `Thread.is_muted`, and return its old value."""
-        was_muted, thread.is_muted = thread.is_muted, is_muted
+        """Request: set `Thread.is_muted`, and return its old value."""
+        was_muted = thread.is_muted
+        thread.is_muted = is_muted
         return was_muted
 
     def is_first_process(self, thread: Thread) -> bool:
-        """Tell whether no parent can handle the exit status of a process."""
+        """Request: return whether this is the machine's main process, which has no parent to judge it."""
         return thread.process is self._machine.main
 
     def explain_end(self, thread: Thread) -> None:
-        """Note that a process has reported the error with which it ends."""
+        """Request: the process has reported its fatal error, so exit status 1 is not a second failure."""
         self.is_end_explained |= thread.process is self._machine.main
 
     def exit_after_bug(self, thread: Thread) -> None:
-        """Note that a process exits for an error that no outage causes."""
+        """Request: the process is exiting because of an error that an outage cannot explain."""
         self.exits_after_bug |= thread.process is self._machine.main
 
     def exit_in_handler(self, thread: Thread) -> None:
-        """Note that a process exits in its handler of the stop signal."""
+        """Request: the process is exiting in its handler for the stop signal."""
         self.exiting_in_handler.append(thread.process)
 
     # --- the debugger ----------------------------------------------------------------------------------------------------
 
     def enter_debugger(self, thread: Thread, is_inside: bool) -> bool:
-        """Set `Thread.is_in_debugger`, and return its old value."""
-        was_inside, thread.is_in_debugger = thread.is_in_debugger, is_inside
+        """Request: set `Thread.is_in_debugger`, and return its old value."""
+        was_inside = thread.is_in_debugger
+        thread.is_in_debugger = is_inside
         return was_inside
 
     def is_debugger_due(self, _thread: Thread) -> bool:
-        """Tell whether the time of `run --debug` has come."""
+        """Request: return whether the virtual time given to `run --debug` has been reached."""
         start = self._machine.start
         return start.debug_at_ns is not None and self._machine.scheduler.now_ns + start.boot_ns >= start.debug_at_ns
 
     def ask_engine(self, _thread: Thread, action: DebuggerAction, text: str) -> None:
-        """Pass a request of a debugger on. Its answer needs a request of its own, because one with a long answer is repeated."""
+        """Request: forward a debugger's message to the engine.
+
+        The guest fetches the answer separately, because a request with a long answer is made twice.
+        """
         self._debugger_answer = self._shared.ask_for_debugger(DebuggerRequest(action, text))
 
     def debugger_answer(self, _thread: Thread) -> tuple[bool, str]:
-        """Return the answer to `ask_engine`."""
+        """Request: return the answer to the last `ask_engine`."""
         return self._debugger_answer.is_open, self._debugger_answer.line
 
     # --- coverage --------------------------------------------------------------------------------------------------------
 
     def measured_packages(self, _thread: Thread) -> tuple[str, ...] | None:
-        """Return `Template.measured_packages`."""
+        """Request: return the installed packages to measure, or None if coverage is off."""
         return self._machine.start.template.measured_packages
 
     def arc(self, _thread: Thread, file: str, module: str, start: int, end: int) -> None:
-        """Take an arc at once, because the process may be killed at its next call."""
+        """Request: record a coverage arc. Guests cannot buffer arcs, as they may be killed at any call."""
         self._shared.arcs.append(Arc(file, module, start, end))
 
     def note_if_unmeasured(self, process: Process) -> None:
@@ -231,26 +281,33 @@ class PythonGuests:
     # --- stalls ----------------------------------------------------------------------------------------------------------
 
     def begin_stalls(self) -> None:
-        """Let each process find its own points for stalls. Until it has run its handler, it stalls at calls."""
+        """Tell each warm process that a stall fault has begun.
+
+        Until a process has handled the signal, it stalls at system calls instead of at source
+        lines.
+        """
         self._valid_numbers.clear()
         for process in self._machine.processes.alive:
             if not process.stalls_itself:
                 _call_guest(process)
 
     def reason(self, thread: Thread) -> str:
-        """Return why the tracer has sent its signal: `stall`, or a reason of `inspect`."""
-        if (question := self._questions.get(thread.process)) is not None:
-            question.answering = thread
-            return question.reason
+        """Request: return why the tracer sent a signal, either "stall" or the reason given to `inspect`."""
+        if (inspection := self._inspections.get(thread.process)) is not None:
+            inspection.answering = thread
+            return inspection.reason
         thread.process.stalls_itself = True
         return "stall"
 
     def visited_lines(self, _thread: Thread) -> object:
-        """Return `StallFaults.lines` as plain values."""
+        """Request: return `StallFaults.lines` as plain values."""
         return msgspec.to_builtins([*self._machine.stalls.lines.values()])
 
     def open_batch(self, thread: Thread) -> bool:
-        """Let a thread that is about to run list the visits that cannot stall. Return whether there are any."""
+        """Tell a thread that is about to run how many visits it may batch (see `visit_batch.py`).
+
+        Return whether it may batch any. If so, call `close_batch` at the thread's next stop.
+        """
         if not thread.process.visit_batch:
             return False
         limit = visit_batch.MAX_VISITS
@@ -275,7 +332,8 @@ class PythonGuests:
             hit = self._machine.stalls.visit_line(line, is_own=is_own, is_concurrent=is_concurrent)
             assert hit is None, line
 
-    def _number_of(self, point: _Point) -> int | None:
+    def _assign_point_number(self, point: _StallPoint) -> int | None:
+        """Return the point's number for batches, or None if an active fault targets its line."""
         if point not in self._valid_numbers:
             if any(active.fault.line == point.line for active in self._machine.stalls.active):
                 return None
@@ -286,25 +344,31 @@ class PythonGuests:
     def visit(
         self, thread: Thread, line: str, is_own: bool, is_concurrent: bool, batch: int
     ) -> tuple[int | None, int | None]:
-        """Count a point. `batch` is the address of the process's `VisitBatch`.
+        """Request: count a visit to a stall point. `batch` is the address of the `VisitBatch`.
 
-        Returns:
-            The longest time of a stall that occurs there, or 0; None if no fault lasts. Then the number of the point in a
-            batch; None if its next visit needs a request too.
+        Return a pair:
+
+        - The maximum length of the stall to make here, 0 for no stall, or None if all faults have
+          ended.
+        - The point's number for batches, or None if the next visit needs a request too.
         """
         if not self._machine.may_stall:
             thread.process.stalls_itself = False
             return None, None
         thread.process.visit_batch = batch
-        number = self._number_of(_Point(line, is_own, is_concurrent))
+        number = self._assign_point_number(_StallPoint(line, is_own, is_concurrent))
         if (hit := self._machine.stalls.visit_line(line, is_own=is_own, is_concurrent=is_concurrent)) is None:
             return 0, number
-        self._hits[thread] = hit
+        self._pending_stalls[thread] = hit
         return hit.fault.fault.delay_ns, number
 
     def stall(self, thread: Thread, fields: dict[str, str], loop_timers_ns: list[int] | None) -> int:
-        """Record the stall that `visit` has announced, and return its length. An event loop gives the times of its timers."""
-        scheduler, hit = self._machine.scheduler, self._hits.pop(thread)
+        """Request: record the stall that `visit` announced, and return its length.
+
+        If an event loop stalls, `loop_timers_ns` has the deadlines of the loop's timers.
+        """
+        scheduler = self._machine.scheduler
+        hit = self._pending_stalls.pop(thread)
         if loop_timers_ns is None:
             delay_ns = hit.fault.length_ns(scheduler.timers_ns(), needs_timer=False)
         else:
@@ -315,7 +379,7 @@ class PythonGuests:
     # --- a thread that does not wait -------------------------------------------------------------------------------------
 
     def now_ns(self, _thread: Thread) -> int:
-        """Return the steady time, by which a thread finds that it spins."""
+        """Request: return the monotonic time, which a thread uses to notice that it is spinning."""
         return self._machine.scheduler.now_ns
 
     def ask_for_stack(self, thread: Thread) -> None:
@@ -325,7 +389,7 @@ class PythonGuests:
             system_call("tkill", thread.tid, DUMP_GUEST)
 
     def give_up(self, thread: Thread) -> NoReturn:
-        """End the turn because of a stopped thread. Read its stack first, if it runs Python.
+        """Abort the turn because a thread spins forever. Read its Python stack first, if it has one.
 
         Raises:
             StuckError: Always.
@@ -337,7 +401,7 @@ class PythonGuests:
         raise StuckError
 
     def read_stack(self, thread: Thread) -> NoReturn:
-        """Run the handler of `DUMP_GUEST`, and take what it writes.
+        """Deliver `DUMP_GUEST`, and collect the handler's output in `stack_dump`.
 
         Raises:
             StuckError: Always. The signal has come at a real time, so the run must not go on.
@@ -350,28 +414,33 @@ class PythonGuests:
             stop = thread.resume()
         raise StuckError
 
-    # --- the end ---------------------------------------------------------------------------------------------------------
+    # --- inspections -----------------------------------------------------------------------------------------------------
 
     def inspect(self, reason: str, processes: Iterable[Process] | None = None) -> dict[Process, list[str]]:
-        """Let each process report its unread errors and its deadlock. At `end`, return where its threads and tasks wait.
+        """Ask processes (by default all) to report their unread errors and deadlocks.
 
-        The main thread does that in the handler of a signal. A process whose main thread blocks all signals does not answer.
+        `reason` is "exit", "kill" or "end" (of the run). For "end", the result says where the
+        threads and tasks of each process wait. The main thread answers in a signal handler, so a
+        process whose main thread blocks all signals is missing from the result.
         """
-        scheduler, self._places = self._machine.scheduler, {}
+        scheduler = self._machine.scheduler
+        self._waiting_places = {}
         for process in list(self._machine.processes.alive if processes is None else processes):
             if any(thread.wait and thread.wait.is_interruptible for thread in process.threads):
                 self.note_if_unmeasured(process)
             if not (process.is_warm and process.threads):
                 continue
             scheduler.wake_ready()  # else a thread whose data has come would look blocked
-            question = _Question(reason, {thread: thread.wait for thread in process.threads}, self._states(process))
+            inspection = _PendingInspection(
+                reason, {thread: thread.wait for thread in process.threads}, self._read_thread_states(process)
+            )
             if _interrupt_guest(process) or _call_guest(process):
-                self._questions[process] = question
+                self._inspections[process] = inspection
                 if (thread := process.threads[0]) in scheduler.runnable:
-                    scheduler.run_alone(thread, partial(self._places.__contains__, process))
+                    scheduler.run_alone(thread, partial(self._waiting_places.__contains__, process))
         if reason == "end":
             self._wait_for_answers()
-        return self._places
+        return self._waiting_places
 
     def inspect_if_fatal(self, process: Process, number: int) -> None:
         """Inspect a process that is about to get a signal, if it will die without running any code."""
@@ -382,48 +451,62 @@ class PythonGuests:
     def _wait_for_answers(self) -> None:
         """Let all threads run for a moment, unrecorded, if a main thread needs the GIL that another one holds."""
         machine = self._machine
-        machine.log.is_closed, start_ns = True, machine.scheduler.now_ns
-        for limit_ns in range(start_ns, start_ns + _ANSWER_NS, _ANSWER_STEP_NS):
-            if any(process.threads and process.is_warm for process in self._questions):
+        machine.log.is_closed = True
+        start_ns = machine.scheduler.now_ns
+        for limit_ns in range(start_ns, start_ns + _ANSWER_TIMEOUT_NS, _ANSWER_STEP_NS):
+            if any(process.threads and process.is_warm for process in self._inspections):
                 machine.scheduler.run(limit_ns)
         machine.log.is_closed = False
 
     def thread_states(self, thread: Thread, own_ident: int) -> list[ThreadState]:
-        """Return how the threads of a process wait. For an inspection, that is how they waited before its signal."""
-        states = self._states(thread.process)
-        if (question := self._questions.get(thread.process)) is not None:
+        """Request: return how the process's threads wait, or waited before the signal of an inspection."""
+        states = self._read_thread_states(thread.process)
+        if (inspection := self._inspections.get(thread.process)) is not None:
             for other in states:
-                has_not_run = other in question.waits and (other is thread or other.wait is question.waits[other])
-                states[other] = question.states[other] if has_not_run else _running(other)
-        offset = own_ident - thread.thread_pointer()  # it depends on the processor and on the C library
+                has_not_run = other in inspection.waits and (other is thread or other.wait is inspection.waits[other])
+                states[other] = inspection.states[other] if has_not_run else _running_state(other)
+        # Python's ident is the thread pointer plus a constant that depends on the CPU and the C
+        # library.
+        offset = own_ident - thread.thread_pointer()
         return [state._replace(ident=state.ident + offset) for state in states.values()]
 
-    def _states(self, process: Process) -> dict[Thread, ThreadState]:
+    def _read_thread_states(self, process: Process) -> dict[Thread, ThreadState]:
         queues = [queue for (space, _), queue in self._machine.futexes.items() if space is process.address_space]
-        return {
-            thread: _running(thread)
-            if thread.wait is None or thread.wait.deadline_ns is not None
-            else ThreadState(thread.thread_pointer(), True, any(thread in queue for queue in queues))
-            for thread in process.threads
-        }
+        states = {}
+        for thread in process.threads:
+            if thread.wait is None or thread.wait.deadline_ns is not None:
+                states[thread] = _running_state(thread)
+            else:
+                on_private_futex = any(thread in queue for queue in queues)
+                states[thread] = ThreadState(
+                    thread.thread_pointer(), is_blocked=True, waits_in_process=on_private_futex
+                )
+        return states
 
     def has_timers(self, thread: Thread) -> bool:
-        """Tell whether a timer will send a signal to the process."""
+        """Request: return whether a timer will send a signal to the process."""
         return any(timer.left_ns() for timer in thread.process.timers.values())
 
     def inspected(self, thread: Thread, places: list[str], holds_errors: bool) -> None:
-        """Take the answer for `inspect`."""
-        self._questions.pop(thread.process, None)
-        self._places[thread.process] = places
+        """Request: deliver the answer to `inspect`."""
+        self._inspections.pop(thread.process, None)
+        self._waiting_places[thread.process] = places
         self._holds_errors |= holds_errors
 
     def judge_held_errors(self, turn: TurnStart) -> list[dict[str, Any]]:
-        """After the end of the run, return the events for the errors that stay unread while the machine runs alone (ruling PG7)."""
+        """After the run, return failure events for the errors that the program never reads.
+
+        The program may have been about to read an error when the run ended. So the machine runs on
+        alone, without packets and without recording other events, for two phases. In the second
+        phase, its connections to other peers are reset.
+        """
         if not self._holds_errors:
             return []
-        machine, now_ns, events = self._machine, turn.now_ns, []
+        machine = self._machine
+        now_ns = turn.now_ns
+        events = []
         machine.log.is_closed = True
-        for resets in (False, True):
+        for resets_connections in (False, True):
             end_ns = now_ns + ALONE_NS
             for _ in range(MAX_TURNS_ALONE):
                 end = machine.run_turn(TurnStart(now_ns, turn.wall_ns + now_ns - turn.now_ns))
@@ -431,19 +514,21 @@ class PythonGuests:
                 if now_ns >= end_ns:
                     break
                 # The program may wait for an answer without a timeout. A reset lets it go on.
-                if not (resets and machine.stack.reset_remote_connections()):
+                if not (resets_connections and machine.stack.reset_remote_connections()):
                     now_ns = end_ns if end.wake_ns is None else max(now_ns, min(end.wake_ns, end_ns))
         self.inspect("exit")
         return events + machine.log.take()
 
 
-def _uses_machine(thread: Thread) -> bool:
+def _depends_on_machine(thread: Thread) -> bool:
     """Tell whether the current call of a template keeps the peers from sharing an import."""
     if thread.call_name == "clock_gettime":
-        # Python reads the steady clock whenever it takes a lock. That of a template is behind those of all peers.
+        # Python reads the monotonic clock whenever it takes a lock. That is harmless, because the
+        # template's clock is behind every peer's clock.
         return thread.arguments[0] != time.CLOCK_MONOTONIC
     if thread.call_name == "getrandom":
-        # Rust seeds its hash tables so. All peers may have the same seed, as they do for the tables of Python.
+        # Rust seeds its hash tables with GRND_INSECURE. Peers may share that seed, just as they share
+        # Python's hash seed.
         return not thread.arguments[2] & GRND_INSECURE
     if thread.call_name in _SAME_ON_ALL_MACHINES:
         return False
@@ -455,38 +540,40 @@ def _uses_machine(thread: Thread) -> bool:
 
 def _path_read(thread: Thread) -> str:
     """Return the path that the current call opens, describes or reads, or an empty string."""
-    name, machine = thread.call_name, thread.machine
+    name = thread.call_name
+    machine = thread.machine
     with suppress(OSError):
-        if (
-            name in _PATH_ARGUMENTS
-            and (address := thread.arguments[_PATH_ARGUMENTS[name]])
-            and (path := thread.read_text(address))
-        ):
-            return path
+        if name in _PATH_ARGUMENTS:
+            address = thread.arguments[_PATH_ARGUMENTS[name]]
+            path = thread.read_text(address) if address else ""
+            if path:
+                return path
         if name in {"read", "fstat", "newfstatat", "statx", "lseek", "ioctl"}:
             path = machine.files.guest_path(thread.process.link(f"fd/{thread.arguments[0]}"))
             return path.replace(f"/proc/{machine.processes.virtual_id(thread.process.pid)}/", "/proc/self/")
     return ""
 
 
-def _running(thread: Thread) -> ThreadState:
+def _running_state(thread: Thread) -> ThreadState:
     return ThreadState(thread.thread_pointer(), is_blocked=False, waits_in_process=False)
 
 
 def _call_guest(process: Process) -> bool:
-    """Send `CALL_GUEST` to the main thread of a process if that is harmless, and return whether it is."""
+    """Send `CALL_GUEST` to the main thread if that is harmless. Return whether it was sent."""
     if not process.is_warm or not process.threads or process.threads[0].call_name in _ENDED_BY_ANY_SIGNAL:
         return False
     return _send_if_handled(process.threads[0], CALL_GUEST)
 
 
 def _interrupt_guest(process: Process) -> bool:
-    """Send `INTERRUPT_GUEST` to a main thread that waits, and return whether. Its handler takes the GIL, so not in that wait."""
+    """Send `INTERRUPT_GUEST` to the main thread if it is waiting. Return whether it was sent."""
     thread = process.threads[0]
     if (wait := thread.wait) is None or not wait.is_interruptible:
         return False
     is_short = wait.deadline_ns is not None and wait.deadline_ns <= thread.machine.scheduler.now_ns + _GIL_WAIT_NS
-    return not (is_short and thread.call_name == "futex") and _send_if_handled(thread, INTERRUPT_GUEST)
+    if is_short and thread.call_name == "futex":
+        return False  # The thread may be waiting for the GIL, which the handler needs too.
+    return _send_if_handled(thread, INTERRUPT_GUEST)
 
 
 def _send_if_handled(thread: Thread, number: int) -> bool:

@@ -1,10 +1,14 @@
-"""Delays each SQLite statement until the engine has seen it, so that a fault can come before it.
+"""Delay each SQLite statement until the engine has seen it, so that a fault can strike first.
 
-A statement sleeps for longer than its machine runs ahead of the engine, so it runs in a later turn. Only one statement is
-announced at each instant. The time of a stall therefore identifies the thread to hold.
+A Python process announces a statement before running it (`guest/guest_statements.py`), and the
+machine reports the announcement at the end of its turn. Meanwhile the thread sleeps for longer than
+a machine may run ahead of the engine, so the statement runs in a later turn.
+
+At most one statement is announced per instant of engine time. The time of a stall fault therefore
+identifies the thread to delay.
 """
 
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 from simharness.processes.shared.process_protocol import Statement, TurnStart
 from simharness.processes.tracer.threads import Process, Thread
@@ -15,25 +19,38 @@ if TYPE_CHECKING:
     from simharness.processes.tracer.machine import ExecutableMachine
 
 _STATEMENT_NS: Final = 100_000
+"""How long a thread sleeps after announcing a statement."""
 WATCHED_AHEAD_NS: Final = 90_000
+"""How far a machine may run ahead while statements are watched. Must be below `_STATEMENT_NS`."""
+
+
+class _Announcement(NamedTuple):
+    turn_ns: int
+    thread: Thread
+    sql: str
 
 
 class Statements:
-    """The statements of one machine. The other side is `tracer/guest/guest_statements.py`."""
+    """The announced statements of one machine.
+
+    Each turn starts with `begin_turn`, followed by `hold` for any stall fault. A thread calls
+    `wait_ns` and sleeps, repeatedly, until the result is 0.
+    """
 
     def __init__(self, machine: "ExecutableMachine") -> None:
         self._machine = machine
         self.is_watched = False
         self.of_turn: Statement | None = None
+        """The statement announced in the current turn, if any."""
         self._turn_ns = 0
-        self._last: tuple[int, Thread, str] | None = None
-        """The engine's time, the thread and the SQL of the last announcement."""
+        self._last_announcement: _Announcement | None = None
         self._holds_ns: dict[Thread, int] = {}
         """For each thread that has announced its statement, how much longer it must sleep."""
 
     def begin_turn(self, turn: TurnStart) -> None:
         """Switch the announcements on or off."""
-        self._turn_ns, self.of_turn = turn.now_ns, None
+        self._turn_ns = turn.now_ns
+        self.of_turn = None
         if turn.watches_statements != self.is_watched:
             self.is_watched = turn.watches_statements
             for process in self._machine.processes.alive:
@@ -46,24 +63,29 @@ class Statements:
 
     def hold(self, fault: Stall) -> None:
         """Delay the statement that was announced last, unless it has run."""
-        if self._last and (thread := self._last[1]) in self._holds_ns:
-            self._holds_ns[thread] += fault.delay_ns
-            name = f"thread {self._machine.processes.virtual_id(thread.tid)} of {thread.process.name}"
-            code = f"before {self._last[2]}"
-            self._machine.log.add(
-                PROGRAM_STALLED, thread=name, line=fault.line, nth=1, delay_ns=fault.delay_ns, code=code
-            )
+        announcement = self._last_announcement
+        if announcement is None or announcement.thread not in self._holds_ns:
+            return
+        thread = announcement.thread
+        self._holds_ns[thread] += fault.delay_ns
+        name = f"thread {self._machine.processes.virtual_id(thread.tid)} of {thread.process.name}"
+        code = f"before {announcement.sql}"
+        self._machine.log.add(PROGRAM_STALLED, thread=name, line=fault.line, nth=1, delay_ns=fault.delay_ns, code=code)
 
     def wait_ns(self, thread: Thread, statement: Statement) -> int:
         """Return how long a thread sleeps before it asks again; 0 if its statement may run."""
         if thread in self._holds_ns:
+            # Already announced. If the thread must sleep again, keep its entry for the next request.
             if hold_ns := self._holds_ns.pop(thread):
                 self._holds_ns[thread] = 0
             return hold_ns
         if not self.is_watched or thread.is_in_debugger:
             return 0
-        if self._last and self._last[0] == self._turn_ns:
+        if self._last_announcement and self._last_announcement.turn_ns == self._turn_ns:
+            # This instant already has an announcement, so sleep until just after this turn.
             ahead_ns = self._machine.scheduler.now_ns + self._machine.start.boot_ns - self._turn_ns
             return max(WATCHED_AHEAD_NS - ahead_ns, 0) + 1
-        self.of_turn, self._last, self._holds_ns[thread] = statement, (self._turn_ns, thread, statement.text), 0
+        self.of_turn = statement
+        self._last_announcement = _Announcement(self._turn_ns, thread, statement.text)
+        self._holds_ns[thread] = 0
         return _STATEMENT_NS

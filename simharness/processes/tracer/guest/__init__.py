@@ -1,4 +1,8 @@
-"""The code that runs inside a Python command that starts warm: its template, and what reports to the tracer.
+"""Code that runs inside a peer's Python processes, and reports to the tracer.
 
-It reuses the modules of `processes/guest` that need no stand-ins. A process that starts by `exec` gets it from `site_hook.py`.
+It adds what system calls do not reveal: log records, unhandled errors, deadlocks, coverage, and
+stalls at source lines. A process either inherits this code from the template that it was forked
+from (`template.py`), or loads it after `exec` (`shared/site_hook.py`). Start with `process.py`.
+
+Most system calls made here take virtual time, so adding or removing a call can change a run.
 """

@@ -1,4 +1,4 @@
-"""Sends the lines that a Python command runs to the tracer."""
+"""Record line coverage inside a peer's Python process, and send each new arc to the tracer."""
 
 import threading
 

@@ -1,7 +1,10 @@
-"""Lets the tracer give the module `random` a new state when the example of a service test begins (ruling SV11).
+"""Let the tracer reseed the global `random` generator for each example of a service test.
 
-Examples share a start. Without this, a service would draw the same numbers in all of them, and a rare branch would never run.
-The tracer writes the state into memory, because no code of a process that waits can run unnoticed.
+All examples continue from the same started service. Without reseeding, the service would draw the
+same numbers in each example, and a rare branch would never run.
+
+A waiting process cannot run code without side effects. So this module tells the tracer where the
+generator's state is, and `PythonGuests.reseed` overwrites that memory.
 """
 
 import ctypes
@@ -13,24 +16,27 @@ from simharness.processes.guest.hooks import before
 from simharness.processes.tracer.shared.guest_script import request
 
 _GENERATOR: Final = random._inst
-_ADDRESS: Final = id(_GENERATOR) + object.__basicsize__ + ctypes.sizeof(ctypes.c_int)
+_STATE_ADDRESS: Final = id(_GENERATOR) + object.__basicsize__ + ctypes.sizeof(ctypes.c_int)
 """In CPython, the words of the state follow the header of the object and an index."""
 
 
 def watch() -> None:
-    """Leave the state alone once the program has chosen it. Call this before any module can bind these functions."""
+    """Hook `seed` and `setstate`, so that a state chosen by the program is never overwritten.
+
+    Call this before any module can import these functions by name.
+    """
     before(random, "seed", lambda a=None, *_, **__: offer() if a is None else withdraw())
     before(random, "setstate", lambda *_, **__: withdraw())
 
 
 def offer() -> None:
-    """Say that the state comes from the system, so that any other would be as valid."""
+    """Allow the tracer to overwrite the state, because it was seeded from system randomness."""
     *words, _index = _GENERATOR.getstate()[1]
     state = struct.pack(f"{len(words)}I", *words)
-    if ctypes.string_at(_ADDRESS, len(state)) == state:  # another Python may have another layout
-        request("random_state", _ADDRESS, len(state))
+    if ctypes.string_at(_STATE_ADDRESS, len(state)) == state:  # another Python may have another layout
+        request("random_state", _STATE_ADDRESS, len(state))
 
 
 def withdraw() -> None:
-    """Say that the state must stay as it is."""
+    """Forbid the tracer to overwrite the state."""
     request("random_state", 0, 0)

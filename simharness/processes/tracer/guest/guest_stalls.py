@@ -1,4 +1,9 @@
-"""Stalls the threads of a Python command at lines of code. The tracer decides, so all processes of a peer share one fault."""
+"""Stall the threads of a peer's Python process at lines of code, to expose races.
+
+The base class watches running code and calls `visit` at each *stall point*, a place where a thread
+may be delayed. This module asks the tracer (`python_guests.py`) whether to stall there, and sleeps
+if so. The tracer decides because all processes of a peer share one stall fault.
+"""
 
 import asyncio
 import ctypes
@@ -17,7 +22,7 @@ from simharness.processes.shared.frames import SourceLine
 from simharness.processes.tracer.shared.guest_script import request
 from simharness.processes.tracer.shared.visit_batch import VisitBatch
 
-_NS: Final = 1_000_000_000
+_NS_PER_SECOND: Final = 1_000_000_000
 _LINE_EVENT: Final = 2
 """`PyTrace_LINE` of the C API."""
 _TRACE_FUNCTION: Final = ctypes.PYFUNCTYPE(
@@ -26,65 +31,84 @@ _TRACE_FUNCTION: Final = ctypes.PYFUNCTYPE(
 
 
 class GuestStalls(stall_points.StallPoints):
-    """The stalls of one process. Until `begin` or `begin_preemption`, nothing is watched."""
+    """Watches the threads of one process while a stall fault is active.
+
+    The tracer signals the start of a fault, which leads to `begin`. Watching ends when the tracer
+    answers a `visit` by saying that no fault is left, and may begin again later. With preemption,
+    threads stay watched between faults too.
+    """
 
     def __init__(self) -> None:
         super().__init__()
-        self._is_active = self._watches_loops = self._preempts = False
-        self._in_calls: dict[int, tuple[FrameType, SourceLine]] = {}
-        """Where each thread was at `begin`, until it runs again."""
-        self._c_function = _TRACE_FUNCTION(self._on_first_event_in_c)
+        self._is_active = False
+        self._watches_loops = False
+        self._preempts = False
+        self._positions_at_begin: dict[int, tuple[FrameType, SourceLine]] = {}
+        """By thread ident, where each thread was at `begin`. The entry is removed when it runs again."""
+        self._c_trace_function = _TRACE_FUNCTION(self._on_first_event_in_c)
         self._batch = VisitBatch()
-        self._numbers: dict[bool, dict[str, int | None]] = {False: {}, True: {}}
-        """The tracer's number of each point, by whether it runs beside other threads or tasks, and by its label."""
+        self._point_numbers: dict[bool, dict[str, int | None]] = {False: {}, True: {}}
+        """The tracer's number for each point (see `VisitBatch`), indexed by `[is_concurrent][label]`."""
 
     def begin(self, interrupted: FrameType | None) -> None:
-        """Watch all threads. Each must start its own watch, so it gets a trace function that does so at its first event."""
+        """Start watching all threads. `interrupted` is the frame that the tracer's signal interrupted.
+
+        A thread can only start watching itself, so each gets `_on_first_event` as a temporary trace
+        function.
+        """
         if not self._watches_loops:
             self._watches_loops = True
             self.watch_loops()
         self._is_active = True
-        innermost = {**sys._current_frames(), threading.get_ident(): interrupted}
-        self._in_calls = {ident: (frame, SourceLine.of(frame)) for ident, frame in innermost.items() if frame}
-        for frame, _ in self._in_calls.values():
-            frame.f_trace, frame.f_trace_opcodes = self._on_first_event, True
+        innermost_frames = {**sys._current_frames(), threading.get_ident(): interrupted}
+        self._positions_at_begin = {
+            ident: (frame, SourceLine.of(frame)) for ident, frame in innermost_frames.items() if frame
+        }
+        for frame, _ in self._positions_at_begin.values():
+            frame.f_trace = self._on_first_event
+            frame.f_trace_opcodes = True
         if sys.version_info >= (3, 12):
             threading.settrace_all_threads(self._on_first_event)
             return
+        # Python 3.11 can set the trace function of another running thread only through the C API.
         threading.settrace(self._on_first_event)
-        python = ctypes.PyDLL(None)
+        c_api = ctypes.PyDLL(None)
         for function in (
-            python.PyInterpreterState_Get,
-            python.PyInterpreterState_ThreadHead,
-            python.PyThreadState_Next,
+            c_api.PyInterpreterState_Get,
+            c_api.PyInterpreterState_ThreadHead,
+            c_api.PyThreadState_Next,
         ):
             function.restype = ctypes.c_void_p
-        state = python.PyInterpreterState_ThreadHead(ctypes.c_void_p(python.PyInterpreterState_Get()))
-        while state:
-            python._PyEval_SetTrace(ctypes.c_void_p(state), self._c_function, None)
-            state = python.PyThreadState_Next(ctypes.c_void_p(state))
+        thread_state = c_api.PyInterpreterState_ThreadHead(ctypes.c_void_p(c_api.PyInterpreterState_Get()))
+        while thread_state:
+            c_api._PyEval_SetTrace(ctypes.c_void_p(thread_state), self._c_trace_function, None)
+            thread_state = c_api.PyThreadState_Next(ctypes.c_void_p(thread_state))
 
     def _on_first_event_in_c(self, _argument: object, frame: FrameType, event: int, _value: object) -> int:
         self._on_first_event(frame, "line" if event == _LINE_EVENT else "", None)
         return 0
 
     def _on_first_event(self, frame: FrameType, event: str, _value: object) -> None:
+        """Start watching the current thread, once it has left the handler of the tracer's signal."""
         stack = frames.frames_of(frame)
         if any(outer.f_code.co_qualname == "PythonProcess._on_signal" for outer in stack):
             return
         sys.settrace(trace_function())
-        if event == "line" and (record := trace_function()):  # this function has got it instead
+        # Pass on the event that the regular trace function has missed.
+        if event == "line" and (record := trace_function()):
             record(frame, event, None)
-        caller, line = self._in_calls.pop(threading.get_ident(), (None, None))
+        caller, line = self._positions_at_begin.pop(threading.get_ident(), (None, None))
         if caller is not None:
-            caller.f_trace, caller.f_trace_opcodes = trace_function(), False
+            caller.f_trace = trace_function()
+            caller.f_trace_opcodes = False
         self.start_watching(stack)
-        # No profile function is told of the end of a call that has begun without it.
+        # A profile function misses the return of a call that began before it was installed, so visit
+        # that point here.
         if line is not None and caller is frame and stall_points.is_program(line.file):
             self.visit(line, profiled=frame)
 
     def begin_preemption(self) -> None:
-        """Watch all threads from the start of the second one on."""
+        """Start watching all threads as soon as the program starts a second thread."""
         before(threading.Thread, "start", self._before_thread_start)
 
     def _before_thread_start(self, *_: object) -> None:
@@ -98,42 +122,44 @@ class GuestStalls(stall_points.StallPoints):
         return self._preempts
 
     def now_ns(self) -> int:
-        """Return the steady time."""
+        """Return the machine's monotonic time, without advancing it."""
         return int(request("now_ns"))
 
     def sleep(self, duration_ns: int) -> None:
         """Suspend the running thread."""
-        sleep(duration_ns / _NS)
+        sleep(duration_ns / _NS_PER_SECOND)
 
     def may_stall(self) -> bool:
-        """Tell whether a fault lasted at the last point."""
+        """Return whether a stall fault was active when the tracer last reported."""
         return self._is_active
 
     def visited_lines(self) -> object:
-        """Ask the tracer, which also has the lines of child processes."""
+        """Return the visited lines of the whole peer, including its other processes."""
         return request("visited_lines")
 
     def visit(self, line: SourceLine, *, loop: Any = None, profiled: FrameType | None = None) -> None:
-        """Tell the tracer. If the only thread runs an event loop of asyncio, the stalls of the loop are enough."""
+        """Report a stall point to the tracer, and sleep if the tracer injects a stall there."""
         if not STALL_GATE.is_open or (self._preempts and not self._is_active):
             return
-        is_single = len(threading._active) == 1  # type: ignore[attr-defined]  # `active_count` would take a lock
-        if loop is None and is_single and isinstance(asyncio._get_running_loop(), asyncio.BaseEventLoop):
+        is_only_thread = len(threading._active) == 1  # type: ignore[attr-defined]  # `active_count` would take a lock
+        # If the only thread runs an asyncio loop, the loop's own stall points are enough.
+        if loop is None and is_only_thread and isinstance(asyncio._get_running_loop(), asyncio.BaseEventLoop):
             return
         label = stall_points.label_of(line)
-        is_concurrent = loop is not None or not is_single
-        numbers = self._numbers[is_concurrent]
+        is_concurrent = loop is not None or not is_only_thread
+        numbers = self._point_numbers[is_concurrent]
         if self._batch.add(numbers.get(label)):
             return
         longest_ns, numbers[label] = request("visit", label, line.is_own, is_concurrent, self._batch.address)
-        if longest_ns is None:
+        if longest_ns is None:  # All stall faults have ended.
             self._is_active = False
             if not self._preempts:
                 threading.settrace(trace_function())
                 self.stop_watching(frames.frames_of(sys._getframe(1)), all_threads=True)
         elif longest_ns:
             timers_ns = None if loop is None else stall_points.timers_of(loop, monotonic_ns() + longest_ns)
-            # `current_thread` would call a mock of `get_ident`. Only greenlets and threads of C code need it.
+            # `current_thread` might call a mocked `get_ident`, so it is only the fallback for
+            # greenlets and for threads started by C code.
             thread = vars(threading)["_active"].get(threading.get_ident()) or threading.current_thread()
             name = waiters.name_of("thread" if loop is None else "the event loop of thread", thread.name)
             delay_ns = request("stall", {"thread": name, "line": label, "code": line.quoted()}, timers_ns)

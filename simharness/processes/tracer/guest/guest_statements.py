@@ -1,7 +1,12 @@
-"""Announces each statement of `sqlite3` to the tracer before it runs, while a block records statements.
+"""Announce each `sqlite3` statement to the tracer before it runs.
 
-The methods of connections and cursors are wrapped. A trace callback would wait for the GIL with the mutex of the connection
-held, and so deadlock with another thread that binds a value. Outside such a block, a wrapper only reads one byte.
+This lets a test record statements and inject faults between them. The tracer's side is
+`tracer/statements.py`, which turns announcements on by writing a flag in this process's memory.
+While the flag is off, the only overhead is reading it.
+
+We wrap the methods of connections and cursors instead of using SQLite's trace callback. That
+callback would wait for the GIL while holding the connection's mutex, and so deadlock with another
+thread that binds a value.
 """
 
 import ctypes
@@ -9,7 +14,7 @@ import re
 from collections.abc import Callable, Iterable, Iterator
 from functools import partial, wraps
 from itertools import count
-from time import sleep  # not that of gevent: no other greenlet can run during a statement
+from time import sleep  # bound before gevent patches it: no other greenlet can run during a statement
 from typing import Any, Final
 from weakref import WeakValueDictionary
 
@@ -17,20 +22,22 @@ from simharness.processes.guest.hooks import after_import, replace
 from simharness.processes.tracer.shared.guest_script import request
 from simharness.support.safe_repr import printable
 
-_NS: Final = 1_000_000_000
-_MAX_CHARS: Final = 60
+_NS_PER_SECOND: Final = 1_000_000_000
+_MAX_LITERAL_CHARS: Final = 60
 _PARAMETER: Final = r"""(?s)'[^']*'|"[^"]*"|--[^\n]*|/\*.*?\*/|(\?\d*|(?<!\w)[:@$]\w+)"""
+"""Group 1 is a parameter. Quoted text and comments match too, so that a `?` in them is skipped."""
 _BEGINS_IMPLICITLY: Final = r"(?i)\s*(INSERT|UPDATE|DELETE|REPLACE)"
 
 
 class GuestStatements:
-    """The statements of one process."""
+    """Wraps `sqlite3` once it is imported. The caller must send `flag_address` to the tracer."""
 
     def __init__(self) -> None:
         self._is_watched = ctypes.c_bool()
         ctypes.pythonapi.Py_IncRef(ctypes.py_object(self._is_watched))  # the tracer may set it while Python exits
         self.flag_address = ctypes.addressof(self._is_watched)
-        self._numbers: WeakValueDictionary[int, Callable[[], int]] = WeakValueDictionary()
+        self._connection_numbers: WeakValueDictionary[int, Callable[[], int]] = WeakValueDictionary()
+        """By the `id` of each live connection, a callable that returns its serial number."""
         self._counter = count()
         after_import("sqlite3.dbapi2", self._install)
 
@@ -39,10 +46,11 @@ class GuestStatements:
         for name in ("execute", "executemany", "executescript"):
             self._wrap_execute(name)
         for name in ("commit", "rollback", "__exit__"):
-            self._wrap_end(name)
+            self._wrap_transaction_end(name)
 
     def _wrap_execute(self, name: str) -> None:
-        original, new_cursor = getattr(self._module.Cursor, name), self._module.Connection.cursor
+        original = getattr(self._module.Cursor, name)
+        new_cursor = self._module.Connection.cursor
 
         @wraps(original)
         def execute(cursor: Any, *arguments: Any) -> Any:
@@ -60,14 +68,15 @@ class GuestStatements:
             self._module.Connection, name, lambda connection, *arguments: execute(new_cursor(connection), *arguments)
         )
 
-    def _wrap_end(self, name: str) -> None:
+    def _wrap_transaction_end(self, name: str) -> None:
         original = getattr(self._module.Connection, name)
 
         @wraps(original)
-        def end(connection: Any, *error: Any) -> Any:
+        def end(connection: Any, *exc_info: Any) -> Any:
             if self._is_watched.value and connection.in_transaction:
-                self._announce(connection, "ROLLBACK" if name == "rollback" or any(error[:1]) else "COMMIT")
-            return original(connection, *error)
+                is_rollback = name == "rollback" or any(exc_info[:1])  # `__exit__` rolls back after an exception
+                self._announce(connection, "ROLLBACK" if is_rollback else "COMMIT")
+            return original(connection, *exc_info)
 
         replace(self._module.Connection, name, end)
 
@@ -87,39 +96,54 @@ class GuestStatements:
             yield row
 
     def _announce(self, connection: Any, sql: str, values: Any = ()) -> None:
-        if (number := self._numbers.get(id(connection))) is None:
-            # A connection has no attributes or weak references, and its address is reused. But it owns its collations.
-            number = self._numbers[id(connection)] = partial(int, next(self._counter))
-            self._module.Connection.create_collation(connection, "simharness", number)
-        text = printable(_with_values(sql, values))
-        while wait_ns := request("statement", number(), text, connection.in_transaction):
-            sleep(wait_ns / _NS)
+        """Report a statement, and sleep until the tracer lets it run."""
+        if (get_number := self._connection_numbers.get(id(connection))) is None:
+            # A connection supports neither attributes nor weak references, and its `id` may be
+            # reused. But it keeps its collations alive. Registering the callable as a dummy collation
+            # makes our entry disappear together with the connection.
+            get_number = self._connection_numbers[id(connection)] = partial(int, next(self._counter))
+            self._module.Connection.create_collation(connection, "simharness", get_number)
+        text = printable(_inline_parameters(sql, values))
+        while wait_ns := request("statement", get_number(), text, connection.in_transaction):
+            sleep(wait_ns / _NS_PER_SECOND)
 
 
-def _with_values(sql: str, values: Any) -> str:
+def _inline_parameters(sql: str, values: Any) -> str:
     """Return a statement on one line, without comments, and with its parameters as literals."""
-    positions: dict[object, int] = {}
-    used = 0
+    named_positions: dict[object, int] = {}
+    highest_position = 0
 
     def expand(match: re.Match[str]) -> str:
-        nonlocal used
+        nonlocal highest_position
         if not (name := match[1]):
-            return match[0] if match[0][0] in "'\"" else " "
-        position = int(name[1:] or used + 1) if name[0] == "?" else positions.setdefault(name, used + 1)
-        used = max(used, position)
+            is_quoted = match[0][0] in "'\""
+            return match[0] if is_quoted else " "
+        # SQLite gives a bare `?` or a new name the position after the highest so far.
+        if name == "?":
+            position = highest_position + 1
+        elif name[0] == "?":
+            position = int(name[1:])
+        else:
+            position = named_positions.setdefault(name, highest_position + 1)
+        highest_position = max(highest_position, position)
         try:
-            return _literal(values[name[1:] if isinstance(values, dict) else position - 1])
+            return _format_literal(values[name[1:] if isinstance(values, dict) else position - 1])
         except (LookupError, TypeError, ValueError):  # `sqlite3` reports that
             return name
 
     return " ".join(re.sub(_PARAMETER, expand, sql).split())
 
 
-def _literal(value: object) -> str:
-    if value is None or isinstance(value, int | float):
-        return "NULL" if value is None else str(value + 0)
+def _format_literal(value: object) -> str:
+    if value is None:
+        return "NULL"
+    if isinstance(value, int | float):
+        return str(value + 0)  # Adding 0 turns a bool or an enum into a plain number.
     if isinstance(value, bytes | bytearray | memoryview):
-        return f"x{_literal(value[:_MAX_CHARS].hex())}"
+        return f"x{_format_literal(value[:_MAX_LITERAL_CHARS].hex())}"
     is_plain = isinstance(value, str) or type(value).__module__ in ("datetime", "decimal", "uuid")
-    text = str(value) if is_plain else f"<{type(value).__name__}>"  # code of the program could have side effects
-    return "'" + (text if len(text) <= _MAX_CHARS else f"{text[:_MAX_CHARS]}...").replace("'", "''") + "'"
+    # The program's own `__str__` methods could have side effects.
+    text = str(value) if is_plain else f"<{type(value).__name__}>"
+    if len(text) > _MAX_LITERAL_CHARS:
+        text = f"{text[:_MAX_LITERAL_CHARS]}..."
+    return "'" + text.replace("'", "''") + "'"

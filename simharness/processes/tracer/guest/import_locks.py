@@ -1,6 +1,10 @@
-"""Lets a template import without locks. Python reads the clock for each, which is half of all stops; and a template has one thread.
+"""Disable Python's import locks while a template preloads modules (see `template.py`).
 
-A template loads this module before `object_hashes.py`, so it imports nothing that Python has not loaded.
+Python reads the clock for each lock, which causes half of all ptrace stops during imports. A
+template has only one thread, so it needs no locks.
+
+This module is loaded before `object_hashes.py` makes hashes deterministic, so it imports only
+modules that Python has already loaded.
 """
 
 import sys

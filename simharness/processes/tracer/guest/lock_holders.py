@@ -1,7 +1,9 @@
-"""Makes the real locks of threads record their holders, so that a deadlock can be found.
+"""Record which thread holds each `threading` lock, for deadlock detection in a peer's process.
 
-The methods of the classes here replace those of the types in C. So each lock has them, however and whenever it was made.
-They have the names of the stand-ins of programs, by which `processes/guest/deadlocks.py` finds the lock in the stack of a thread.
+`Lock` and `RLock` are never instantiated. `install` copies their methods into the built-in lock
+types, so `self` is a real lock, and locks that already exist are covered too.
+`processes/guest/deadlocks.py` finds the lock that a thread waits for in the thread's stack, and
+reads the holder from the lock's new `ownership` property.
 """
 
 import _thread
@@ -15,33 +17,39 @@ from weakref import ref
 from simharness.processes.guest.ownership import Ownership
 from simharness.processes.guest.type_entries import replace_in_type
 
-_LOCK: Final = dict(vars(_thread.LockType))
-_RLOCK: Final = dict(vars(_thread.RLock))
-"""The original methods."""
+_ORIGINAL_LOCK: Final = dict(vars(_thread.LockType))
+_ORIGINAL_RLOCK: Final = dict(vars(_thread.RLock))
 _ownerships: dict[int, tuple[Ownership, object]] = {}
-"""By the address of the lock, which takes no attributes. Each has the weak reference that removes it."""
-_numbers: dict[int, int] = {}
+"""Keyed by `id(lock)`, because a lock accepts no attributes.
+
+Each entry includes the weak reference that removes the entry when the lock is freed.
+"""
+_numbers_by_ident: dict[int, int] = {}
 _next_number = count(1)
 
 
 class _ThreadNumber(_thread._local):
-    """Numbers the threads. An ident would not do: a new thread gets that of one that has ended, perhaps with a lock."""
+    """A unique number for each thread.
+
+    Idents are reused, so a new thread could appear to hold a lock that a finished thread never
+    released.
+    """
 
     def __init__(self) -> None:
-        self.value = _numbers[get_ident()] = next(_next_number)
+        self.value = _numbers_by_ident[get_ident()] = next(_next_number)
 
 
-_number = _ThreadNumber()
+_thread_number = _ThreadNumber()
 
 
 def current_thread() -> int:
     """Return the number of the running thread."""
-    return _number.value
+    return _thread_number.value
 
 
 def number_of(ident: int) -> int:
-    """Return the number of a thread that has not ended. One that has never used a lock keeps its ident."""
-    return _numbers.get(ident, ident)
+    """Return the number of a live thread, or its ident if the thread has never used a lock."""
+    return _numbers_by_ident.get(ident, ident)
 
 
 def _ownership(lock: object) -> Ownership:
@@ -50,10 +58,12 @@ def _ownership(lock: object) -> Ownership:
     return entry[0]
 
 
-def _acquired(lock: object, *, by_with: bool = False) -> None:
-    ownership, method = _ownership(lock), sys._getframe(1)
+def _record_holder(lock: object, *, by_with: bool = False) -> None:
+    """Make the current thread the holder. Call this directly from the lock's method."""
+    ownership = _ownership(lock)
+    method_frame = sys._getframe(1)
     ownership.holders.clear()  # C code releases locks unseen, as at the end of a thread and after a fork
-    ownership.acquired(_number.value, method.f_back or method, by_with=by_with)
+    ownership.acquired(_thread_number.value, method_frame.f_back or method_frame, by_with=by_with)
 
 
 # Do not rename these two classes: `deadlocks.py` finds a waiting thread by frames such as `Lock.acquire`.
@@ -62,19 +72,22 @@ class Lock:
 
     def acquire(self, *args: Any, **kwargs: Any) -> Any:
         """Acquire the lock. Return whether this succeeded before the timeout."""
-        if is_acquired := _LOCK["acquire"](self, *args, **kwargs):
-            _acquired(self)
+        if is_acquired := _ORIGINAL_LOCK["acquire"](self, *args, **kwargs):
+            _record_holder(self)
         return is_acquired
 
     def __enter__(self) -> bool:
-        _LOCK["acquire"](self)
-        _acquired(self, by_with=True)
+        _ORIGINAL_LOCK["acquire"](self)
+        _record_holder(self, by_with=True)
         return True
 
     def release(self, *_: object) -> None:
-        """Release the lock. The record comes first, because the next holder may run during the system call."""
-        _ownership(self).released(_number.value)
-        _LOCK["release"](self)
+        """Release the lock.
+
+        The record comes first, because the next holder may run during the system call.
+        """
+        _ownership(self).released(_thread_number.value)
+        _ORIGINAL_LOCK["release"](self)
 
     __exit__ = release
 
@@ -84,39 +97,45 @@ class RLock:
 
     def acquire(self, *args: Any, **kwargs: Any) -> Any:
         """Acquire the lock once more. Return whether this succeeded before the timeout."""
-        was_owned = _RLOCK["_is_owned"](self)
-        if (is_acquired := _RLOCK["acquire"](self, *args, **kwargs)) and not was_owned:
-            _acquired(self)
+        was_owned = _ORIGINAL_RLOCK["_is_owned"](self)
+        if (is_acquired := _ORIGINAL_RLOCK["acquire"](self, *args, **kwargs)) and not was_owned:
+            _record_holder(self)
         return is_acquired
 
     __enter__ = acquire
 
     def _acquire_restore(self, state: object) -> None:
-        _RLOCK["_acquire_restore"](self, state)
-        _acquired(self)
+        _ORIGINAL_RLOCK["_acquire_restore"](self, state)
+        _record_holder(self)
 
     def release(self, *_: object) -> None:
         """Undo one `acquire`."""
-        _RLOCK["release"](self)
+        _ORIGINAL_RLOCK["release"](self)
         _forget_holder(self)
 
     __exit__ = release
 
     def _release_save(self) -> Any:
-        state = _RLOCK["_release_save"](self)
+        state = _ORIGINAL_RLOCK["_release_save"](self)
         _forget_holder(self)
         return state
 
 
 def _forget_holder(lock: object) -> None:
-    """Remove the running thread from the record of a reentrant lock that it no longer holds. The next holder may be there."""
+    """Clear the holder of a reentrant lock if the current thread has fully released it.
+
+    Another thread may already have acquired the lock, and its record must stay.
+    """
     holders = _ownership(lock).holders
-    if holders and holders[0][0] == _number.value and not _RLOCK["_is_owned"](lock):
+    if holders and holders[0][0] == _thread_number.value and not _ORIGINAL_RLOCK["_is_owned"](lock):
         holders.clear()
 
 
 def install() -> None:
-    """Record the holders of all locks from now on. A `Condition` keeps the methods of its lock, so this must come early."""
-    for kind, methods in ((_thread.LockType, Lock), (_thread.RLock, RLock)):
+    """Record the holders of all locks from now on.
+
+    Call this early, because a `Condition` binds the methods of its lock when it is created.
+    """
+    for lock_type, methods in ((_thread.LockType, Lock), (_thread.RLock, RLock)):
         functions = {name: value for name, value in vars(methods).items() if callable(value)}
-        replace_in_type(kind, {**functions, "ownership": property(_ownership)})
+        replace_in_type(lock_type, {**functions, "ownership": property(_ownership)})

@@ -1,4 +1,13 @@
-"""Runs a Python command in the copy of a template, and reports its log records, errors and waiting threads to the tracer."""
+"""Instrument a peer's Python process, so that it reports to the tracer.
+
+The process sends its log records and unhandled errors as events. It also answers *inspections*:
+just before the process or the run ends, it reports deadlocks, errors that were never retrieved from
+futures, and where its threads wait.
+
+Each `request("name", ...)` calls the method of that name in `tracer/python_guests.py`, except for
+`start`, which returns the peer's settings. In the other direction, the tracer gets our attention
+with the signals of `shared/guest_script.py`.
+"""
 
 import atexit
 import builtins
@@ -55,6 +64,7 @@ class _TracerLog(EventLog):
 
 @contextmanager
 def _muted() -> Iterator[None]:
+    """Keep this thread's output out of the events, because the text was already reported."""
     was_muted = request("mute", True)
     try:
         yield
@@ -64,6 +74,7 @@ def _muted() -> Iterator[None]:
 
 @contextmanager
 def _time_stopped() -> Iterator[None]:
+    """Stop virtual time and preemption while this thread runs the debugger."""
     was_inside = request("enter_debugger", True)
     try:
         yield
@@ -77,7 +88,13 @@ def _ask_engine(message: DebuggerRequest) -> DebuggerAnswer:
 
 
 class PythonProcess:
-    """A process of this Python, and those that it forks. A template makes it after its imports, `site_hook.py` at a cold start."""
+    """The hooks of one Python process, which its forked children inherit.
+
+    Create one instance, and then call exactly one of these methods:
+
+    - `run`, in a process forked from a template (`template.py`). We run the command ourselves.
+    - `attach`, in a process started by `exec` (`site_hook.py`). The interpreter runs the command.
+    """
 
     def __init__(self) -> None:
         self._print_error = sys.excepthook
@@ -88,14 +105,16 @@ class PythonProcess:
         deadlocks.install(lock_holders.current_thread)
         self._stalls = GuestStalls()
         self._statements = GuestStatements()
-        self._inherited: dict[int, object] = {}
-        """Copies of the parent's futures, by address. The parent reads their errors, and runs those that are tasks."""
+        self._inherited_futures: dict[int, object] = {}
+        """Futures copied by `fork`, by `id`. Inspections skip them, because the parent handles them."""
         os.register_at_fork(after_in_child=self._after_fork)
         signal.signal(CALL_GUEST, self._on_signal)
-        # Python runs its own handlers only when a call returns to it. `sigwait` and libpq repeat the call instead.
+        # Python runs its signal handlers only when control returns to the interpreter. `sigwait` and
+        # libpq retry an interrupted call instead, so we also need a C-level handler.
         self._c_handler = ctypes.CFUNCTYPE(None, ctypes.c_int)(lambda number: self._on_signal(number, None))
         LIBC.signal(INTERRUPT_GUEST, self._c_handler)
-        # The tracer takes the text. With `chain` the handler then raises the signal again, and that call marks the end.
+        # The tracer intercepts the writes of the stack dump. With `chain`, the handler then raises
+        # the signal again, and that system call tells the tracer that the dump is complete.
         faulthandler.register(DUMP_GUEST, file=2, all_threads=False, chain=True)
         unmocked.protect_modules()
 
@@ -114,7 +133,7 @@ class PythonProcess:
             trace_threads(watch)
 
     def run(self, kind: str, target: str, arguments: list[str], *, start: Mapping[str, Any]) -> None:
-        """Do what the interpreter does with a `PythonStart`. It then ends in its usual way."""
+        """Run a module, script or code string as `python` would. See `PythonStart` for the arguments."""
         self._configure(start)
         if kind == "module":
             frames.set_entry(target)
@@ -141,10 +160,17 @@ class PythonProcess:
         guest_coverage.start()
         guest_random.watch()
         self._configure(start)
+        # While `.pth` files run, `sys.argv[0]` is just "-m" or "-c". The module name or the code is
+        # at the corresponding position of `sys.orig_argv`.
         if sys.argv[0] == "-m":
             frames.set_entry(sys.orig_argv[-len(sys.argv)].removeprefix("-m"))
-        elif start["python"] and start["python"][1] == "module":
-            frames.set_entry(start["python"][2])
+        elif start["python"]:
+            _tag, start_kind, target, _arguments = start["python"]  # a serialised `PythonStart`
+            if start_kind == "module":
+                frames.set_entry(target)
+        # A child such as `python -c "import yaml"` is a probe. It may fail, as long as the traceback
+        # does not involve the project's code. Workers of `multiprocessing` also use `-c`, but are not
+        # probes.
         is_inline = sys.argv[0] == "-c" and "from multiprocessing" not in sys.orig_argv[-len(sys.argv)]
         is_probe = is_inline and not request("is_first_process")
 
@@ -154,8 +180,8 @@ class PythonProcess:
                 return
             # Test runners and consoles also store an error there, but have caught it below the outermost frame.
             if error.__traceback__ is None or error.__traceback__.tb_frame.f_back is None:
-                is_own = any(line.is_own for line in frames.lines_of(error))
-                self._failures.add_error(error, tolerated=is_probe and not is_own)  # ruling EX8
+                involves_project = any(line.is_own for line in frames.lines_of(error))
+                self._failures.add_error(error, tolerated=is_probe and not involves_project)
                 request("explain_end")
 
         def on_error(kind: type[BaseException], error: BaseException, traceback: types.TracebackType | None) -> None:
@@ -177,52 +203,66 @@ class PythonProcess:
         guest_random.withdraw()  # Python soon frees the generator
         LIBC.signal(INTERRUPT_GUEST, None)  # Python soon cannot run its handler
         self._stalls.stop_watching([], all_threads=True)
-        # Python now empties the modules of `sys.modules`, while finalizers still hash objects, log and fail.
+        # Python is about to clear every module in `sys.modules`. Hide ours, because finalizers still
+        # need them to hash objects, log and report errors.
         for name in [name for name in sys.modules if name.startswith("simharness.")]:
             del sys.modules[name]
 
     def _on_signal(self, _number: int, frame: types.FrameType | None) -> None:
-        """Do what the tracer has sent `CALL_GUEST` or `INTERRUPT_GUEST` for."""
+        """Ask the tracer why it has sent a signal, and begin stalls or answer an inspection.
+
+        `guest_stalls.py` looks for this method's name in stacks.
+        """
         if (reason := request("reason")) == "stall":
             self._stalls.begin(frame)
         else:
             request("inspected", *self._inspect(reason))
 
     def _inspect(self, reason: Reason) -> Inspection:
-        futures = [future for future in unhandled.all_futures() if id(future) not in self._inherited]
-        found = inspect_process(self._failures, reason, _threads(), futures)
-        self._log.is_closed |= reason == "end"
-        return found
+        futures = [future for future in unhandled.all_futures() if id(future) not in self._inherited_futures]
+        inspection = inspect_process(self._failures, reason, _describe_threads(), futures)
+        if reason == "end":
+            self._log.is_closed = True
+        return inspection
 
     def _after_fork(self) -> None:
-        self._inherited = {id(future): future for future in unhandled.all_futures() if _is_of_parent(future)}
+        self._inherited_futures = {
+            id(future): future for future in unhandled.all_futures() if _belongs_to_parent(future)
+        }
 
 
-def _is_of_parent(future: Any) -> bool:
-    """Tell whether a future is done, or is a task that waits. This takes no lock: a thread of the parent may have held it."""
+def _belongs_to_parent(future: Any) -> bool:
+    """Return whether a future is done or is a waiting task.
+
+    This must not take the future's lock, which another thread may have held at the fork.
+    """
     return getattr(future, "_state", "FINISHED") == "FINISHED" or getattr(future, "_fut_waiter", None) is not None
 
 
-def _threads() -> waiters.Threads:
+def _describe_threads() -> waiters.Threads:
     """Return the threads with their stacks. Only the tracer knows how they wait."""
     states = [ThreadState(*state) for state in request("thread_states", get_ident())]
-    innermost, active = sys._current_frames(), vars(threading)["_active"]  # a stalled thread may have its lock
-    found, is_idle = [], all(state.is_blocked for state in states) and not request("has_timers")
+    innermost_frames = sys._current_frames()
+    threads_by_ident = vars(threading)["_active"]  # `enumerate` takes a lock that a stalled thread may hold
+    python_threads = []
+    is_idle = all(state.is_blocked for state in states) and not request("has_timers")
     for ident, is_blocked, waits_in_process in states:
-        if ident in innermost:
-            number, stack = lock_holders.number_of(ident), frames.frames_of(innermost[ident])
-            name = waiters.name_of("thread", active[ident].name if ident in active else number)
-            found.append(
+        if ident in innermost_frames:
+            number = lock_holders.number_of(ident)
+            stack = frames.frames_of(innermost_frames[ident])
+            name = waiters.name_of("thread", threads_by_ident[ident].name if ident in threads_by_ident else number)
+            python_threads.append(
                 waiters.Waiter(
                     number, name, stack, is_blocked=is_blocked, ident=ident, waits_in_process=waits_in_process
                 )
             )
         else:  # a thread of a C library, which may wait for the network
             is_idle &= waits_in_process
-    return waiters.Threads(found, is_idle)
+    return waiters.Threads(python_threads, is_idle)
 
 
 def _run_main(kind: str, target: str, arguments: list[str]) -> None:
+    """Set up `__main__`, `sys.argv` and `sys.path` as the interpreter does, and run the target."""
     main = sys.modules["__main__"] = types.ModuleType("__main__")
     vars(main).update(__builtins__=builtins, __loader__=BuiltinImporter)
     sys.argv[:] = [{"module": "-m", "code": "-c"}.get(kind, target), *arguments]

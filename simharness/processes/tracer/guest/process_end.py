@@ -1,4 +1,12 @@
-"""Watches the ways in which a process ends without its exit functions, and exits in the handler of the stop signal."""
+"""Tell the tracer how a peer's Python process ends.
+
+A process normally checks itself for deadlocks and unretrieved errors in an `atexit` function.
+`os._exit` and fatal signals skip that function, so `watch` wraps them to run the check first.
+
+The tracer also has to judge a non-zero exit status. So we report whether a bug caused the exit, and
+whether the process exited in its handler for the *stop signal*, by which the scenario asks for a
+graceful shutdown.
+"""
 
 import _signal  # type: ignore[import-not-found]  # it has no stub
 import os
@@ -15,7 +23,7 @@ from simharness.processes.tracer.shared.guest_script import request
 
 
 class _StopHandler:
-    """The program's handler of the stop signal. An exit in it is what the signal asks for, whatever the status is."""
+    """Wraps the program's handler for the stop signal. An exit in that handler is not a failure."""
 
     def __init__(self, handler: Callable[[int, FrameType | None], object]) -> None:
         self.handler = handler
@@ -29,23 +37,30 @@ class _StopHandler:
 
 
 def _unwrapped(handler: object) -> object:
+    """Return the program's own handler, so that the program never sees our wrapper."""
     return handler.handler if isinstance(handler, _StopHandler) else handler
 
 
 def report_cause_of_exit(*_: object) -> None:
-    """Tell the tracer if the process exits for a bug. Call this while the error, or its `SystemExit`, is being handled."""
+    """Tell the tracer if the process exits for a bug.
+
+    Call this while the error, or its `SystemExit`, is being handled.
+    """
     if is_exit_after_bug(sys.exception()):
         request("exit_after_bug")
 
 
 def watch(stop_signal: int, inspect: Callable[[Reason], object]) -> None:
     """Call `inspect` before `os._exit`, and before the process ends itself with the stop signal, as uvicorn does."""
-    set_handler, get_handler, exit_now = _signal.signal, _signal.getsignal, os._exit
-    kill, raise_signal = os.kill, signal.raise_signal
+    real_signal = _signal.signal
+    real_getsignal = _signal.getsignal
+    real_exit = os._exit
+    real_kill = os.kill
+    real_raise_signal = signal.raise_signal
 
     def watched_signal(number: int, handler: Any, /) -> object:
         is_watched = number == stop_signal and callable(handler)
-        return _unwrapped(set_handler(number, _StopHandler(handler) if is_watched else handler))
+        return _unwrapped(real_signal(number, _StopHandler(handler) if is_watched else handler))
 
     def watched_exit(status: int) -> None:
         if any(frame.f_code is _StopHandler.__call__.__code__ for frame in frames.frames_of(sys._getframe())):
@@ -54,22 +69,23 @@ def watch(stop_signal: int, inspect: Callable[[Reason], object]) -> None:
             report_cause_of_exit()
             inspect("exit")
         finally:
-            exit_now(status)
+            real_exit(status)
 
     def is_fatal(number: int) -> bool:
-        return number == stop_signal and get_handler(number) == _signal.SIG_DFL
+        return number == stop_signal and real_getsignal(number) == _signal.SIG_DFL
 
     def watched_kill(pid: int, number: int, /) -> None:
         if is_fatal(number) and pid == os.getpid():
             inspect("kill")
-        kill(pid, number)
+        real_kill(pid, number)
 
     def watched_raise_signal(number: int, /) -> None:
         if is_fatal(number):
             inspect("kill")
-        raise_signal(number)
+        real_raise_signal(number)
 
-    _signal.signal, _signal.getsignal = watched_signal, lambda number: _unwrapped(get_handler(number))
+    _signal.signal = watched_signal
+    _signal.getsignal = lambda number: _unwrapped(real_getsignal(number))
     # A class may store these functions. Like a built-in function, a `staticmethod` does not become a method there.
     vars(os).update(_exit=staticmethod(watched_exit), kill=staticmethod(watched_kill))
     vars(signal).update(raise_signal=staticmethod(watched_raise_signal))

@@ -1,7 +1,10 @@
-"""The template of a Python command. It imports the modules that peers can share, and each copy runs the command in place.
+"""The template of a Python command: a process that preloads modules, and is forked for each peer.
 
-The rule of `processes/guest/sharing.py` applies, with one more way to use a peer: a system call whose result may differ
-between machines.
+`launcher.py` starts this module under the tracer. A module can be preloaded, or *shared*, only if
+importing it does the same in every peer. `processes/guest/sharing.py` detects imports that use
+something specific to a peer, such as `sys.argv`. In addition, the tracer signals us when an import
+makes a system call whose result may differ between machines. Each peer imports such modules for
+itself.
 """
 
 import gc
@@ -26,8 +29,8 @@ from simharness.processes.tracer.guest.process import PythonProcess
 from simharness.processes.tracer.shared.guest_script import CALL_GUEST, LIBC, enter_machine, request
 
 _MODULES_PER_CHILD: Final = 40
-"""A fork costs about as much as ten imports. After an import that cannot be shared, at most so many are repeated."""
-_FAILED: Final = "an error"
+"""The batch size. A fork costs about ten imports, and a failed batch has to be repeated."""
+_IMPORT_FAILED: Final = "an error"
 _HARMLESS_UNDER_TRACER: Final = (
     "ctypes.util._findSoname_ldconfig",  # `find_library` runs a program that describes installed files, which all peers have
     "platform._syscmd_file",  # so does `platform.architecture`
@@ -36,7 +39,10 @@ _HARMLESS_UNDER_TRACER: Final = (
 
 
 class _MachineRandomness(randomness.SystemRandomness):
-    """Seeds generators from the machine. A source in this process would give all its forked workers the same numbers."""
+    """Seeds generators from the machine.
+
+    A source in this process would give all its forked workers the same numbers.
+    """
 
     def urandom(self, size: int) -> bytes:
         return os.urandom(size)
@@ -55,11 +61,13 @@ def main() -> None:
     start = request("start")
     _Importer(source).import_shared(start["imports"], start["settings_variables"])
     import_locks.restore()
-    sys.stdout, sys.stderr = sys.__stdout__, sys.__stderr__
+    sys.stdout = sys.__stdout__
+    sys.stderr = sys.__stderr__
     process = PythonProcess()
     importlib.invalidate_caches()  # else a copy would list a directory only if that has changed since
     gc.collect()
     gc.freeze()
+    # The template never returns from this call. The rest runs in the first process of each peer.
     start = enter_machine()
     os.environ.update(start["env"])
     object_hashes.start_program()
@@ -67,87 +75,103 @@ def main() -> None:
     vars(platform)["_uname_cache"] = None
     threading.main_thread()._set_native_id()  # type: ignore[attr-defined]  # private, so it has no stub
     gc.enable()
-    process.run(*start["python"][1:], start=start)
+    _tag, kind, target, arguments = start["python"]  # a serialised `PythonStart`
+    process.run(kind, target, arguments, start=start)
 
 
 class _Importer:
-    """Imports modules as far as peers can share them.
+    """Imports all modules that peers can share.
 
-    An import cannot be undone. So a child tries the next few imports. If all can be shared, it takes the place of its parent.
-    Else the parent repeats those before the first that cannot, and forks again for the rest.
+    An import cannot be undone, so a forked child tries each batch first. The child reports one line
+    of JSON to its parent:
+
+    - `null`: the whole batch can be shared. The parent exits, and the child becomes the template.
+    - `[shared, rest]`: an import cannot be shared, and the child exits. The parent imports the
+      names in `shared`, and forks another child for `rest`.
     """
 
     def __init__(self, source: randomness.SystemRandomness) -> None:
         # `platform.system()` is the same in all peers. Each use of the whole tuple reads `processor`.
         self._watch = sharing.ImportWatch(((platform.uname(), ("node", "processor")),), source, _HARMLESS_UNDER_TRACER)
-        self._environment = dict(os.environb)
+        # `_give_up` is called in the middle of importing `_names[_index]`. It needs the environment
+        # and the loaded modules from just before that import.
+        self._environment_before = dict(os.environb)
         self._names: list[str] = []
-        self._known: list[str] = []
+        self._modules_before: list[str] = []
         self._index = 0
-        self._parent = -1
-        """The pipe on which a child answers."""
+        self._pipe_to_parent = -1
 
     def import_shared(self, names: list[str], variables: list[str]) -> None:
-        """Import these modules, or attributes of modules, unless they read `variables`. This may return in another process."""
-        signal.signal(CALL_GUEST, self._after_call)
+        """Import these modules, or attributes of modules, unless they read `variables`.
+
+        This may return in another process.
+        """
+        signal.signal(CALL_GUEST, self._on_machine_specific_call)
         with self._watch.watching(variables, self._give_up, watches_directory=False):
             while names:
-                answer, self._parent = os.pipe()
+                pipe_from_child, self._pipe_to_parent = os.pipe()
                 if not LIBC.fork():  # `os.fork` would run the hooks that modules have registered for real children
-                    os.close(answer)
-                    names = self._import(names)
-                    self._answer(None)
+                    os.close(pipe_from_child)
+                    names = self._import_batch(names)
+                    self._report_to_parent(None)
                     continue
-                os.close(self._parent)
-                with open(answer, "rb") as pipe:  # noqa: PTH123  # a descriptor
+                os.close(self._pipe_to_parent)
+                with open(pipe_from_child, "rb") as pipe:  # noqa: PTH123  # a descriptor
                     outcome = json.loads(pipe.readline() or b"[[], []]")  # an import may have ended the child
                 if outcome is None:
                     os._exit(0)
                 os.wait()
                 shared, names = outcome
-                self._import(shared)
+                self._import_batch(shared)
 
-    def _import(self, names: list[str]) -> list[str]:
-        """Import the first of these names, and return the others."""
-        self._names, limit = names, len(sys.modules) + _MODULES_PER_CHILD
+    def _import_batch(self, names: list[str]) -> list[str]:
+        """Import names until the batch is full, and return the names that remain."""
+        self._names = names
+        max_modules = len(sys.modules) + _MODULES_PER_CHILD
         for self._index, name in enumerate(names):  # `_give_up` needs it
-            if len(sys.modules) > limit:
+            if len(sys.modules) > max_modules:
                 return names[self._index :]
             if name not in sys.modules:
-                # Not `os.environb`, because the watch would take that for a use.
-                self._known, self._environment = list(sys.modules), dict(vars(os.environ)["_data"].items())
-                self._resolve(name)
+                # Bypass `os.environb`, or the watch would count this as a use of the environment.
+                self._modules_before = list(sys.modules)
+                self._environment_before = dict(vars(os.environ)["_data"].items())
+                self._import_watched(name)
         return []
 
-    def _resolve(self, name: str) -> None:
+    def _import_watched(self, name: str) -> None:
         request("watch_calls", True)
         with self._watch.importing():
             try:
                 pkgutil.resolve_name(name)
             except BaseException:  # noqa: BLE001  # it may work in a peer, and must not have half run before
-                self._watch.use(_FAILED)
+                self._watch.use(_IMPORT_FAILED)
         request("watch_calls", False)
 
-    def _after_call(self, _number: int, frame: FrameType | None) -> None:
+    def _on_machine_specific_call(self, _number: int, frame: FrameType | None) -> None:
         # Calls outside of an import are those of the watch itself.
         if frame is not None and any(outer.f_code.co_name == "resolve_name" for outer in frames.frames_of(frame)):
             self._watch.use(request("last_use"))
 
     def _give_up(self, reason: str) -> NoReturn:
-        names, index = self._names, self._index
-        running, finished = sharing.progress_of_import(self._known, self._environment)
-        loaded = list(sys.modules) if dict(os.environb) == self._environment else None
+        """Abandon the current import: tell the parent how to continue without it, and exit."""
+        names = self._names
+        index = self._index
+        running, finished = sharing.progress_of_import(self._modules_before, self._environment_before)
+        loaded = list(sys.modules) if dict(os.environb) == self._environment_before else None
         culprits = running or [names[index]]  # some uses show only after the import
-        remaining = (
-            [] if reason == _FAILED else request("give_up_import", culprits, reason, loaded, [*map(str, sys.path)])
-        )
-        # What it has imported so far can still be shared. Later imports must see its changes of the environment.
-        later = () if remaining is None or loaded is None else (*remaining, *names[index:])
+        remaining = []
+        if reason != _IMPORT_FAILED:
+            remaining = request("give_up_import", culprits, reason, loaded, [*map(str, sys.path)])
+        # The modules that have finished importing can still be shared. So can later imports, unless
+        # the abandoned import changes the environment: they would have to see that change.
+        later: tuple[str, ...] = ()
+        if remaining is not None and loaded is not None:
+            later = (*remaining, *names[index:])
         dropped = tuple(f"{name}." for name in (names[index], *running))
         rest = [name for name in dict.fromkeys((*finished, *later)) if not f"{name}.".startswith(dropped)]
-        self._answer([names[:index], rest])
+        self._report_to_parent([names[:index], rest])
         os._exit(0)
 
-    def _answer(self, outcome: list[list[str]] | None) -> None:
-        with open(self._parent, "w", encoding="utf-8") as pipe:  # noqa: PTH123  # a descriptor
+    def _report_to_parent(self, outcome: list[list[str]] | None) -> None:
+        with open(self._pipe_to_parent, "w", encoding="utf-8") as pipe:  # noqa: PTH123  # a descriptor
             pipe.write(f"{json.dumps(outcome)}\n")
