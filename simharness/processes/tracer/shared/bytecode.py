@@ -1,6 +1,8 @@
-"""Gives Python guests the bytecode of each module that is not on their disk, whether a cache of it exists or not.
+"""Make the bytecode caches of the host's Python modules always look up to date to a peer.
 
-Compiling makes other calls than loading, and leaves another heap. So the digest of a run would depend on the caches.
+Compiling a module makes different system calls than loading its `.pyc` file, and leaves a different
+heap. A run would thus depend on the state of the caches. So when a peer opens a missing or stale
+cache, the tracer compiles the module and redirects the call to the result.
 """
 
 import hashlib
@@ -18,28 +20,33 @@ from typing import Final
 CACHE_DIRECTORY: Final = "__pycache__"
 SUFFIX: Final = f".{sys.implementation.cache_tag}.pyc"
 _PACKAGES: Final = re.compile(r"/(site|dist)-packages/")
-_WORD: Final = 0xFFFF_FFFF
+_UINT32_MASK: Final = 0xFFFF_FFFF
 
 
 def replacement_for(cache: str, directory: str) -> str | None:
-    """Return a file in `directory` with the bytecode that a missing or stale cache should have. None if it needs none."""
+    """Return an up-to-date substitute for the `.pyc` file `cache`, or None to use `cache` itself.
+
+    Substitutes are stored in `directory`, which must end with a slash.
+    """
     with suppress(OSError, ValueError, py_compile.PyCompileError), warnings.catch_warnings(action="ignore"):
         source = importlib.util.source_from_cache(cache)
         status = Path(source).stat()
+        # The header of a valid cache: magic number, flags, and the source's mtime and size (PEP 552).
         header = importlib.util.MAGIC_NUMBER + struct.pack(
-            "<3I", 0, int(status.st_mtime) & _WORD, status.st_size & _WORD
+            "<3I", 0, int(status.st_mtime) & _UINT32_MASK, status.st_size & _UINT32_MASK
         )
         if _starts_with(cache, header):
             return None
         if _PACKAGES.search(source) and not (sys.dont_write_bytecode or os.path.lexists(cache)):
-            # Some installers compile nothing. Write the cache as a real start would, or each new process compiles it all again.
+            # Some installers compile nothing. Write the real cache as Python would, or each new
+            # tracer would compile the package again.
             with suppress(OSError):
                 _compile(source, cache)
                 return None
-        own = directory + hashlib.sha256(os.fsencode(f"{source} {status.st_ctime_ns}")).hexdigest()
-        if not _starts_with(own, header):
-            _compile(source, own)
-        return own
+        replacement = directory + hashlib.sha256(os.fsencode(f"{source} {status.st_ctime_ns}")).hexdigest()
+        if not _starts_with(replacement, header):
+            _compile(source, replacement)
+        return replacement
     return None  # the guest reports what is wrong with the source
 
 

@@ -1,4 +1,9 @@
-"""The engine's side of one request to a tracer, with the questions that the tracer asks before it replies."""
+"""The engine's side of a request to the tracer (see `protocol.py`).
+
+Before its final reply, the tracer may ask *questions*: whether a disk change should fail, or what
+the user has typed into a debugger. `TracerClient.ask` answers them until the final reply arrives.
+Subclasses provide the transport.
+"""
 
 import tempfile
 from abc import ABC, abstractmethod
@@ -27,7 +32,10 @@ def is_fatal(reply: Reply) -> bool:
 
 
 def lost_tracer_error() -> OutsideError:
-    """Return the error for a tracer that has closed its connection. No guest can end it, so that is never a finding."""
+    """Return the error for a tracer that has disconnected.
+
+    A peer cannot end the tracer, so this is never a bug in the system under test.
+    """
     require_space(tempfile.gettempdir())
     return OutsideError(f"the tracer has ended: it was killed, unless standard error shows a crash. {KILL_ADVICE}")
 
@@ -36,7 +44,7 @@ class TracerClient(ABC):
     """Sends requests to a tracer."""
 
     power_loss: PowerLostError | None = None
-    """The fault that has ended the last request."""
+    """The power loss that interrupted the last request, if any."""
 
     @abstractmethod
     def exchange(self, message: TracerMessage) -> Reply:
@@ -52,7 +60,7 @@ class TracerClient(ABC):
         before_change: BeforeChange | None = None,
         answer_debugger: Callable[[DebuggerRequest], DebuggerAnswer] = lambda _: DebuggerAnswer(),
     ) -> Reply:
-        """Send a request, and return its reply. The two functions answer the questions that the tracer has meanwhile.
+        """Send a request, answer the tracer's questions with the callbacks, and return the final reply.
 
         Raises:
             OutsideError: If the tracer has ended, or reports trouble on the real machine.
@@ -66,7 +74,7 @@ class TracerClient(ABC):
                 else:
                     assert before_change is not None
                     assert reply.disk_change is not None
-                    reply = self.exchange(self._decide(before_change, reply.disk_change))
+                    reply = self.exchange(self._answer_disk_change(before_change, reply.disk_change))
         except DisconnectedError:
             self.abandon()
             raise lost_tracer_error() from None
@@ -77,7 +85,8 @@ class TracerClient(ABC):
             self.abandon()
         return reply
 
-    def _decide(self, before_change: BeforeChange, change: FileChange) -> DiskAnswer:
+    def _answer_disk_change(self, before_change: BeforeChange, change: FileChange) -> DiskAnswer:
+        """Translate the fault that `before_change` raises into a message. The tracer raises it again."""
         try:
             before_change(change)
         except PowerLostError as error:

@@ -1,6 +1,11 @@
-"""The code of a template. It runs under the tracer, as a script, and imports nothing of the simulator that it does not need.
+"""How traced Python code talks to the tracer, and the script that starts other executables.
 
-The template stops for good in its `fork`. The tracer repeats that call for each peer, so only the child's side is ever run.
+Each peer's first process is forked from a *template*, a Python process that has called
+`enter_machine`. The template stays in that function's `fork` forever. The tracer repeats the call
+for each peer, and only the child continues.
+
+Run as a script, this file is a template whose children `exec` the peer's command. It therefore
+imports nothing from simharness. `guest/template.py` is the template for Python commands.
 """
 
 import ctypes
@@ -13,13 +18,16 @@ from typing import Any, NamedTuple
 REQUEST_CALL = 1_000
 """No kernel has a system call with this number. The tracer answers it."""
 LIBC = ctypes.PyDLL(None)
-_CAPACITY = 4096
+_INITIAL_BUFFER_BYTES = 4096
 CALL_GUEST = 63
 """The real-time signal by which the tracer makes a Python command run code of `tracer/guest/`."""
 INTERRUPT_GUEST = 62
-"""The signal for an inspection of a main thread that waits. Its handler runs also if C code repeats the call."""
+"""The signal that inspects a waiting main thread. Its handler runs even if C code retries the call."""
 DUMP_GUEST = 61
-"""The signal on which `faulthandler` writes the stack of a thread. It needs no GIL, and also works inside C code."""
+"""The signal on which `faulthandler` writes the stack of a thread.
+
+It needs no GIL, and also works inside C code.
+"""
 
 
 class ThreadState(NamedTuple):
@@ -33,8 +41,13 @@ class ThreadState(NamedTuple):
 
 
 def request(name: str, *arguments: object) -> Any:
-    """Call a function of `machine.py` in the tracer. One with a long answer is called twice."""
-    message, size = json.dumps([name, *arguments]).encode(), _CAPACITY
+    """Call a function in the tracer, passing the arguments and the result as JSON.
+
+    `tracer/machine.py` dispatches on `name`. If the answer does not fit the buffer, the request is
+    repeated, so a request with a long answer must be idempotent.
+    """
+    message = json.dumps([name, *arguments]).encode()
+    size = _INITIAL_BUFFER_BYTES
     while True:
         buffer = ctypes.create_string_buffer(message, max(size, len(message)))
         size = LIBC.syscall(REQUEST_CALL, buffer, ctypes.c_long(len(message)), ctypes.c_long(len(buffer)))
@@ -43,16 +56,17 @@ def request(name: str, *arguments: object) -> Any:
 
 
 def enter_machine() -> Any:
-    """Become a template. Return in each copy, which is the first process of a peer, with the description of its start."""
+    """Become a template. Return only in each forked peer, with that peer's settings."""
     request("ready")
     os.fork()
     start = request("start")
     os.setsid()
     os.chdir(start["working_directory"])
-    for descriptor in (0, 1, 2):  # else all peers would share the flags of these files
-        own = os.open(f"/dev/fd/{descriptor}", os.O_WRONLY if descriptor else os.O_RDONLY)
-        os.dup2(own, descriptor)
-        os.close(own)
+    # Reopen the standard streams, or all peers would share their file status flags.
+    for descriptor in (0, 1, 2):
+        reopened = os.open(f"/dev/fd/{descriptor}", os.O_WRONLY if descriptor else os.O_RDONLY)
+        os.dup2(reopened, descriptor)
+        os.close(reopened)
     return start
 
 

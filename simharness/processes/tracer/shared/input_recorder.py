@@ -1,9 +1,12 @@
-"""Records what a step of `setup` or a template learns of the real machine, and tells later whether that has changed.
+"""Record which host files a cached step depends on, and check later whether they have changed.
 
-A step depends on each path that it names, even a missing one, and on each directory that it lists. But Python lists the project's
-root for its imports, so any new file there would repeat the step. Ignoring files by suffix would miss a new `.md` that a script
-loads. So Python explains its own listings, and reports the names that it looks for (`tracer/guest/guest_listings.py`).
-If all listings of a directory are explained, only those names count. One listing without an explanation makes all names count.
+The step is a peer's `setup` command, or the imports of a template process. It depends on every path
+that it uses, even a missing path, and on every directory that it lists.
+
+Python lists the project's root for its imports, so any new file there would invalidate the cache.
+Ignoring files by suffix would miss a new `.md` file that a script loads. Instead, Python *explains*
+its own listings by reporting the names that it looks for (`tracer/guest/guest_listings.py`). If all
+listings of a directory are explained, only those names matter. Otherwise all names do.
 """
 
 import os
@@ -21,7 +24,10 @@ from simharness.processes.tracer.shared.protocol import Inputs, Listing, Stamp
 
 
 def stamp_of(path: bytes) -> Stamp:
-    """Return numbers that change with a file, without reading it. They ignore the entries of a directory."""
+    """Return metadata that changes when the file does, or an empty tuple for a missing file.
+
+    A directory's stamp does not depend on its entries.
+    """
     stamp: Stamp = ()
     with suppress(OSError):
         status = os.lstat(path)
@@ -29,7 +35,8 @@ def stamp_of(path: bytes) -> Stamp:
             stamp = (status.st_ino, status.st_ctime_ns)
             status = os.stat(path)  # noqa: PTH116  # bytes
         stamp += (status.st_mode, status.st_ino)
-        stamp += (status.st_size, status.st_ctime_ns) if stat.S_ISREG(status.st_mode) else ()
+        if stat.S_ISREG(status.st_mode):
+            stamp += (status.st_size, status.st_ctime_ns)
     return stamp
 
 
@@ -44,26 +51,33 @@ def _names_in(directory: bytes) -> set[bytes]:
 
 
 def changed_names(directory: bytes, listing: Listing) -> Iterator[bytes]:
-    """Yield the paths that have come or gone in a directory, if they matter to the step."""
+    """Yield the paths that were added to or removed from a directory, if they matter to the step."""
     for name in sorted(_names_in(directory) ^ listing.names):
         if listing.unexplained or name in listing.wanted or name.lower().endswith(tuple(sorted(listing.suffixes))):
             yield os.path.join(directory, name)  # noqa: PTH118  # bytes
 
 
 def with_own_changes(inputs: Inputs, writable: tuple[str, ...]) -> Inputs:
-    """Return the inputs with the `writable` paths as they are now. Else a step that writes there would repeat in each run."""
-    own = tuple([os.fsencode(f"{path}/") for path in writable])
-    stamps = {path: stamp_of(path) for path in inputs.stamps if own and (os.path.realpath(path) + b"/").startswith(own)}
+    """Return the inputs with everything below `writable` updated to its current state.
+
+    Otherwise a step that writes there would invalidate its own cache entry.
+    """
+    prefixes = tuple([os.fsencode(f"{path}/") for path in writable])
+    stamps = {
+        path: stamp_of(path)
+        for path in inputs.stamps
+        if prefixes and (os.path.realpath(path) + b"/").startswith(prefixes)
+    }
     listings = {
-        path: replace(old, names=_names_in(path))
-        for path, old in inputs.listings.items()
-        if (path + b"/").startswith(own)
+        path: replace(listing, names=_names_in(path))
+        for path, listing in inputs.listings.items()
+        if (path + b"/").startswith(prefixes)
     }
     return Inputs(inputs.stamps | stamps, inputs.listings | listings)
 
 
 def _is_input(path: str) -> bool:
-    """Bytecode always matches its source, and in /proc a guest sees only itself."""
+    """Exclude bytecode, which always matches its source, and `/proc`, where a peer sees only itself."""
     return f"/{CACHE_DIRECTORY}" not in path and not path.startswith("/proc/")
 
 
@@ -93,9 +107,9 @@ class InputRecorder:
 
     def is_current(self) -> bool:
         """Tell whether no input has changed, appeared or gone."""
-        return all(stamp_of(path) == stamp for path, stamp in self.inputs.stamps.items()) and not any(
-            any(changed_names(*listed)) for listed in self.inputs.listings.items()
-        )
+        if any(stamp_of(path) != stamp for path, stamp in self.inputs.stamps.items()):
+            return False
+        return not any(any(changed_names(path, listing)) for path, listing in self.inputs.listings.items())
 
 
 def has_own_code_changed(since_ns: int) -> bool:

@@ -1,4 +1,7 @@
-"""Finds installed programs. The presets import this module in the peer of a test, so it imports no other of ours."""
+"""Find the programs that peers run, and give the running Python one canonical path.
+
+The presets import this module inside the test peer, so it imports nothing else from simharness.
+"""
 
 import filecmp
 import os
@@ -20,34 +23,48 @@ def python_directory() -> Path:
 
 
 def with_own_directory(program: str) -> str:
-    """Return the usual path of a program beside this Python, however `program` leads there. Other paths stay as they are."""
-    own, path = python_directory(), Path(program)
-    # Not the target of the program's own link: all virtual environments have the same one.
-    return str(own / path.name) if os.path.realpath(path.parent) == os.path.realpath(own) else program
+    """Return the canonical path of a program in this Python's directory. Other paths are unchanged."""
+    directory = python_directory()
+    path = Path(program)
+    # Resolve only the parent: the `python` links of different virtual environments share one target.
+    if os.path.realpath(path.parent) == os.path.realpath(directory):
+        return str(directory / path.name)
+    return program
 
 
 def is_this_python(program: str) -> bool:
-    """Tell whether a path names the running interpreter, in the same virtual environment. That may hold copies of it."""
-    path, own = Path(with_own_directory(program)), Path(os.path.normpath(sys.executable))
-    return path.parent == own.parent and os.path.isfile(path) and filecmp.cmp(path, own)  # noqa: PTH113  # it raises no error
+    """Return whether a path is the running interpreter, or a link or copy in the same directory."""
+    path = Path(with_own_directory(program))
+    interpreter = Path(os.path.normpath(sys.executable))
+    return path.parent == interpreter.parent and os.path.isfile(path) and filecmp.cmp(path, interpreter)  # noqa: PTH113  # it raises no error
 
 
 def this_python() -> str:
-    """Return `sys.executable` as peers get it. It is the same for `../venv/bin/python` and `python3`."""
-    own = Path(os.path.normpath(sys.executable))
-    return next(filter(is_this_python, [str(own.with_name(name)) for name in ("python", "python3")]), str(own))
+    """Return the interpreter's path for peers, which does not depend on how this process was started."""
+    interpreter = Path(os.path.normpath(sys.executable))
+    for name in ("python", "python3"):
+        candidate = str(interpreter.with_name(name))
+        if is_this_python(candidate):
+            return candidate
+    return str(interpreter)
 
 
 def find_installed(name: str, path: str | None = None) -> str | None:
     """Return the absolute path of a program, or None if there is none.
 
-    A name is looked for in `path` if there is one; else beside this Python, in your `PATH`, and in the usual places.
+    Search `path` if it is given. Otherwise search this Python's directory, `PATH`, and the usual
+    system directories.
     """
-    usual = (str(python_directory()), os.environ.get("PATH", ""), *SYSTEM_PATH, *_versioned_path())
-    if name == "python" and path is None and not shutil.which(name, path=usual[0]):
-        return this_python()  # outside a virtual environment, Debian has only `python3`
-    found = shutil.which(name, path=os.pathsep.join(usual) if path is None else path)
-    return found and with_own_directory(os.path.abspath(found))  # noqa: PTH100  # a virtual environment is found by the link, not by its target
+    if path is None:
+        beside_python = str(python_directory())
+        if name == "python" and not shutil.which(name, path=beside_python):
+            return this_python()  # outside a virtual environment, Debian has only `python3`
+        path = os.pathsep.join((beside_python, os.environ.get("PATH", ""), *SYSTEM_PATH, *_versioned_path()))
+    program = shutil.which(name, path=path)
+    if program is None:
+        return None
+    # Python finds its virtual environment from the path of the link, not from the link's target.
+    return with_own_directory(os.path.abspath(program))  # noqa: PTH100  # `resolve` would follow links
 
 
 @cache

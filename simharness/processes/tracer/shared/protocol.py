@@ -1,4 +1,12 @@
-"""The messages between the engine and the tracer. The tracer answers each request with a `Reply`."""
+"""The messages between the engine and the tracer, the process that runs executables as peers.
+
+For each start of a peer, the engine sends `Boot`, any number of `Turn`s, and `Stop`. The tracer
+answers each request with a `Reply`. Messages are encoded as arrays, so the order of fields matters.
+
+A *machine* is one running peer, and its processes are *guests*. A *real* path is a path on the
+host, as opposed to the path that a guest sees. `setup` is the command that prepares a peer's disk
+before the run; its result is cached.
+"""
 
 from typing import Final, Literal
 
@@ -19,32 +27,40 @@ class _Message(msgspec.Struct, array_like=True, tag=True, frozen=True):
 
 
 class UnsharedImport(_Message, frozen=True):
-    """Why each start must import some modules itself."""
+    """An import that a `Template` cannot preload, so that each peer has to repeat it."""
 
     module: str
     reason: str
     """What the module does, such as `uses sys.argv on import`."""
     packages: tuple[str, ...] | None = None
-    """The modules that the template lacks for this reason, with their submodules. None if it ends the template's imports."""
+    """The packages that are left out as a result, or None if all later imports are left out."""
 
 
 class Template(_Message, frozen=True):
-    """A Python process from which peers are forked. Such a copy runs Python code, or replaces itself by another program."""
+    """Describes a Python process from which peers are forked.
+
+    Peers with equal descriptions share the process. Each fork either runs Python code or `exec`s
+    another program.
+    """
 
     visible: tuple[str, ...]
     """Real directories that stay visible although they are below a private one, such as a virtual environment in /tmp."""
     writable: tuple[str, ...]
+    """Real paths that guests may change."""
     project: tuple[str, ...] = ()
     """The real directories that belong to the user."""
     env: tuple[tuple[str, str], ...] = ()
     imports: tuple[str, ...] | None = None
     """The modules to import, as far as peers can share them. None if the copies run no Python code."""
     measured_packages: tuple[str, ...] | None = None
-    """The installed packages whose lines are recorded besides those of the project. None if coverage is not measured."""
+    """The installed packages whose lines are recorded besides those of the project.
+
+    None if coverage is not measured.
+    """
     settings_variables: tuple[str, ...] = ()
     """The variables that name a module of the project. An import that reads one is not shared."""
     working_directory: str = HOME
-    """That of the copies. A module may store it on import, as gunicorn does."""
+    """The peers' working directory. A module may store it on import, as gunicorn does."""
     unshared: tuple[UnsharedImport, ...] = ()
     """Why `imports` ends early, if it does."""
 
@@ -75,7 +91,9 @@ class Listing(msgspec.Struct, array_like=True):
     unexplained: int = 0
     """How often it was listed for an unknown purpose. Unless that is 0, all names matter."""
     wanted: set[bytes] = set()
+    """Names that an import has looked for."""
     suffixes: set[bytes] = set()
+    """Names with these endings matter too."""
 
 
 class Inputs(_Message, frozen=True):
@@ -89,10 +107,13 @@ class Image(_Message, frozen=True):
     """The initial contents of a disk."""
 
     copies: tuple[tuple[str, str], ...]
-    """Each path of the guest, with the real file or directory that is copied there. An empty source gives an empty directory."""
+    """Each path of the guest, with the real file or directory that is copied there.
+
+    An empty source gives an empty directory.
+    """
     digest: str
     attributes: str = ""
-    """For the result of `setup`: the real file with what a copy lacks. See `PeerDisk.save`."""
+    """For a result of `setup`, the real file with modes, mtimes and hard links. See `PeerDisk.save`."""
 
 
 class Boot(_Message, frozen=True):
@@ -112,19 +133,21 @@ class Boot(_Message, frozen=True):
     seed: int
     now_ns: int
     boot_ns: int
+    """The engine's time at which the machine's monotonic clock was 0."""
     python: PythonStart | None = None
     """What the copy of the template runs in place of `program`."""
     site_hook: SiteHook | None = None
-    """A template has none."""
+    """Instruments Python processes that start by `exec`. None for a template's own machine."""
     is_rebooted: bool = False
     power_cut: tuple[int, int] | None = None
-    """The `kept_ppm` and the seed of a loss of power since the last process."""
+    """The arguments for `PeerDisk.lose_power`, if the power has failed since the peer last ran."""
     thread_order: str = "first"
     project_packages: tuple[str, ...] = ()
     tolerate: tuple[str, ...] = ()
     outage_errors: tuple[str, ...] = ()
     stop_signal: int = 15
     turn_seconds: int = 60
+    """The real time after which a turn counts as stuck."""
     forwarded_ports: dict[str, list[int]] = {}
     traces_calls: bool = False
     debug_at_ns: int | None = None
@@ -138,12 +161,12 @@ class Boot(_Message, frozen=True):
 
 
 class Turn(_Message, frozen=True):
-    """Runs a machine."""
+    """Delivers packets and faults to a machine, and runs it for a short virtual time."""
 
     disk: int
     start: TurnStart
     asks_before_changes: bool
-    """Whether the engine must hear of each change of the disk. That costs a round trip."""
+    """Whether to send `Reply.disk_change` before each disk change, which costs a round trip."""
 
 
 class Stop(_Message, frozen=True):
@@ -165,16 +188,18 @@ class AskSqlite(_Message, frozen=True):
 
     disk: int
     since: int | None
+    """The number of the baseline to compare with, or None to save a new baseline."""
     writable: tuple[str, ...] = ()
     directory: str = ""
     """The real directory whose changes go to the disk, if there is one."""
 
 
 class Freeze(_Message, frozen=True):
-    """Makes a snapshot of disks and their machines.
+    """Takes a snapshot of disks and their machines.
 
-    Unless the reply has `not_copied`, the engine then passes a new connection, which is that of the snapshot. Each connection
-    that it passes over that one gets a branch.
+    Unless the reply has `not_copied`, the engine then passes a socket that controls the snapshot.
+    For each connection that it passes over that socket, a forked tracer continues from the
+    snapshot.
     """
 
     disks: tuple[int, ...]
@@ -184,6 +209,7 @@ class DiskAnswer(_Message, frozen=True):
     """Answers `Reply.disk_change`."""
 
     fault: Literal["", "full", "sync", "power", "stop"]
+    """The fault to inject, or an empty string to let the change succeed."""
 
 
 class Reply(_Message, frozen=True):
@@ -197,12 +223,13 @@ class Reply(_Message, frozen=True):
     stuck: str = ""
     """The thread that has not waited for `turn_seconds`, or that spins without end."""
     spins: bool = False
+    """Whether the `stuck` thread was proved to be in an endless loop."""
     real_paths: tuple[str, ...] = ()
     """The files of the real machine that the guests of a machine have looked at."""
     inputs: Inputs | None = None
     sqlite: SqliteReply | None = None
     unavailable: str = ""
-    """Why this machine cannot run executables, and what to do."""
+    """Why the host cannot run executables, and what to do."""
     arcs: tuple[Arc, ...] = ()
     """The lines that processes have run for the first time, if coverage is measured."""
     unmeasured: tuple[str, ...] = ()

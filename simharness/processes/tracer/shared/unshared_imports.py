@@ -1,8 +1,10 @@
-"""Limits and explains the cost of an import that peers cannot share.
+"""Limit and report the cost of an import that peers cannot share.
 
-Such a module takes each module that imports it out of the template, and a package takes its submodules. Their other imports
-are often most of the cost, and harmless. The template cannot find them by finishing the import, which may wait forever or
-change real files. So they are read from the source.
+Peers are forked from a template process that preloads modules (`guest/template.py`). If a module
+cannot be preloaded, then neither can its submodules or the modules that import it. But their other
+dependencies are often harmless, and most of the cost. The template cannot find those by finishing
+the import, which might hang or change real files. So `remaining_imports` reads them from the source
+code. `StartCost` finds out whether the rest is expensive enough to report.
 """
 
 import os
@@ -15,16 +17,24 @@ from simharness.processes.tracer.shared.protocol import UnsharedImport
 from simharness.support.project import installed_module, is_in_packages
 
 MANY_MODULES: Final = 150
-"""So many imports add about a third of a second to a start. A count, unlike a time, is the same on every machine."""
+"""This many imports add about a third of a second to a start. Unlike a time, a count is repeatable."""
 
 
 def remaining_imports(running: Sequence[str], loaded: Collection[str], path: list[str]) -> list[str] | None:
-    """Return the installed modules that the `running` ones would go on to import. The innermost of those comes last.
+    """Return the installed modules that an abandoned import would have gone on to load.
 
-    The list ends at a module with code that can change what later imports see. It is None if one does so on import.
+    The search stops at a module whose code could affect later imports. Return None if that module
+    has not finished loading and changes the environment on import.
+
+    Args:
+        running: The modules that were being imported, outermost first.
+        loaded: The names in the template's `sys.modules`.
+        path: The template's `sys.path`.
     """
     packages = [name.partition(".")[0] for name in running]
-    pending, visited, found = list(running), set[str](), list[str]()
+    pending = list(running)
+    visited = set[str]()
+    shareable = list[str]()
     while pending:
         name = pending.pop()
         if name in visited or not (file := module_search.file_of(name, path)):
@@ -32,24 +42,29 @@ def remaining_imports(running: Sequence[str], loaded: Collection[str], path: lis
         visited.add(name)
         is_finished = name in loaded and name not in running
         if is_in_packages(name, packages) and module_search.may_affect_imports(file):
-            return found if is_finished or not module_search.changes_environment_on_import(file) else None
+            if not is_finished and module_search.changes_environment_on_import(file):
+                return None
+            return shareable
         if is_finished:
             continue
         if is_in_packages(name, running):
             pending += reversed(module_search.unconditional_imports(name, file))
         elif installed_module(file) or name.partition(".")[0] in sys.stdlib_module_names:
-            found.append(name)
-    return found
+            shareable.append(name)
+    return shareable
 
 
 class StartCost:
-    """Counts the installed modules that one start imports itself, for each reason why its template lacks some."""
+    """Counts, for each unshared import, the installed modules that one start of a peer has to load."""
 
     def __init__(self, unshared: Iterable[UnsharedImport] = ()) -> None:
         self._modules = {cause: set[str]() for cause in unshared}
 
     def add(self, opened: Iterable[bytes]) -> UnsharedImport | None:
-        """Count the modules among these real files. Return the first cause that has cost `MANY_MODULES`, if any."""
+        """Count the modules among these real files.
+
+        Return the first cause that has cost `MANY_MODULES`, if any.
+        """
         files = [os.fsdecode(file).replace("/__pycache__", "") for file in opened if file.endswith(b".pyc")]
         names = list(filter(None, map(installed_module, files)))
         for cause, modules in self._modules.items():

@@ -1,11 +1,13 @@
-"""Lets a Python command report its visits of stall points in batches (ruling PG10).
+"""Let a peer's Python process report its visits to stall points in batches.
 
-The tracer decides where a thread stalls, but a request for each point costs far more than the code between two points. So
-before the tracer resumes a thread, it writes into the process how many visits are certain not to stall. The thread lists those
-in its memory, and the tracer counts them at the next stop. Any other visit is a request.
+A *stall point* is a line of code at which a fault may delay a thread. The tracer decides where to
+stall, but a request for each point costs far more than the code between two points. So before the
+tracer resumes a thread, it writes into the process how many visits are certain not to stall. The
+thread lists those visits in a buffer, which the tracer drains at the next ptrace stop. Any other
+visit needs a request.
 
-The process could send the list when it is full, but then a kill would lose visits and a fork would repeat them. Here the list
-is empty whenever the process is stopped, so a run is the same as with one request for each visit.
+If the process instead sent the buffer when it was full, a kill would lose visits and a fork would
+repeat them. Draining at every stop makes the run the same as with one request per visit.
 """
 
 import ctypes
@@ -13,15 +15,22 @@ import struct
 from typing import Final
 
 MAX_VISITS: Final = 250
-"""All indices are small integers, which Python does not allocate. So no system call interrupts an update of the list."""
+"""Keeps all indices among Python's cached small integers.
+
+`add` therefore allocates no memory, so no system call can interrupt it.
+"""
 HEADER: Final = struct.Struct("3i")
-"""The number of listed visits, their limit, and the lowest valid number of a point. The numbers of the visited points follow."""
+"""The number of visits, their limit, and the lowest valid point number.
+
+The visited points follow the header. The tracer numbers the points, and invalidates all numbers
+when a new fault begins.
+"""
 _COUNT, _LIMIT, _FIRST_VALID, _POINTS = range(4)
 SIZE: Final = HEADER.size + struct.calcsize(f"{MAX_VISITS}i")
 
 
 class VisitBatch:
-    """The list in the memory of a Python command."""
+    """The buffer in the Python process. See `PythonGuests.open_batch` for the tracer's side."""
 
     def __init__(self) -> None:
         memory = ctypes.create_string_buffer(SIZE)
@@ -32,7 +41,10 @@ class VisitBatch:
     def add(self, point: int | None) -> bool:
         """List a visit of the point with this number. Return False if the visit needs a request."""
         slots = self._slots
-        if point is None or point < slots[_FIRST_VALID] or (count := slots[_COUNT]) >= slots[_LIMIT]:
+        if point is None or point < slots[_FIRST_VALID]:
+            return False
+        count = slots[_COUNT]
+        if count >= slots[_LIMIT]:
             return False
         slots[_POINTS + count] = point
         slots[_COUNT] = count + 1
