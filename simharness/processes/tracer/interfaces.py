@@ -1,4 +1,9 @@
-"""The network interfaces of a machine, `lo` and `eth0`, as netlink (`rtnetlink(7)`) and `ioctl` (`netdevice(7)`) report them."""
+"""Describe a simulated machine's two network interfaces, `lo` and `eth0`.
+
+Programs list interfaces to find their own address, either through netlink (`rtnetlink(7)`) or
+through `ioctl` (`netdevice(7)`). The system call handlers pass both kinds of query to this module,
+so that the host's interfaces stay hidden.
+"""
 
 import errno
 import socket
@@ -59,10 +64,10 @@ from simharness.processes.tracer.threads import Thread
 _PREFIX_BITS: Final = 8
 _NETMASK: Final = b"\xff\0\0\0"
 """Both interfaces are in a network of class A."""
-_IS_UP: Final = IFF_UP | IFF_RUNNING | IFF_LOWER_UP
+_UP_FLAGS: Final = IFF_UP | IFF_RUNNING | IFF_LOWER_UP
 _LOCAL_HARDWARE_PREFIX: Final = b"\x02\x00"
 """Marks an Ethernet address that no vendor has assigned. The IP address makes it unique."""
-_ANSWER_AT: Final = IfReq.offset("ifindex")
+_IFREQ_UNION_OFFSET: Final = IfReq.offset("ifindex")
 
 
 class _Interface(NamedTuple):
@@ -75,30 +80,31 @@ class _Interface(NamedTuple):
     mtu: int
 
     def link_message(self) -> bytes:
-        """Return the body of its RTM_NEWLINK."""
+        """Return the body of the interface's RTM_NEWLINK message."""
+        header = IfInfoMsg(type=self.hardware_type, index=self.number, flags=self.flags)
         return (
-            bytes(IfInfoMsg(type=self.hardware_type, index=self.number, flags=self.flags))
+            bytes(header)
             + _attribute(IFLA_IFNAME, self.name + b"\0")
             + _attribute(IFLA_MTU, UINT.pack(self.mtu))
             + _attribute(IFLA_ADDRESS, self.hardware_address)
         )
 
     def address_message(self) -> bytes:
-        """Return the body of its RTM_NEWADDR."""
+        """Return the body of the interface's RTM_NEWADDR message."""
         scope = RT_SCOPE_HOST if self.flags & IFF_LOOPBACK else RT_SCOPE_UNIVERSE
-        start = IfAddrMsg(
+        header = IfAddrMsg(
             family=socket.AF_INET, prefixlen=_PREFIX_BITS, flags=IFA_F_PERMANENT, scope=scope, index=self.number
         )
         return (
-            bytes(start)
+            bytes(header)
             + _attribute(IFA_ADDRESS, self.address)
             + _attribute(IFA_LOCAL, self.address)
             + _attribute(IFA_LABEL, self.name + b"\0")
         )
 
     def list_entry(self) -> bytes:
-        """Return its `IfReq` in the answer to SIOCGIFCONF."""
-        return (self.name.ljust(_ANSWER_AT, b"\0") + _socket_address(self.address)).ljust(IfReq.SIZE, b"\0")
+        """Return the interface's `IfReq` in the answer to SIOCGIFCONF."""
+        return (self.name.ljust(_IFREQ_UNION_OFFSET, b"\0") + _socket_address(self.address)).ljust(IfReq.SIZE, b"\0")
 
     def answer(self, request: int) -> bytes | None:
         """Return what an `ioctl` stores in the union of `IfReq`, or None for an unknown request."""
@@ -126,13 +132,13 @@ class Interfaces:
     """The interfaces of the machine with this address."""
 
     def __init__(self, address: str) -> None:
-        own = pack_address(address)
+        packed_address = pack_address(address)
         self.all = (
             _Interface(
                 number=1,
                 name=b"lo",
                 address=pack_address(LOOPBACK),
-                flags=_IS_UP | IFF_LOOPBACK,
+                flags=_UP_FLAGS | IFF_LOOPBACK,
                 hardware_type=ARPHRD_LOOPBACK,
                 hardware_address=b"\0\0\0\0\0\0",
                 mtu=65_536,
@@ -140,26 +146,30 @@ class Interfaces:
             _Interface(
                 number=2,
                 name=b"eth0",
-                address=own,
-                flags=_IS_UP | IFF_BROADCAST | IFF_MULTICAST,
+                address=packed_address,
+                flags=_UP_FLAGS | IFF_BROADCAST | IFF_MULTICAST,
                 hardware_type=ARPHRD_ETHER,
-                hardware_address=_LOCAL_HARDWARE_PREFIX + own,
+                hardware_address=_LOCAL_HARDWARE_PREFIX + packed_address,
                 mtu=1_500,
             ),
         )
 
     def describe(self, kind: int, family: int) -> list[tuple[int, bytes]]:
-        """Return the type and the body of each message of a netlink dump. There are no routes or neighbours to list."""
+        """Return the type and the body of each message of a netlink dump.
+
+        There are no routes or neighbours to list.
+        """
         if kind == RTM_GETLINK:
-            return [(RTM_NEWLINK, link.link_message()) for link in self.all]
+            return [(RTM_NEWLINK, interface.link_message()) for interface in self.all]
         if kind == RTM_GETADDR and family in {socket.AF_UNSPEC, socket.AF_INET}:
-            return [(RTM_NEWADDR, link.address_message()) for link in self.all]
+            return [(RTM_NEWADDR, interface.address_message()) for interface in self.all]
         return []
 
     def control(self, thread: Thread, request: int, address: int) -> int:
-        """Answer an `ioctl` about interfaces."""
+        """Answer an `ioctl` about interfaces, whose argument is at `address` in the guest's memory."""
         if request == SIOCGIFCONF:
-            buffer, entries = IfConf.read(thread, address), [link.list_entry() for link in self.all]
+            buffer = IfConf.read(thread, address)
+            entries = [interface.list_entry() for interface in self.all]
             # Without a buffer, the guest only asks for the size.
             data = b"".join(entries[: buffer.len // IfReq.SIZE] if buffer.buf else entries)
             if buffer.buf:
@@ -167,25 +177,26 @@ class Interfaces:
             buffer.len = len(data)
             buffer.write(thread, address)
             return 0
-        wanted = IfReq.read(thread, address)
-        for link in self.all:
-            if request == SIOCGIFNAME and link.number == wanted.ifindex:
-                thread.write(address, link.name + b"\0")
+        query = IfReq.read(thread, address)
+        for interface in self.all:
+            if request == SIOCGIFNAME and interface.number == query.ifindex:
+                thread.write(address, interface.name + b"\0")
                 return 0
-            if request != SIOCGIFNAME and link.name == wanted.name:
-                if (answer := link.answer(request)) is None:
+            if request != SIOCGIFNAME and interface.name == query.name:
+                if (answer := interface.answer(request)) is None:
                     raise failure(errno.EOPNOTSUPP)
-                thread.write(address + _ANSWER_AT, answer)
+                thread.write(address + _IFREQ_UNION_OFFSET, answer)
                 return 0
         raise failure(errno.ENODEV)
 
 
 class NetlinkSocket(OpenFile):
-    """Answers requests for dumps. The interfaces never change, so a subscriber gets nothing."""
+    """A netlink socket that answers dump requests. It sends no notifications, as nothing changes."""
 
     def __init__(self, interfaces: Interfaces, port: int) -> None:
         super().__init__()
-        self._interfaces, self.port = interfaces, port
+        self._interfaces = interfaces
+        self.port = port
         self._answers: deque[bytes] = deque()
 
     def readiness(self) -> int:
@@ -193,7 +204,7 @@ class NetlinkSocket(OpenFile):
         return WRITABLE | (READABLE if self._answers else 0)
 
     def write(self, data: memoryview) -> int:
-        """Take one request."""
+        """Handle one request, and queue the messages that answer it."""
         if len(data) < NlMsgHdr.SIZE:
             raise failure(errno.EINVAL)
         request = NlMsgHdr.unpack(bytes(data))
@@ -202,13 +213,13 @@ class NetlinkSocket(OpenFile):
             messages = [*self._interfaces.describe(request.type, family), (NLMSG_DONE, INT.pack(0))]
         else:
             messages = [(NLMSG_ERROR, INT.pack(-errno.EOPNOTSUPP) + bytes(request))]
-        self._answers += [
-            bytes(NlMsgHdr(len=NlMsgHdr.SIZE + len(body), type=kind, flags=NLM_F_MULTI, seq=request.seq, pid=self.port))
-            + body
-            for kind, body in messages
-        ]
+        for kind, body in messages:
+            header = NlMsgHdr(
+                len=NlMsgHdr.SIZE + len(body), type=kind, flags=NLM_F_MULTI, seq=request.seq, pid=self.port
+            )
+            self._answers.append(bytes(header) + body)
         return len(data)
 
     def receive(self, *, keep: bool) -> bytes:
-        """Return the next message."""
+        """Return the next message, which must exist. With `keep`, leave it in the queue."""
         return self._answers[0] if keep else self._answers.popleft()

@@ -1,8 +1,12 @@
-"""Finds the committed changes in the SQLite files of a peer.
+"""Find the rows that a peer has changed and committed in its SQLite databases.
 
-Opening a guest's database would wait for its locks, and could change its files. So the tracer copies each one with its journal
-while no guest runs. SQLite recovers the copy as after a crash, which drops all that is not committed. The earlier copies stay in
-the tracer's memory, so each snapshot has its own.
+The engine sends `AskSqlite` first to save a baseline, and later to get the changes since that
+baseline.
+
+Opening a peer's database directly would wait for its locks, and could change its files. So the
+tracer copies each database with its journal while the peer is stopped. SQLite recovers the copy as
+after a crash, which drops uncommitted changes. Baselines stay in the tracer's memory, so each
+snapshot of the tracer has its own.
 """
 
 import os
@@ -22,7 +26,7 @@ from simharness.processes.tracer.shared.protocol import HOME, AskSqlite
 from simharness.support.safe_repr import printable
 
 _HEADER: Final = b"SQLite format 3\0"
-_Copy = dict[str, bytes]
+_DatabaseCopy = dict[str, bytes]
 """The files of one database, by the suffix of their names."""
 
 
@@ -31,50 +35,66 @@ class _Table(NamedTuple):
     rows: Sequence[tuple[Any, ...]] = ()
     key: Sequence[str] = ()
     row_numbers: Mapping[str, str] = {}
+    """For each column that holds rowids, the table that assigns them."""
+
+
+class _Versions(NamedTuple):
+    """The tables of one database, in the baseline and now."""
+
+    before: dict[str, _Table]
+    after: dict[str, _Table]
 
 
 def read(disk: PeerDisk, request: AskSqlite, scratch: Path) -> SqliteReply:
-    """Copy the databases of a disk, or compare them with an earlier copy."""
-    earlier = {} if request.since is None else dict(disk.sqlite_copies[request.since])
-    present, name, project = dict[str, _Copy](), "", f"{disk.files}{PROJECT_CHANGES}/"
-    tables: dict[str, tuple[dict[str, _Table], dict[str, _Table]]] = {}
+    """Save a new baseline if `request.since` is None. Otherwise return the changes since that baseline."""
+    baseline = {} if request.since is None else dict(disk.sqlite_copies[request.since])
+    current: dict[str, _DatabaseCopy] = {}
+    project_prefix = f"{disk.files}{PROJECT_CHANGES}/"
+    tables: dict[str, _Versions] = {}
+    name = ""  # the file being read, for the error message
     try:
-        for name, path in _files(disk, request.writable):
+        for name, path in _candidate_files(disk, request.writable):
             with open(path, "rb", buffering=0) as file:  # noqa: PTH123  # faster, and a disk may have many files
-                if name not in earlier and file.read(len(_HEADER)) != _HEADER:
+                if name not in baseline and file.read(len(_HEADER)) != _HEADER:
                     continue
-            present[name] = _copy_of(path)
-            # A file of the project reaches the disk only when a guest first opens it for writing.
-            if name not in earlier and request.directory and path.startswith(project):
-                earlier[name] = _copy_of(f"{request.directory}/{path.removeprefix(project)}")
+            current[name] = _copy_database(path)
+            # A project file is copied to the disk only when the peer first opens it for writing, so
+            # its baseline is the original in the project.
+            if name not in baseline and request.directory and path.startswith(project_prefix):
+                baseline[name] = _copy_database(f"{request.directory}/{path.removeprefix(project_prefix)}")
         if request.since is None:
-            disk.sqlite_copies.append(present)
+            disk.sqlite_copies.append(current)
             return SqliteReply(copy=len(disk.sqlite_copies) - 1)
-        for name in earlier | present:
-            old, new = earlier.get(name, {}), present.get(name, {})
-            before = _tables_of(old, scratch, None, only_names=old == new)
-            tables[name] = before, before if old == new else _tables_of(new, scratch, before)
+        for name in baseline | current:
+            old = baseline.get(name, {})
+            new = current.get(name, {})
+            before = _read_tables(old, scratch, None, only_names=old == new)
+            after = before if old == new else _read_tables(new, scratch, before)
+            tables[name] = _Versions(before, after)
     except (OSError, sqlite3.Error) as error:
         return SqliteReply(error=f"{name}: {getattr(error, 'strerror', error)}")
-    return _changes(tables)
+    return _compare_tables(tables)
 
 
-def _copy_of(path: str) -> _Copy:
+def _copy_database(path: str) -> _DatabaseCopy:
     parts = {suffix: Path(path + suffix) for suffix in ("", "-wal", "-journal")}
     return {suffix: part.read_bytes() for suffix, part in parts.items() if part.exists()}
 
 
-def _files(disk: PeerDisk, writable: Sequence[str]) -> Iterator[tuple[str, str]]:
+def _candidate_files(disk: PeerDisk, writable: Sequence[str]) -> Iterator[tuple[str, str]]:
     """Yield the name and the real path of each file that is not empty."""
     for root in (str(disk.files), str(disk.volatile), *writable):
-        for path, status in walk(root) if Path(root).is_dir() else [(root, os.lstat(root))]:
+        entries = walk(root) if Path(root).is_dir() else [(root, os.lstat(root))]
+        for path, status in entries:
             if stat.S_ISREG(status.st_mode) and status.st_size:
-                yield printable(path if root in writable else path.removeprefix(root).removeprefix(f"{HOME}/")), path
+                name = path if root in writable else path.removeprefix(root).removeprefix(f"{HOME}/")
+                yield printable(name), path
 
 
-def _tables_of(
-    copy: _Copy, scratch: Path, before: Mapping[str, _Table] | None, *, only_names: bool = False
+def _read_tables(
+    copy: _DatabaseCopy, scratch: Path, before: Mapping[str, _Table] | None, *, only_names: bool = False
 ) -> dict[str, _Table]:
+    """Open a copy in a scratch directory and read its tables. With `only_names`, leave them empty."""
     with TemporaryDirectory(dir=scratch) as directory:
         for suffix, content in copy.items():
             Path(directory, f"db{suffix}").write_bytes(content)
@@ -87,9 +107,8 @@ def _tables_of(
             for name in [name for name, kind in kinds.items() if kind in ("table", "virtual")]:
                 try:
                     tables[name] = _Table() if only_names else _read_table(db, name, before)
-                except (
-                    sqlite3.OperationalError
-                ):  # a virtual table may need an extension. Its shadow tables have its data
+                except sqlite3.OperationalError:
+                    # A virtual table may need an extension that we lack. Its shadow tables hold its data.
                     shadows = [other for other in kinds if other.startswith(f"{name}_")]
                     if kinds[name] != "virtual" or not shadows:
                         raise
@@ -98,58 +117,81 @@ def _tables_of(
 
 
 def _read_table(db: sqlite3.Connection, name: str, before: Mapping[str, _Table] | None) -> _Table:
-    """Read a table. Its keys cost as much as 500 rows, so they are read only if it differs from that in `before`."""
+    """Read a table's rows, and also its keys if it has changed since `before`.
+
+    Reading the keys costs as much as reading 500 rows.
+    """
     db.text_factory = bytes  # a string need not be valid UTF-8
     columns = [column[1].decode() for column in db.execute(f"PRAGMA table_info({_quoted(name)})")]
     rows = db.execute(f"SELECT {', '.join(map(_quoted, columns))} FROM {_quoted(name)} NOT INDEXED")  # noqa: S608  # quoted
-    table, db.text_factory = _Table(columns, rows.fetchall()), str
+    table = _Table(columns, rows.fetchall())
+    db.text_factory = str
     if before is None:
         return table
     if table == before.get(name):
         return before[name]
-    numbers = {column: owner for column in columns if (owner := _assigner(db, name, column))}
-    return table._replace(key=_key_of(db, name), row_numbers=numbers)
+    row_numbers = {column: owner for column in columns if (owner := _rowid_source(db, name, column))}
+    return table._replace(key=_primary_key(db, name), row_numbers=row_numbers)
 
 
-def _key_of(db: sqlite3.Connection, table: str) -> list[str]:
+def _primary_key(db: sqlite3.Connection, table: str) -> list[str]:
     return [column for (column,) in db.execute("SELECT name FROM pragma_table_info(?) WHERE pk ORDER BY pk", [table])]
 
 
-def _assigner(db: sqlite3.Connection, table: str, column: str, seen: tuple[tuple[str, str], ...] = ()) -> str | None:
-    """Return the table whose row numbers a column holds, also through several foreign keys."""
+def _rowid_source(
+    db: sqlite3.Connection, table: str, column: str, seen: tuple[tuple[str, str], ...] = ()
+) -> str | None:
+    """Return the table whose rowids a column holds, if any, following chains of foreign keys.
+
+    `seen` has the (table, column) pairs visited so far, because foreign keys can form a cycle.
+    """
     references = """SELECT name, "to", seq FROM pragma_foreign_key_list(?) JOIN sqlite_master ON name = "table" COLLATE NOCASE
         WHERE "from" = ? COLLATE NOCASE"""
     for parent, target, position in db.execute(references, [table, column]).fetchall():
-        if (table, column) not in seen and (targets := [target] if target else _key_of(db, parent)[position:]):
-            return _assigner(db, parent, targets[0], (*seen, (table, column)))
-    if [name.lower() for name in _key_of(db, table)] != [column.lower()]:
+        if (table, column) in seen:
+            break
+        # A foreign key without a target column refers to the parent's primary key.
+        targets = [target] if target else _primary_key(db, parent)[position:]
+        if targets:
+            return _rowid_source(db, parent, targets[0], (*seen, (table, column)))
+    if [name.lower() for name in _primary_key(db, table)] != [column.lower()]:
         return None
     # Each primary key has an index, unless it is an alias of the rowid.
-    return None if db.execute("SELECT 1 FROM pragma_index_list(?) WHERE origin = 'pk'", [table]).fetchall() else table
+    key_indexes = db.execute("SELECT 1 FROM pragma_index_list(?) WHERE origin = 'pk'", [table]).fetchall()
+    return None if key_indexes else table
 
 
 def _quoted(name: str) -> str:
     return '"' + name.replace('"', '""') + '"'
 
 
-def _changes(files: Mapping[str, tuple[dict[str, _Table], dict[str, _Table]]]) -> SqliteReply:
-    """Compare the earlier and the present tables of each file. A name that several files use becomes `FILE:TABLE`."""
-    uses = Counter(name for before, after in files.values() for name in before | after)
+def _compare_tables(files: Mapping[str, _Versions]) -> SqliteReply:
+    """Compare the earlier and the present tables of each file.
+
+    A name that several files use becomes `FILE:TABLE`.
+    """
+    name_counts = Counter(name for before, after in files.values() for name in before | after)
     state: State = {}
     names: list[str] = []
     for file, (before, after) in files.items():
-        labels = {name: f"{file}:{name}" if uses[name] > 1 else name for name in before | after}
+        labels = {name: f"{file}:{name}" if name_counts[name] > 1 else name for name in before | after}
         names += labels.values()
         for name, table in (before | after).items():
-            old, new = before.get(name, _Table()), after.get(name, _Table())
-            removed, added = ([], []) if old == new else (_only_in(old, new), _only_in(new, old))
+            old = before.get(name, _Table())
+            new = after.get(name, _Table())
+            if old == new:
+                continue
+            removed = _rows_only_in(old, new)
+            added = _rows_only_in(new, old)
             if removed or added:
-                numbers = {column: labels.get(owner, owner) for column, owner in table.row_numbers.items()}
-                state[labels[name]] = TableChanges(removed=removed, added=added, key=[*table.key], row_numbers=numbers)
+                row_numbers = {column: labels.get(owner, owner) for column, owner in table.row_numbers.items()}
+                state[labels[name]] = TableChanges(
+                    removed=removed, added=added, key=[*table.key], row_numbers=row_numbers
+                )
     return SqliteReply(changes=state, tables=names)
 
 
-def _only_in(table: _Table, other: _Table) -> list[TableRow]:
+def _rows_only_in(table: _Table, other: _Table) -> list[TableRow]:
     rows = Counter(table.rows) - Counter(other.rows if other.columns == table.columns else ())
     return [dict(zip(table.columns, map(_as_json, row), strict=True)) for row in rows.elements()]
 

@@ -1,4 +1,10 @@
-"""The files of `/proc`, `/sys` and `/etc` that describe a machine. Each is written when a guest asks for it."""
+"""Generate the files in `/proc`, `/sys` and `/etc` that describe a simulated machine.
+
+The host's versions would leak its name, load and process ids into the run. So when a guest uses a
+path that matches `GENERATED`, `file_system.py` calls `real_path`. That function writes the
+simulated contents into the peer's volatile (temporary) directory, and the guest's system call is
+redirected there.
+"""
 
 import errno
 import hashlib
@@ -14,26 +20,29 @@ from simharness.processes.tracer import name_server
 from simharness.processes.tracer.calls.clocks import TICK_NS
 from simharness.processes.tracer.calls.identity import KERNEL_RELEASE, MEMORY_BYTES, OPEN_FILES, USER_ID
 from simharness.processes.tracer.shared.protocol import HOME
-from simharness.processes.tracer.threads import Thread
+from simharness.processes.tracer.threads import INIT_ID, Thread
 
 GENERATED: Final = re.compile(
     r"/(proc|sys|etc/(hosts|hostname|passwd|group|resolv\.conf|nsswitch\.conf|machine-id|timezone|localtime|host\.conf|gai\.conf|mtab))"
     r"(/|$)"
 )
-"""The paths for which this module answers. A path among them that it does not list is missing."""
-_OF_PROCESS: Final = re.compile(r"/proc/(self|thread-self|\d+)(/task/(\d+))?(/|$)(.*)")
-_REAL: Final = re.compile(r"(fd|fdinfo|exe|cwd|root|maps|cmdline|environ|comm)(/|$)")
-"""Entries of a process that the kernel may answer, because they hold no ids, times or sizes."""
+"""The paths that this module handles. Any that are not defined below appear not to exist."""
+_PROCESS_PATH: Final = re.compile(
+    r"/proc/(?P<owner>self|thread-self|\d+)(?P<task>/task/(?P<tid>\d+))?(/|$)(?P<name>.*)"
+)
+_PASSED_THROUGH: Final = re.compile(r"(fd|fdinfo|exe|cwd|root|maps|cmdline|environ|comm)(/|$)")
+"""Entries of `/proc/PID` that come from the real kernel, as they hold no ids, times or sizes."""
 _MEMORY_KB: Final = MEMORY_BYTES // 1024
-_MEMORY: Final = {
+_MEMINFO_KB: Final = {
     "MemTotal": _MEMORY_KB,
     **dict.fromkeys(("MemFree", "MemAvailable"), _MEMORY_KB // 2),
     **dict.fromkeys(("Buffers", "Cached", "Active", "Inactive", "Shmem", "SwapTotal", "SwapFree"), 0),
     "Hugepagesize": 2_048,
 }
-_SIZE_PAGES, _RESIDENT_PAGES = 25_000, 2_000
+_SIZE_PAGES: Final = 25_000
+_RESIDENT_PAGES: Final = 2_000
 _MOUNTS: Final = "/dev/sda / ext4 rw 0 0\n"
-_CONSTANT: Final = {
+_CONSTANT_FILES: Final = {
     "/etc/passwd": f"root:x:0:0::/root:/bin/sh\nuser:x:{USER_ID}:{USER_ID}::{HOME}:/bin/sh\n",
     "/etc/group": f"root:x:0:\nuser:x:{USER_ID}:\n",
     "/etc/resolv.conf": f"nameserver {name_server.ADDRESS.address}\n",
@@ -44,7 +53,7 @@ _CONSTANT: Final = {
     "/proc/filesystems": "\text4\n",
     "/proc/cpuinfo": "processor\t: 0\nphysical id\t: 0\ncore id\t: 0\ncpu cores\t: 1\ncpu MHz\t: 2000.000\n\n",
     "/proc/loadavg": "0.00 0.00 0.00 1/1 1\n",
-    "/proc/meminfo": "".join(f"{name}: {size} kB\n" for name, size in _MEMORY.items()),
+    "/proc/meminfo": "".join(f"{name}: {size} kB\n" for name, size in _MEMINFO_KB.items()),
     "/proc/version": f"Linux version {KERNEL_RELEASE}\n",
     "/proc/sys/kernel/osrelease": f"{KERNEL_RELEASE}\n",
     "/proc/sys/net/core/somaxconn": "4096\n",
@@ -63,7 +72,7 @@ def _processor_times(thread: Thread) -> str:
     return "".join(f"cpu{number}{' 0' * 10}\n" for number in (" ", 0)) + f"btime {boot_s}\n"
 
 
-_OF_MACHINE: Final[dict[str, Callable[[Thread], str]]] = {
+_MACHINE_FILES: Final[dict[str, Callable[[Thread], str]]] = {
     "/etc/hosts": lambda thread: f"127.0.0.1 localhost\n{thread.machine.stack.address} {thread.machine.start.peer}\n",
     "/etc/hostname": lambda thread: f"{thread.machine.start.peer}\n",
     "/etc/machine-id": lambda thread: f"{_machine_id(thread).hex}\n",
@@ -78,28 +87,38 @@ _OF_MACHINE: Final[dict[str, Callable[[Thread], str]]] = {
 
 
 def _process_files(target: Thread, pid: int) -> dict[str, str]:
-    process, ids = target.process, target.machine.processes.virtual_id
+    """Return the contents of the files in `/proc/PID`, by name. See `proc(5)` for the formats."""
+    process = target.process
+    virtual_id = target.machine.processes.virtual_id
     name = os.fsdecode(process.read_file(f"task/{target.tid}/comm").rstrip())
-    parent, state = ids(process.parent.pid) if process.parent else 1, "R" if target.wait is None else "S"
-    group, session, count = process.group, process.session, len(process.threads)
+    parent = virtual_id(process.parent.pid) if process.parent else INIT_ID
+    state = "R" if target.wait is None else "S"
+    group = process.group
+    session = process.session
+    thread_count = len(process.threads)
     status = {
         "Name": name,
         "State": state,
-        "Tgid": ids(process.pid),
+        "Tgid": virtual_id(process.pid),
         "Pid": pid,
         "PPid": parent,
         "TracerPid": 0,
         **dict.fromkeys(("Uid", "Gid"), "\t".join([str(USER_ID)] * 4)),
         "VmSize": f"{4 * _SIZE_PAGES} kB",
         "VmRSS": f"{4 * _RESIDENT_PAGES} kB",
-        "Threads": count,
+        "Threads": thread_count,
         "Cpus_allowed_list": 0,
         "voluntary_ctxt_switches": 0,
         "nonvoluntary_ctxt_switches": 0,
     }
+    stat_fields = (
+        f"{pid} ({name}) {state} {parent} {group} {session}",
+        "0 -1" + " 0" * 9,  # no terminal, flags, page faults or CPU time
+        f"20 0 {thread_count} 0",  # priority, nice, threads, interval timer
+        f"{process.start_ns // TICK_NS} {4096 * _SIZE_PAGES} {_RESIDENT_PAGES}",
+    )
     return {
-        "stat": f"{pid} ({name}) {state} {parent} {group} {session} 0 -1{' 0' * 9} 20 0 {count} 0 {process.start_ns // TICK_NS} "
-        f"{4096 * _SIZE_PAGES} {_RESIDENT_PAGES}{' 0' * 28}\n",
+        "stat": " ".join(stat_fields) + " 0" * 28 + "\n",
         "statm": f"{_SIZE_PAGES} {_RESIDENT_PAGES} 0 0 0 0 0\n",
         "status": "".join(f"{key}:\t{value}\n" for key, value in status.items()),
         "limits": f"Limit  Soft Limit  Hard Limit  Units\nMax open files  {OPEN_FILES}  {OPEN_FILES}  files\n",
@@ -110,8 +129,11 @@ def _process_files(target: Thread, pid: int) -> dict[str, str]:
     }
 
 
-def _use_of_mappings(target: Thread) -> str:
-    """Give each mapping one page that is changed and shared. On arm64, Redis starts only if it finds that after a `fork`."""
+def _format_smaps(target: Thread) -> str:
+    """Report one shared dirty page per mapping.
+
+    On arm64, Redis refuses to start unless it finds such a page after a `fork`.
+    """
     spans = [
         line.split(maxsplit=2)[:2] for line in target.process.read_file("maps").decode(errors="replace").splitlines()
     ]
@@ -122,9 +144,9 @@ def is_same_on_all_machines(path: str) -> bool:
     """Tell whether a path of this module has a fixed content, or is always missing."""
     if not GENERATED.match(path) or os.path.normpath(path) != path.rstrip("/"):
         return False
-    if match := _OF_PROCESS.fullmatch(path):
-        return match[1] == "self" and match[5] in {"cgroup", "limits", "mounts", "mountinfo"}
-    return not any(f"{known}/".startswith(f"{path.rstrip('/')}/") for known in _OF_MACHINE)
+    if match := _PROCESS_PATH.fullmatch(path):
+        return match["owner"] == "self" and match["name"] in {"cgroup", "limits", "mounts", "mountinfo"}
+    return not any(f"{known}/".startswith(f"{path.rstrip('/')}/") for known in _MACHINE_FILES)
 
 
 def real_path(thread: Thread, path: str) -> str:
@@ -135,37 +157,47 @@ def real_path(thread: Thread, path: str) -> str:
     """
     machine = thread.machine
     real = Path(f"{machine.disk.volatile}{path}")
-    if match := _OF_PROCESS.fullmatch(path):
-        return _of_process(thread, match)
-    if path in _CONSTANT or path in _OF_MACHINE:
-        _write(thread, real, _CONSTANT.get(path) or _OF_MACHINE[path](thread))
+    if match := _PROCESS_PATH.fullmatch(path):
+        return _real_process_path(thread, match)
+    if path in _CONSTANT_FILES or path in _MACHINE_FILES:
+        _write_file(thread, real, _CONSTANT_FILES.get(path) or _MACHINE_FILES[path](thread))
     elif path == "/proc":
-        _list(thread, real, [machine.processes.virtual_id(process.pid) for process in machine.processes.alive])
-    elif any(known.startswith(f"{path}/") for known in (*_CONSTANT, *_OF_MACHINE)):
+        _update_id_directories(
+            thread, real, [machine.processes.virtual_id(process.pid) for process in machine.processes.alive]
+        )
+    elif any(known.startswith(f"{path}/") for known in (*_CONSTANT_FILES, *_MACHINE_FILES)):
         _make_directory(thread, real)
     else:
         raise failure(errno.ENOENT)
     return str(real)
 
 
-def _of_process(thread: Thread, match: re.Match[str]) -> str:
-    processes, (owner, _, task, _, name) = thread.machine.processes, match.groups()
-    pid = processes.virtual_id({"self": thread.process.pid, "thread-self": thread.tid}.get(owner, 0)) or int(owner)
+def _real_process_path(thread: Thread, match: re.Match[str]) -> str:
+    """Implement `real_path` for a path below `/proc/PID`."""
+    processes = thread.machine.processes
+    name = match["name"]
+    if match["owner"] == "self":
+        pid = processes.virtual_id(thread.process.pid)
+    elif match["owner"] == "thread-self":
+        pid = processes.virtual_id(thread.tid)
+    else:
+        pid = int(match["owner"])
+    target_id = int(match["tid"]) if match["tid"] else pid
     try:
-        target = processes.thread(int(task or pid))
+        target = processes.thread(target_id)
     except ProcessLookupError:
         raise failure(errno.ENOENT) from None
-    if _REAL.match(name):
+    if _PASSED_THROUGH.match(name):
         return f"/proc/{target.tid}/{name}"
-    real = Path(f"{thread.machine.disk.volatile}/proc/{pid}{match[2] or ''}/{name}")
+    real = Path(f"{thread.machine.disk.volatile}/proc/{pid}{match['task'] or ''}/{name}")
     if name == "task":
-        _list(thread, real, [processes.virtual_id(other.tid) for other in target.process.threads])
+        _update_id_directories(thread, real, [processes.virtual_id(other.tid) for other in target.process.threads])
     elif not name:
         _make_directory(thread, real)
     elif name == "smaps":
-        _write(thread, real, _use_of_mappings(target))
-    elif (text := _process_files(target, int(task or pid)).get(name)) is not None:
-        _write(thread, real, text)
+        _write_file(thread, real, _format_smaps(target))
+    elif (text := _process_files(target, target_id).get(name)) is not None:
+        _write_file(thread, real, text)
     else:
         raise failure(errno.ENOENT)
     return str(real)
@@ -178,24 +210,24 @@ def _make_directory(thread: Thread, path: Path) -> None:
         thread.machine.disk.note_created(str(path), thread.machine.wall_ns())
 
 
-def _write(thread: Thread, path: Path, text: str) -> None:
+def _write_file(thread: Thread, path: Path, text: str) -> None:
     written = thread.machine.files.generated
     if written.get(str(path)) == text:  # Redis reads /proc/self/stat ten times a second
         return
-    written[str(path)], is_new = text, not path.exists()
+    written[str(path)] = text
+    is_new = not path.exists()
     _make_directory(thread, path.parent)
     path.write_text(text)
     if is_new:
         thread.machine.disk.note_created(str(path), thread.machine.wall_ns())
 
 
-def _list(thread: Thread, directory: Path, ids: list[int]) -> None:
-    """Make these the numbered entries of a directory."""
+def _update_id_directories(thread: Thread, directory: Path, virtual_ids: list[int]) -> None:
+    """Give `directory` one subdirectory for each process or thread id, and remove stale ids."""
     _make_directory(thread, directory)
     for entry in sorted(directory.iterdir()):
-        if entry.name.isdigit() and int(entry.name) not in ids:
-            entry.rename(
-                thread.machine.disk.volatile / f"{directory.name}-{entry.name}"
-            )  # a guest may still have it open
-    for number in ids:
+        if entry.name.isdigit() and int(entry.name) not in virtual_ids:
+            # Move it away instead of deleting it, because a guest may still have it open.
+            entry.rename(thread.machine.disk.volatile / f"{directory.name}-{entry.name}")
+    for number in virtual_ids:
         _make_directory(thread, directory / str(number))
