@@ -1,4 +1,8 @@
-"""The events of a machine: what its guests print, and their failures."""
+"""Turn the output and the failures of a machine's processes into events.
+
+The system call handlers pass writes to stdout and stderr to `GuestOutput`, and the machine reports
+crashes and unsupported features there. `trace_call` prints an `strace`-like log for debugging.
+"""
 
 import sys
 from contextlib import suppress
@@ -20,13 +24,16 @@ _PATH_ARGUMENTS: Final = {
         ("openat", "newfstatat", "faccessat", "faccessat2", "readlinkat", "mkdirat", "unlinkat", "renameat"), 1
     ),
 }
+"""For each system call, the index of the argument that `trace_call` prints as a path."""
+_PRINT_AS_HEX_FROM: Final = 1 << 20
 
 
 class GuestOutput:
     """Passes the output of the guests to the log, and records the failures that the tracer sees."""
 
     def __init__(self, log: EventLog, tolerate: tuple[str, ...]) -> None:
-        self._log, self._tolerate = log, tolerate
+        self._log = log
+        self._tolerate = tolerate
 
     def print(self, stream: str, data: bytes, *, is_muted: bool = False) -> None:
         """Record each complete line. Muted text shows only among the last lines before a failure."""
@@ -45,9 +52,14 @@ class GuestOutput:
         symptom: Symptom | None = None,
         **fields: object,
     ) -> None:
-        """Record a failure. `name` is what the setting `tolerate` calls it. Its event also gets the `fields`."""
-        lines = [f"{summary}. Its last output:", *[f"  {line}" for line in self._log.last_lines]]
-        details = self._log.text("\n".join(lines)) if shows_output and self._log.last_lines else ""
+        """Record a failure, or only a tolerated error if the `tolerate` setting lists its `name`.
+
+        `shows_output` attaches the last lines of output. Any `fields` are added to the event.
+        """
+        details = ""
+        if shows_output and self._log.last_lines:
+            last_output = "\n".join(f"  {line}" for line in self._log.last_lines)
+            details = self._log.text(f"{summary}. Its last output:\n{last_output}")
         kind = PROGRAM_ERROR_TOLERATED if tolerated or name in self._tolerate else PROGRAM_FAILED
         self._log.add(
             kind, error=summary, signature=name, traceback=details, tolerate=name, **symptom_field(symptom), **fields
@@ -59,13 +71,12 @@ def trace_call(thread: Thread) -> None:
     machine = thread.machine
     if thread.is_before_call:
         thread.run()
-    arguments = [str(value) if abs(value) < 1 << 20 else hex(value) for value in thread.arguments[:4]]
+    arguments = [str(value) if abs(value) < _PRINT_AS_HEX_FROM else hex(value) for value in thread.arguments[:4]]
     if (index := _PATH_ARGUMENTS.get(thread.call_name)) is not None:
         with suppress(OSError):
             arguments[index] = repr(thread.read_text(thread.arguments[index]))
     seconds, rest_ns = divmod(machine.scheduler.now_ns + machine.start.boot_ns, 1_000_000_000)
     result = "(is restarted)" if thread.restart is not None else thread.registers[RESULT]
     name = f"{machine.start.peer} {thread.process.name}[{machine.processes.virtual_id(thread.tid)}]"
-    sys.stderr.write(
-        f"{seconds:4}.{rest_ns // 1_000:06} {name} {thread.call_name}({', '.join(arguments)}) = {result}\n"
-    )
+    call = f"{thread.call_name}({', '.join(arguments)})"
+    sys.stderr.write(f"{seconds:4}.{rest_ns // 1_000:06} {name} {call} = {result}\n")

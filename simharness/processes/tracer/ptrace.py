@@ -1,4 +1,11 @@
-"""The operations on a stopped thread (`ptrace(2)`)."""
+"""A thin layer over `ptrace(2)`: access a stopped thread's registers and memory, and resume it.
+
+A seccomp filter stops a traced thread before each system call that needs a handler. `Tracee` lets
+the handler skip, change, run or repeat that call, in the same way on x86-64 and arm64.
+`threads.Thread` extends `Tracee` with the state of the simulation.
+
+This code runs for every stop, so it avoids needless calls and allocations.
+"""
 
 import ctypes
 import errno
@@ -62,14 +69,17 @@ from simharness.support.errors import OutsideError  # noqa: TC001  # it is loade
 
 LIBC: Final = ctypes.CDLL(None, use_errno=True)
 _ptrace: Final = LIBC.ptrace
-_ptrace.argtypes, _ptrace.restype = [ctypes.c_long] * 4, ctypes.c_long
+_ptrace.argtypes = [ctypes.c_long] * 4
+_ptrace.restype = ctypes.c_long
 _quick_ptrace: Final = ctypes.PyDLL(None).ptrace
-"""For the three requests of each stop. It takes half the time, because it converts no arguments, and keeps the GIL and errno.
+"""A `ptrace` that takes half the time, for the three requests that every stop needs.
 
-An integer is passed as a C `int`, so an address must be a pointer of `ctypes`.
+It does not convert arguments, release the GIL or save errno. Integers are passed as C `int`, so an
+address must be a `ctypes` pointer.
 """
 _syscall: Final = LIBC["syscall"]
-_syscall.argtypes, _syscall.restype = [ctypes.c_long] * 6, ctypes.c_long
+_syscall.argtypes = [ctypes.c_long] * 6
+_syscall.restype = ctypes.c_long
 
 _OPTIONS: Final = (
     PTRACE_O_TRACESYSGOOD
@@ -87,18 +97,18 @@ CALL_STOP: Final = SIGTRAP | PTRACE_EVENT_SECCOMP << 8
 EXIT_STOP: Final = SIGTRAP | 0x80
 """After a call. PTRACE_O_TRACESYSGOOD sets the bit that tells it from a real SIGTRAP."""
 EXEC_STOP: Final = SIGTRAP | PTRACE_EVENT_EXEC << 8
-"""In a new program."""
+"""In `execve`, once the new program is loaded."""
 INTERRUPT_STOP: Final = SIGTRAP | PTRACE_EVENT_STOP << 8
 """On request of the tracer."""
 NO_CALL: Final = -1
-"""In place of the number of a call, this makes the kernel neither run nor restart one."""
+"""A system call number that makes the kernel neither run nor restart the call."""
 _INTERRUPTED: Final = (-errno.EINTR, -ERESTART_RESTARTBLOCK)
 _RESTARTS: Final = (-ERESTARTSYS, -ERESTARTNOINTR, -ERESTARTNOHAND)
 _SHORT_TEXT_BYTES: Final = 256
 """Most paths are shorter, and a short read is faster."""
 _MAX_REGISTER_SET_BYTES: Final = 16_384
-"""With the matrix registers of AMX, the largest has 11 kB."""
-_SECOND: Final = 1_000_000_000
+"""The largest register set, which includes the AMX matrix registers, takes 11 kB."""
+_NS_PER_SECOND: Final = 1_000_000_000
 _pack_timespec: Final = struct.Struct("2l").pack
 """A third of all stops read a clock, and this is seven times as fast as `Timespec`."""
 
@@ -108,7 +118,9 @@ class ThreadEndedError(Exception):
 
 
 def system_call(name: str, first: int = 0, second: int = 0, third: int = 0, fourth: int = 0, fifth: int = 0) -> int:
-    """Make a call in the tracer itself. A Python that is built for old systems, as that of conda is, lacks `os.pidfd_open`.
+    """Make a raw system call in the tracer itself.
+
+    Some Python builds, such as conda's, lack wrappers like `os.pidfd_open`.
 
     Raises:
         OSError: If it fails.
@@ -125,11 +137,11 @@ def seize(pid: int) -> None:
     Raises:
         OSError: If that is not allowed.
     """
-    _checked(PTRACE_SEIZE, pid, 0, _OPTIONS)
-    _checked(PTRACE_INTERRUPT, pid, 0, 0)
+    _checked_ptrace(PTRACE_SEIZE, pid, 0, _OPTIONS)
+    _checked_ptrace(PTRACE_INTERRUPT, pid, 0, 0)
 
 
-def _checked(request: int, tid: int, address: int, data: int) -> int:
+def _checked_ptrace(request: int, tid: int, address: int, data: int) -> int:
     result: int = _ptrace(request, tid, address, data)
     if result == -1:
         raise failure(ctypes.get_errno())
@@ -137,24 +149,28 @@ def _checked(request: int, tid: int, address: int, data: int) -> int:
 
 
 class Tracees:
-    """All threads of the tracer, by their real ids."""
+    """All traced threads, by their real ids."""
 
     def __init__(self) -> None:
         self.by_tid: dict[int, Tracee] = {}
         self.outside: OutsideError | None = None
         """Set when a thread gets a signal from outside the simulation."""
-        self._early: dict[int, None] = {}
-        """New threads whose first stop came before their parent's."""
+        self._new_stopped_tids: dict[int, None] = {}
+        """New threads that have stopped, and that `wait_for_new` has not claimed yet.
+
+        A child's first stop can arrive before its parent reports the `clone`.
+        """
 
     def next_stop(self) -> tuple[int, int]:
         """Wait for any thread. Return its id and why it has stopped, or 0 if it has ended.
 
-        Waiting for one thread could hang: the end of a main thread is reported only after those of the others.
+        Waiting for a specific thread could hang, because Linux reports the death of a main thread
+        only after the other threads have been reaped.
         """
         tid, status = os.waitpid(-1, WALL)
         if os.WIFSTOPPED(status):
             if tid not in self.by_tid:
-                self._early[tid] = None
+                self._new_stopped_tids[tid] = None
             return tid, status >> 8
         if (tracee := self.by_tid.pop(tid, None)) is not None:
             tracee.has_ended = True
@@ -163,13 +179,13 @@ class Tracees:
 
     def wait_for_new(self, tid: int) -> None:
         """Wait for the first stop of a new thread."""
-        while tid not in self._early:
+        while tid not in self._new_stopped_tids:
             if self.next_stop() == (tid, 0):
                 raise signal_error("a new process of a peer", SIGKILL)
-        del self._early[tid]
+        del self._new_stopped_tids[tid]
 
 
-class _Stopped:
+class _RegisterAccess:
     """The registers of a stopped thread."""
 
     def __init__(self, tid: int) -> None:
@@ -188,11 +204,11 @@ class _Stopped:
     def _transfer(self, request: int, which: int, values: bytes) -> bytes:
         buffer = ctypes.create_string_buffer(values, len(values))
         vector = IoVec(base=ctypes.addressof(buffer), len=len(values))
-        _checked(request, self.tid, which, vector.own_address())
+        _checked_ptrace(request, self.tid, which, vector.own_address())
         return buffer.raw[: vector.len]
 
 
-class _StoppedX86(_Stopped):
+class _X86RegisterAccess(_RegisterAccess):
     def __init__(self, tid: int) -> None:
         super().__init__(tid)
         self._pointer = ctypes.byref(self.registers)
@@ -206,13 +222,17 @@ class _StoppedX86(_Stopped):
         _quick_ptrace(x86_64.PTRACE_SETREGS, self.tid, None, self._pointer)
 
     def thread_pointer(self) -> int:
-        """Return the address of the thread's own variables."""
+        """Return the address of the thread-local storage."""
         pointer: int = self.registers[x86_64.FS_BASE]
         return pointer
 
 
-class _StoppedArm(_Stopped):
-    """Makes `registers` behave as on x86-64: a call keeps its number and its arguments, apart from its result."""
+class _ArmRegisterAccess(_RegisterAccess):
+    """Makes `registers` behave as on x86-64, where a call's result does not overwrite an argument.
+
+    On arm64, x0 is both the first argument and the result, and the call number is in a separate
+    register set. So `registers` has extra slots for the number and the first argument.
+    """
 
     def __init__(self, tid: int) -> None:
         super().__init__(tid)
@@ -225,14 +245,15 @@ class _StoppedArm(_Stopped):
 
     def load_registers(self) -> None:
         registers = self.registers
-        true_value = registers[aarch64.STOP_DIRECTION]
+        value_before_stop = registers[aarch64.STOP_DIRECTION]
         _quick_ptrace(PTRACE_GETREGSET, self.tid, aarch64.NT_PRSTATUS, self._general_set)
         _quick_ptrace(PTRACE_GETREGSET, self.tid, aarch64.NT_ARM_SYSTEM_CALL, self._number_set)
         registers[NUMBER] = self._number.value
         if self._stop == CALL_STOP:
             registers[aarch64.FIRST_ARGUMENT] = registers[RESULT]
         elif self._stop == EXIT_STOP:
-            registers[aarch64.STOP_DIRECTION] = true_value
+            # At this stop, Linux overwrites a register to tell entry from exit.
+            registers[aarch64.STOP_DIRECTION] = value_before_stop
 
     def store_registers(self) -> None:
         registers = self.registers
@@ -247,37 +268,49 @@ class _StoppedArm(_Stopped):
 
 
 if TYPE_CHECKING:
-    _StoppedHere = _StoppedX86
+    _NativeRegisterAccess = _X86RegisterAccess
 else:
-    _StoppedHere = _StoppedArm if IS_ARM else _StoppedX86
+    _NativeRegisterAccess = _ArmRegisterAccess if IS_ARM else _X86RegisterAccess
 
 
-class Tracee(_StoppedHere):
-    """A thread that runs only inside `resume`, `run` and `attempt`."""
+class Tracee(_NativeRegisterAccess):
+    """A traced thread. It is always stopped, except during `resume`.
+
+    `registers` is a copy that is loaded at each stop. Changes take effect with `store_registers`.
+
+    At a `CALL_STOP`, `is_before_call` is true, and the handler has these choices:
+
+    - Do nothing. The kernel runs the call at the next `resume`.
+    - `finish` the call with an emulated result.
+    - `run` or `attempt` the call now, to see its result. `finish` can then override the result, and
+      `rewind` returns to the stop before the call.
+    - `inject` another call first, which leaves the thread before the original call.
+    """
 
     def __init__(self, tracees: Tracees, tid: int, memory: int) -> None:
         super().__init__(tid)
         self.tracees = tracees
         self.memory = memory
         """A descriptor of `/proc/PID/mem`."""
-        self.is_before_call = self.has_ended = False
+        self.is_before_call = False
+        self.has_ended = False
         tracees.by_tid[tid] = self
 
     def on_end(self, status: int) -> None:
-        """Learn that the thread has ended with this status of `waitpid`."""
+        """Handle the thread's death, given its `waitpid` status. Subclasses implement this."""
         raise NotImplementedError
 
     # --- memory ------------------------------------------------------------------------------------------------------
 
     def read(self, address: int, size: int) -> bytes:
-        """Return bytes of the guest. All accesses raise EFAULT for a bad address."""
+        """Read the thread's memory. Like all accessors, this raises EFAULT for a bad address."""
         try:
             return os.pread(self.memory, size, address)
         except OSError:
             raise failure(errno.EFAULT) from None
 
     def write(self, address: int, data: bytes) -> None:
-        """Store bytes in the guest."""
+        """Write to the thread's memory."""
         try:
             os.pwrite(self.memory, data, address)
         except OSError:
@@ -285,21 +318,24 @@ class Tracee(_StoppedHere):
 
     def read_text(self, address: int) -> str:
         """Return a string that ends with a zero byte."""
-        text, end, _ = self.read(address, _SHORT_TEXT_BYTES).partition(b"\0")
-        return os.fsdecode(text if end else self.read(address, PATH_MAX).partition(b"\0")[0])
+        text, terminator, _ = self.read(address, _SHORT_TEXT_BYTES).partition(b"\0")
+        if not terminator:
+            text, _, _ = self.read(address, PATH_MAX).partition(b"\0")
+        return os.fsdecode(text)
 
     def read_time(self, address: int, unit_ns: int = 1) -> int:
         """Return a `timespec` in nanoseconds, or with `unit_ns` 1000 a `timeval`."""
         time = Timespec.read(self, address)
-        seconds, rest_ns = time.sec, time.nsec * unit_ns
-        if seconds < 0 or not 0 <= rest_ns < _SECOND:
+        seconds = time.sec
+        rest_ns = time.nsec * unit_ns
+        if seconds < 0 or not 0 <= rest_ns < _NS_PER_SECOND:
             raise failure(errno.EINVAL)
-        return seconds * _SECOND + rest_ns
+        return seconds * _NS_PER_SECOND + rest_ns
 
     def write_time(self, address: int, time_ns: int, unit_ns: int = 1) -> None:
         """Store what `read_time` reads, unless the pointer is null."""
         if address:
-            self.write(address, _pack_timespec(time_ns // _SECOND, time_ns % _SECOND // unit_ns))
+            self.write(address, _pack_timespec(time_ns // _NS_PER_SECOND, time_ns % _NS_PER_SECOND // unit_ns))
 
     # --- running -----------------------------------------------------------------------------------------------------
 
@@ -313,22 +349,25 @@ class Tracee(_StoppedHere):
         while not self.has_ended:
             tid, stop = self.tracees.next_stop()
             if stop == EXEC_STOP and tid != self.tid:  # `execve` gives a thread the id of the main thread
-                self._replace(self.tracees.by_tid[tid])
+                self._take_over_main_thread(self.tracees.by_tid[tid])
             if stop and tid == self.tid:
-                self._stop, self.is_before_call = stop, stop == CALL_STOP
+                self._stop = stop
+                self.is_before_call = stop == CALL_STOP
                 self.load_registers()
                 return stop
         raise ThreadEndedError
 
-    def _replace(self, main: "Tracee") -> None:
+    def _take_over_main_thread(self, main: "Tracee") -> None:
         self.tracees.by_tid[main.tid] = self.tracees.by_tid.pop(self.tid)
-        self.tid, main.has_ended = main.tid, True
+        self.tid = main.tid
+        main.has_ended = True
         main.on_end(0)
 
     def finish(self, result: int) -> None:
         """Set the result of the current call. If the kernel has not run it yet, it never does."""
         if self.is_before_call:
-            self.registers[NUMBER], self.is_before_call = NO_CALL, False
+            self.registers[NUMBER] = NO_CALL
+            self.is_before_call = False
         self.registers[RESULT] = result
         self.store_registers()
 
@@ -350,21 +389,22 @@ class Tracee(_StoppedHere):
         return saved
 
     def _restore(self, saved: list[int] | None, result: int) -> None:
-        # The guest relies on a call to keep the registers of its arguments.
+        # The program expects a system call to preserve the argument registers.
         if saved is not None:
             self.registers[:] = saved
         if saved is not None or result != self.registers[RESULT]:
             self.finish(result)
 
     def enter(self, *arguments: int, name: str | None = None) -> int:
-        """Start the current call with other first arguments, and return the next stop. The registers are not restored."""
+        """Start the call as `run` does, but return the next stop, and do not restore the registers."""
         self._substitute(name, arguments)
         return self.resume(0, PTRACE_SYSCALL)
 
     def run(self, *arguments: int, name: str | None = None) -> int:
-        """Let the kernel run the current call, with other first arguments or another name, and return its result.
+        """Let the kernel run the current call, which must not block, and return its result.
 
-        The call must not block.
+        Any `arguments` replace the leading arguments, and `name` replaces the call itself. The
+        original registers are restored afterwards.
         """
         saved = self._substitute(name, arguments)
         stop = self.resume(0, PTRACE_SYSCALL)
@@ -376,18 +416,23 @@ class Tracee(_StoppedHere):
     def attempt(self, *arguments: int, name: str | None = None) -> int | None:
         """Run a call as `run` does, but return None if it would block.
 
-        With an interrupt pending, each call of Linux completes or gives up at once. When the thread is resumed, the kernel
-        restarts the original call or runs a signal handler, by its own rules.
+        With an interrupt pending, a system call either completes or gives up at once. When the
+        thread is resumed after giving up, the kernel restarts the original call or runs a signal
+        handler.
 
-        The first argument must stay the same: on arm64, the tracer cannot set the one for a restart.
+        The first argument must not change, because on arm64 the tracer cannot restore it for a
+        restart.
         """
         saved = self._substitute(name, arguments)
         _ptrace(PTRACE_INTERRUPT, self.tid, 0, 0)
-        # This stop replaces that of the interrupt. By then, arm64 would have decided on a restart, whatever result is set.
+        # Stop at the call's exit instead of at the interrupt. By the time of the interrupt's stop,
+        # arm64 has already decided on a restart, whatever result we set.
         stop = self.resume(0, PTRACE_SYSCALL)
         assert stop == EXIT_STOP, hex(stop)
         result: int = self.registers[RESULT]
-        if result in _INTERRUPTED:  # only a signal handler may fail the call, and `restart_syscall` would use real time
+        # The call may fail with EINTR only if a signal handler runs, and `restart_syscall` would use
+        # real time.
+        if result in _INTERRUPTED:
             result = -ERESTARTNOHAND
         self._restore(saved, result)
         return None if result in _RESTARTS else result
@@ -398,15 +443,20 @@ class Tracee(_StoppedHere):
         self.finish(-error)
 
     def set_next_call(self, address: int, number: int, arguments: Sequence[int]) -> None:
-        """Leave the current call, and go on at the instruction for system calls at `address`, with this call."""
+        """Abandon the current call, and make another with the system call instruction at `address`."""
         registers = self.registers
-        registers[INSTRUCTION], registers[NUMBER], registers[NEXT_NUMBER] = address, NO_CALL, number
+        registers[INSTRUCTION] = address
+        registers[NUMBER] = NO_CALL
+        registers[NEXT_NUMBER] = number
         for index, value in zip(NEXT_ARGUMENTS, arguments, strict=False):
             registers[index] = value
         self.store_registers()
 
     def rewind(self, saved: list[int] | None = None) -> None:
-        """Go from after a call to the stop before it. No signal may be deliverable, apart from ignored ones, which are dropped."""
+        """Return from after a call to the stop before it, optionally with the `saved` registers.
+
+        Signals that arrive on the way are dropped, so only ignored signals may be deliverable.
+        """
         registers = self.registers
         if saved is not None:
             registers[:] = saved
@@ -423,7 +473,8 @@ class Tracee(_StoppedHere):
     def step(self) -> None:
         """Run one instruction with the present `registers`."""
         self.store_registers()
-        while self.resume(0, PTRACE_SINGLESTEP) == INTERRUPT_STOP:  # one that has come just after the last stop
+        # Skip an interrupt that arrived just after the last stop.
+        while self.resume(0, PTRACE_SINGLESTEP) == INTERRUPT_STOP:
             pass
 
     def request_stop(self) -> None:
@@ -452,7 +503,7 @@ class Tracee(_StoppedHere):
     def detach(self) -> None:
         """Stop tracing the thread."""
         del self.tracees.by_tid[self.tid]
-        _checked(PTRACE_DETACH, self.tid, 0, 0)
+        _checked_ptrace(PTRACE_DETACH, self.tid, 0, 0)
 
     def extended_state(self) -> list[bytes]:
         """Return the registers that `registers` lacks."""
@@ -464,15 +515,15 @@ class Tracee(_StoppedHere):
             self.set_register_set(which, values)
 
     def blocked_signals(self) -> int:
-        """Return the mask of the thread. In a call with a mask of its own, this is the one that it gets back afterwards."""
+        """Return the signal mask. During a call such as `ppoll`, this is the mask that will be restored."""
         mask = ctypes.c_ulong()
-        _checked(PTRACE_GETSIGMASK, self.tid, ctypes.sizeof(mask), ctypes.addressof(mask))
+        _checked_ptrace(PTRACE_GETSIGMASK, self.tid, ctypes.sizeof(mask), ctypes.addressof(mask))
         return mask.value
 
     def block_signals(self, bits: int) -> None:
         """Replace the mask of the thread."""
         mask = ctypes.c_ulong(bits)
-        _checked(PTRACE_SETSIGMASK, self.tid, ctypes.sizeof(mask), ctypes.addressof(mask))
+        _checked_ptrace(PTRACE_SETSIGMASK, self.tid, ctypes.sizeof(mask), ctypes.addressof(mask))
 
     def pending_signals(self, *, of_process: bool) -> list[SigInfo]:
         """Return the queue of signals for this thread, or for any thread of its process."""
@@ -481,6 +532,6 @@ class Tracee(_StoppedHere):
         while True:
             which = PeekSigInfoArgs(off=len(infos), flags=PTRACE_PEEKSIGINFO_SHARED if of_process else 0, nr=1)
             arguments = ctypes.create_string_buffer(bytes(which))
-            if not _checked(PTRACE_PEEKSIGINFO, self.tid, ctypes.addressof(arguments), ctypes.addressof(buffer)):
+            if not _checked_ptrace(PTRACE_PEEKSIGINFO, self.tid, ctypes.addressof(arguments), ctypes.addressof(buffer)):
                 return infos
             infos.append(SigInfo.unpack(buffer.raw))

@@ -1,4 +1,8 @@
-"""Finds the functions of programs and libraries by their symbols."""
+"""Look up functions in the symbol tables of ELF programs and libraries.
+
+The tracer uses this to report where a thread is stuck, and to patch library functions that read
+hardware randomness.
+"""
 
 import mmap
 import os
@@ -12,10 +16,12 @@ from simharness.processes.tracer.abi.elf import SHT_DYNSYM, SHT_SYMTAB, STT_FUNC
 from simharness.processes.tracer.threads import Process
 
 _FILE_MAPPING: Final = re.compile(rb"^(\w+)-(\w+) \S+ (\w+) \S+ \d+ +(/.*)", re.MULTILINE)
+"""A line of `/proc/PID/maps`. The groups are the start, end, file offset and path."""
+_SYMBOL_TYPE_MASK: Final = 0xF
 
 
 class FunctionSymbol(NamedTuple):
-    """A function and its place in its file. A name of C++ is mangled."""
+    """A function and its byte range in the file. C++ names are mangled."""
 
     name: str
     offset: int
@@ -23,7 +29,7 @@ class FunctionSymbol(NamedTuple):
 
 
 def functions_of(file: Path) -> Iterator[FunctionSymbol]:
-    """Yield the functions that a file names, the exported ones first. Yield none if it is gone or has another format."""
+    """Yield a file's functions, exported functions first. A missing or non-ELF file yields nothing."""
     with (
         suppress(OSError, ValueError, IndexError),
         file.open("rb") as stream,
@@ -35,18 +41,24 @@ def functions_of(file: Path) -> Iterator[FunctionSymbol]:
         for table in [section for kind in (SHT_DYNSYM, SHT_SYMTAB) for section in sections if section.sh_type == kind]:
             for start in range(table.sh_offset, table.sh_offset + table.sh_size, Symbol.SIZE):
                 symbol = Symbol.from_buffer_copy(data[start : start + Symbol.SIZE])
-                if symbol.info % 16 == STT_FUNC and symbol.size and symbol.shndx:
-                    code, name_at = sections[symbol.shndx], sections[table.sh_link].sh_offset + symbol.name
-                    name = data[name_at : data.find(b"\0", name_at)].decode(errors="replace")
-                    yield FunctionSymbol(name, symbol.value - code.sh_addr + code.sh_offset, symbol.size)
+                if symbol.info & _SYMBOL_TYPE_MASK == STT_FUNC and symbol.size and symbol.shndx:
+                    code_section = sections[symbol.shndx]
+                    name_offset = sections[table.sh_link].sh_offset + symbol.name
+                    name = data[name_offset : data.find(b"\0", name_offset)].decode(errors="replace")
+                    yield FunctionSymbol(
+                        name, symbol.value - code_section.sh_addr + code_section.sh_offset, symbol.size
+                    )
 
 
 def describe_address(process: Process, address: int) -> str:
     """Return `FUNCTION (FILE+OFFSET)`, or as much of that as is known."""
     for start, end, first_offset, path in _FILE_MAPPING.findall(process.read_file("maps")):
         if int(start, 16) <= address < int(end, 16):
-            file, offset = Path(os.fsdecode(path)), address - int(start, 16) + int(first_offset, 16)
+            file = Path(os.fsdecode(path))
+            offset = address - int(start, 16) + int(first_offset, 16)
             place = f"{file.name}+{offset:#x}"
-            found = (function for function in functions_of(file) if 0 <= offset - function.offset < function.size)
-            return next((f"{function.name} ({place})" for function in found), place)
+            for function in functions_of(file):
+                if function.offset <= offset < function.offset + function.size:
+                    return f"{function.name} ({place})"
+            return place
     return f"generated code at {address:#x}"
