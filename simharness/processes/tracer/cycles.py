@@ -158,9 +158,8 @@ class Stepper:
         for _ in states:
             self.step()
             checkpoints.append(self._checkpoint(counters))
-        if [checkpoint.state for checkpoint in checkpoints[1:]] != states or thread.extended_state() != checkpoints[
-            0
-        ].extended:
+        recorded_states = [checkpoint.state for checkpoint in checkpoints[1:]]
+        if recorded_states != states or thread.extended_state() != checkpoints[0].extended:
             raise NoCycleError
         for value in _TRIAL_VALUES:
             for start, end in pairwise(checkpoints):

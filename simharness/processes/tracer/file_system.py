@@ -372,10 +372,8 @@ class FileSystem:
 
         The disk would otherwise get a file whose writes it has not logged.
         """
-        if (
-            len({(target.startswith(self._disk_root), target.startswith(self._volatile_root)) for target in targets})
-            > 1
-        ):
+        areas = {(target.startswith(self._disk_root), target.startswith(self._volatile_root)) for target in targets}
+        if len(areas) > 1:
             raise failure(errno.EXDEV)
 
     def before_path_call(self, thread: Thread, targets: list[str]) -> None:

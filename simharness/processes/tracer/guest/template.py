@@ -132,8 +132,8 @@ class _Importer:
             if len(sys.modules) > max_modules:
                 return names[self._index :]
             if name not in sys.modules:
-                # Bypass `os.environb`, or the watch would count this as a use of the environment.
                 self._modules_before = list(sys.modules)
+                # Bypass `os.environb`, or the watch would count this as a use of the environment.
                 self._environment_before = dict(vars(os.environ)["_data"].items())
                 self._import_watched(name)
         return []
