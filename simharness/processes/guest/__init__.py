@@ -1,1 +1,5 @@
-"""Watches Python code in both runtimes: its errors, stalls, deadlocks and events. This code runs in the process of a peer."""
+"""Code that runs inside a peer's Python process and detects errors, stalls, deadlocks and events.
+
+Two runtimes share this package. In a `program`, stand-ins (Python replacements for sockets, clocks
+and threads) do the simulation. In an `executable`, the tracer intercepts real system calls.
+"""

@@ -1,8 +1,12 @@
-"""Reports each call that a program's code makes, and each turn of its loops.
+"""Report the calls and loop iterations of the code under test to a per-thread listener.
 
-Python 3.11 needs a profile function and a trace function. The first alone misses calls of other objects of C than functions,
-such as `tuple(items)` or a `partial`. Newer versions get the same events from `sys.monitoring`, which can switch them off at each
-location where they cannot matter.
+`stall_points.py` supplies the listeners, and turns these events into places where a thread can be
+suspended. There are two implementations:
+
+- From Python 3.12 on, `CallWatch` uses `sys.monitoring`. Its callbacks return `DISABLE` to switch
+  an event off at locations where it cannot matter.
+- Python 3.11 needs both a profile function and a trace function (`_Tracer`). A profile function
+  misses loops, and calls of C objects that are not functions, such as `tuple(items)` or a `partial`.
 """
 
 import _thread
@@ -21,37 +25,37 @@ _JUMPS_BACK: Final = frozenset(
 _NEXT_ITEM: Final = (dis.opmap["FOR_ITER"], dis.opmap["GET_ANEXT"])
 """The first instructions of `for` and `async for`."""
 _EFFECTS: Final = ("STORE_", "DELETE_", "POP_TOP")
-"""How the names of the instructions begin that end an assignment, a `del`, or an expression that is a statement."""
+"""Name prefixes of the instructions that end an assignment, a `del` or an expression statement."""
 _MONITORING: Final[Any] = getattr(sys, "monitoring", None)
-_TOOL: Final = 4
+_TOOL_ID: Final = 4
 """An id of `sys.monitoring` that is not reserved for debuggers, coverage or profilers."""
 _C_FUNCTIONS: Final = (BuiltinFunctionType, MethodDescriptorType)
-"""The objects of C whose calls a profile function sees."""
+"""The C callables that a profile function sees."""
 
 
 class Loop(NamedTuple):
-    """The place to which a loop jumps back."""
+    """A loop, described by its head: the instruction to which it jumps back."""
 
     line: int
     is_while: bool
     is_empty: bool
-    """Whether it only tests conditions: it stores nothing, and has no call as a statement."""
+    """Whether the loop only tests conditions, as a busy wait does: it has no assignment or call statement."""
 
 
 class CallListener(Protocol):
     """Receives the calls of one thread."""
 
     def on_event(self, frame: FrameType, event: str, value: object, /) -> None:
-        """Take an event as a function for `sys.setprofile` does."""
+        """Handle an event in the format of `sys.setprofile`."""
 
     def before_call(self, frame: FrameType) -> None:
         """Note that a frame begins a call."""
 
     def after_call(self, frame: FrameType) -> None:
-        """Note that the last call of a frame has returned. This may be repeated, or left out for a function of Python."""
+        """Note that the frame's last call has returned. For a Python callee, this may be repeated or skipped."""
 
     def after_jump_back(self, frame: FrameType, loop: Loop) -> None:
-        """Note that a loop of a frame begins another turn."""
+        """Note that a loop begins another iteration."""
 
 
 class _RunningThread(_thread._local):
@@ -71,15 +75,17 @@ def running_listener() -> CallListener | None:
 @cache
 def _loop_heads(code: CodeType) -> Mapping[int, Loop]:
     """Return the loops, by the offset of the instruction to which they jump back."""
-    steps = list(dis.get_instructions(code))
-    last_jumps = {step.argval: step.offset for step in steps if step.opcode in _JUMPS_BACK}
-    effects = [step.offset for step in steps if step.opname.startswith(_EFFECTS)]
-    return {
-        head: Loop(line or 0, _opcode_at(code, head) not in _NEXT_ITEM, not any(head <= at < jump for at in effects))
-        for head, jump in last_jumps.items()
-        for start, end, line in code.co_lines()
-        if start <= head < end
-    }
+    instructions = list(dis.get_instructions(code))
+    last_jump_by_head = {jump.argval: jump.offset for jump in instructions if jump.opcode in _JUMPS_BACK}
+    effect_offsets = [instruction.offset for instruction in instructions if instruction.opname.startswith(_EFFECTS)]
+    loops = {}
+    for head, last_jump in last_jump_by_head.items():
+        is_while = _opcode_at(code, head) not in _NEXT_ITEM
+        has_effect = any(head <= offset < last_jump for offset in effect_offsets)
+        for start, end, line in code.co_lines():
+            if start <= head < end:
+                loops[head] = Loop(line or 0, is_while=is_while, is_empty=not has_effect)
+    return loops
 
 
 def _opcode_at(code: CodeType, offset: int) -> int:
@@ -93,28 +99,38 @@ def _lines_with_calls(code: CodeType) -> frozenset[int | None]:
 
 
 class _Tracer:
-    """The trace function of a thread in Python 3.11. It passes events on to the one that it replaces, such as the line recorder."""
+    """The trace function of one thread in Python 3.11. Creating an instance installs it.
+
+    A thread can have only one trace function, so events are forwarded to the previous function
+    (`replaced`), such as the line recorder for coverage.
+    """
 
     def __init__(self, listener: CallListener, is_watched: Callable[[str], bool], stack: list[FrameType]) -> None:
-        self._listener, self._is_watched = listener, is_watched
+        self._listener = listener
+        self._is_watched = is_watched
         self.replaced: Any = sys.gettrace()
         for frame in stack:
-            frame.f_trace = self._local_function(frame)
+            frame.f_trace = self._frame_trace_function(frame)
         sys.settrace(self.on_start)
 
     def on_start(self, frame: FrameType, event: str, value: object) -> Any:
         if self.replaced is not None:
             self.replaced(frame, event, value)
             sys.settrace(self.on_start)  # a program may run `coverage`, whose tracer installs itself again
-        return self._local_function(frame)
+        return self._frame_trace_function(frame)
 
-    def _local_function(self, frame: FrameType) -> Any:
+    def _frame_trace_function(self, frame: FrameType) -> Any:
+        """Return the `f_trace` for a frame. It derives calls and jumps from opcode and line events."""
         if not self._is_watched(frame.f_code.co_filename):
             return self.replaced
-        lines, opcodes = _lines_with_calls(frame.f_code), frame.f_code.co_code
-        frame.f_trace_lines, frame.f_trace_opcodes = True, frame.f_lineno in lines
-        is_calling, heads = False, _loop_heads(frame.f_code)
-        last_offset, last_line = frame.f_lasti, 0
+        call_lines = _lines_with_calls(frame.f_code)
+        opcodes = frame.f_code.co_code
+        heads = _loop_heads(frame.f_code)
+        frame.f_trace_lines = True
+        frame.f_trace_opcodes = frame.f_lineno in call_lines
+        is_calling = False  # if true, the frame's next event means that its call has ended
+        last_offset = frame.f_lasti
+        last_line = 0
 
         def on_step(frame: FrameType, event: str, value: object) -> None:
             nonlocal is_calling, last_offset, last_line
@@ -126,12 +142,13 @@ class _Tracer:
                 # There is no event for a jump. But only a jump back reports an earlier instruction, or the same line again.
                 if frame.f_lasti in heads and (frame.f_lasti <= last_offset or frame.f_lineno == last_line):
                     self._listener.after_jump_back(frame, heads[frame.f_lasti])
-                last_offset, last_line = frame.f_lasti, frame.f_lineno
+                last_offset = frame.f_lasti
+                last_line = frame.f_lineno
             if event != "opcode":
                 if self.replaced is not None:
                     self.replaced(frame, event, value)
                 # Events for single instructions are slow, so only lines with a call have them.
-                frame.f_trace_opcodes = frame.f_lineno in lines
+                frame.f_trace_opcodes = frame.f_lineno in call_lines
             elif opcodes[frame.f_lasti] in CALLS:
                 is_calling = True
                 self._listener.before_call(frame)
@@ -140,13 +157,19 @@ class _Tracer:
 
 
 class CallWatch:
-    """Reports calls in the files that `is_watched` accepts. Only those that `needs_starts` accepts need `call` events."""
+    """Switches the reporting on and off. Each thread calls `start` and `stop` for itself.
+
+    Args:
+        is_watched: Whether the calls and loops in a file are reported.
+        needs_starts: Whether the listener needs a `call` event when a function of a file starts.
+    """
 
     def __init__(self, is_watched: Callable[[str], bool], needs_starts: Callable[[str], bool]) -> None:
-        self._is_watched, self._needs_starts = is_watched, needs_starts
+        self._is_watched = is_watched
+        self._needs_starts = needs_starts
 
     def start(self, listener: CallListener, stack: list[FrameType]) -> None:
-        """Start to watch the running thread, which has these frames."""
+        """Start watching the current thread. `stack` holds the frames that are already running."""
         self.resume()
         _running.listener = listener
         if _MONITORING is None:
@@ -154,7 +177,7 @@ class CallWatch:
             sys.setprofile(listener.on_event)
 
     def resume(self) -> None:
-        """Undo `stop` with `all_threads`, for the threads that have waited since then and so are still watched."""
+        """Switch `sys.monitoring` on. After `stop(all_threads=True)`, the other threads still have their listeners."""
         if _MONITORING is None:
             return
         events = _MONITORING.events
@@ -167,24 +190,25 @@ class CallWatch:
             events.C_RAISE: self._on_c_raise,
             events.JUMP: self._on_jump,
         }
-        if _MONITORING.get_tool(_TOOL) is None:
-            _MONITORING.use_tool_id(_TOOL, "simharness")
+        if _MONITORING.get_tool(_TOOL_ID) is None:
+            _MONITORING.use_tool_id(_TOOL_ID, "simharness")
             for event, callback in callbacks.items():
-                _MONITORING.register_callback(_TOOL, event, callback)
-        _MONITORING.set_events(_TOOL, sum(callbacks))
+                _MONITORING.register_callback(_TOOL_ID, event, callback)
+        _MONITORING.set_events(_TOOL_ID, sum(callbacks))
 
     def stop(self, stack: list[FrameType], *, all_threads: bool) -> None:
-        """Stop to watch the running thread. `all_threads` says that no other thread needs its calls either."""
+        """Stop watching the current thread. Pass `all_threads` if no other thread needs events either."""
         _running.listener = None
         if _MONITORING is not None:
             if all_threads:
-                _MONITORING.set_events(_TOOL, 0)
+                _MONITORING.set_events(_TOOL_ID, 0)
             return
         sys.setprofile(None)
         if isinstance(tracer := getattr(sys.gettrace(), "__self__", None), _Tracer):
             sys.settrace(tracer.replaced)
             for frame in stack:
-                frame.f_trace, frame.f_trace_opcodes = tracer.replaced, False
+                frame.f_trace = tracer.replaced
+                frame.f_trace_opcodes = False
 
     def _on_start(self, code: CodeType, _offset: int) -> object:
         if not self._needs_starts(code.co_filename):
@@ -194,7 +218,7 @@ class CallWatch:
         return None
 
     def _on_throw(self, *_: object) -> None:
-        """Report a start by `throw`. Python cannot disable this event."""
+        """Report that `throw` resumes a generator or coroutine. Python cannot disable this event."""
         if (listener := _running.listener) is not None:
             listener.on_event(sys._getframe(1), "call", None)
 

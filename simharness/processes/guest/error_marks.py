@@ -1,7 +1,9 @@
-"""Marks exceptions of the code under test, so that this code does not see the marks.
+"""Attach marks to exceptions without the code under test noticing. `failures.py` reads the marks.
 
-An attribute would travel with `pickle` and `copy`, and a frozen dataclass refuses it. A table of the errors would keep their
-frames, and the sockets in them, alive. Built-in exceptions have no weak references.
+The obvious approaches do not work. An attribute would travel with `pickle` and `copy`, and a frozen
+dataclass refuses it. A table of errors would keep their frames, and the sockets in them, alive.
+Built-in exceptions do not support weak references. So we replace the error's `__dict__` with a
+`dict` subclass, and store the marks on that object.
 """
 
 import enum
@@ -12,13 +14,13 @@ class ErrorMark(enum.Enum):
     """What the simulator knows about an error."""
 
     RECORDED = enum.auto()
-    """It has an event."""
+    """The error was recorded as unhandled, and must not be recorded again."""
     LISTED = enum.auto()
     """It was caught and logged. It still fails the run if it is raised again and not handled."""
     HELD = enum.auto()
-    """It was unread when its program was stopped."""
+    """A task or future still held the error, unread, when the program was stopped."""
     ENDED_TEST = enum.auto()
-    """It has ended the function of a service test."""
+    """The error propagated out of a service test's function."""
 
 
 class _Attributes(dict[str, Any]):

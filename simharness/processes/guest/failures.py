@@ -1,4 +1,14 @@
-"""Records each failure of a program as an event: `ProgramFailed`, or `ProgramErrorTolerated` if the scenario tolerates it."""
+"""Record a program's failures as `ProgramFailed` or `ProgramErrorTolerated` events.
+
+Detectors such as `unhandled.py`, `logged_errors.py` and `deadlocks.py` all report here. Terms:
+
+- A *signature*, such as `KeyError at shop.py:12`, identifies a failure across runs.
+- A failure is *tolerated* if the setting `tolerate` names its class or signature.
+- A *symptom* marks an error that an outage can cause, such as a lost connection. It is recorded
+  as a failure, but a service test may *excuse* it later if a matching fault was injected.
+- An error is *held* if a task or future still had it, unread, when the program was stopped. After
+  the end of the run, the program runs on without a network to show whether it handles the error.
+"""
 
 import asyncio
 import traceback
@@ -21,11 +31,11 @@ from simharness.simulator.process_formats.program_events import (
 )
 from simharness.support.raised import Raised
 
-_UNREAD: Final = " (unread)"
+_UNREAD_SUFFIX: Final = " (unread)"
 
 
 class Failures:
-    """The failures of one process."""
+    """Writes failures to the event log. A process has one instance, and records each error at most once."""
 
     of_process: ClassVar["Failures"]
     """The instance of this process."""
@@ -39,7 +49,7 @@ class Failures:
         """Called with each recorded error and the signature in its event, while its frames still have their variables."""
 
     def mark_held(self, error: BaseException) -> None:
-        """Note that the program is stopped with an unread error. An error after the end of the run is not marked."""
+        """Mark an unread error as held, unless it arose after the end of the run."""
         if not self._log.is_closed:
             add_mark(error, ErrorMark.HELD)
 
@@ -57,8 +67,8 @@ class Failures:
         Args:
             error: The error.
             context: A line that says where it appeared, if its traceback does not.
-            at: Its stack, if it has no traceback. Or the line that has started the code of its traceback.
-            tolerated: Tolerate it, whatever the setting says.
+            at: A substitute stack for an error without a traceback, or the line that started the failed task.
+            tolerated: Tolerate the error regardless of the setting.
             if_excusable: Called with the signature if the error is a failure that an outage may excuse.
         """
         if has_mark(error, ErrorMark.RECORDED):
@@ -67,22 +77,34 @@ class Failures:
         causes = _leaf_exceptions(error)
         fatal = [cause for cause in causes if not self._tolerates(cause, at)]
         bugs = [cause for cause in fatal if _symptom(cause) is None]
+        # An exception group is reported by its most serious member.
         cause = (bugs or fatal or causes)[0]
+        is_failure = bool(fatal) and not tolerated
         is_held = _comes_from_held(error, set())
-        signature = _signature(cause, at) + (_UNREAD if is_held else "")
-        # After the end of the run, only the errors that the program held by then count.
-        (self._log.add_even_if_closed if is_held else self._log.add)(
-            PROGRAM_FAILED if fatal and not tolerated else PROGRAM_ERROR_TOLERATED,
-            error="".join(traceback.format_exception_only(error)).strip(),
-            signature=signature,
-            traceback=(f"{context}\n" if context else "") + _traceback(error, at),
-            tolerate=_signature(cause, at),  # the whole class could hide other errors
+        signature = _signature(cause, at)
+        if is_held:
+            signature += _UNREAD_SUFFIX
+
+        heading = f"{context}\n" if context else ""
+        fields: dict[str, object] = {
+            "error": "".join(traceback.format_exception_only(error)).strip(),
+            "signature": signature,
+            "traceback": heading + _format_traceback(error, at),
+            "tolerate": _signature(cause, at),  # suggesting the whole class could hide other errors
             **symptom_field(_symptom(cause)),
-            **({"unknown_class": name} if (name := unknown_class(cause)) else {}),
-            **({"ended_test": True} if has_mark(error, ErrorMark.ENDED_TEST) else {}),
-            **({"raised": Raised.of(error).as_table()} if fatal and not tolerated else {}),
-        )
-        if fatal and not (bugs or tolerated) and (is_held or not self._log.is_closed):
+        }
+        if class_name := unknown_class(cause):
+            fields["unknown_class"] = class_name
+        if has_mark(error, ErrorMark.ENDED_TEST):
+            fields["ended_test"] = True
+        if is_failure:
+            fields["raised"] = Raised.of(error).as_table()
+
+        # After the end of the run, only the errors that the program held by then count.
+        add_event = self._log.add_even_if_closed if is_held else self._log.add
+        add_event(PROGRAM_FAILED if is_failure else PROGRAM_ERROR_TOLERATED, **fields)
+        is_recorded = is_held or not self._log.is_closed
+        if is_recorded and is_failure and not bugs:
             if_excusable(signature)
         self.after_error(cause, self._log.text(signature))
 
@@ -91,35 +113,35 @@ class Failures:
         self._log.add_even_if_closed(PROGRAM_WORKER, state=state, signature=signature)
 
     def add_retried_status(self, status: int) -> None:
-        """Record an HTTP response after which the test tries again. It fails nothing, but a Pass lists it."""
+        """Record an HTTP status that made the test retry. It is not a failure, but the report lists it."""
         name = f"HTTP {status}"
         self._log.add(PROGRAM_ERROR_TOLERATED, error=name, signature=name, traceback="", excuse=Excuse.RETRIED)
 
     def add_verdict(self, summary: str, text: str, error: BaseException | None) -> None:
-        """Record that pytest has failed an existing test, with its text. Some failures have no error, such as a strict `xfail`."""
+        """Record a test failure that pytest reported. Some have no exception, such as a strict `xfail`."""
         signature = self._log.text("Failed" if error is None else _signature(error, ()))
         self._log.add(PROGRAM_FAILED, error=summary, signature=signature, traceback=text, is_verdict=True)
         if error is not None:
             self.after_error(error, signature)
 
     def add_finding(self, signature: str, error: BaseException) -> None:
-        """Record a failed check of ours. `error` is not raised, but gives `xfail` its class and a debugger its frame."""
+        """Record that a simharness check failed. `error` gives `xfail` a class to match and the debugger a frame."""
         raised = Raised.of(error).as_table()
         self._log.add(PROGRAM_FAILED, error=str(error), signature=signature, traceback="", raised=raised)
         self.after_error(error, self._log.text(signature))
 
     def add_handled_error(self, error: BaseException, excuse: Excuse, at: Sequence[SourceLine] = ()) -> None:
-        """Record an error that is logged or retried, once. It fails nothing, but a Pass lists it."""
+        """Record an error that was logged or retried, once. It is not a failure, but the report lists it."""
         if not has_mark(error, ErrorMark.RECORDED) and not has_mark(error, ErrorMark.LISTED):
             add_mark(error, ErrorMark.LISTED)
             summary = "".join(traceback.format_exception_only(error)).strip()
             signature = _signature(_leaf_exceptions(error)[0], at)
-            text = _traceback(error, at)
+            text = _format_traceback(error, at)
             self._log.add(PROGRAM_ERROR_TOLERATED, error=summary, signature=signature, traceback=text, excuse=excuse)
             self.after_error(error, self._log.text(signature))
 
     def add_background_error(self, error: BaseException | None, context: str = "", **options: object) -> None:
-        """Record an error outside the main thread's own stack. There, a cancellation or `sys.exit()` is a normal end."""
+        """Like `add_error`, for a thread, task or callback. Cancellation and `sys.exit(0)` are normal ends there."""
         is_exit = isinstance(error, SystemExit) and not error.code
         if isinstance(error, BaseException) and not is_exit and not isinstance(error, asyncio.CancelledError):
             self.add_error(error, context, **options)  # type: ignore[arg-type]  # the options are those of `add_error`
@@ -141,11 +163,14 @@ class Failures:
 
     def _tolerates(self, error: BaseException, at: Sequence[SourceLine]) -> bool:
         names = [self._log.text(_signature(error, at))]
-        # A program that tolerates `OSError` for its network must still learn of a call that is not simulated.
-        for kind in [type(error)] if type(error).__module__.startswith("simharness.") else type(error).__mro__:
+        # Our own errors do not match by base class: a program that tolerates `OSError` for its
+        # network must still learn of a call that is not simulated.
+        is_simulator_error = type(error).__module__.startswith("simharness.")
+        classes = (type(error),) if is_simulator_error else type(error).__mro__
+        for kind in classes:
             package = kind.__module__.partition(".")[0]
             names += [kind.__name__, f"{package}.{kind.__name__}", f"{kind.__module__}.{kind.__qualname__}"]
-        return any(name.removesuffix(_UNREAD) in names for name in self.tolerate)
+        return any(name.removesuffix(_UNREAD_SUFFIX) in names for name in self.tolerate)
 
 
 def _symptom(error: BaseException) -> Symptom | None:
@@ -159,7 +184,7 @@ def _comes_from_held(error: BaseException | None, visited: set[int]) -> bool:
     if error is None or id(error) in visited:
         return False
     visited.add(id(error))
-    # Not `__context__`: a handler may try again, and fail only because the program runs alone.
+    # Ignore `__context__`: a handler may retry, and fail only because the network is gone after the run.
     sources = (error.__cause__, *_leaf_exceptions(error))
     return has_mark(error, ErrorMark.HELD) or any(_comes_from_held(source, visited) for source in sources)
 
@@ -171,7 +196,7 @@ def _leaf_exceptions(error: BaseException) -> list[BaseException]:
     return [error]
 
 
-def _start_of(error: BaseException, at: Sequence[SourceLine]) -> list[SourceLine]:
+def _starting_lines(error: BaseException, at: Sequence[SourceLine]) -> list[SourceLine]:
     """Return the line that has started the failed code, if the traceback has only lines of the standard library."""
     lines = frames.lines_of(error)
     if not lines or frames.nearest(lines).origin < CodeOrigin.STANDARD_LIBRARY:
@@ -180,16 +205,17 @@ def _start_of(error: BaseException, at: Sequence[SourceLine]) -> list[SourceLine
 
 
 def _signature(error: BaseException, at: Sequence[SourceLine]) -> str:
-    stack = [*_start_of(error, at), *frames.lines_of(error)] or at
-    return type(error).__name__ + (f" at {frames.failing_line(stack)}" if stack else "")
+    stack = [*_starting_lines(error, at), *frames.lines_of(error)] or at
+    name = type(error).__name__
+    return f"{name} at {frames.failing_line(stack)}" if stack else name
 
 
-def _traceback(error: BaseException, at: Sequence[SourceLine]) -> str:
+def _format_traceback(error: BaseException, at: Sequence[SourceLine]) -> str:
     """Return the traceback of an error, without the frames of the simulator at its start."""
     described = traceback.TracebackException.from_exception(error)
     if not described.stack:
         described.stack = traceback.StackSummary.from_list([(*line, None) for line in at])
     while described.stack and SourceLine(described.stack[0].filename, 0, "").origin is CodeOrigin.SIMULATOR:
         del described.stack[0]
-    described.stack[:0] = traceback.StackSummary.from_list([(*line, None) for line in _start_of(error, at)])
+    described.stack[:0] = traceback.StackSummary.from_list([(*line, None) for line in _starting_lines(error, at)])
     return "".join(described.format())

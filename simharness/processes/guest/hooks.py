@@ -1,4 +1,4 @@
-"""Ways to watch the calls of the standard library and of other packages."""
+"""Monkey-patching helpers, with which the detectors in a peer observe libraries. Patches are permanent."""
 
 import functools
 import sys
@@ -29,21 +29,27 @@ def replace(owner: Any, name: str, function: Callable[..., Any]) -> None:
 
 
 def after_import(name: str, change: Callable[[Any], object]) -> None:
-    """Call `change` with a module, as soon as the program has imported it."""
+    """Call `change` with a module once it is imported. Importing it ourselves would change the program."""
 
     class Finder:
         @staticmethod
         def find_spec(wanted: str, path: Any, _target: object = None) -> Any:
             if wanted != name:
                 return None
-            # A later finder may refuse the module, or wait for it too.
-            later = sys.meta_path[sys.meta_path.index(Finder) + 1 :]
-            spec: Any = next(
-                filter(None, (finder.find_spec(name, path) for finder in later if hasattr(finder, "find_spec"))), None
-            )
-            if spec is not None:
-                execute = spec.loader.exec_module
-                spec.loader.exec_module = lambda module: (execute(module), change(module))
+            # Delegate to the later finders: they may refuse the module, or be hooks for it too.
+            for finder in sys.meta_path[sys.meta_path.index(Finder) + 1 :]:
+                spec: Any = finder.find_spec(name, path) if hasattr(finder, "find_spec") else None
+                if spec is not None:
+                    break
+            else:
+                return None
+            execute = spec.loader.exec_module
+
+            def execute_and_change(module: Any) -> None:
+                execute(module)
+                change(module)
+
+            spec.loader.exec_module = execute_and_change
             return spec
 
     if name in sys.modules:

@@ -1,4 +1,9 @@
-"""The inspection of a Python process when it ends, or when the run does. It is the same in both runtimes."""
+"""Check a Python process for failures that only show when the process or the run ends.
+
+Both runtimes call `inspect_process` with their threads. If the process is ending, its unread errors
+are final. If only the run is ending, the program might still have read them, so the caller lets it
+run on without a network before they count.
+"""
 
 from collections.abc import Sequence
 from typing import Any, Literal, NamedTuple, TypeAlias
@@ -12,12 +17,12 @@ Reason: TypeAlias = Literal["exit", "kill", "end"]
 
 
 class Inspection(NamedTuple):
-    """What the end of the run shows besides failures. It is empty if only the process ends."""
+    """The state of a process at the end of the run. It is empty for the reasons `exit` and `kill`."""
 
     places: list[str]
     """Where threads and tasks wait."""
     holds_errors: bool
-    """Whether a task or a future has an unread error. The process must then run on alone, since it may still read it."""
+    """Whether a task or future has an unread error, so that the process must run on."""
 
 
 def inspect_process(failures: Failures, reason: Reason, threads: Threads, futures: Sequence[Any]) -> Inspection:
@@ -29,4 +34,6 @@ def inspect_process(failures: Failures, reason: Reason, threads: Threads, future
     if reason != "end":
         return Inspection([], holds_errors=False)
     long_lived.add_lost_workers()
-    return Inspection(waiters.describe(all_waiters), bool(unhandled.hold_unread_errors(failures, futures)))
+    places = waiters.describe(all_waiters)
+    unread_errors = unhandled.hold_unread_errors(failures, futures)
+    return Inspection(places, holds_errors=bool(unread_errors))

@@ -1,6 +1,7 @@
 """Records which lines a Python process runs, for `coverage run` and pytest-cov.
 
-`support/run_context/measured_coverage.py` stores them.
+As in coverage.py, an *arc* is a step from one line to the next. The negated first line of a function
+stands for its entry or exit. The engine stores the arcs in `support/run_context/measured_coverage.py`.
 
 The package `coverage` cannot run in a peer. It would use the peer's random bytes, clocks, locks and disk, and so change the run.
 It also saves its data at exit, and most peers are killed. This recorder reports each arc at once, when it first occurs.
@@ -17,56 +18,69 @@ from simharness.processes.shared.frames import CodeOrigin, SourceLine
 from simharness.support.run_context.coverage_arc import Arc
 
 _MONITORING: Final[Any] = getattr(sys, "monitoring", None)
-_TOOL: Final = 3
-"""An id of `sys.monitoring`. That for coverage stays free, because the program may measure itself."""
-_RESUME, _YIELD = dis.opmap["RESUME"], dis.opmap["YIELD_VALUE"]
+_TOOL_ID: Final = 3
+"""Our `sys.monitoring` tool id. `COVERAGE_ID` stays free, because the program may measure itself."""
+_RESUME: Final = dis.opmap["RESUME"]
+_YIELD: Final = dis.opmap["YIELD_VALUE"]
 _LINE_BITS: Final = 32
+"""An arc is packed into one integer, with its start line shifted by this many bits."""
 
 
 class _Recorder:
-    """Follows the frames of all threads."""
+    """Turns the frame events of all threads into arcs.
+
+    A frame gets `_enter`, a `_record_arc` per line, and `_leave`; a generator repeats this on each resume.
+    `_is_measured` must come before each of them, because it creates the file's entry in `_reported_arcs`.
+    """
 
     def __init__(self, packages: Collection[str], report: Callable[[Arc], object]) -> None:
-        self._packages, self._report = packages, report
+        self._packages = packages
+        self._report = report
         # These hold only numbers. Other objects would make the program's garbage collector run earlier.
-        self._seen: dict[str, set[int] | None] = {}
+        self._reported_arcs: dict[str, set[int] | None] = {}
         """The reported arcs of each file; None if the file is not measured."""
-        self._lines: dict[int, int] = {}
+        self._last_lines: dict[int, int] = {}
         """The last line of each running frame, by its address. A stack would not do, because greenlets switch stacks."""
 
     def _is_measured(self, code: CodeType, frame: FrameType) -> bool:
         file = code.co_filename
-        if file not in self._seen:
+        if file not in self._reported_arcs:
             is_wanted = SourceLine(file, 0, "").origin is CodeOrigin.PROJECT
             is_wanted |= _module_of(frame).partition(".")[0] in self._packages
-            self._seen[file] = set() if is_wanted and not file.startswith("<") else None
-        return self._seen[file] is not None
+            self._reported_arcs[file] = set() if is_wanted and not file.startswith("<") else None
+        return self._reported_arcs[file] is not None
 
     def _enter(self, frame: FrameType) -> None:
-        code, index = frame.f_code, frame.f_lasti
-        is_start = code.co_code[index] == _RESUME and not code.co_code[index + 1]  # else a generator continues
-        self._lines[id(frame)] = -code.co_firstlineno if is_start else frame.f_lineno or 0
-
-    def _step(self, frame: FrameType, end: int) -> None:
         code = frame.f_code
-        start, self._lines[id(frame)] = self._lines.get(id(frame), -code.co_firstlineno), end
-        seen, key = self._seen[code.co_filename], (start << _LINE_BITS) + end
+        offset = frame.f_lasti
+        if code.co_code[offset] == _RESUME and code.co_code[offset + 1] == 0:  # `RESUME 0` starts a function
+            self._last_lines[id(frame)] = -code.co_firstlineno
+        else:  # a generator continues
+            self._last_lines[id(frame)] = frame.f_lineno or 0
+
+    def _record_arc(self, frame: FrameType, end: int) -> None:
+        code = frame.f_code
+        start = self._last_lines.get(id(frame), -code.co_firstlineno)
+        self._last_lines[id(frame)] = end
+        seen = self._reported_arcs[code.co_filename]
+        key = (start << _LINE_BITS) + end
         if seen is not None and key not in seen:
             seen.add(key)
             self._report(Arc(code.co_filename, _module_of(frame), start, end))
 
     def _leave(self, frame: FrameType) -> None:
         code = frame.f_code
-        if code.co_code[frame.f_lasti] not in {_YIELD, _RESUME}:  # versions differ in where a suspended frame is
-            self._step(frame, -code.co_firstlineno)
-        self._lines.pop(id(frame), None)
+        # A yield is not an exit. Python versions differ in which instruction a suspended frame is at.
+        if code.co_code[frame.f_lasti] not in {_YIELD, _RESUME}:
+            self._record_arc(frame, -code.co_firstlineno)
+        self._last_lines.pop(id(frame), None)
 
     def trace(self, frame: FrameType, event: str, _: object) -> Any:
-        """Be the trace function of threads and frames in Python 3.11."""
+        """Handle a `sys.settrace` event. Python 3.11 has no `sys.monitoring`."""
         if not self._is_measured(frame.f_code, frame):
             return None
         if event == "line":
-            self._step(frame, frame.f_lineno or 0)
+            self._record_arc(frame, frame.f_lineno or 0)
         elif event == "call":
             self._enter(frame)
         elif event == "return":
@@ -83,23 +97,24 @@ class _Recorder:
 
             return on_event
 
-        events, disable = _MONITORING.events, _MONITORING.DISABLE
+        events = _MONITORING.events
+        disable = _MONITORING.DISABLE
         callbacks = {
-            events.LINE: callback(lambda frame: self._step(frame, frame.f_lineno or 0), disable),
+            events.LINE: callback(lambda frame: self._record_arc(frame, frame.f_lineno or 0), disable),
             **dict.fromkeys((events.PY_START, events.PY_RESUME), callback(self._enter, disable)),
             **dict.fromkeys((events.PY_RETURN, events.PY_YIELD), callback(self._leave, disable)),
-            # Python does not allow to disable the events of exceptions.
+            # Exception events cannot be disabled.
             events.PY_THROW: callback(self._enter, None),
             events.PY_UNWIND: callback(self._leave, None),
         }
-        _MONITORING.use_tool_id(_TOOL, "simharness coverage")
+        _MONITORING.use_tool_id(_TOOL_ID, "simharness coverage")
         for event, function in callbacks.items():
-            _MONITORING.register_callback(_TOOL, event, function)
-        _MONITORING.set_events(_TOOL, sum(callbacks))
+            _MONITORING.register_callback(_TOOL_ID, event, function)
+        _MONITORING.set_events(_TOOL_ID, sum(callbacks))
 
 
 def _module_of(frame: FrameType) -> str:
-    """Return the name by which the module of a frame is imported, also if `python -m` runs it."""
+    """Return the importable name of a frame's module, even if `python -m` runs it as `__main__`."""
     name = frame.f_globals.get("__name__")
     return str(getattr(frame.f_globals.get("__spec__"), "name", name) if name == "__main__" else name)
 

@@ -1,7 +1,10 @@
-"""Judges the errors that code catches and logs, by one rule for all libraries (ruling PG1).
+"""Decide whether an error that was caught and logged fails the run.
 
-A library that only logs an error has not handled it: it cannot know what the error means to the program. So the error fails the
-run, as one that no code catches. In these cases it is only listed:
+Servers and job queues typically catch whatever a handler raises, log the traceback and carry on.
+Such a library has not handled the error, because it cannot know what the error means to the program.
+So we hook the ways of writing a traceback, and treat the error as unhandled.
+
+An error is only listed in the report, without failing the run, if:
 
 - the program's own code has caught it, or logs it;
 - it is logged below the level `ERROR`, or only formatted, for example to be stored with a job;
@@ -30,7 +33,8 @@ _WRITERS: Final = ("logging", "traceback", "twisted.python.log", "twisted.python
 def install(failures: Failures) -> None:
     """Record each error whose traceback is logged, printed or formatted from now on."""
 
-    def written(error: object, *, is_severe: bool, at: Sequence[SourceLine] = ()) -> None:
+    def report_error(error: object, *, is_severe: bool, at: Sequence[SourceLine] = ()) -> None:
+        """Record an error whose traceback is being output. `at` substitutes for a missing traceback."""
         if not (isinstance(error, BaseException) and (stack := frames.lines_of(error) or at)):
             return
         writer = frames.caller(*_WRITERS)
@@ -39,73 +43,82 @@ def install(failures: Failures) -> None:
         else:
             failures.add_handled_error(error, Excuse.LOGGED, at)
 
-    _watch_logging(written)
-    _watch_printing(written)
-    _watch_twisted(written)
+    _watch_logging(report_error)
+    _watch_printing(report_error)
+    _watch_twisted(report_error)
 
 
 def _is_unhandled(error: BaseException, stack: Sequence[SourceLine], writer: SourceLine) -> bool:
-    handler = min(stack[0].origin, writer.origin)  # a traceback begins where its error was caught
-    has_left_the_program = frames.nearest(stack).origin < handler
-    return has_left_the_program or (handler > CodeOrigin.ENTRY_PACKAGE and not is_outage_error(error))
+    """Return whether only a library has dealt with an error. `writer` is the line that logs it."""
+    # A traceback begins where its error was caught. A lower origin is closer to the user's code.
+    handler_origin = min(stack[0].origin, writer.origin)
+    if frames.nearest(stack).origin < handler_origin:
+        return True  # the error escaped from code that the library had called
+    is_handled_by_library = handler_origin > CodeOrigin.ENTRY_PACKAGE
+    return is_handled_by_library and not is_outage_error(error)
 
 
-def _watch_logging(written: Callable[..., None]) -> None:
+def _watch_logging(report_error: Callable[..., None]) -> None:
     is_enabled_for = logging.Logger.isEnabledFor
 
     def watched_is_enabled_for(logger: logging.Logger, level: int) -> bool:
         # This is the only method that every call of a logger reaches, also if the program has switched the logger off.
         is_enabled = is_enabled_for(logger, level)
         if is_enabled or level >= logging.ERROR:
-            written(_logged_error(), is_severe=level >= logging.ERROR)
+            report_error(_logged_error(), is_severe=level >= logging.ERROR)
         return is_enabled
 
     replace(logging.Logger, "isEnabledFor", watched_is_enabled_for)
 
 
 def _logged_error() -> object:
-    """Return the error whose traceback the running call of a logger has, or None."""
+    """Return the error whose traceback the current logging call includes, or None."""
     call = running_log_call()
-    info = call.get("kwargs", {}).get("exc_info")
-    if isinstance(info, tuple | BaseException):
-        return info[1] if isinstance(info, tuple) else info
-    texts = [text for text in (call.get("msg"), *call.get("args", ())) if isinstance(text, str)]
-    return sys.exception() if info or any(_TRACEBACK_HEADER in text for text in texts) else None
+    exc_info = call.get("kwargs", {}).get("exc_info")
+    if isinstance(exc_info, tuple):
+        return exc_info[1]
+    if isinstance(exc_info, BaseException):
+        return exc_info
+    strings = [text for text in (call.get("msg"), *call.get("args", ())) if isinstance(text, str)]
+    if exc_info or any(_TRACEBACK_HEADER in text for text in strings):
+        return sys.exception()
+    return None
 
 
-def _watch_printing(written: Callable[..., None]) -> None:
+def _watch_printing(report_error: Callable[..., None]) -> None:
+    # The functions of `traceback` accept either an error, or its type, value and traceback.
     def printed(error: object = None, value: object = None, *_: object, **__: object) -> None:
-        written(value if isinstance(error, type) else error, is_severe=not _is_in_log_handler())
+        report_error(value if isinstance(error, type) else error, is_severe=not _is_in_log_handler())
 
     def formatted(error: object = None, value: object = None, *_: object, **__: object) -> None:
-        written(value if isinstance(error, type) else error, is_severe=False)
+        report_error(value if isinstance(error, type) else error, is_severe=False)
 
-    def streamed(text: object) -> None:
+    def on_stream_write(text: object) -> None:
         if isinstance(text, str) and _TRACEBACK_HEADER in text:
             printed(sys.exception())
 
     before(traceback, "print_exception", printed)
     before(traceback, "format_exception", formatted)
     for stream in (sys.stdout, sys.stderr):
-        before(stream, "write", streamed)
+        before(stream, "write", on_stream_write)
 
 
 def _is_in_log_handler() -> bool:
-    """Tell whether a log record is being written. Its level has already decided."""
+    """Return whether a log handler is running. The record's level has then already decided the severity."""
     return any(frame.f_code.co_qualname == "Logger.callHandlers" for frame in frames.frames_of(sys._getframe()))
 
 
-def _watch_twisted(written: Callable[..., None]) -> None:
+def _watch_twisted(report_error: Callable[..., None]) -> None:
     """Watch Twisted's own log, which uses neither `logging` nor `traceback`."""
 
     def observe(event: dict[str, Any]) -> None:
         if (failure := event.get("log_failure")) is not None:
             is_severe = event["log_level"].name in {"error", "critical"}
-            written(failure.value, is_severe=is_severe, at=stack_of_failure(failure))
+            report_error(failure.value, is_severe=is_severe, at=stack_of_failure(failure))
 
     after_import("twisted.logger", lambda module: module.globalLogPublisher.addObserver(observe))
 
 
 def stack_of_failure(failure: Any) -> list[SourceLine]:
-    """Return the traceback of a `Failure` of Twisted, which removes it from the error."""
+    """Return the stack of a Twisted `Failure`. Twisted strips the traceback from the error itself."""
     return [SourceLine(file, number, function) for function, file, number, *_ in failure.frames]

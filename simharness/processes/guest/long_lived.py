@@ -1,11 +1,17 @@
-"""Finds the long-lived threads, tasks and pool jobs that an error ends, and that nothing replaces (ruling SV4).
+"""Detect background workers that die from an error and are never replaced.
 
-An outage excuses the thread of one request, because the next request gets a new thread. It does not excuse a poller or a consumer.
-Age does not tell them apart: a connection may be hours old, and a poller may die in its first call. The control flow does.
-A worker is long-lived if its error has ended a loop, and it was not started on demand. On demand means by a callback of an event
-loop, or from a loop that still runs, such as a server's accept loop. Workers inherit that from the worker that starts them.
+A *worker* is a thread, an asyncio task or a thread pool job. A worker that serves one request may
+die in an outage, because the next request gets a new worker. If a poller or a consumer dies, the
+service stays broken after the outage. We call those workers *long-lived*.
 
-This module only records events. The orchestrator fails the test if an outage has excused the error of a lost worker.
+Age cannot tell the two apart: a connection may be hours old, and a poller may die in its first
+call. Instead, a worker is long-lived if its error broke out of a loop and it was not started on
+demand. On demand means from an event loop callback, or from a loop that is still running, such as
+a server's accept loop. Workers inherit this from the worker that starts them.
+
+`unhandled.py` calls `classify` and then `note_death` for a failed worker, which is recorded as
+DIED. It becomes REPLACED when the same function is started again, or else LOST in
+`add_lost_workers`. The orchestrator fails the test if a lost worker's error was excused by an outage.
 """
 
 import ast
@@ -33,33 +39,35 @@ from simharness.processes.shared import frames
 from simharness.processes.shared.frames import CodeOrigin, SourceLine
 from simharness.simulator.process_formats.program_events import WorkerState
 
-_WORKER: Final = "_simharness_worker"
+_WORKER_ATTRIBUTE: Final = "_simharness_worker"
 _MAX_SIBLINGS: Final = 64
-"""A start looks at this many recent workers of its function, so thousands of tasks do not take quadratic time."""
+"""How many recent workers per function a new worker can replace. The limit avoids quadratic time."""
 
 
 @dataclass(eq=False)
 class _Worker:
-    """A thread, a task or a pool's job."""
+    """What we know about a worker. It is stored as an attribute of the thread, task or future."""
 
     work: "weakref.ref[Any]"
+    """The thread, task or future."""
     codes: tuple[CodeType | None, ...]
-    """That of its function, then those of the functions that it gets. Unrelated workers may share a wrapper."""
+    """Identifies the worker's role: see `_identifying_codes`."""
     start_lines: tuple[SourceLine, ...] | None
-    """The stack at its start, and at the starts of its ancestors. None if a callback has started one of them."""
+    """The stacks that started this worker and its ancestors. None if a callback started any of them."""
     has_no_input: bool
     is_replaced: bool = False
     is_long_lived: bool | None = None
-    """None until it has died."""
+    """None until `classify` has decided."""
     signature: str = ""
-    """That of its error, once it is in `_dead`."""
+    """The signature of the worker's error, set by `note_death`."""
 
 
 _siblings: Final[defaultdict[CodeType | None, deque[_Worker]]] = defaultdict(lambda: deque(maxlen=_MAX_SIBLINGS))
-_dead: Final[list[_Worker]] = []
+"""The most recently started workers of each function."""
+_dead_workers: Final[list[_Worker]] = []
 """The long-lived workers that have died and are not replaced yet."""
 _fork_lines: Final[list[SourceLine]] = []
-"""A child process stays in the loops of this stack, but never repeats them."""
+"""The stack at which this process was forked. The child is inside those loops, but never iterates them."""
 
 
 def install() -> None:
@@ -78,12 +86,15 @@ def install() -> None:
         replace(owner, name, started)
 
     def forked() -> None:
-        _dead.clear()
+        _dead_workers.clear()
         _fork_lines[:] = map(SourceLine.of, frames.frames_of(sys._getframe()))
 
     def starting(thread: threading.Thread) -> None:
+        function = vars(thread).get("_target") or thread.run
         args: Any = vars(thread).get("_args")
-        _note_start(thread, vars(thread).get("_target") or thread.run, *(args if type(args) in (tuple, list) else ()))
+        if type(args) not in (tuple, list):
+            args = ()
+        _note_start(thread, function, *args)
 
     before(threading.Thread, "start", starting)
     watch(asyncio.BaseEventLoop, "create_task")
@@ -93,26 +104,38 @@ def install() -> None:
 
 
 def _note_start(work: object, function: object, *args: object) -> None:
-    function = function.func if isinstance(function, functools.partial) else function
+    """Register a new worker, which runs a function or a coroutine."""
+    if isinstance(function, functools.partial):
+        function = function.func
     code = _code_of(function)
-    # The referents of a new coroutine include its arguments. `f_locals` would keep them alive.
-    inputs = [*args, *(gc.get_referents(function) if type(function) is CoroutineType else ())]
-    for cell in getattr(function, "__closure__", None) or ():
-        with suppress(ValueError):  # the variable has no value yet
-            inputs.append(cell.cell_contents)
-    codes = (code, *(_code_of(value) for value in inputs if type(value) in (FunctionType, MethodType, CoroutineType)))
+    codes = _identifying_codes(function, args)
     loop: Any = _get_running_loop()
-    starter = current_thread() if loop is None else current_task(loop)
-    for sibling in (*_dead, *_siblings[code]):
+    starter = current_thread() if loop is None else current_task(loop)  # None inside a callback
+
+    # The new worker replaces at most one predecessor with the same role.
+    for sibling in (*_dead_workers, *_siblings[code]):
         if sibling.codes == codes and not sibling.is_replaced and _is_ending(sibling, starter):
             sibling.is_replaced = True
-            if sibling in _dead:
-                _dead.remove(sibling)
+            if sibling in _dead_workers:
+                _dead_workers.remove(sibling)
                 Failures.of_process.add_worker(WorkerState.REPLACED, sibling.signature)
             break
     worker = _Worker(weakref.ref(work), codes, _start_lines(starter), _has_no_input(function, code))
-    setattr(work, _WORKER, worker)
+    setattr(work, _WORKER_ATTRIBUTE, worker)
     _siblings[code].append(worker)
+
+
+def _identifying_codes(function: object, args: Iterable[object]) -> tuple[CodeType | None, ...]:
+    """Return the code of a function and of the functions passed to it, since unrelated workers may share a wrapper."""
+    inputs = list(args)
+    if type(function) is CoroutineType:
+        # The referents of a new coroutine include its arguments. `f_locals` would keep them alive.
+        inputs += gc.get_referents(function)
+    for cell in getattr(function, "__closure__", None) or ():
+        with suppress(ValueError):  # the variable has no value yet
+            inputs.append(cell.cell_contents)
+    passed_codes = [_code_of(value) for value in inputs if type(value) in (FunctionType, MethodType, CoroutineType)]
+    return (_code_of(function), *passed_codes)
 
 
 def _code_of(function: object) -> CodeType | None:
@@ -127,12 +150,14 @@ def _is_ending(worker: _Worker, starter: object) -> bool:
 
 
 def _start_lines(starter: object) -> tuple[SourceLine, ...] | None:
-    inherited = getattr(getattr(starter, _WORKER, None), "start_lines", ())
+    """Return `_Worker.start_lines` for a worker that the thread or task `starter` is starting now."""
+    inherited = getattr(getattr(starter, _WORKER_ATTRIBUTE, None), "start_lines", ())
     if starter is None or inherited is None:
         return None
     # The frames below a task are those of the event loop.
     outermost = getattr(starter.get_coro(), "cr_frame", None) if isinstance(starter, asyncio.Task) else None
-    lines, frame = dict.fromkeys(inherited), sys._getframe().f_back
+    lines = dict.fromkeys(inherited)
+    frame = sys._getframe().f_back
     while frame is not None:
         lines[SourceLine.of(frame)] = None
         frame = None if frame is outermost else frame.f_back
@@ -140,8 +165,8 @@ def _start_lines(starter: object) -> tuple[SourceLine, ...] | None:
 
 
 def classify(work: object, error: BaseException, futures: Callable[[], Iterable[Any]]) -> bool:
-    """Decide, once, whether the worker that an error has ended was long-lived. `futures` returns those of the process."""
-    worker: _Worker | None = getattr(work, _WORKER, None)
+    """Return whether a failed worker was long-lived, deciding only once. `futures` lists the process's futures."""
+    worker: _Worker | None = getattr(work, _WORKER_ATTRIBUTE, None)
     if worker is not None and worker.is_long_lived is None:
         worker.is_long_lived = _is_long_lived(worker, error, futures)
     return worker is not None and bool(worker.is_long_lived)
@@ -149,46 +174,53 @@ def classify(work: object, error: BaseException, futures: Callable[[], Iterable[
 
 def note_death(work: object, signature: str) -> None:
     """Record the death of a long-lived worker, with the signature of its error."""
-    worker: _Worker = getattr(work, _WORKER)
+    worker: _Worker = getattr(work, _WORKER_ATTRIBUTE)
     if not worker.is_replaced:
         worker.signature = signature
-        _dead.append(worker)
+        _dead_workers.append(worker)
         Failures.of_process.add_worker(WorkerState.DIED, signature)
 
 
 def add_lost_workers() -> None:
     """Record the workers that are still not replaced, when the process or the run ends."""
-    while _dead:
-        Failures.of_process.add_worker(WorkerState.LOST, _dead.pop(0).signature)
+    while _dead_workers:
+        Failures.of_process.add_worker(WorkerState.LOST, _dead_workers.pop(0).signature)
 
 
 def _is_long_lived(worker: _Worker, error: BaseException, futures: Callable[[], Iterable[Any]]) -> bool:
     lines = [line for line in frames.lines_of(error) if line.origin < CodeOrigin.STANDARD_LIBRARY]
     # The first function of a library may be a consumer's loop. Deeper loops read one reply, or follow its redirects.
-    lines = [line for line in lines if line.is_own] + [line for line in lines if not line.is_own][:1]
-    if not (ended := _loops_around(lines)):
+    program_lines = [line for line in lines if line.is_own]
+    library_lines = [line for line in lines if not line.is_own]
+    broken_loops = _loops_around(program_lines + library_lines[:1])
+    if not broken_loops:
         return False
-    if worker.has_no_input and any(map(_is_endless, ended)):  # such as a poller that the first request starts
+    if worker.has_no_input and any(map(_is_endless, broken_loops)):  # such as a poller that the first request starts
         return True
+    return not _was_started_on_demand(worker, futures)
+
+
+def _was_started_on_demand(worker: _Worker, futures: Callable[[], Iterable[Any]]) -> bool:
+    """Return whether a worker was started by a callback, or by a loop that some thread or task is still in."""
     if worker.start_lines is None:
-        return False
+        return True
     starts = [line for line in worker.start_lines if line not in _fork_lines and line.origin < CodeOrigin.SIMULATOR]
     files = [line.file for line in starts]
     stacks: list[Iterable[FrameType]] = [task.stack for task in waiters.tasks_of(futures())]
     stacks += map(frames.frames_of, real.current_frames().values())
-    starting = _loops_around(starts)
-    running = [SourceLine.of(frame) for stack in stacks for frame in stack if frame.f_code.co_filename in files]
-    return not any(loop in starting for loop in _loops_around(running))
+    starting_loops = _loops_around(starts)
+    running_lines = [SourceLine.of(frame) for stack in stacks for frame in stack if frame.f_code.co_filename in files]
+    return any(loop in starting_loops for loop in _loops_around(running_lines))
 
 
 def _has_no_input(function: object, code: CodeType | None) -> bool:
-    """Tell whether a starting function cannot belong to one request: it gets nothing, or only a global object as `self`."""
+    """Return whether a function takes no input, or only a global as `self`, and so cannot serve a single request."""
     if code is None or code.co_freevars:
         return False
     if inspect.getargs(code) != (["self"], None, None):
         return not any(inspect.getargs(code))
-    own_frame = getattr(function, "cr_frame", None)
-    owner = own_frame.f_locals.get("self") if own_frame else getattr(function, "__self__", function)
+    coroutine_frame = getattr(function, "cr_frame", None)
+    owner = coroutine_frame.f_locals.get("self") if coroutine_frame else getattr(function, "__self__", function)
     # At the top level of a module, the variables of an accept loop are global too.
     callers = [frame for frame in frames.frames_of(sys._getframe()) if frame.f_code.co_name != "<module>"]
     return any(frame.f_globals.get(name) is owner for frame in callers for name in frame.f_code.co_names)

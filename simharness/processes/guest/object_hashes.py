@@ -3,8 +3,12 @@
 CPython hashes an object by its address if its class has no other `__hash__`. A set of such objects then has a different order in
 each process. So this module replaces `object.__hash__`. All classes inherit the new function, also those from C code.
 
-Containers store the hashes of their keys, and not all of them can be rebuilt. So a template loads this module first,
-and it imports as little as possible. `typing`, for example, fills caches and frozen sets with classes.
+Each object gets a serial number as its hash. `install` runs in the *template*, the process from
+which peers are forked, and each peer then calls `start_program`.
+
+Containers store the hashes of their keys, and not all containers can be rebuilt. The template
+therefore loads this module first, and this module must import as little as possible. `typing`, for
+example, fills caches and frozen sets with classes.
 """
 
 from __future__ import annotations
@@ -32,9 +36,10 @@ _TYPE_POINTER: Final = object.__basicsize__ - ctypes.sizeof(ctypes.c_void_p)
 """Offset of the type in each object: it is the last field of the header."""
 _NO_HASH: Final = -1
 _FIRST_NUMBER: Final = 1 << 20
+"""Where a program's numbers begin. The lower numbers are left to the template."""
 _MIN_KEPT: Final = 1_000
 _OWN_REFERENCES: Final = 2
-"""References of this module to an object that it keeps: one in `_KeptNumber`, and one for the call of `getrefcount`."""
+"""Our references to a kept object: one in `_KeptNumber`, and one as the argument of `getrefcount`."""
 _qualified_name: Final[Callable[[type], str]] = vars(type)["__qualname__"].__get__
 
 
@@ -47,7 +52,7 @@ class _WeakNumber(ref):  # type: ignore[type-arg]  # `typing` is not loaded yet
 
 
 class _KeptNumber:
-    """The hash of an object without support for weak references. It keeps the object, so that its address is not used again."""
+    """The hash of an object that lacks weak references. We keep the object alive so that its address is not reused."""
 
     __slots__ = ("number", "target")
     number: int
@@ -55,30 +60,36 @@ class _KeptNumber:
 
 
 _numbers: dict[int, _WeakNumber | _KeptNumber] = {}
+"""The hash of every live object that has been hashed, by address."""
 _kept: dict[int, _KeptNumber] = {}
+"""The entries of `_numbers` that keep their object alive."""
 _next_number = [count(1)]
-_most_kept = [_MIN_KEPT]
+_release_threshold = [_MIN_KEPT]
+"""The size of `_kept` at which we next release unused objects."""
 
 
 def hash_by_number(self: object, /) -> int:
     """Return the hash of an object. It is assigned when the object is first hashed."""
     known = _numbers.get(id(self))
-    return _assign(self) if known is None else known.number
+    return _assign_hash(self) if known is None else known.number
 
 
-def _assign(target: object) -> int:
-    # A class gets the hash of its name: compiling a module hashes classes, and loading its compiled file does not.
+def _assign_hash(target: object) -> int:
+    # Classes are hashed by name. Compiling a module hashes classes, so with serial numbers the
+    # run would depend on whether the module's bytecode was cached.
     is_class = issubclass(type(target), type)
     number = hash(_qualified_name(target)) if is_class else next(_next_number[0])  # type: ignore[arg-type]  # it is a class
     address = id(target)
     try:
         weak = _numbers[address] = _WeakNumber(target, _forget)
-        weak.address, weak.number = address, number
-    except TypeError:
-        if len(_kept) >= _most_kept[0]:
+        weak.address = address
+        weak.number = number
+    except TypeError:  # the type does not support weak references
+        if len(_kept) >= _release_threshold[0]:
             _release_unused()
         kept = _numbers[address] = _kept[address] = _KeptNumber()
-        kept.number, kept.target = number, target
+        kept.number = number
+        kept.target = target
     return number
 
 
@@ -90,7 +101,7 @@ def _release_unused() -> None:
     """Release the objects that only this module refers to."""
     unused = [address for address, kept in _kept.items() if sys.getrefcount(kept.target) <= _OWN_REFERENCES]
     released = [(_numbers.pop(address), _kept.pop(address)) for address in unused]
-    _most_kept[0] = max(_MIN_KEPT, 2 * len(_kept))
+    _release_threshold[0] = max(_MIN_KEPT, 2 * len(_kept))
     released.clear()  # only now, because finalizers may hash objects
 
 
@@ -115,9 +126,10 @@ _REPLACED: Final[tuple[tuple[type, Callable[[Any], int]], ...]] = (
 def install() -> None:
     """Replace the hash function of all classes that hash by address. This is called before other modules are imported."""
     by_address = _hash_slot(object).value
+    # A class that defines `__hash__` gets a C function that looks the method up. We borrow that function.
     by_method = _hash_slot(type("Hashed", (), {"__hash__": hash_by_number})).value
     kinds: list[type] = [object]
-    for kind in kinds:
+    for kind in kinds:  # the list grows until it has every class
         kinds += type.__subclasses__(kind)
         if _hash_slot(kind).value == by_address:
             _hash_slot(kind).value = by_method
@@ -130,7 +142,7 @@ def install() -> None:
 
 
 def _hash_slot(kind: type) -> ctypes.c_void_p:
-    """Return the place where a type object has its hash function."""
+    """Return a writable view of a type's `tp_hash` pointer."""
     return ctypes.c_void_p.from_address(id(kind) + _HASH_SLOT)
 
 
@@ -145,39 +157,40 @@ def _rehash() -> None:
         elif type(container).__name__ == "_lru_cache_wrapper":
             container.cache_clear()
     for container in objects:
-        if (isinstance(container, dict | set) or type(container) is frozenset) and any(
-            type(key) is not str for key in container
-        ):
+        is_hash_table = isinstance(container, dict | set) or type(container) is frozenset
+        if is_hash_table and any(type(key) is not str for key in container):
             _rebuild(container)
 
 
 def _rebuild(container: Any) -> None:
-    """Insert the keys of a container again. A frozen set is a set meanwhile: both types have the same layout."""
+    """Reinsert a container's keys. A frozen set is briefly turned into a set, which has the same layout."""
     content = list(container.items() if isinstance(container, dict) else container)
-    own_type = ctypes.c_void_p.from_address(id(container) + _TYPE_POINTER)
-    before = own_type.value
+    type_pointer = ctypes.c_void_p.from_address(id(container) + _TYPE_POINTER)
+    original_type = type_pointer.value
     if type(container) is frozenset:
-        own_type.value = id(set)
+        type_pointer.value = id(set)
     container.clear()
     container.update(content)
-    own_type.value = before
+    type_pointer.value = original_type
 
 
 def start_program() -> None:
-    """Continue with a fixed number, whatever was hashed while modules were preloaded."""
+    """Restart the numbering at a fixed value, so that it does not depend on what the template imported."""
     _next_number[0] = count(_FIRST_NUMBER)
 
 
-def number_apart() -> Callable[[], None]:
-    """Begin work that is no part of the program. Return a function that ends it, and forgets the hashes that it has assigned.
+def isolate_numbering() -> Callable[[], None]:
+    """Switch to a separate counter for the debugger. Return a function that switches back.
 
-    The program then gets the same numbers as without that work, also for objects that both use, such as `typing.Optional`.
+    Switching back forgets the hashes assigned in between. The program thus gets its usual numbers,
+    even for objects that the debugger used first, such as `typing.Optional`.
     """
-    own_numbers, known = _next_number[0], _numbers.copy()
+    program_counter = _next_number[0]
+    known = _numbers.copy()
     _next_number[0] = count(-_FIRST_NUMBER)
 
     def end() -> None:
-        _next_number[0] = own_numbers
+        _next_number[0] = program_counter
         for address in [address for address, number in _numbers.copy().items() if known.get(address) is not number]:
             _numbers.pop(address, None)
             _kept.pop(address, None)

@@ -1,8 +1,15 @@
-"""Tells the errors that an outage causes, such as a lost connection, from those that show a bug (ruling SV4).
+"""Distinguish errors that an outage causes, such as a lost connection, from errors that show a bug.
 
-An error often arrives in wrappers, so it is judged together with its sources: the errors that it was raised from. It is an
-outage error if `outage_table.py` lists one of them as an outage, and none is a bad request or a programming error.
-A class that the table lacks excuses nothing. Its name or message would only be a guess: `httpx.TransportError` covers a bad URL.
+An injected fault can excuse only an outage error, so a wrong "yes" here hides a bug. Terms:
+
+- An error's *source* is the error that it wraps, as in `raise ... from source`.
+- A *mistake* is a programming error, such as a `NameError`.
+- A *miss* is an error that correct code catches in order to try something else, such as the
+  `KeyError` of a cache lookup. It is ignored if the code was recovering from it.
+
+An error is an outage error if `outage_table.py` lists it or one of its sources as such, and none of
+them is a bad request or a mistake. We never guess from the name or message of an unlisted class:
+`httpx.TransportError`, for example, also covers a malformed URL.
 """
 
 import ast
@@ -38,37 +45,40 @@ _SYMPTOMS: Final = {
     Meaning.OUTAGE: Symptom.OUTAGE_ERROR,
 }
 """If an error has several meanings, the first wins: fewer faults excuse it."""
-_declared: list[str] = []
+_declared_classes: list[str] = []
 
 
 def declare_outage_errors(names: Sequence[str]) -> None:
     """Apply the setting `outage_errors` to this process."""
-    _declared[:] = names
+    _declared_classes[:] = names
 
 
 def is_outage_error(error: BaseException) -> bool:
     """Tell whether an error, or one that it was raised from, says that a peer, the network or the disk was not available."""
-    return _judge(error) in _SYMPTOMS
+    return _classify_chain(error) in _SYMPTOMS
 
 
 def symptom_of(error: BaseException) -> Symptom | None:
     """Return which kind of outage error this is; None for other errors."""
-    return _SYMPTOMS.get(_judge(error))
+    return _SYMPTOMS.get(_classify_chain(error))
 
 
 def unknown_class(error: BaseException) -> str:
     """Return the entry of `outage_errors` that would make this an outage error; an empty string if there is none to suggest."""
-    if _judge(error) is not Meaning.UNKNOWN:
+    if _classify_chain(error) is not Meaning.UNKNOWN:
         return ""
-    # The innermost class is the narrowest. One of the standard library, such as `RuntimeError`, would excuse too much.
-    names = [qualified_names(type(link))[0] for link in reversed(_chain_of(error))]
-    return next((name for name in names if name.partition(".")[0] not in sys.stdlib_module_names), "")
+    # Prefer the innermost class, which is the most specific. A standard class such as `RuntimeError` would excuse too much.
+    for link in reversed(_source_chain(error)):
+        name = qualified_names(type(link))[0]
+        if name.partition(".")[0] not in sys.stdlib_module_names:
+            return name
+    return ""
 
 
 def is_exit_after_bug(error: BaseException | None) -> bool:
-    """Tell whether a process exits for a bug. `error` is the one that it is handling.
+    """Return whether a process is exiting because of a bug, given the error that it is handling.
 
-    Many a `main` catches every error, logs it and exits with 1. That must not excuse what would fail without the handler.
+    `main` often catches every error, logs it and exits with 1. That must not hide an error that would otherwise fail the run.
     In libraries only programming errors count: gunicorn raises an error of its own when a worker cannot reach the database.
     """
     while isinstance(error, SystemExit):
@@ -97,27 +107,40 @@ def qualified_names(kind: type) -> list[str]:
 
 
 def _find_row(error: BaseException, *tables: Mapping[str, _Row]) -> _Row | None:
-    """Return the row of the nearest class of an error. For one class, the first table wins."""
-    classes = map(qualified_names, type(error).__mro__)
-    return next((table[name] for names in classes for table in tables for name in names if name in table), None)
+    """Return the table entry for the first listed class in an error's MRO. Earlier tables take precedence."""
+    for kind in type(error).__mro__:
+        names = qualified_names(kind)
+        for table in tables:
+            for name in names:
+                if name in table:
+                    return table[name]
+    return None
 
 
-def _judge(error: BaseException, groups: Sequence[BaseException] = ()) -> Meaning:
-    """Return what an error and its sources say together. A member of one of the enclosing `groups` may be raised from it."""
+def _classify_chain(error: BaseException, groups: Sequence[BaseException] = ()) -> Meaning:
+    """Classify an error together with its sources.
+
+    `groups` are the exception groups that contain the error. They are skipped as sources, because a
+    member that was raised from its own group would cause endless recursion.
+    """
     if _has_mistake(error):
         return Meaning.BAD_REQUEST
-    meanings = [_meaning_of(link, groups) for link in _chain_of(error) if not _is_among(link, groups)]
+    meanings = [_classify_error(link, groups) for link in _source_chain(error) if not _is_among(link, groups)]
     for meaning in (Meaning.BAD_REQUEST, *_SYMPTOMS):
         if meaning in meanings:
             return meaning
-    return Meaning.OUTAGE if meanings[-1:] == [Meaning.WRAPPER] else Meaning.UNKNOWN
+    if meanings and meanings[-1] is Meaning.WRAPPER:  # a wrapper without a source
+        return Meaning.OUTAGE
+    return Meaning.UNKNOWN
 
 
-def _meaning_of(error: BaseException, groups: Sequence[BaseException]) -> Meaning:
+def _classify_error(error: BaseException, groups: Sequence[BaseException]) -> Meaning:
+    """Classify a single error, ignoring its sources."""
     if isinstance(error, BaseExceptionGroup):  # each member must be an outage error
-        members = [_judge(member, [*groups, error]) for member in error.exceptions]
-        return min(members, key=(Meaning.BAD_REQUEST, Meaning.UNKNOWN, *_SYMPTOMS).index)
-    rule = _find_row(error, dict.fromkeys(_declared, declared_by_user), OUTAGE_TABLE) or Meaning.UNKNOWN
+        members = [_classify_chain(member, [*groups, error]) for member in error.exceptions]
+        least_excusable_first = (Meaning.BAD_REQUEST, Meaning.UNKNOWN, *_SYMPTOMS)
+        return min(members, key=least_excusable_first.index)
+    rule = _find_row(error, dict.fromkeys(_declared_classes, declared_by_user), OUTAGE_TABLE) or Meaning.UNKNOWN
     try:
         return rule if isinstance(rule, Meaning) else rule(error)
     except Exception:  # noqa: BLE001  # the attributes of an error may be missing, or properties that fail
@@ -126,17 +149,17 @@ def _meaning_of(error: BaseException, groups: Sequence[BaseException]) -> Meanin
 
 def _has_mistake(error: BaseException) -> bool:
     """Tell whether an error is, wraps or has replaced a programming error."""
-    found = [error]
-    for outer in found:  # the list grows during the loop
-        found += [inner for inner in _unhandled_in(outer) if not _is_among(inner, found)]
-    return any(map(_is_mistake, found))
+    related_errors = [error]
+    for outer in related_errors:  # the list grows during the loop
+        related_errors += [inner for inner in _underlying_errors(outer) if not _is_among(inner, related_errors)]
+    return any(map(_is_mistake, related_errors))
 
 
 def _is_mistake(error: BaseException) -> bool:
     return type(error) in (*MISTAKES, SyntaxError) or isinstance(error, ImportError | NameError)
 
 
-def _unhandled_in(error: BaseException) -> Iterator[BaseException]:
+def _underlying_errors(error: BaseException) -> Iterator[BaseException]:
     """Yield the errors that this one wraps or has replaced, except those that correct code expects."""
     if isinstance(error, BaseExceptionGroup):
         yield from error.exceptions
@@ -147,7 +170,8 @@ def _unhandled_in(error: BaseException) -> Iterator[BaseException]:
         return
     if isinstance(context, (*_MISSES, TypeError)) and _stays_in_library(context):
         return
-    # The code of an `except` or `finally` block has failed. If that is a `raise` of the program, it may be a helper that wraps.
+    # `error` arose in an `except` or `finally` block for `context`. If the program raised it
+    # explicitly, it may come from a helper that wraps `context`, rather than from a recovery attempt.
     raised_at = _raise_statement(error)
     may_wrap = error.__traceback__ is None or (raised_at is not None and SourceLine.of(raised_at.tb_frame).is_own)
     is_miss = isinstance(context, _MISSES) and (bool(wrapped) or not may_wrap)
@@ -160,15 +184,21 @@ def _is_expected(miss: BaseException, error: BaseException) -> bool:
 
     Cleanup is not recovery: the miss would have passed through `finally`, `with`, or an `except` block that raises it again.
     """
-    if (entry := miss.__traceback__) is None or _raise_statement(miss) is not None:
+    caught_at = miss.__traceback__
+    if caught_at is None or _raise_statement(miss) is not None:
         return True
-    line = dict(walk_tb(error.__traceback__)).get(entry.tb_frame, entry.tb_frame.f_lineno) or 0
-    return any(
-        spans(handler, line) and ast.unparse(handler.body[-1]) not in ("raise", f"raise {handler.name}")
-        for block in statements_in(entry.tb_frame.f_code.co_filename, ast.Try, ast.TryStar)
-        if any(spans(statement, entry.tb_lineno) for statement in block.body)
-        for handler in block.handlers
-    )
+    frame = caught_at.tb_frame
+    error_line = dict(walk_tb(error.__traceback__)).get(frame, frame.f_lineno) or 0
+    for block in statements_in(frame.f_code.co_filename, ast.Try, ast.TryStar):
+        if not any(spans(statement, caught_at.tb_lineno) for statement in block.body):
+            continue
+        if any(spans(handler, error_line) and not _reraises(handler) for handler in block.handlers):
+            return True
+    return False
+
+
+def _reraises(handler: ast.ExceptHandler) -> bool:
+    return ast.unparse(handler.body[-1]) in ("raise", f"raise {handler.name}")
 
 
 def _stays_in_library(error: BaseException) -> bool:
@@ -181,8 +211,8 @@ def _is_among(error: BaseException, errors: Sequence[BaseException]) -> bool:
     return any(error is other for other in errors)
 
 
-def _chain_of(error: BaseException) -> list[BaseException]:
-    """Return an error and those that it was raised from, the innermost last."""
+def _source_chain(error: BaseException) -> list[BaseException]:
+    """Return an error followed by its sources, the innermost last."""
     chain = [error]
     while (source := _source_of(chain[-1])) is not None and not _is_among(source, chain):
         chain.append(source)
@@ -190,16 +220,21 @@ def _chain_of(error: BaseException) -> list[BaseException]:
 
 
 def _source_of(error: BaseException) -> BaseException | None:
-    """Return the error that this one stands for: that of `raise ... from`, or of the `except` block with its `raise`.
+    """Return the error that `error` wraps, or None.
 
-    Other errors in such a block have a context too. But they are bugs of the recovery code, such as a failed import.
+    `__context__` counts only if the function that caught it has raised `error` explicitly. Any other
+    error in an `except` block is a failure of the recovery code, such as a failed import.
     """
-    kept = vars(error).get(_find_row(error, SOURCE_ATTRIBUTES) or "")
-    if error.__cause__ is None and isinstance(kept, BaseException):
-        return kept
-    context, raised_at = error.__context__, _raise_statement(error)
-    if error.__cause__ is not None or context is None or context.__traceback__ is None or raised_at is None:
+    if error.__cause__ is not None:
         return error.__cause__
+    if (attribute := _find_row(error, SOURCE_ATTRIBUTES)) is not None:
+        stored_source = vars(error).get(attribute)
+        if isinstance(stored_source, BaseException):
+            return stored_source
+    context = error.__context__
+    raised_at = _raise_statement(error)
+    if context is None or context.__traceback__ is None or raised_at is None:
+        return None
     return context if context.__traceback__.tb_frame is raised_at.tb_frame else None
 
 

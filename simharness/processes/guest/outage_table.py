@@ -1,4 +1,7 @@
-"""The classes of errors that an outage causes, for the standard library and for common clients (ruling SV4).
+"""The exception classes that indicate an outage, for the standard library and common clients.
+
+`outage_errors.py` looks errors up in `OUTAGE_TABLE`. A row maps a qualified class name to a `Meaning`,
+or to a function that derives the meaning from the error. To support a new client, add rows for it.
 
 The nearest class in an error's MRO that has a row decides. So a row covers subclasses, and a subclass can opt out: for
 redis-py, a wrong password is a `ConnectionError`. If one class stands for both outages and bugs, its row reads the error's code.
@@ -16,7 +19,7 @@ from typing import Any, Final
 
 
 class Meaning(Enum):
-    """What one error says by itself."""
+    """The classification of a single error. Its *source* is the error that it wraps, if any."""
 
     OUTAGE = auto()
     DISK = auto()
@@ -26,9 +29,9 @@ class Meaning(Enum):
     BAD_REQUEST = auto()
     """The request would fail without an outage too. No wrapper changes that."""
     WRAPPER = auto()
-    """It means what its source means. Without a source, it is an outage."""
+    """The source decides. An error without a source counts as an outage."""
     UNKNOWN = auto()
-    """It means what its source means. Without a source, it is not an outage."""
+    """The source decides. An error without a source does not count as an outage."""
 
 
 Rule = Meaning | Callable[[Any], Meaning]
@@ -36,18 +39,27 @@ Rule = Meaning | Callable[[Any], Meaning]
 _NETWORK_ERRNOS: Final = (
     *(errno.ENETDOWN, errno.ENETUNREACH, errno.ENETRESET, errno.EHOSTDOWN, errno.EHOSTUNREACH, errno.ENOTCONN),
     *(errno.ECONNREFUSED, errno.ECONNRESET, errno.ECONNABORTED, errno.EPIPE, errno.ETIMEDOUT),
-    errno.EADDRINUSE,  # the port of the last process
+    errno.EADDRINUSE,  # after a restart, the previous process may still occupy the port
 )
 _SOCKET_MODULES: Final = (
     *("asyncio.base_events", "uvloop.loop", "aiohappyeyeballs.impl", "amqp.transport", "rpyc.core.stream"),
     *("ftplib", "multiprocessing.connection", "billiard.connection", "websockets.streams"),
 )
 """These raise a plain `EOFError` or `OSError` if a connection fails. `pickle` and `gzip` raise the same for a torn file."""
-_HTTP_STATUSES: Final = (HTTPStatus.REQUEST_TIMEOUT, HTTPStatus.TOO_MANY_REQUESTS)
-"""The two errors of a client after which the same request may succeed."""
+_RETRYABLE_4XX: Final = (HTTPStatus.REQUEST_TIMEOUT, HTTPStatus.TOO_MANY_REQUESTS)
+"""The 4xx statuses after which a retry may succeed."""
 _GRPC_STATUSES: Final = ("UNAVAILABLE", "DEADLINE_EXCEEDED", "CANCELLED")
-_SQLSTATES: Final = ("08", "53", "57", "58", "25P03", "25006", "55P03")
-"""Connection, resources, shutdown or cancellation, I/O; an idle transaction's timeout, a read-only standby, a lock's timeout."""
+_OUTAGE_SQLSTATES: Final = (
+    "08",  # connection exception
+    "53",  # insufficient resources
+    "57",  # shutdown or cancellation
+    "58",  # system error, such as I/O
+    "25P03",  # idle transaction timeout
+    "25006",  # read-only standby
+    "55P03",  # lock timeout
+)
+_DISK_SQLSTATES: Final = ("53100", "58030")  # disk full, I/O error
+_MYSQL_DISK_CODES: Final = (1021, 1114)  # disk full, table full
 _MYSQL_CODES: Final = (
     *(1040, 1053, 1205, 1317, 1927, 1969, 3024, 4031),  # too many connections, shutdown, killed, timeouts
     *(1158, 1159, 1160, 1161, 2002, 2003, 2005, 2006, 2013, 2055),  # a connection is refused or lost
@@ -71,96 +83,103 @@ def http_status(value: object) -> int:
 
 def is_transient_status(status: int) -> bool:
     """Tell whether a client tries again after an HTTP status."""
-    return status >= HTTPStatus.INTERNAL_SERVER_ERROR or status in _HTTP_STATUSES
+    return status >= HTTPStatus.INTERNAL_SERVER_ERROR or status in _RETRYABLE_4XX
 
 
 def grpc_status(error: BaseException) -> str:
-    """Return the name of the status of an error of gRPC; an empty text for other errors."""
+    """Return the status name of a gRPC error, or an empty string for other errors."""
     code = getattr(error, "code", None)
     return getattr(code(), "name", "") if callable(code) else ""
 
 
 def declared_by_user(error: BaseException) -> Meaning:
-    """Judge a class of the setting `outage_errors`. Many clients have one class for all HTTP statuses."""
-    return _http(error) if http_status(error) >= HTTPStatus.BAD_REQUEST else Meaning.OUTAGE
+    """Classify an error listed in the setting `outage_errors`. Many clients use one class for all HTTP statuses."""
+    return _classify_http(error) if http_status(error) >= HTTPStatus.BAD_REQUEST else Meaning.OUTAGE
 
 
 def _outage_if(condition: object) -> Meaning:
     return Meaning.OUTAGE if condition else Meaning.BAD_REQUEST
 
 
-def _http(error: BaseException) -> Meaning:
+def _classify_http(error: BaseException) -> Meaning:
     return _outage_if(is_transient_status(http_status(error)))
 
 
 def _raised_in(error: BaseException) -> tuple[str, str]:
     """Return the module and the function that have raised an error."""
     frames = [frame for frame, _ in traceback.walk_tb(error.__traceback__)]
-    return (frames[-1].f_globals.get("__name__", ""), frames[-1].f_code.co_name) if frames else ("", "")
+    if not frames:
+        return "", ""
+    return frames[-1].f_globals.get("__name__", ""), frames[-1].f_code.co_name
 
 
-def _plain_error(error: BaseException) -> Meaning:
-    is_lost = type(error) in (OSError, EOFError) and _raised_in(error)[0] in _SOCKET_MODULES
+def _classify_by_module(error: BaseException) -> Meaning:
+    if type(error) not in (OSError, EOFError):
+        return Meaning.UNKNOWN
+    module, _ = _raised_in(error)
+    is_lost = module in _SOCKET_MODULES
     return Meaning.OUTAGE if is_lost else Meaning.UNKNOWN
 
 
-def _errno(error: OSError) -> Meaning:
+def _classify_os_error(error: OSError) -> Meaning:
     if error.errno is None:
-        return _plain_error(error)
+        return _classify_by_module(error)
     if error.errno in (errno.ENOSPC, errno.EIO):
         return Meaning.DISK
     return Meaning.OUTAGE if error.errno in _NETWORK_ERRNOS else Meaning.UNKNOWN
 
 
-def _failed_command(error: Any) -> Meaning:
+def _classify_exit_status(error: Any) -> Meaning:
     """Only SIGKILL counts. A shell reports it as the status 137."""
     return Meaning.LOST_CHILD if error.returncode in (-9, 137) else Meaning.UNKNOWN
 
 
-def _sqlite(error: BaseException) -> Meaning:
+def _classify_sqlite(error: BaseException) -> Meaning:
     code = getattr(error, "sqlite_errorname", "")
     if code.startswith(("SQLITE_IOERR", "SQLITE_FULL")):
         return Meaning.DISK
     return _outage_if(code.startswith(("SQLITE_BUSY", "SQLITE_LOCKED")))
 
 
-def _postgres(without_code: Meaning) -> Rule:
-    """Judge by the SQLSTATE. Only an error that the server has sent has one."""
+def _postgres_rule(without_code: Meaning) -> Rule:
+    """Return a rule that reads the SQLSTATE. Client-side errors have none, and get `without_code`."""
 
     def judge(error: BaseException) -> Meaning:
         fields = error.args[0] if error.args and isinstance(error.args[0], dict) else {}
         code = getattr(error, "sqlstate", None) or getattr(error, "pgcode", None) or fields.get("C")
-        if code in ("53100", "58030"):
+        if code in _DISK_SQLSTATES:
             return Meaning.DISK
-        return _outage_if(code.startswith(_SQLSTATES)) if code else without_code
+        return _outage_if(code.startswith(_OUTAGE_SQLSTATES)) if code else without_code
 
     return judge
 
 
-def _mysql(without_code: Meaning) -> Rule:
-    """Judge by the error number. An unknown column is an `OperationalError` too."""
+def _mysql_rule(without_code: Meaning) -> Rule:
+    """Return a rule that reads the error number. The class is too broad: an unknown column is an `OperationalError`."""
 
     def judge(error: BaseException) -> Meaning:
         code = error.args[0] if error.args and isinstance(error.args[0], int) else 0
-        if code in (1021, 1114):
+        if code in _MYSQL_DISK_CODES:
             return Meaning.DISK
         return _outage_if(code in _MYSQL_CODES) if code > 0 else without_code
 
     return judge
 
 
-def _asyncpg_interface(error: BaseException) -> Meaning:
-    """One class without a code stands for a closed connection, wrong arguments, and two tasks on one connection."""
-    is_closed = _raised_in(error)[1] in ("_check_open", "_check_conn_validity", "call_con_method")
+def _classify_asyncpg_interface(error: BaseException) -> Meaning:
+    """Classify by the raising function. asyncpg uses this class, without a code, for both misuse and a closed connection."""
+    _, function = _raised_in(error)
+    is_closed = function in ("_check_open", "_check_conn_validity", "call_con_method")
     return Meaning.OUTAGE if is_closed else Meaning.UNKNOWN
 
 
-def _mongodb_bulk(error: Any) -> Meaning:  # pymongo is not imported
+def _classify_bulk_write(error: Any) -> Meaning:  # pymongo is not imported
     failures = [*error.details.get("writeErrors", ()), *error.details.get("writeConcernErrors", ())]
     return _outage_if(failures and all(failure["code"] in _MONGODB_CODES for failure in failures))
 
 
 def _rows(module: str, classes: str, rule: Rule = Meaning.OUTAGE) -> dict[str, Rule]:
+    """Return one row for each of a module's space-separated class names."""
     return {f"{module}.{name}": rule for name in classes.split()}
 
 
@@ -175,16 +194,16 @@ def _redis_rows(module: str) -> dict[str, Rule]:
 
 def _mysql_rows(module: str) -> dict[str, Rule]:
     return {
-        **_rows(module, "Error", _mysql(Meaning.UNKNOWN)),
-        **_rows(module, "OperationalError InterfaceError", _mysql(Meaning.OUTAGE)),
+        **_rows(module, "Error", _mysql_rule(Meaning.UNKNOWN)),
+        **_rows(module, "OperationalError InterfaceError", _mysql_rule(Meaning.OUTAGE)),
     }
 
 
 OUTAGE_TABLE: Final[Mapping[str, Rule]] = {
     # The standard library
     **_rows("builtins", "ConnectionError TimeoutError"),
-    "builtins.OSError": _errno,
-    "builtins.EOFError": _plain_error,
+    "builtins.OSError": _classify_os_error,
+    "builtins.EOFError": _classify_by_module,
     **_rows("socket", "gaierror herror"),
     **_rows("ssl", "SSLEOFError SSLZeroReturnError SSLSyscallError"),
     "ssl.SSLError": Meaning.UNKNOWN,  # its `errno` is a code of OpenSSL
@@ -194,24 +213,24 @@ OUTAGE_TABLE: Final[Mapping[str, Rule]] = {
     **_rows("multiprocessing", "TimeoutError"),
     **_rows("smtplib", "SMTPServerDisconnected SMTPConnectError"),
     **_rows("subprocess", "TimeoutExpired"),
-    "subprocess.CalledProcessError": _failed_command,
+    "subprocess.CalledProcessError": _classify_exit_status,
     "concurrent.futures.process.BrokenProcessPool": Meaning.LOST_CHILD,
-    "sqlite3.Error": _sqlite,
+    "sqlite3.Error": _classify_sqlite,
     # HTTP, WebSocket and gRPC
-    "urllib.error.HTTPError": _http,
+    "urllib.error.HTTPError": _classify_http,
     **_rows("urllib3.exceptions", "TimeoutError ProtocolError EmptyPoolError ResponseError"),
     "urllib3.exceptions.ResponseNotChunked": Meaning.BAD_REQUEST,
     **_rows("requests.exceptions", "ConnectionError Timeout ChunkedEncodingError RetryError"),
     "requests.exceptions.SSLError": Meaning.UNKNOWN,
-    "requests.exceptions.HTTPError": _http,
+    "requests.exceptions.HTTPError": _classify_http,
     **_rows("httpcore", "NetworkError TimeoutException RemoteProtocolError"),
     **_rows("httpx", "NetworkError TimeoutException RemoteProtocolError"),
     **_rows("httpx", "UnsupportedProtocol LocalProtocolError InvalidURL", Meaning.BAD_REQUEST),
-    "httpx.HTTPStatusError": _http,
+    "httpx.HTTPStatusError": _classify_http,
     **_rows("aiohttp", "ClientConnectionError ClientPayloadError"),
     **_rows("aiohttp", "ClientSSLError ServerFingerprintMismatch", Meaning.UNKNOWN),
     "aiohttp.http_exceptions.ContentEncodingError": Meaning.BAD_REQUEST,
-    "aiohttp.ClientResponseError": _http,
+    "aiohttp.ClientResponseError": _classify_http,
     "tornado.httpclient.HTTPClientError": lambda error: _outage_if(is_transient_status(error.code)),
     **_rows("tornado.iostream", "StreamClosedError"),
     **_rows("botocore.exceptions", "ConnectionError ConnectionClosedError ReadTimeoutError IncompleteReadError"),
@@ -219,7 +238,7 @@ OUTAGE_TABLE: Final[Mapping[str, Rule]] = {
         is_transient_status(error.response["ResponseMetadata"]["HTTPStatusCode"])
     ),
     **_rows("websockets.exceptions", "ConnectionClosed"),
-    "websockets.exceptions.InvalidStatus": _http,
+    "websockets.exceptions.InvalidStatus": _classify_http,
     "grpc.RpcError": lambda error: _outage_if(grpc_status(error) in _GRPC_STATUSES),
     # Servers whose client has disconnected
     **_rows("starlette.requests", "ClientDisconnect"),
@@ -228,18 +247,20 @@ OUTAGE_TABLE: Final[Mapping[str, Rule]] = {
     **_rows("waitress.channel", "ClientDisconnected"),
     **_rows("werkzeug.exceptions", "ClientDisconnected"),
     # PostgreSQL
-    "psycopg.Error": _postgres(Meaning.UNKNOWN),
-    "psycopg.OperationalError": _postgres(Meaning.OUTAGE),
+    "psycopg.Error": _postgres_rule(Meaning.UNKNOWN),
+    "psycopg.OperationalError": _postgres_rule(Meaning.OUTAGE),
     "psycopg_pool.PoolClosed": Meaning.UNKNOWN,
-    "psycopg2.Error": _postgres(Meaning.OUTAGE),  # a lost connection may be a plain `DatabaseError`
-    **_rows("psycopg2", "DataError IntegrityError InternalError NotSupportedError", _postgres(Meaning.UNKNOWN)),
+    "psycopg2.Error": _postgres_rule(Meaning.OUTAGE),  # a lost connection may be a plain `DatabaseError`
+    **_rows("psycopg2", "DataError IntegrityError InternalError NotSupportedError", _postgres_rule(Meaning.UNKNOWN)),
     **_rows(
-        "psycopg2", "ProgrammingError extensions.TransactionRollbackError pool.PoolError", _postgres(Meaning.UNKNOWN)
+        "psycopg2",
+        "ProgrammingError extensions.TransactionRollbackError pool.PoolError",
+        _postgres_rule(Meaning.UNKNOWN),
     ),
-    "pg8000.exceptions.Error": _postgres(Meaning.UNKNOWN),
-    "pg8000.exceptions.InterfaceError": _postgres(Meaning.OUTAGE),
-    "asyncpg.PostgresError": _postgres(Meaning.UNKNOWN),
-    "asyncpg.InterfaceError": _asyncpg_interface,
+    "pg8000.exceptions.Error": _postgres_rule(Meaning.UNKNOWN),
+    "pg8000.exceptions.InterfaceError": _postgres_rule(Meaning.OUTAGE),
+    "asyncpg.PostgresError": _postgres_rule(Meaning.UNKNOWN),
+    "asyncpg.InterfaceError": _classify_asyncpg_interface,
     **_rows("asyncpg", "TargetServerAttributeNotMatched"),
     # MariaDB and MySQL. aiomysql raises the classes of PyMySQL.
     **_mysql_rows("pymysql"),
@@ -258,7 +279,7 @@ OUTAGE_TABLE: Final[Mapping[str, Rule]] = {
     # MongoDB. Motor raises the classes of PyMongo.
     **_rows("pymongo.errors", "ConnectionFailure ExecutionTimeout WTimeoutError"),
     "pymongo.errors.OperationFailure": lambda error: _outage_if(error.code in _MONGODB_CODES),
-    "pymongo.errors.BulkWriteError": _mongodb_bulk,
+    "pymongo.errors.BulkWriteError": _classify_bulk_write,
     # RabbitMQ. aio-pika raises the classes of aiormq.
     **_rows("pika.exceptions", "AMQPConnectionError ChannelWrongStateError"),
     **_rows("pika.exceptions", "AuthenticationError NoFreeChannels", Meaning.BAD_REQUEST),

@@ -1,4 +1,9 @@
-"""Records the printed lines and the log records of a program as events."""
+"""Turn a program's printed lines and log records into events.
+
+`install` replaces the standard streams and patches `logging`. A runtime that captures the streams
+by other means calls only `record_logging`. While log handlers run, the streams are *muted* for that
+thread, so that a record does not appear a second time as a printed line.
+"""
 
 import io
 import logging
@@ -22,9 +27,11 @@ class LineWriter(io.TextIOBase):
     errors = "backslashreplace"
 
     def __init__(self, log: EventLog, name: str, descriptor: int) -> None:
-        self._log, self.name, self._descriptor = log, name, descriptor
+        self._log = log
+        self.name = name
+        self._descriptor = descriptor
         self.muted_threads: list[int] = []
-        """The threads that write a log record, which is already an event. Other threads may print while a handler waits."""
+        """The threads that are inside a log handler. Other threads may print while a handler waits."""
 
     def write(self, text: str) -> int:
         """Record each complete line."""
@@ -51,7 +58,7 @@ class LineWriter(io.TextIOBase):
 
 
 class ByteWriter(io.RawIOBase):
-    """The byte side of a standard stream."""
+    """The binary `buffer` of a `LineWriter`."""
 
     def __init__(self, lines: LineWriter) -> None:
         self._lines = lines
@@ -67,7 +74,11 @@ class ByteWriter(io.RawIOBase):
 
 
 def running_log_call() -> Mapping[str, Any]:
-    """Return the arguments of the call, such as `info`, that asks `isEnabledFor`. It is empty if other code asks."""
+    """From a hook on `isEnabledFor`, return the arguments of the logging call, such as `Logger.info`.
+
+    The result is empty if code outside `logging` has called `isEnabledFor` directly.
+    """
+    # Skip our hooks, and overrides of `isEnabledFor`.
     frame = sys._getframe(1)
     while frame.f_back is not None and (
         frame.f_code.co_name == "isEnabledFor" or frame.f_globals.get("__package__") == __package__
@@ -78,7 +89,8 @@ def running_log_call() -> Mapping[str, Any]:
 
 def watch_dropped_events(observe: Callable[[Any], object]) -> None:
     """Call `observe` with each event that a logger drops, because of a level or a filter, or because it is disabled."""
-    is_enabled_for, passes = logging.Logger.isEnabledFor, logging.Logger.filter
+    is_enabled_for = logging.Logger.isEnabledFor
+    original_filter = logging.Logger.filter
 
     def watched_is_enabled_for(logger: logging.Logger, level: int) -> bool:
         is_enabled = is_enabled_for(logger, level)
@@ -87,7 +99,7 @@ def watch_dropped_events(observe: Callable[[Any], object]) -> None:
         return is_enabled
 
     def watched_filter(logger: logging.Logger, record: logging.LogRecord) -> Any:
-        result = passes(logger, record)
+        result = original_filter(logger, record)
         if not result and is_event(record.msg):
             observe(record.msg)
         return result
@@ -123,7 +135,8 @@ def record_logging(log: EventLog, muted: Callable[[], AbstractContextManager[Non
     a standard stream, it is not recorded twice. A log record whose message is a dictionary with `kind` becomes an event of that
     kind, whatever the level of its logger is. So does one that a handler prints as a JSON object with `kind`.
     """
-    original, format_record = logging.Logger.callHandlers, logging.Handler.format
+    original_call_handlers = logging.Logger.callHandlers
+    format_record = logging.Handler.format
 
     def call_handlers(self: logging.Logger, record: logging.LogRecord) -> None:
         if is_event(record.msg):
@@ -134,7 +147,7 @@ def record_logging(log: EventLog, muted: Callable[[], AbstractContextManager[Non
                 text += "\n" + log.text("".join(traceback.format_exception(record.exc_info[1])).rstrip())
             log.add_own_event({"kind": "ProgramLogged", "level": record.levelname, "logger": record.name, "text": text})
         with muted():
-            original(self, record)
+            original_call_handlers(self, record)
 
     def watched_format(self: logging.Handler, record: logging.LogRecord) -> str:
         # The streams are muted while a handler writes, so they cannot see the line of a JSON formatter.

@@ -1,4 +1,8 @@
-"""pdb for the code of a peer. It talks to the engine in place of a terminal, and leaves the process as it has found it."""
+"""A pdb that runs inside a peer and uses the engine as its terminal. `debugger.py` creates it.
+
+Coverage and stall detection (`stall_points.py`) also use trace functions. pdb displaces those, so
+we save them and restore them when the user continues.
+"""
 
 import bdb
 import io
@@ -32,12 +36,14 @@ class _Terminal(io.TextIOBase):
         return self.send("prompt")
 
     def send(self, action: DebuggerAction) -> str:
-        text, self._output = "".join(self._output), []
+        """Send the buffered output with a request, and return the user's input, if any."""
+        text = "".join(self._output)
+        self._output = []
         return self._ask(DebuggerRequest(action, text.encode("utf-8", "backslashreplace").decode())).line
 
 
 class _ByFrame(dict[Any, Any]):
-    """The expressions of the command `display`. A frame is found by its address, because its hash is forgotten after each stop."""
+    """pdb's `display` expressions, keyed by frame address. Hashes assigned during a stop are forgotten afterwards."""
 
     def get(self, frame: Any, default: Any = None) -> Any:
         return super().get(id(frame), default)
@@ -47,13 +53,21 @@ class _ByFrame(dict[Any, Any]):
 
 
 class PeerPdb(pdb.Pdb):
-    """One stop, and the steps that follow it. It does not step into the standard library or the simulator."""
+    """A single debugging session. It does not step into the standard library or the simulator.
 
-    # From Python 3.13 on, `set_trace` would stop at the next instruction. The search for stalls needs those events for itself.
+    Begin with `stop_at_next_line` or `inspect_traceback`. A closed session is never reused.
+
+    Args:
+        ask: Sends a request to the engine.
+        isolated: Returns a context in which our work affects neither virtual time nor object hashes.
+    """
+
+    # From Python 3.13 on, `set_trace` would stop at the next instruction, but we ignore opcode events.
     set_stepinstr = pdb.Pdb.set_step
 
-    def __init__(self, ask: Ask, apart: Callable[[], AbstractContextManager[None]]) -> None:
-        self._apart, self._terminal = apart, _Terminal(ask)
+    def __init__(self, ask: Ask, isolated: Callable[[], AbstractContextManager[None]]) -> None:
+        self._isolated = isolated
+        self._terminal = _Terminal(ask)
         # pdb imports readline if it can, and that installs a signal handler. None makes the import fail.
         has_readline = sys.modules.setdefault("readline", None) is not None  # type: ignore[arg-type]  # see above
         terminal: Any = self._terminal
@@ -61,33 +75,33 @@ class PeerPdb(pdb.Pdb):
         if not has_readline:
             del sys.modules["readline"]
         self.displaying = _ByFrame()
-        self._replaced = sys.gettrace()
-        # A frame that is kept here keeps its variables, so a socket would close later than without a debugger.
+        self._previous_trace = sys.gettrace()
+        # Keep only traced frames: a kept frame keeps its variables alive, which could delay closing a socket.
         stack = frames.frames_of(sys._getframe(1))
-        self._replaced_in_frames = [(frame, frame.f_trace) for frame in stack if frame.f_trace is not None]
-        """The trace functions of coverage or of the search for stalls. They go on after `continue`."""
+        self._previous_frame_traces = [(frame, frame.f_trace) for frame in stack if frame.f_trace is not None]
+        """Each traced frame with the trace function that `_close` restores."""
         self._is_closed = False
         self._first_file = ""
-        """The file of the `breakpoint()`. Steps end there, even if it looks like generated code, as that of `python -c` does."""
+        """The file of the `breakpoint()`. Stepping stops there even if it looks generated, as with `python -c`."""
 
     def stop_at_next_line(self, frame: FrameType, header: str | None) -> None:
         """Stop as `pdb.set_trace` does."""
         self._first_file = frame.f_code.co_filename
         if header is not None:
             self.message(header)
-        with self._apart():
+        with self._isolated():
             bdb.Bdb.set_trace(self, frame)  # `Debugger.install` has replaced the method of `Pdb`
 
     def inspect_traceback(self, traceback: TracebackType) -> None:
         """Stop as `pdb.post_mortem` does."""
-        with self._apart():
+        with self._isolated():
             self.reset()
         self.interaction(None, traceback)
         self._close()
 
     def trace_dispatch(self, frame: FrameType, event: str, arg: Any) -> Any:
-        """Handle an event of the trace function. None keeps the function that the frame has."""
-        if self._is_closed or event == "opcode":  # the search for stalls has asked for those
+        """Handle a trace event. Returning None leaves the frame's trace function unchanged."""
+        if self._is_closed or event == "opcode":  # stall detection has requested the opcode events
             return None
         local_function = super().trace_dispatch(frame, event, arg)
         return None if self._is_closed else local_function  # type: ignore[redundant-expr]  # `continue` has closed it
@@ -98,18 +112,18 @@ class PeerPdb(pdb.Pdb):
         return (line.origin < CodeOrigin.STANDARD_LIBRARY or line.file == self._first_file) and super().stop_here(frame)
 
     def get_stack(self, f: FrameType | None, t: TracebackType | None) -> tuple[list[tuple[FrameType, int]], int]:
-        """Return the frames without those of the simulator, and the one to show. For an error, that is the one of its report."""
+        """Return the stack without the simulator's frames, and the index of the frame to show."""
         stack, index = super().get_stack(f, t)
-        if f is None:
+        if f is None:  # post-mortem: show the innermost of the frames closest to the user's code
             index = min(reversed(range(len(stack))), key=lambda at: SourceLine.of(stack[at][0]).origin)
         shown = stack[index]
         stack = [item for item in stack if item is shown or SourceLine.of(item[0]).origin is not CodeOrigin.SIMULATOR]
         return stack, stack.index(shown)
 
     def interaction(self, frame: FrameType | None, traceback: Any) -> None:
-        """Run the user's commands. What they print goes to the terminal, and is no event of the run."""
+        """Run the user's commands. Their output goes to the terminal and is not recorded as events."""
         streams = sys.stdin, sys.stdout, sys.stderr
-        with self._apart():
+        with self._isolated():
             sys.stdin = sys.stdout = sys.stderr = self._terminal
             try:
                 super().interaction(frame, traceback)
@@ -118,7 +132,7 @@ class PeerPdb(pdb.Pdb):
             self._terminal.send("resume")
 
     def set_continue(self) -> None:
-        """Run on. Without a breakpoint of the command `break`, this debugger has no more work."""
+        """Continue, and close the session unless the user has set breakpoints."""
         super().set_continue()
         if not self.breaks:
             self._close()
@@ -135,7 +149,8 @@ class PeerPdb(pdb.Pdb):
     do_restart = do_run
 
     def _close(self) -> None:
-        for frame, function in self._replaced_in_frames:
+        for frame, function in self._previous_frame_traces:
             frame.f_trace = function
-        sys.settrace(self._replaced)
-        self._replaced_in_frames, self._is_closed = [], True
+        sys.settrace(self._previous_trace)
+        self._previous_frame_traces = []
+        self._is_closed = True

@@ -1,4 +1,9 @@
-"""Random numbers of a program. All numbers that would come from the system are generated from the seed of the peer."""
+"""Derive all of a program's system randomness from its peer's seed.
+
+Peers are forked from a *template* process that has already imported their libraries. A library may
+create an unseeded `random.Random` on import, before any peer's seed is known. Such a generator gets
+a placeholder seed, and each peer seeds it properly after the fork.
+"""
 
 import _random
 import os
@@ -9,29 +14,29 @@ from typing import Any, Final
 
 _MULTICAST_BIT: Final = 40
 """The bit that marks a node id of `uuid` as random instead of a hardware address (RFC 9562 section 6.10)."""
-_TEMPORARY_SEED: Final = 0x7E3A_91C5_D04B
+_PLACEHOLDER_SEED: Final = 0x7E3A_91C5_D04B
 """Any number that no program would choose."""
 
 
 class SystemRandomness:
-    """Replaces the system's source of random bytes."""
+    """A seeded replacement for `os.urandom`. It is created in the template; each peer then calls `reseed`."""
 
     def __init__(self) -> None:
         self._source = _random.Random(0)
-        self._waiting: list[random.Random] | None = []
-        """In a template, the generators that were created without a seed. Each program seeds them. None in a program."""
+        self._unseeded: list[random.Random] | None = []
+        """The generators that have the placeholder seed. None after `reseed`."""
 
     def seed_for(self, generator: random.Random) -> int:
         """Return the seed of a generator that was given none."""
-        if self._waiting is None:
+        if self._unseeded is None:
             return int.from_bytes(self.urandom(32), "little")
-        self._waiting.append(generator)
-        return _TEMPORARY_SEED
+        self._unseeded.append(generator)
+        return _PLACEHOLDER_SEED
 
     def has_used_generator(self) -> bool:
-        """Return whether a generator that waits for its seed has been used or seeded."""
-        fresh = random.Random(_TEMPORARY_SEED).getstate()  # noqa: S311  # not for secrets
-        return any(random.Random.getstate(generator) != fresh for generator in self._waiting or ())
+        """Return whether an import has used a generator with the placeholder seed, and so cannot be shared."""
+        fresh = random.Random(_PLACEHOLDER_SEED).getstate()  # noqa: S311  # not for secrets
+        return any(random.Random.getstate(generator) != fresh for generator in self._unseeded or ())
 
     def seed_bytes(self, seed: int) -> None:
         """Seed the bytes that the system gives from now on."""
@@ -40,10 +45,12 @@ class SystemRandomness:
     def reseed(self, seed: int) -> None:
         """Seed all random numbers of this process."""
         self.seed_bytes(seed)
-        waiting, self._waiting = self._waiting, None
-        for generator in waiting or ():
+        unseeded = self._unseeded
+        self._unseeded = None
+        for generator in unseeded or ():
             generator.seed()
         vars(uuid)["_node"] = int.from_bytes(self.urandom(6), "big") | 1 << _MULTICAST_BIT
+        # These modules drew their key on import, possibly in the template.
         for process in filter(None, map(sys.modules.get, ("multiprocessing.process", "billiard.process"))):
             key = random.Random(f"authkey {seed}").randbytes(32)  # noqa: S311  # it must be reproducible
             process.current_process().authkey = key

@@ -16,32 +16,33 @@ from simharness.processes.guest.hooks import before, replace
 from simharness.processes.shared.frames import CodeOrigin, SourceLine
 
 _STARTED_AT: Final = "_simharness_started_at"
-_ASYNCIO: Final = asyncio.__file__.removesuffix("__init__.py")
+_ASYNCIO_DIRECTORY: Final = asyncio.__file__.removesuffix("__init__.py")
 
 
 class _EmptyTraceback(list[Any]):
-    """Carries the line of a handle, which has no room for a new attribute. asyncio ignores a source traceback that is empty."""
+    """Carries a handle's start line, since `asyncio.Handle` has slots. asyncio ignores an empty source traceback."""
 
 
 def install() -> None:
     """Note the start of all such work from now on."""
     loop = asyncio.BaseEventLoop
     for name in ("call_soon", "call_soon_threadsafe", "call_later", "call_at"):
-        replace(loop, name, _noting_handles(getattr(loop, name)))
-    replace(loop, "create_task", _noting_tasks(loop.create_task))
-    before(threading.Thread, "start", _note)
-    before(concurrent.futures.Future, "__init__", _note)
+        replace(loop, name, _wrap_scheduling(getattr(loop, name)))
+    replace(loop, "create_task", _wrap_create_task(loop.create_task))
+    before(threading.Thread, "start", _store_start_line)
+    before(concurrent.futures.Future, "__init__", _store_start_line)
 
 
 def started_at(work: object) -> list[SourceLine]:
-    """Return the line that has started a handle, a task, a thread or the future of a job; nothing if that is unknown."""
+    """Return the line that started a handle, task, thread or pool future as a one-line stack. It is empty if unknown."""
     if isinstance(work, asyncio.Handle):
         work = work._source_traceback  # type: ignore[attr-defined]  # private, so it has no stub
     line = getattr(work, _STARTED_AT, None)
     return [] if line is None else [line]
 
 
-def _note(work: object, *_: object, **__: object) -> None:
+def _store_start_line(work: object, *_: object, **__: object) -> None:
+    """Store on `work` the innermost running line outside the standard library and the simulator."""
     frame = sys._getframe().f_back
     while frame is not None and SourceLine.of(frame).origin >= CodeOrigin.STANDARD_LIBRARY:
         frame = frame.f_back
@@ -49,26 +50,26 @@ def _note(work: object, *_: object, **__: object) -> None:
         setattr(work, _STARTED_AT, SourceLine.of(frame))
 
 
-def _noting_handles(schedule: Callable[..., Any]) -> Callable[..., Any]:
+def _wrap_scheduling(schedule: Callable[..., Any]) -> Callable[..., Any]:
     @functools.wraps(schedule)
     def scheduled(*args: Any, **kwargs: Any) -> Any:
         handle = schedule(*args, **kwargs)
         caller = sys._getframe().f_back
         # Nearly all callbacks are asyncio's own, such as the steps of tasks. They must stay cheap.
-        if handle._source_traceback is None and caller and not caller.f_code.co_filename.startswith(_ASYNCIO):
+        if handle._source_traceback is None and caller and not caller.f_code.co_filename.startswith(_ASYNCIO_DIRECTORY):
             handle._source_traceback = _EmptyTraceback()
-            _note(handle._source_traceback)
+            _store_start_line(handle._source_traceback)
         return handle
 
     return scheduled
 
 
-def _noting_tasks(create: Callable[..., Any]) -> Callable[..., Any]:
+def _wrap_create_task(create: Callable[..., Any]) -> Callable[..., Any]:
     @functools.wraps(create)
     def created(*args: Any, **kwargs: Any) -> Any:
         task = create(*args, **kwargs)
         if isinstance(task, asyncio.Task):  # a task factory may return anything
-            _note(task)
+            _store_start_line(task)
         return task
 
     return created

@@ -1,6 +1,7 @@
-"""The trace function that each thread of a process needs: that of coverage, or the one that waits for the line of `run --debug`.
+"""Hold the `sys.settrace` function that all threads of a process should use.
 
-The search for stalls replaces the trace functions of threads. It gets this one here, to pass events on and to restore it.
+Coverage sets this function, and so does `run --debug` while it waits for its line. It is kept here
+because `sys.gettrace` covers only one thread, and stall detection may have replaced it there.
 """
 
 import sys
@@ -10,7 +11,7 @@ _function: Final[list[Any]] = [None]
 
 
 def trace_threads(function: Any) -> None:
-    """Trace the running thread. Each runtime gives the function to new threads in its own way."""
+    """Set the trace function and apply it to the current thread. Each runtime applies it to new threads."""
     _function[0] = function
     sys.settrace(function)
 

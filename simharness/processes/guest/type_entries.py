@@ -13,5 +13,6 @@ if TYPE_CHECKING:
 
 def replace_in_type(kind: type, entries: Mapping[str, Any]) -> None:
     """Replace entries in the dictionary of a type. The type stays the same object, because other C modules refer to it."""
+    # `__dict__` is a read-only proxy, whose only referent is the real dictionary.
     gc.get_referents(kind.__dict__)[0].update(entries)
     ctypes.pythonapi.PyType_Modified(ctypes.py_object(kind))

@@ -1,11 +1,14 @@
-"""Finds the errors that no code of a program handles (ruling PG1).
+"""Detect the errors that a program never handles, and report them to `Failures`.
 
-An error that leaves the program's code ends in one of four places:
+An error that escapes from the program's code ends up in one of four places, which `install` hooks:
 
-- a hook of last resort, which Python or an event loop calls;
-- a library that catches it and only writes its traceback, as servers do for their handlers (see `logged_errors`);
-- a library that takes it for an error of its own connection;
-- a task or a future whose result no code reads.
+- a last-resort handler, such as `threading.excepthook` or an event loop's exception handler;
+- a library that catches it and only logs its traceback (see `logged_errors.py`);
+- a library that mistakes it for a connection error and closes the connection;
+- a task or future whose result is never retrieved. We call such an error *unread*.
+
+An unread error is reported when its future is garbage collected, or by `add_unread_errors` at the
+end. "Own" code below means the program's code as opposed to libraries (`SourceLine.is_own`).
 """
 
 import asyncio
@@ -34,15 +37,15 @@ _OTHER_FUTURES: Final = (("multiprocessing.pool", "ApplyResult"), ("twisted.inte
 _FORWARDING_MODULES: Final = ("/asyncio/tasks.py", "/asyncio/futures.py", "/concurrent/futures/thread.py")
 """Code that stores the error of a task or of a pool's job in a future, as `gather` and `run_in_executor` do."""
 _SET_AT: Final = "_simharness_set_at"
-"""The line that stored an error in a future."""
+"""An attribute that we set on a future: the line that called `set_exception`."""
 _SETTLED: Final = "_simharness_settled"
-"""Marks the future of a pool that the program has read."""
+"""An attribute that marks a pool future whose error has been read, or need not be."""
 _ABANDONED: Final = "_simharness_abandoned"
-"""Marks the future of a pool that the program has cancelled. Its job may still run."""
+"""An attribute that marks a pool future that the program has cancelled. Its job may still run."""
 _PROGRAMMING_ERRORS: Final = (AssertionError, AttributeError, NameError, TypeError, ZeroDivisionError)
 """Errors that show a mistake in the code. Callers do not expect them, as they may expect a `KeyError` or a `ValueError`."""
 _CANCELLED: Final = "<cancelled>"
-"""The `__name__` of a coroutine that a cancelled task was still to start."""
+"""Marks a coroutine whose task was cancelled before awaiting it. Coroutines take no attributes, so we use `__name__`."""
 _NETWORK_ERRORS: Final = (OSError, EOFError)
 
 
@@ -58,16 +61,16 @@ def install(failures: Failures) -> None:
     _watch_abandoned_work()
 
 
-def _add_death(
+def _add_worker_error(
     failures: Failures, work: object, error: BaseException | None, context: str = "", **options: object
 ) -> None:
     """Record the error that has ended a thread, a task or a job."""
 
-    def note(signature: str) -> None:
+    def note_if_long_lived(signature: str) -> None:
         if error is not None and long_lived.classify(work, error, all_futures):
             long_lived.note_death(work, signature)
 
-    failures.add_background_error(error, context, if_excusable=note, **options)
+    failures.add_background_error(error, context, if_excusable=note_if_long_lived, **options)
 
 
 # --- hooks of last resort --------------------------------------------------------------------------------------------
@@ -75,7 +78,7 @@ def _add_death(
 
 def _watch_last_resorts(failures: Failures) -> None:
     def thread_failed(failure: threading.ExceptHookArgs) -> None:
-        _add_death(failures, failure.thread, failure.exc_value, at=started_at(failure.thread))
+        _add_worker_error(failures, failure.thread, failure.exc_value, at=started_at(failure.thread))
 
     def unraisable(failure: Any) -> None:
         # The finalizers of libraries often fail after their event loop is closed. The program cannot prevent that.
@@ -97,13 +100,15 @@ def _watch_last_resorts(failures: Failures) -> None:
 
 
 def _watch_coroutines(failures: Failures) -> None:
+    """Report the program's coroutines that are never awaited."""
+
     def dropped(coroutine: "CoroutineType[Any, Any, Any]") -> None:
         code = coroutine.cr_code
         defined = SourceLine(code.co_filename, code.co_firstlineno, code.co_qualname)
-        own = [line for line in (defined, frames.caller()) if line.is_own]
-        if own and coroutine.__name__ != _CANCELLED:
+        own_lines = [line for line in (defined, frames.caller()) if line.is_own]
+        if own_lines and coroutine.__name__ != _CANCELLED:
             summary = f"the coroutine {coroutine.__qualname__} was never awaited"
-            failures.add("never awaited", summary, at=own[0], details=f"  {own[-1].quoted()}")
+            failures.add("never awaited", summary, at=own_lines[0], details=f"  {own_lines[-1].quoted()}")
 
     before(warnings, "_warn_unawaited_coroutine", dropped)
 
@@ -118,7 +123,7 @@ def _excuse_coroutines(task: "asyncio.Task[Any]") -> None:
         running = running.cr_await
 
 
-# --- libraries that take an error for one of their connection --------------------------------------------------------
+# --- libraries that mistake an error for a connection error ----------------------------------------------------------
 
 
 def _watch_connections(failures: Failures) -> None:
@@ -168,7 +173,11 @@ def _watch_futures(failures: Failures) -> None:
 
 
 def _watch_abandoned_work() -> None:
-    """Keep a mistake unread if it occurs in work that the program no longer waits for (ruling PG8)."""
+    """Report programming errors in work that the program no longer waits for.
+
+    Work is abandoned when its `gather` has already raised, or its `shield` or pool future is
+    cancelled. Other errors of such work are ignored, as is the error type that `gather` has raised.
+    """
 
     def cancelled(future: object) -> None:
         # `Executor.map` cancels the other jobs after the first error. They probably fail alike.
@@ -183,7 +192,7 @@ def _watch_abandoned_work() -> None:
             if is_callback and _is_programming_error(error := _unread_error(future)):
                 outer = frame.f_locals.get("outer")
                 if isinstance(outer, asyncio.Future) and outer.done() and type(outer._exception) is not type(error):
-                    return error
+                    return error  # bypassing `read` leaves the error unread
             return read(future)
 
         return exception
@@ -194,14 +203,14 @@ def _watch_abandoned_work() -> None:
 
 
 def _is_programming_error(error: BaseException | None) -> bool:
-    """Return whether own code has raised a programming error. A library may do so because the program has closed its connection."""
+    """Return whether own code raised a programming error. Libraries also raise them once their connection is closed."""
     return isinstance(error, _PROGRAMMING_ERRORS) and any(line.is_own for line in frames.lines_of(error)[-1:])
 
 
 def _watch_pool_futures(failures: Failures, kind: type, *readers: str) -> None:
-    """Make the futures of a pool of threads report an unread error when they are dropped, as those of asyncio do."""
+    """Make a pool's futures report unread errors when collected. `readers` are the methods that retrieve the error."""
 
-    def marking(method: Callable[..., Any]) -> Callable[..., Any]:
+    def wrap_reader(method: Callable[..., Any]) -> Callable[..., Any]:
         @functools.wraps(method)
         def marked(self: object, *args: Any, **kwargs: Any) -> Any:
             try:
@@ -209,12 +218,12 @@ def _watch_pool_futures(failures: Failures, kind: type, *readers: str) -> None:
             finally:
                 if _unread_error(self) is not None:  # else the call may have timed out
                     setattr(self, _SETTLED, True)
-                del self  # the error refers to this frame, and the future to the error
+                del self  # avoid a reference cycle: future -> error -> this frame -> future
 
         return marked
 
     for name in readers:
-        replace(kind, name, marking(getattr(kind, name)))
+        replace(kind, name, wrap_reader(getattr(kind, name)))
     replace(kind, "__del__", lambda future: _add_unread(failures, future, _unread_error(future)))
 
 
@@ -222,38 +231,47 @@ def _unread_error(future: Any) -> BaseException | None:
     """Return the error of a task or a future, if no code has read it."""
     if isinstance(future, asyncio.Future):
         return future._exception if future._log_traceback else None
-    fields: dict[str, Any] = {} if _SETTLED in vars(future) else vars(future)
-    if "failResult" in fields:  # of Twisted
+    fields: dict[str, Any] = vars(future)
+    if _SETTLED in fields:
+        return None
+    if "failResult" in fields:  # Twisted's `DebugInfo`
         return getattr(fields["failResult"], "value", None)
-    if fields.get("_success") is False and fields.get("_error_callback") is None:  # of `multiprocessing.pool`
+    if fields.get("_success") is False and fields.get("_error_callback") is None:  # multiprocessing's `ApplyResult`
         return fields.get("_value")
-    error = fields.get("_exception")
-    return None if _ABANDONED in fields and not _is_programming_error(error) else error
+    error: BaseException | None = fields.get("_exception")
+    if _ABANDONED in fields and not _is_programming_error(error):
+        return None
+    return error
 
 
-def _is_reported(future: Any) -> bool:
+def _must_be_read(future: Any) -> bool:
     """Return whether the error of a future must be read, and is not only a notice of a library."""
     return isinstance(future, asyncio.Task) or not isinstance(future, _FUTURES) or hasattr(future, _SET_AT)
 
 
 def _add_unread(failures: Failures, future: Any, error: BaseException | None, **options: bool) -> None:
     stack: list[SourceLine] = []
-    if error is None or not _is_reported(future):
+    if error is None or not _must_be_read(future):
         return
     if isinstance(future, asyncio.Task):
-        holder, stack = name_of("the task", future.get_name()), started_at(future)
+        holder = name_of("the task", future.get_name())
+        stack = started_at(future)
     elif hasattr(future, "failResult"):
-        holder, stack = "a Deferred", logged_errors.stack_of_failure(future.failResult)
+        holder = "a Deferred"
+        stack = logged_errors.stack_of_failure(future.failResult)
     elif not isinstance(future, _FUTURES):
         holder = "a pool's job"
     else:
-        holder, stack = "a future", [*started_at(future), getattr(future, _SET_AT)]
-    _add_death(failures, future, error, f"No code read this error of {holder}:", at=stack, **options)
+        holder = "a future"
+        stack = [*started_at(future), getattr(future, _SET_AT)]
+    _add_worker_error(failures, future, error, f"No code read this error of {holder}:", at=stack, **options)
 
 
 def all_futures() -> list[Any]:
     """Return the tasks and futures of the process, also those of `multiprocessing.pool` and of Twisted."""
-    kinds = (*_FUTURES, *[getattr(sys.modules.get(module), name, _FUTURES) for module, name in _OTHER_FUTURES])
+    # `_FUTURES` is a harmless default for a module that the program has not imported.
+    other_kinds = [getattr(sys.modules.get(module), name, _FUTURES) for module, name in _OTHER_FUTURES]
+    kinds = (*_FUTURES, *other_kinds)
     futures = [candidate for candidate in gc.get_objects() if issubclass(type(candidate), kinds)]
     return [future for future in futures if getattr(future, "_loop", True) is not None]  # else `__init__` has not run
 
@@ -261,10 +279,11 @@ def all_futures() -> list[Any]:
 def hold_unread_errors(failures: Failures, futures: Iterable[Any]) -> list[tuple[Any, BaseException]]:
     """Return the tasks and futures that hold an unread error, each with that error, and mark the errors as held."""
     unread = [(future, error) for future in futures if (error := _unread_error(future)) is not None]
-    unread = [(future, error) for future, error in unread if _is_reported(future)]
+    unread = [(future, error) for future, error in unread if _must_be_read(future)]
     for future, error in unread:
         failures.mark_held(error)
-        long_lived.classify(future, error, lambda: futures)  # now, because its starter may end while it runs alone
+        # Classify now: the loop that started the worker may end while the program runs on after the run.
+        long_lived.classify(future, error, lambda: futures)
     return unread
 
 
@@ -284,9 +303,10 @@ def add_unread_errors(failures: Failures, futures: Iterable[Any], *, is_killed: 
 def _is_about_to_be_read(future: Any) -> bool:
     """Return whether code that waits for a failed future has not run yet, because other code of the process is busy."""
     if isinstance(future, asyncio.Future):
-        return any(future is part for handle in getattr(future.get_loop(), "_ready", ()) for part in handle._args or ())
-    return any(
-        frame.f_code.co_qualname == "Future.result" and frame.f_locals.get("self") is future
-        for innermost in real.current_frames().values()
-        for frame in frames.frames_of(innermost)
-    )
+        ready_handles = getattr(future.get_loop(), "_ready", ())
+        return any(future is argument for handle in ready_handles for argument in handle._args or ())
+    for innermost in real.current_frames().values():
+        for frame in frames.frames_of(innermost):
+            if frame.f_code.co_qualname == "Future.result" and frame.f_locals.get("self") is future:
+                return True
+    return False

@@ -19,16 +19,20 @@ from functools import cache, partial
 from types import FunctionType, MethodType, ModuleType, SimpleNamespace
 from typing import Any, Final
 
-_VIEWED: Final = (
+_VIEWED_MODULES: Final = (
     *("asyncio", "gc", "inspect", "json", "linecache", "logging", "os", "posixpath", "signal", "socket", "sys"),
     *("threading", "time", "traceback", "warnings"),
 )
 _OUR_PACKAGES: Final = ("simharness.processes.", "simharness.services.", "simharness.pytest_plugin.")
 _SOURCE_READERS: Final = ("linecache", "traceback")
 """Our hooks quote lines of code with these modules, so they get views too."""
-_COPIED: Final = ("posixpath", "genericpath", "socket")
-"""Their functions call others that tests mock, such as `os.stat`. The program must see its mocks there, so we call copies."""
+_COPIED_MODULES: Final = ("posixpath", "genericpath", "socket")
+"""Modules whose functions call commonly mocked ones, such as `os.stat`.
+
+The program must still see its mocks there, so we call copies that have protected globals.
+"""
 _MARK: Final = "_ignores_mocks"
+"""The key that marks a namespace as protected."""
 _views: Final[dict[str, Any]] = {}
 
 
@@ -38,50 +42,55 @@ def protect_modules() -> None:
         _protect_late_imports(vars(linecache))
     for name, module in list(sys.modules.items()):
         if (name.startswith(_OUR_PACKAGES) or name in _SOURCE_READERS) and name != __name__:
-            _protect(vars(module))
+            _protect_globals(vars(module))
 
 
 def protect_logger(logger: logging.Logger) -> None:
-    """Make `info` of a logger ignore later mocks of its class, and of the clock, thread and process that a record reads."""
+    """Make `logger.info` ignore later mocks of `Logger`, and of the time, thread and process functions that it calls."""
     names = dict(vars(logging))
-    _protect(names)
+    _protect_globals(names)
     # `current_thread` would call a mock of `get_ident`, and an event does not name its thread.
     names["threading"] = SimpleNamespace(get_ident=threading.get_ident, current_thread=threading.main_thread)
-    initialise = _with_globals(logging.LogRecord.__init__, names)
+    initialise = _copy_with_globals(logging.LogRecord.__init__, names)
     names["_logRecordFactory"] = type("LogRecord", (logging.LogRecord,), {"__init__": initialise})
     for name in ("info", "isEnabledFor", "_log", "handle", "filter", "callHandlers"):
-        setattr(logger, name, getattr(logger, name))
-    vars(logger)["makeRecord"] = MethodType(_with_globals(logging.Logger.makeRecord, names), logger)
+        setattr(logger, name, getattr(logger, name))  # an instance attribute hides later patches of the class
+    vars(logger)["makeRecord"] = MethodType(_copy_with_globals(logging.Logger.makeRecord, names), logger)
 
 
 def sleep(seconds: float) -> None:
-    """Sleep, also while `time.sleep` is a mock. The replacement of gevent or eventlet is used, so that other greenlets run."""
+    """Sleep even if `time.sleep` is mocked. The patches of gevent and eventlet still apply, so that other greenlets run."""
     is_cooperative = str(getattr(time.sleep, "__module__", "")).startswith(("gevent.", "eventlet."))
-    (time if is_cooperative else _views.get("time", time)).sleep(seconds)
+    time_module = time if is_cooperative else _views.get("time", time)
+    time_module.sleep(seconds)
 
 
-def _protect(names: dict[str, Any]) -> None:
-    if _MARK not in names:
-        names[_MARK] = True
-        own = {name: _unmocked(value) for name, value in names.items()}
-        names.update({name: value for name, value in vars(builtins).items() if not name.startswith("_")} | own)
+def _protect_globals(names: dict[str, Any]) -> None:
+    """Replace the modules among a module's globals with views, and add the current builtins. This is idempotent."""
+    if _MARK in names:
+        return
+    names[_MARK] = True
+    protected_globals = {name: _unmocked(value) for name, value in names.items()}
+    public_builtins = {name: value for name, value in vars(builtins).items() if not name.startswith("_")}
+    names.update(public_builtins | protected_globals)
 
 
 def _protect_late_imports(names: dict[str, Any]) -> None:
     """Make `import os` inside a module's functions return the view. A function binds its builtins when it is created."""
     names["__builtins__"] = vars(builtins) | {"__import__": lambda *arguments: _unmocked(__import__(*arguments))}
-    own = {name: value for name, value in names.items() if type(value) is FunctionType and value.__globals__ is names}
-    names.update({name: _with_globals(function, names) for name, function in own.items()})
+    for name, value in list(names.items()):
+        if type(value) is FunctionType and value.__globals__ is names:
+            names[name] = _copy_with_globals(value, names)
 
 
 def _unmocked(value: object) -> Any:
-    """Return the view of a module, the copy of a function of `_COPIED`, or else the value."""
-    if type(value) is ModuleType and value.__name__ in _VIEWED:
+    """Return the view of a module, the copy of a function of `_COPIED_MODULES`, or else the value."""
+    if type(value) is ModuleType and value.__name__ in _VIEWED_MODULES:
         return _view(value.__name__)
-    if type(value) is FunctionType and (module := value.__globals__.get("__name__")) in _COPIED:
+    if type(value) is FunctionType and (module := value.__globals__.get("__name__")) in _COPIED_MODULES:
         names = _copied_globals(module)
-        _protect(names)
-        return _with_globals(value, names)
+        _protect_globals(names)
+        return _copy_with_globals(value, names)
     return value
 
 
@@ -91,24 +100,25 @@ def _copied_globals(module: str) -> dict[str, Any]:
 
 
 def _view(name: str) -> object:
+    """Return a module's view: an object whose class pins the module's callables and forwards everything else."""
     if name not in _views:
         module = sys.modules[name]
-        # None of these runs Python code, which the search for stall points would see.
+        # These forwarders are all C code, because stall detection would notice a Python call.
         forwarding = {
             "__getattr__": staticmethod(partial(getattr, module)),
             "__setattr__": staticmethod(partial(setattr, module)),
             "__dict__": vars(module),
         }
-        kind = type(name, (), {"__slots__": (), **forwarding})
-        _views[name] = kind()  # before it is filled, because `os` and `os.path` refer to each other
+        view_class = type(name, (), {"__slots__": (), **forwarding})
+        _views[name] = view_class()  # before it is filled, because `os` and `os.path` refer to each other
         for key, value in list(vars(module).items()):
             is_constant = callable(value) or (name, key) in (("os", "path"), ("sys", "platform"))
             if is_constant and not key.endswith(("__", "hook")):  # a program is meant to replace `excepthook`
-                setattr(kind, key, staticmethod(_unmocked(value)))
+                setattr(view_class, key, staticmethod(_unmocked(value)))
     return _views[name]
 
 
-def _with_globals(function: Any, names: dict[str, Any]) -> FunctionType:
+def _copy_with_globals(function: Any, names: dict[str, Any]) -> FunctionType:
     copy = FunctionType(function.__code__, names, None, function.__defaults__, function.__closure__)
     copy.__kwdefaults__ = function.__kwdefaults__
     return copy

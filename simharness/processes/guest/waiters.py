@@ -1,4 +1,9 @@
-"""Lists the threads and tasks of a program, and where each one waits."""
+"""Describe a program's threads and asyncio tasks ("waiters"), and where each of them waits.
+
+Each runtime lists its threads, and `tasks_of` adds the tasks. `deadlocks.py` analyses them, and
+`describe` summarises them for the report. The function names that this module looks for on stacks
+all belong to the standard library.
+"""
 
 import asyncio
 import re
@@ -11,25 +16,25 @@ from simharness.processes.shared import frames
 from simharness.processes.shared.frames import CodeOrigin, SourceLine
 
 MAX_LINES: Final = 12
-"""The most lines that describe the waiters of one program."""
+"""The maximum number of report lines about one program's waiters."""
 _MAX_NAMES: Final = 2
 _ADDRESS: Final = re.compile(r"(0x)?[0-9][0-9a-fA-F]{7,}")
 
 
 def name_of(noun: str, name: object) -> str:
-    """Return the name of a thread or a task without an `id()`. Some libraries put one there, and it differs between equal runs."""
+    """Return a label such as `task Task-1`. Any `id()` in the name is masked, because it differs between runs."""
     return f"{noun} {_ADDRESS.sub('...', str(name))}"
 
 
 class Waiter:
-    """A thread or a task.
+    """A suspended thread or task. Its properties are cached, so discard it once the program continues.
 
     Args:
         key: The task, or the number of the thread.
         name: Such as `thread MainThread`.
         stack: Its frames, the outermost first.
         is_blocked: Whether it waits without a timeout, and cannot continue now.
-        ident: What `threading.get_ident` returns in a thread. Unlike its number, a later thread may get the same.
+        ident: The thread's `threading.get_ident()`. Unlike `key`, it may be reused by a later thread.
         waits_in_process: Whether the kernel knows that only another thread of the process can wake it.
     """
 
@@ -43,12 +48,16 @@ class Waiter:
         ident: int | None = None,
         waits_in_process: bool = False,
     ) -> None:
-        self.key, self.name, self.stack, self.is_blocked = key, name, stack, is_blocked
-        self.ident, self.waits_in_process = ident, waits_in_process
+        self.key = key
+        self.name = name
+        self.stack = stack
+        self.is_blocked = is_blocked
+        self.ident = ident
+        self.waits_in_process = waits_in_process
 
     @cached_property
     def line(self) -> SourceLine:
-        """The line at which it waits, as near to the program as possible."""
+        """The line to report as the waiting place, preferably in the user's code."""
         lines = [SourceLine.of(frame) for frame in self.stack]
         line = frames.nearest(lines)
         if line.origin is CodeOrigin.STANDARD_LIBRARY:  # the thread's function says more than `Condition.wait`
@@ -57,7 +66,7 @@ class Waiter:
 
     @cached_property
     def calls(self) -> dict[str, FrameType]:
-        """The innermost frames that belong to the standard library or the simulator, by the names of their functions."""
+        """The blocking call: the standard library and simulator frames at the inner end of the stack, by qualified name."""
         calls: dict[str, FrameType] = {}
         for frame in reversed(self.stack):
             if SourceLine.of(frame).origin < CodeOrigin.STANDARD_LIBRARY:
@@ -66,7 +75,7 @@ class Waiter:
         return calls
 
     def local(self, function: str, name: str = "self") -> Any:
-        """Return a local variable of one of `calls`, or None."""
+        """Return a local variable of a function in `calls`. None if the function or the variable is absent."""
         return self.calls[function].f_locals.get(name) if function in self.calls else None
 
 
@@ -84,7 +93,7 @@ def _starts_thread(line: SourceLine) -> bool:
 
 
 def tasks_of(futures: Iterable[object]) -> list[Waiter]:
-    """Return the tasks among some futures that have not ended, in the order of their names."""
+    """Return a waiter for each unfinished task among `futures`, sorted so that `Task-2` precedes `Task-10`."""
     waiters = []
     for task in futures:
         if isinstance(task, asyncio.Task) and not task.done() and not task.get_loop().is_closed():
@@ -97,9 +106,10 @@ def tasks_of(futures: Iterable[object]) -> list[Waiter]:
 
 def await_chain(awaitable: Any) -> list[FrameType]:
     """Return the frames of a coroutine and of those that it awaits."""
-    for prefix, awaited in (("cr", "cr_await"), ("gi", "gi_yieldfrom")):
-        if (frame := getattr(awaitable, f"{prefix}_frame", None)) is not None:
-            return [frame, *await_chain(getattr(awaitable, awaited, None))]
+    if (frame := getattr(awaitable, "cr_frame", None)) is not None:
+        return [frame, *await_chain(getattr(awaitable, "cr_await", None))]
+    if (frame := getattr(awaitable, "gi_frame", None)) is not None:
+        return [frame, *await_chain(getattr(awaitable, "gi_yieldfrom", None))]
     return []
 
 
@@ -109,8 +119,10 @@ def describe(waiters: Sequence[Waiter]) -> list[str]:
     has_tasks = any(isinstance(waiter.key, asyncio.Task) for waiter in waiters)
     for waiter in sorted(waiters, key=lambda waiter: waiter.line.origin):
         is_idle_worker = waiter.local("_worker", "work_queue") is not None and "_WorkItem.run" not in waiter.calls
-        if not is_idle_worker and not (has_tasks and idle_loop_of(waiter)):  # the tasks of a loop say more
-            names.setdefault(waiter.line, []).append(waiter.name)
+        # An idle event loop's tasks are more informative than its thread.
+        if is_idle_worker or (has_tasks and idle_loop_of(waiter)):
+            continue
+        names.setdefault(waiter.line, []).append(waiter.name)
     lines = []
     for line, group in names.items():
         omitted = f" and {len(group) - _MAX_NAMES} more" if len(group) > _MAX_NAMES else ""
