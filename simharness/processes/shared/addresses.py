@@ -1,9 +1,11 @@
-"""Masks the memory addresses that a program prints. They differ between equal runs, and libraries put them into many messages.
+"""Mask memory addresses in a program's output, because they differ between otherwise equal runs.
 
-Most hexadecimal numbers are data, such as accounts, keys and offsets, so the digits alone decide nothing. A number is masked if
-it is aligned, and either points to where the process has its objects, or is part of a `repr` such as `<Order object at 0x7f10>`.
-That form also covers an address that another peer has sent. Numbering the addresses would keep objects apart, but it is not
-deterministic, because Python reuses memory. Instead, two masked strings refuse to be equal: see `MaskedString`.
+Most hexadecimal numbers are data, such as keys and offsets, and must be kept. So `event_log.py`
+masks a number only if it is aligned, and either lies near the process's heap or appears in a `repr`
+such as `<Order object at 0x7f10>`. The second case also covers addresses from other peers.
+
+Numbering the addresses would keep objects distinct, but is not deterministic because Python reuses
+memory. Instead, `MaskedString` prevents two masked strings from being taken as equal.
 """
 
 import re
@@ -25,10 +27,12 @@ def mask_addresses(text: str, heaps: Sequence[int]) -> str:
     """Return a string without its memory addresses. `heaps` has an address in each heap of the process that has written it."""
 
     def mask(match: re.Match[str]) -> str:
-        number, start = int(match[0], 16), match.start()
-        is_own = any(abs(number - heap) < _HEAP_BYTES for heap in heaps)
+        number = int(match[0], 16)
+        start = match.start()
+        is_near_heap = any(abs(number - heap) < _HEAP_BYTES for heap in heaps)
         is_in_repr = text.endswith(" at ", 0, start) and text.count("<", 0, start) > 0 and ">" in text[start:]
-        is_address = (is_own or is_in_repr) if number in _MAPPED else (is_own and is_in_repr)
+        # Outside the usual range, a number is probably data, so we require both signs.
+        is_address = (is_near_heap or is_in_repr) if number in _MAPPED else (is_near_heap and is_in_repr)
         return MASKED_ADDRESS if is_address and number % _ALIGNMENT == 0 else match[0]
 
     return _NUMBER.sub(mask, text) if "0x" in text else text

@@ -5,11 +5,11 @@ from typing import Literal
 import msgspec
 
 DebuggerAction = Literal["at_breakpoint", "at_line", "at_error", "prompt", "resume", "quit"]
-"""The first three ask whether a debugger opens. `prompt` asks for a line. With the last two the debugger closes."""
+"""The `at_*` actions ask whether to open a debugger, `prompt` asks for input, and `resume` and `quit` end a stop."""
 
 
 class DebuggerRequest(msgspec.Struct, array_like=True, frozen=True):
-    """A request in the middle of a turn."""
+    """A request from `guest/debugger.py`. The peer blocks until the engine answers."""
 
     action: DebuggerAction
     text: str = ""
@@ -20,6 +20,6 @@ class DebuggerAnswer(msgspec.Struct, array_like=True, frozen=True):
     """The answer of the engine."""
 
     is_open: bool = False
-    """Whether the debugger is open now. Until its next request, the turn then has no limit of real time."""
+    """Whether the debugger is open. If so, the peer has no wall time limit until its next request."""
     line: str = ""
     """What the user has typed, with its line break. Empty at the end of the input."""

@@ -1,4 +1,8 @@
-"""Collects the events of a program or an executable, in a form that is equal in equal runs."""
+"""Collect a peer's events, and normalise them so that equal runs produce equal events.
+
+Events come from the simulator (`add`) and from the output of the code under test (`print` and
+`add_own_event`). Values become plain data, without memory addresses or temporary paths.
+"""
 
 import json
 import numbers
@@ -25,7 +29,10 @@ _LAST_LINES: Final = 12
 
 def is_event(value: object) -> TypeGuard[Mapping[Any, Any]]:
     """Tell whether a printed or logged value is an event of the code under test: a mapping with a `kind`."""
-    return isinstance(value, Mapping) and isinstance(kind := value.get("kind"), str) and bool(kind)
+    if not isinstance(value, Mapping):
+        return False
+    kind = value.get("kind")
+    return isinstance(kind, str) and bool(kind)
 
 
 def printed_event(line: str) -> Mapping[str, Any] | None:
@@ -36,15 +43,16 @@ def printed_event(line: str) -> Mapping[str, Any] | None:
         fields = json.loads(line)
     except (ValueError, RecursionError):
         return None
-    # A reserved kind stays a line, and is not refused: the user cannot change what a third-party server prints.
+    # A kind that the engine reserves is treated as plain text, since users cannot change a third-party server's output.
     return fields if is_event(fields) and fields["kind"] not in ENGINE_EVENTS else None
 
 
 class EventLog:
-    """Collects the events of a turn.
+    """Buffers events until the runtime calls `take` at the end of a turn, when the program waits again.
 
-    What the program prints and logs is data, and loses only what differs between equal runs: see `masked`.
-    Our own descriptions, such as tracebacks, are also shortened: see `text`.
+    Assertions may read the program's output, so it loses only what differs between runs (`masked`).
+    Our own descriptions, such as tracebacks, also get shorter paths (`text`). Set `directory` and
+    call `remember_search_path` before recording, or paths are left as they are.
 
     Args:
         heaps: An address in each heap of the program.
@@ -53,15 +61,15 @@ class EventLog:
     def __init__(self, heaps: Sequence[int] = GUEST_HEAPS) -> None:
         self._heaps = heaps
         self._events: list[dict[str, Any]] = []
-        self._parts: dict[str, bytes] = {}  # incomplete lines, by stream
+        self._incomplete_lines: dict[str, bytes] = {}  # incomplete lines, by stream
         self._frame_filters: defaultdict[str, FrameFilter] = defaultdict(FrameFilter)  # by stream
         self.last_lines: deque[str] = deque(maxlen=_LAST_LINES)
         """The latest printed lines. They explain a failure that has no traceback."""
-        self._path_prefixes = re.compile("(?!)")
+        self._path_prefixes = re.compile("(?!)")  # matches nothing
         self.directory = "."
-        """The program's directory. Texts show it as a dot."""
+        """The program's working directory, which events show as a dot."""
         self.is_closed = False
-        """Whether the run has ended. The program may still run."""
+        """Whether the run has ended. The program may run on, but new events are dropped by default."""
 
     def record(self, kind: str, fields: dict[str, Any], *, even_if_closed: bool = False) -> None:
         """Record an event whose fields are already plain and masked."""
@@ -69,22 +77,24 @@ class EventLog:
             self._events.append({"kind": kind, **fields})
 
     def add(self, kind: str, /, **fields: Any) -> None:
-        """Record one of our events, unless the run has ended."""
-        self.record(kind, _plain(fields, self.text))
+        """Record a simulator event, unless the run has ended."""
+        self.record(kind, _to_plain(fields, self.text))
 
     def add_even_if_closed(self, kind: str, /, **fields: Any) -> None:
-        """Record one of our events."""
-        self.record(kind, _plain(fields, self.text), even_if_closed=True)
+        """Record a simulator event, even after the end of the run."""
+        self.record(kind, _to_plain(fields, self.text), even_if_closed=True)
 
     def add_own_event(self, fields: Mapping[Any, Any]) -> None:
-        """Record what the code under test has printed or logged, if `is_event` accepts it."""
+        """Record an event that the code under test has printed or logged. It must satisfy `is_event`."""
         if not self.is_closed:
             others = {str(name): value for name, value in fields.items() if name != "kind"}
-            self.record(fields["kind"], _plain(others, self.masked))
+            self.record(fields["kind"], _to_plain(others, self.masked))
 
     def print(self, stream: str, data: bytes) -> None:
         """Record each complete line. A JSON object with a `kind` is an event of that kind; other lines are `ProgramPrinted`."""
-        *lines, self._parts[stream] = (self._parts.get(stream, b"") + data).split(b"\n")
+        buffered = self._incomplete_lines.get(stream, b"") + data
+        *lines, incomplete_line = buffered.split(b"\n")
+        self._incomplete_lines[stream] = incomplete_line
         for line in lines:
             text = line.decode("utf-8", "backslashreplace")
             if (fields := printed_event(text)) is not None:
@@ -95,19 +105,20 @@ class EventLog:
 
     def finish_lines(self) -> None:
         """Record printed text without a final line break."""
-        for stream in [stream for stream, part in self._parts.items() if part]:
+        for stream in [stream for stream, part in self._incomplete_lines.items() if part]:
             self.print(stream, b"\n")
 
     def take(self) -> list[dict[str, Any]]:
         """Return the events since the last call."""
-        events, self._events = self._events, []
+        events = self._events
+        self._events = []
         return events
 
     def remember_search_path(self) -> None:
-        """Shorten the paths of modules to the part below their search directory."""
-        # The Python of a distribution shares its prefix with all other software, whose paths must stay whole.
-        own = [prefix for prefix in (sys.prefix, sys.base_prefix) if prefix not in ("/usr", "/usr/local")]
-        prefixes = sorted([*sys.path, *own], key=len, reverse=True)
+        """Make `text` strip the current `sys.path` entries from file names."""
+        # A system Python shares its prefix with all other software, whose paths must stay whole.
+        python_prefixes = [prefix for prefix in (sys.prefix, sys.base_prefix) if prefix not in ("/usr", "/usr/local")]
+        prefixes = sorted([*sys.path, *python_prefixes], key=len, reverse=True)
         self._path_prefixes = re.compile("|".join(re.escape(f"{prefix}/") for prefix in prefixes if prefix))
 
     def masked(self, value: object) -> str:
@@ -123,25 +134,25 @@ class EventLog:
         return self._path_prefixes.sub("", text) if "/" in text else text
 
 
-def _plain(value: object, as_text: Callable[[object], str]) -> Any:
-    """Return a value that an event may contain. Numbers and times that JSON lacks get a tag; other objects become text."""
+def _to_plain(value: object, as_text: Callable[[object], str]) -> Any:
+    """Convert a value to plain data. Numbers and times that JSON lacks are tagged, and other objects become strings."""
     if value is None or isinstance(value, bool):
         return value
     if isinstance(value, str):
-        return as_text(str.__str__(value))  # of a member of an enum, its value
+        return as_text(str.__str__(value))  # for a string enum, this gives the value rather than the name
     if isinstance(value, numbers.Integral) and _MIN_INTEGER <= int(value) <= _MAX_INTEGER:
         return int(value)
     if (table := tagged(value)) is not None:
         return table
     if isinstance(value, Mapping):
-        items = {as_text(key): _plain(item, as_text) for key, item in value.items()}
+        items = {as_text(key): _to_plain(item, as_text) for key, item in value.items()}
         # Keys with the same text would hide each other.
         return items if len(items) == len(value) else {OBJECT_TAG: as_text(value)}
     if isinstance(value, Sequence):
-        return [_plain(item, as_text) for item in value]
+        return [_to_plain(item, as_text) for item in value]
     if isinstance(value, AbstractSet):
-        return sorted((_plain(item, as_text) for item in value), key=repr)
+        return sorted((_to_plain(item, as_text) for item in value), key=repr)
     if type(value).__module__ == "numpy" and hasattr(value, "tolist"):
-        return _plain(value.tolist(), as_text)
+        return _to_plain(value.tolist(), as_text)
     text = as_text(value)
     return {OBJECT_TAG: text} if _OBJECT_TEXT.fullmatch(text) else text

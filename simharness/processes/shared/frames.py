@@ -1,4 +1,12 @@
-"""Tells the program's own code from that of libraries, and finds the line of a stack that a report names."""
+"""Classify source lines by origin, and pick the line of a stack that a report should name.
+
+Failure detection treats the user's code differently from libraries, and reports point at the user's
+code where possible. `CodeOrigin` defines that ranking. A peer calls `set_project` and `set_entry`
+when it starts; until then, all installed packages count as libraries.
+
+Stacks are ordered from the outermost frame to the innermost. A *signature*, such as
+`KeyError at shop.py:12`, identifies a failure across runs.
+"""
 
 import ast
 import functools
@@ -15,11 +23,11 @@ from typing import Any, Final, NamedTuple
 from simharness.support import own_package
 from simharness.support.project import installed_module, is_in_packages
 
-_STANDARD: Final = (f"{Path(os.__file__).parent}/", "<")
-"""Starts of the file names of the standard library. Code made at run time, as by `dataclasses`, counts as part of it."""
+_STDLIB_PREFIXES: Final = (f"{Path(os.__file__).parent}/", "<")
+"""File name prefixes of the standard library. Generated code, such as that from `dataclasses`, counts too."""
 COMMAND_CODE: Final = "<command>"
-"""The file name of the code of `python -c`. Python's own name for it, `<string>`, is also that of generated code."""
-_SCRIPTS: Final = f"{sys.prefix}/bin/"
+"""Our file name for `python -c` code. Python's name, `<string>`, would be mistaken for generated code."""
+_SCRIPTS_DIRECTORY: Final = f"{sys.prefix}/bin/"
 _SQL_LIBRARIES: Final = (
     *("sqlalchemy", "django.db", "peewee", "tortoise"),
     *("psycopg", "psycopg2", "asyncpg", "pg8000", "pymysql", "MySQLdb", "aiomysql", "aiosqlite"),
@@ -29,12 +37,13 @@ _project_packages: list[str] = []
 
 
 class CodeOrigin(IntEnum):
-    """Where code comes from. A lower value is nearer to the program."""
+    """Where code comes from. Callers compare these values: lower means closer to the user's code."""
 
     PROJECT = 0
     ENTRY_PACKAGE = 1
-    """The installed package that has the program's entry."""
+    """The installed package that contains the program's entry point."""
     PACKAGE = 2
+    """Any other installed package."""
     STANDARD_LIBRARY = 3
     SIMULATOR = 4
 
@@ -45,7 +54,7 @@ def set_project(packages: Sequence[str]) -> None:
 
 
 def set_entry(entry: str) -> None:
-    """Count the package of the entry as the program's own code, also if it is installed."""
+    """Count the package of an entry point (`module:function`) as the program's own code, even if it is installed."""
     _entry_package[0] = entry.partition(":")[0].partition(".")[0]
 
 
@@ -72,7 +81,7 @@ class SourceLine(NamedTuple):
             if is_in_packages(module, _project_packages):
                 return CodeOrigin.PROJECT
             return CodeOrigin.ENTRY_PACKAGE if is_in_packages(module, _entry_package) else CodeOrigin.PACKAGE
-        return CodeOrigin.STANDARD_LIBRARY if self.file.startswith(_STANDARD) else CodeOrigin.PROJECT
+        return CodeOrigin.STANDARD_LIBRARY if self.file.startswith(_STDLIB_PREFIXES) else CodeOrigin.PROJECT
 
     @property
     def is_own(self) -> bool:
@@ -80,12 +89,13 @@ class SourceLine(NamedTuple):
         return self.origin <= CodeOrigin.ENTRY_PACKAGE
 
     def __str__(self) -> str:
-        """Return `file:line`. The text is the same for every search path, so pytest and `run` give one signature."""
+        """Return `file:line`, independent of the search path, so that pytest and `run` give the same signature."""
         if self.origin is CodeOrigin.SIMULATOR:
             return "simharness:0"  # a signature must not change when we edit our code
         path = Path(self.file)
         is_short = self.origin in {CodeOrigin.PROJECT, CodeOrigin.STANDARD_LIBRARY} and not path.name.startswith("__")
-        return f"{path.name if is_short else '/'.join(path.parts[-2:])}:{self.number}"
+        file = path.name if is_short else "/".join(path.parts[-2:])
+        return f"{file}:{self.number}"
 
     def quoted(self) -> str:
         """Return the line with its function and its text. In the standard library, whose lines vary, return only the function."""
@@ -96,7 +106,7 @@ class SourceLine(NamedTuple):
 
 
 def nearest(stack: Sequence[SourceLine]) -> SourceLine:
-    """Return the innermost line among those that are nearest to the program. The outermost line of `stack` comes first."""
+    """Return the innermost of the lines whose origin is closest to the user's code."""
     return min(reversed(stack), key=lambda line: line.origin)
 
 
@@ -110,7 +120,7 @@ def failing_line(stack: Sequence[SourceLine]) -> SourceLine:
         line
         for line in stack
         if line.origin < CodeOrigin.STANDARD_LIBRARY
-        and not line.file.startswith(_SCRIPTS)
+        and not line.file.startswith(_SCRIPTS_DIRECTORY)
         and not _is_in_sql_library(line)
     ]
     return nearest(specific or stack)
@@ -129,7 +139,7 @@ def frames_of(innermost: FrameType) -> list[FrameType]:
 
 
 def lines_of(error: BaseException) -> list[SourceLine]:
-    """Return the traceback of an error, from where it was caught to where it was raised; then that of a group's first error."""
+    """Return an error's traceback, from the handler to the `raise`. A group's first member extends it."""
     lines = [
         SourceLine(frame.f_code.co_filename, number or 0, frame.f_code.co_qualname)
         for frame, number in traceback.walk_tb(error.__traceback__)
@@ -139,7 +149,7 @@ def lines_of(error: BaseException) -> list[SourceLine]:
 
 @functools.cache
 def statements_in(file: str, *kinds: type[ast.stmt]) -> list[Any]:
-    """Return the statements of some kinds in a source file."""
+    """Return the AST statements of the given types in a source file, at any depth."""
     try:
         tree = ast.parse("".join(linecache.getlines(file)))
     except (SyntaxError, ValueError):  # generated code may name another file, such as its template
@@ -154,7 +164,8 @@ def spans(node: ast.stmt | ast.ExceptHandler, line: int) -> bool:
 
 def caller(*skipped_modules: str) -> SourceLine:
     """Return the innermost line of the running stack outside the simulator and the given modules or packages."""
-    frame, prefixes = sys._getframe(), tuple(f"{module}." for module in skipped_modules)
+    frame = sys._getframe()
+    prefixes = tuple(f"{module}." for module in skipped_modules)
     while frame.f_back is not None and (
         own_package.is_harness_file(frame.f_code.co_filename)
         or f"{frame.f_globals.get('__name__')}.".startswith(prefixes)

@@ -1,4 +1,13 @@
-"""Finds the modules of a program and their imports, without importing any of them."""
+"""Find a program's modules and their imports by reading source code, without importing anything.
+
+Peers are forked from a *template* process that has already imported their libraries. The
+`imports_of*` functions choose those libraries: they follow imports through the project's modules,
+and collect the installed modules that they reach. Missing a library only makes starts slower.
+
+The search stops where the program *changes the environment* (variables, `sys.path` or monkey
+patches), because later imports must see that change. A module is analysed as a sequence of *steps*:
+imported names, `_Call`s, and the marker `_ENVIRONMENT_CHANGED`.
+"""
 
 import ast
 import os
@@ -44,9 +53,10 @@ def extend_search_path(directories: Iterable[str]) -> None:
 
 def missing_module(name: str) -> str | None:
     """Return the first part of a module's name that cannot be found, or None if the module exists."""
-    parts = name.split(".")
-    names = (".".join(parts[: length + 1]) for length in range(len(parts)))
-    return next((known for known in names if not _is_built_in(known) and _find(known, search_path()) is None), None)
+    for prefix in (*_parent_packages(name), name):
+        if not _is_built_in(prefix) and _find_spec(prefix, search_path()) is None:
+            return prefix
+    return None
 
 
 def wrong_preload(names: Sequence[str]) -> Iterator[tuple[str, str]]:
@@ -59,10 +69,10 @@ def wrong_preload(names: Sequence[str]) -> Iterator[tuple[str, str]]:
 
 
 Settings = dict[str, str]
-"""The variables that name a module of the project, such as `DJANGO_SETTINGS_MODULE`, each with that module.
+"""Environment variables whose value is a project module, such as `DJANGO_SETTINGS_MODULE`.
 
-A search that gets this table adds those that the program sets, and goes on after them. Its caller must not share an import that
-reads one.
+A search that is given this dictionary adds such variables when the program sets them, instead of
+stopping there. The caller must then not share any import that reads one of these variables.
 """
 
 
@@ -74,10 +84,11 @@ class ProgramImports(NamedTuple):
     changed_by: str | None
     """The first module with code that changes the environment, if there is one."""
     is_installed: bool = False
+    """Whether the program's entry module is itself installed."""
 
     @property
     def allows_others(self) -> bool:
-        """Whether the imports of other programs may come first."""
+        """Whether a shared template may import the libraries of other programs first."""
         return not (self.changed_by or self.is_installed)
 
 
@@ -95,28 +106,31 @@ def imports_of(module: str, settings: Settings | None = None) -> ProgramImports:
 
     `packages` ends where the program changes its environment, because the modules after that point must see the change.
     """
-    packages, changed_by, _ = _follow([module], b"", search_path(), settings)
+    packages, changed_by, _ = _follow_imports([module], b"", search_path(), settings)
     others = tuple([name for name in packages if name != module])
     return ProgramImports(others, changed_by, is_installed=module in packages)
 
 
 def imports_of_code(source: bytes, directory: str = "", settings: Settings | None = None) -> ProgramImports:
     """Return the imports of the code of `__main__`. Modules are also looked for in `directory`."""
-    source, path = _without_settings(source, settings), [directory, *search_path()] if directory else search_path()
-    return _follow(list(_imports(source, "")), source, path, settings)
+    source = _without_settings(source, settings)
+    path = [directory, *search_path()] if directory else search_path()
+    return _follow_imports(list(_imports(source, "")), source, path, settings)
 
 
 def imports_of_script(path: Path, settings: Settings | None = None) -> ProgramImports:
     """Return the imports of `python PATH`."""
-    return imports_of_code(_source_of(path), str(path.resolve().parent), settings)
+    return imports_of_code(_read_source(path), str(path.resolve().parent), settings)
 
 
 def imports_of_main(module: str, settings: Settings | None = None) -> ProgramImports:
     """Return the imports of `python -m MODULE`. The module that runs is not among them, also if it is installed."""
-    name = f"{module}.__main__" if _find(f"{module}.__main__", search_path()) else module
-    spec = _find(name, search_path())
-    source = _without_settings(_source_of(Path(spec.origin)), settings) if spec is not None and spec.origin else b""
-    return _follow([*_parents(name), *_imports(source, name.rpartition(".")[0])], source, search_path(), settings)
+    name = f"{module}.__main__" if _find_spec(f"{module}.__main__", search_path()) else module
+    spec = _find_spec(name, search_path())
+    source = _without_settings(_read_source(Path(spec.origin)), settings) if spec is not None and spec.origin else b""
+    return _follow_imports(
+        [*_parent_packages(name), *_imports(source, name.rpartition(".")[0])], source, search_path(), settings
+    )
 
 
 def with_arguments(
@@ -125,7 +139,7 @@ def with_arguments(
     """Add the imports of the project's modules that the arguments of a launcher name, as in `uvicorn app:app`."""
     for module in filter(None, map(module_in_argument, arguments)):
         if not imports.changed_by and _is_of_project(module):  # later imports must see such a change
-            imports = _joined(imports, imports_of(module, settings))
+            imports = _merge_imports(imports, imports_of(module, settings))
     return imports
 
 
@@ -135,32 +149,35 @@ def settings_in(variables: Iterable[tuple[str, str]]) -> Settings:
 
 
 def with_settings(imports: ProgramImports, settings: Settings) -> ProgramImports:
-    """Add the imports of the modules of settings, and of the modules that their texts name, as `"site.urls"` does."""
+    """Add the imports of the settings modules, and of modules that they name in strings such as `"site.urls"`."""
     if imports.changed_by:
         return imports
-    return _joined(imports, _follow(list(settings.values()), b"", search_path(), settings, follows_texts=True))
+    return _merge_imports(
+        imports, _follow_imports(list(settings.values()), b"", search_path(), settings, follows_strings=True)
+    )
 
 
-def _joined(first: ProgramImports, second: ProgramImports) -> ProgramImports:
+def _merge_imports(first: ProgramImports, second: ProgramImports) -> ProgramImports:
     packages = tuple(dict.fromkeys((*first.packages, *second.packages)))
     return first._replace(packages=packages, changed_by=second.changed_by)
 
 
 def imports_of_function(name: str) -> list[str]:
-    """Return what a function imports under no condition, until it changes the environment. `name` begins with its module."""
+    """Return the unconditional imports of the function `module.function`, up to its first change of the environment."""
     module, _, function = name.rpartition(".")
     file = file_of(module, search_path()) or ""
-    definitions = _parse(_source_of(Path(file))).body if file.endswith(".py") else []
+    definitions = _parse(_read_source(Path(file))).body if file.endswith(".py") else []
     body = next((node.body for node in definitions if isinstance(node, ast.FunctionDef) and node.name == function), [])
-    names = _imported_by(body, module if file.endswith("__init__.py") else module.rpartition(".")[0])
+    names = _imported_by(body, _package_of(module, file))
     return list(takewhile(_ENVIRONMENT_CHANGED.__ne__, names))
 
 
 def is_launcher(module: str) -> bool:
-    """Tell whether a module is of an installed package that may load code of the project, as `gunicorn` does."""
-    spec = _find(module.partition(".")[0], search_path())
-    is_ours = spec is not None and str(spec.origin).startswith(own_package.PACKAGE)
-    return spec is not None and spec.name not in sys.stdlib_module_names and _is_installed(spec) and not is_ours
+    """Return whether a module belongs to a third-party package, which may load the project as `gunicorn` does."""
+    spec = _find_spec(module.partition(".")[0], search_path())
+    if spec is None or spec.name in sys.stdlib_module_names:
+        return False
+    return _is_installed(spec) and not str(spec.origin).startswith(own_package.PACKAGE)
 
 
 def module_in_argument(argument: str) -> str | None:
@@ -171,37 +188,37 @@ def module_in_argument(argument: str) -> str | None:
 
 def file_of(module: str, path: list[str]) -> str | None:
     """Return the file of a module in these directories. None if there is none, also for a namespace package."""
-    spec = _find(module, path) if module else None
+    spec = _find_spec(module, path) if module else None
     return None if spec is None else spec.origin
 
 
 def direct_imports(module: str, path: list[str]) -> list[str]:
-    """Return the packages around a module, and the names that it imports outside of functions."""
+    """Return a module's parent packages, and the names that it imports outside of functions."""
     file = file_of(module, path)
     if file is None or not file.endswith(".py"):
         return []
-    package = module if file.endswith("__init__.py") else module.rpartition(".")[0]
-    names = (*_parents(module), *_imports(_source_of(Path(file)), package))
+    package = _package_of(module, file)
+    names = (*_parent_packages(module), *_imports(_read_source(Path(file)), package))
     return [name for name in dict.fromkeys(names) if isinstance(name, str) and name != _ENVIRONMENT_CHANGED]
 
 
 def unconditional_imports(module: str, file: str) -> list[str]:
-    """Return the names that a module imports outside of any block, each after the packages around it."""
-    body = _parse(_source_of(Path(file))).body if file.endswith(".py") else []
+    """Return the names that a module imports outside of any block, each preceded by its parent packages."""
+    body = _parse(_read_source(Path(file))).body if file.endswith(".py") else []
     statements = [node for node in body if isinstance(node, ast.Import | ast.ImportFrom)]
-    names = _imported_by(statements, module if file.endswith("__init__.py") else module.rpartition(".")[0])
-    return [part for name in names for part in (*_parents(name), name)]
+    names = _imported_by(statements, _package_of(module, file))
+    return [part for name in names for part in (*_parent_packages(name), name)]
 
 
 def may_affect_imports(file: str) -> bool:
     """Tell whether any code of a module changes the environment, or what an import finds."""
-    source = _source_of(Path(file)).decode("latin-1") if file.endswith(".py") else ""
+    source = _read_source(Path(file)).decode("latin-1") if file.endswith(".py") else ""
     return bool(_ENVIRONMENT_CHANGE.search(source) or _SEARCH_CHANGE.search(source))
 
 
 def changes_environment_on_import(file: str) -> bool:
     """Tell whether a module changes the environment outside of functions."""
-    return _ENVIRONMENT_CHANGED in _imported_by(_statements(_parse(_source_of(Path(file))).body), "")
+    return _ENVIRONMENT_CHANGED in _imported_by(_statements(_parse(_read_source(Path(file))).body), "")
 
 
 def has_distributions(directory: Path) -> bool:
@@ -209,9 +226,14 @@ def has_distributions(directory: Path) -> bool:
     return bool(sorted(directory.glob("*.dist-info")))
 
 
+def _package_of(module: str, file: str) -> str:
+    """Return the package against which a module's relative imports are resolved."""
+    return module if file.endswith("__init__.py") else module.rpartition(".")[0]
+
+
 def _is_of_project(module: str) -> bool:
     """Tell whether a module exists and belongs to the project."""
-    spec = _find(module, search_path())
+    spec = _find_spec(module, search_path())
     return spec is not None and not _is_installed(spec)
 
 
@@ -227,44 +249,46 @@ def _is_installed(spec: ModuleSpec) -> bool:
     return bool(roots) and has_distributions(Path(max(roots, key=len)))
 
 
-def _follow(
+def _follow_imports(
     names: list[str | _Call],
     main: bytes,
     path: list[str],
     settings: Settings | None = None,
     *,
-    follows_texts: bool = False,
+    follows_strings: bool = False,
 ) -> ProgramImports:
-    """Return the installed modules to which these imports lead. `main` is the code that has them."""
+    """Follow the steps of the source code `main` depth first, and return the installed modules that they reach."""
     packages: dict[str, None] = {}
     visited: dict[str, None] = {}
-    pending, changed_by = names[::-1], "__main__" if _ENVIRONMENT_CHANGE.search(main.decode("latin-1")) else None
-    if _has_alias(main):
+    pending = names[::-1]
+    changed_by = "__main__" if _ENVIRONMENT_CHANGE.search(main.decode("latin-1")) else None
+    if _aliases_environ(main):
         return ProgramImports((), "__main__")
-    unread, changes = list[bytes](), _ChangingCalls(main)
+    unanalysed_sources: list[bytes] = []
+    changes = _ChangingCalls(main)
     while pending and (name := pending.pop()) not in changes.found:
         if isinstance(name, _Call) or name in visited:
             continue
         visited[name] = None
-        spec = None if _is_built_in(name) else _find(name, path)
+        spec = None if _is_built_in(name) else _find_spec(name, path)
         if spec is None:
-            if name.rpartition(".")[0] in packages:
+            if name.rpartition(".")[0] in packages:  # an attribute of an installed module
                 packages[name] = None
             continue
         if _is_installed(spec):
             packages[name] = None
         else:
             package = name if spec.submodule_search_locations else name.rpartition(".")[0]
-            source = _without_settings(_source_of(Path(str(spec.origin))), settings)
+            source = _without_settings(_read_source(Path(str(spec.origin))), settings)
             if not changed_by and _ENVIRONMENT_CHANGE.search(source.decode("latin-1")):  # also in a function
                 changed_by = name
-            if _has_alias(source):
+            if _aliases_environ(source):
                 return ProgramImports(tuple(packages), changed_by or name)
-            unread.append(source)
-            while changed_by and unread:  # most projects never need this analysis
-                changes.add_file(unread.pop())
-            named = _modules_in_texts(source, path) if follows_texts else ()
-            pending += reversed([*_parents(name), *_imports(source, package), *named])
+            unanalysed_sources.append(source)
+            while changed_by and unanalysed_sources:  # most projects never need this analysis
+                changes.add_file(unanalysed_sources.pop())
+            named = _modules_in_strings(source, path) if follows_strings else ()
+            pending += reversed([*_parent_packages(name), *_imports(source, package), *named])
     return ProgramImports(tuple(packages), changed_by)
 
 
@@ -281,24 +305,26 @@ def _without_settings(source: bytes, settings: Settings | None) -> bytes:
     return _SETTINGS_VARIABLE.sub(take, source)
 
 
-def _modules_in_texts(source: bytes, path: list[str]) -> Iterator[str]:
-    """Yield the modules that the assignments of a file name, alone or with an attribute."""
+def _modules_in_strings(source: bytes, path: list[str]) -> Iterator[str]:
+    """Yield the modules that strings in a file's top-level assignments name, with or without an attribute."""
     assignments = [node for node in _parse(source).body if isinstance(node, ast.Assign | ast.AnnAssign | ast.AugAssign)]
     for node in [node for assignment in assignments for node in ast.walk(assignment)]:
         if isinstance(node, ast.Constant) and isinstance(node.value, str) and _DOTTED_NAME.fullmatch(node.value):
             # A package alone is not enough: "redis.internal" is a host.
-            names = [name for name in (node.value, node.value.rpartition(".")[0]) if "." in name and _find(name, path)]
+            names = [
+                name for name in (node.value, node.value.rpartition(".")[0]) if "." in name and _find_spec(name, path)
+            ]
             yield from names[:1]
 
 
-def _source_of(path: Path) -> bytes:
+def _read_source(path: Path) -> bytes:
     try:
         return path.read_bytes()
     except OSError:
         return b""
 
 
-def _parents(name: str) -> list[str]:
+def _parent_packages(name: str) -> list[str]:
     parts = name.split(".")
     return [".".join(parts[:length]) for length in range(1, len(parts))]
 
@@ -351,7 +377,7 @@ def _has_change(node: ast.AST) -> bool:
     return bool(_ENVIRONMENT_CHANGE.search(ast.unparse(node)))
 
 
-def _has_alias(source: bytes) -> bool:
+def _aliases_environ(source: bytes) -> bool:
     """Tell whether a file gives `os.environ` another name. Any statement may then change it."""
     nodes = list(ast.walk(_parse(source))) if b"environ" in source else []
     from_os = [
@@ -428,11 +454,11 @@ def _is_built_in(name: str) -> bool:
     return name in sys.builtin_module_names
 
 
-def _find(name: str, path: list[str]) -> ModuleSpec | None:
+def _find_spec(name: str, path: list[str]) -> ModuleSpec | None:
     parent, _, stem = name.rpartition(".")
     if not parent:
         return PathFinder.find_spec(name, path)
-    spec = _find(parent, path)
+    spec = _find_spec(parent, path)
     locations = None if spec is None else spec.submodule_search_locations
     # Search for the last part of the name only. With the full name, the parent of a namespace package would have to be imported.
     return None if locations is None else PathFinder.find_spec(stem, locations)

@@ -1,4 +1,8 @@
-"""Trouble on the real machine: a signal from another process, a full disk, and which files an edit may change."""
+"""Recognise interference from the real machine, so that it is not reported as a bug in the program.
+
+A signal from another process or a full real disk becomes an `OutsideError` with advice for the user.
+`project_sources` selects the files that the user might edit while a run is using them.
+"""
 
 import errno
 import os
@@ -28,8 +32,9 @@ def signal_error(process: str, number: int) -> OutsideError:
 
 
 def _full_disk_error(path: object) -> OutsideError:
+    disk = f"the real disk of {path}" if path else "the real disk"
     return OutsideError(
-        f"the real disk{f' of {path}' if path else ''} is full (No space left on device). "
+        f"{disk} is full (No space left on device). "
         "Free some space. Peers keep their files in TMPDIR, which can name another disk"
     )
 
@@ -41,9 +46,12 @@ def require_space(directory: str | os.PathLike[str], needed_bytes: int = 0) -> N
     except FileNotFoundError:
         message = f"the temporary directory {directory} was removed from outside the simulation. Run it again"
         raise OutsideError(message) from None
-    free_bytes = (status.f_bavail if os.geteuid() else status.f_bfree) * status.f_frsize
+    is_root = os.geteuid() == 0  # root may also use the reserved blocks
+    free_bytes = (status.f_bfree if is_root else status.f_bavail) * status.f_frsize
     # A file system without a limit reports a total of 0.
-    if (status.f_blocks and free_bytes < _MIN_FREE_BYTES + needed_bytes) or (status.f_files and not status.f_ffree):
+    lacks_bytes = status.f_blocks != 0 and free_bytes < _MIN_FREE_BYTES + needed_bytes
+    lacks_inodes = status.f_files != 0 and status.f_ffree == 0
+    if lacks_bytes or lacks_inodes:
         raise _full_disk_error(directory)
 
 
@@ -69,10 +77,18 @@ def project_sources(paths: Iterable[str], writable: Sequence[str]) -> Iterator[s
     Hidden directories are left out, because tools write their caches there during a run.
     """
     roots = [f"{os.path.abspath(root)}/" for root in ("", *sys.path)]  # noqa: PTH100  # `sys.path` holds texts
-    changing = [f"{form(path)}/" for path in writable for form in (os.path.abspath, os.path.realpath)]
-    excluded = (f"{sys.prefix}/lib/", f"{sys.base_prefix}/lib/", *changing)
+    writable_roots = [f"{form(path)}/" for path in writable for form in (os.path.abspath, os.path.realpath)]
+    excluded = (f"{sys.prefix}/lib/", f"{sys.base_prefix}/lib/", *writable_roots)
     for path in map(os.path.normpath, paths):
-        if not f"{path}/".startswith(excluded) and any(
-            path.startswith(root) and "/." not in path[len(root) - 1 : path.rindex("/")] for root in roots
-        ):
+        if f"{path}/".startswith(excluded):
+            continue
+        if any(_is_visible_below(path, root) for root in roots):
             yield _BYTECODE.sub(r"\1.py", path)
+
+
+def _is_visible_below(path: str, root: str) -> bool:
+    """Return whether a path is below `root`, which ends with a slash, with no hidden directory in between."""
+    if not path.startswith(root):
+        return False
+    directories = path.removeprefix(root).split("/")[:-1]
+    return not any(name.startswith(".") for name in directories)

@@ -1,4 +1,4 @@
-"""Finds the line at which a Python process is stuck, in the output of `faulthandler`."""
+"""Parse a `faulthandler` dump, to tell the user where a process that never waits is stuck."""
 
 import linecache
 import re
@@ -7,18 +7,31 @@ from typing import Final
 from simharness.processes.shared.frames import CodeOrigin, SourceLine, nearest
 
 _FRAME: Final = re.compile(r'  File "([^"]+)", line (\d+) in (.+)')
+_OUR_THREAD_SWITCH: Final = "_hand_over"
+"""The scheduler method in which all threads of a `program` wait, except for the running thread."""
 
 
 def location_in(dump: str) -> str:
-    """Return ` at FILE:LINE ...` for the thread that is running, or an empty text. In a library, add the line that calls it."""
+    """Return ` at FILE:LINE ...` for the running thread, or an empty string if it is unknown.
+
+    If the thread is inside a library, add the line of the user's code that called the library.
+    """
     for thread in dump.split("\n\n"):
+        # `faulthandler` lists the innermost frame first.
         stack = [SourceLine(file, int(number), function) for file, number, function in _FRAME.findall(thread)]
-        if stack and stack[0].function != "_hand_over":  # the other threads of a `program` wait there
-            stack = [line for line in stack if line.origin is not CodeOrigin.SIMULATOR]
-            return ", called".join(map(_quoted, dict.fromkeys([stack[0], nearest(stack[::-1])]))) if stack else ""
+        if not stack or stack[0].function == _OUR_THREAD_SWITCH:
+            continue
+        stack = [line for line in stack if line.origin is not CodeOrigin.SIMULATOR]
+        if not stack:
+            return ""
+        innermost = stack[0]
+        caller = nearest(stack[::-1])
+        if caller == innermost:
+            return _format_line(innermost)
+        return f"{_format_line(innermost)}, called{_format_line(caller)}"
     return ""
 
 
-def _quoted(line: SourceLine) -> str:
+def _format_line(line: SourceLine) -> str:
     source = linecache.getline(line.file, line.number).strip()
     return f" at {line.file}:{line.number} in {line.function}" + (f": `{source}`" if source else "")

@@ -1,4 +1,11 @@
-"""Decides where a program or an executable stalls, and for how long (ruling PG10)."""
+"""Decide where a `stall` fault suspends a thread, and for how long.
+
+The runtimes report a *visit* each time a thread passes a point at which it could be suspended (see
+`guest/stall_points.py`). A random fault stalls at each visit with some probability. A targeted
+fault, which has a `line`, stalls once, at the nth visit of that line.
+
+Times are on the peer's monotonic ("steady") clock. Saved scenarios depend on the order of the draws.
+"""
 
 import _random
 from collections import deque
@@ -10,32 +17,37 @@ from simharness.simulator.scenario.mutations import Stall
 from simharness.support.units import PPM
 
 MAX_STALLS: Final = 200
-"""The most stalls that one fault draws in one process."""
+"""The maximum number of stalls per random fault and process."""
 _HALVINGS: Final = 8
-"""A drawn stall is shorter than the longest one by up to so many powers of two."""
+"""The upper limit of a random duration is halved fewer than this many times, which makes short stalls common."""
 _AFTER_TIMER_NS: Final = 1_000
+"""How far a stall that is aimed at a timer overshoots it."""
 
 
 class ActiveStall:
-    """A fault that has begun. Its times are steady times."""
+    """A stall fault in progress. Call `hits` at each visit, and `length_ns` if the thread stalls."""
 
     def __init__(self, fault: Stall, seed: int, origin_ns: int) -> None:
         self.fault = fault
         self.end_ns = origin_ns + fault.at_ns + fault.duration_ns
-        self.left = MAX_STALLS if fault.line is None else fault.nth or 1
-        """The stalls that it may still draw, or the visits of its line until it stalls."""
+        self.remaining = MAX_STALLS
+        """The stalls left for a random fault, or the visits left for a targeted fault. At 0 the fault is spent."""
+        if fault.line is not None:
+            self.remaining = fault.nth or 1
         self._spent_ns = 0
         self._random = _random.Random(seed + (fault.at_ns << 64))
         self._ahead: deque[int] = deque()
         """The next random numbers, which `safe_visits` has drawn early. Only the last one can cause a stall."""
 
-    def below(self, limit: int) -> int:
-        """Draw a number below the limit."""
-        return (self._ahead.popleft() if self._ahead else self._random.getrandbits(64)) % limit
+    def _draw_below(self, limit: int) -> int:
+        """Draw a number from `range(limit)`."""
+        number = self._ahead.popleft() if self._ahead else self._random.getrandbits(64)
+        return number % limit
 
     def safe_visits(self, limit: int) -> int:
-        """Return how many of the next visits draw no stall, up to the limit. This changes no later draw."""
-        ahead, prob_ppm = self._ahead, self.fault.prob_ppm
+        """Look ahead, and return how many visits (at most `limit`) will not draw a stall. Later draws are unaffected."""
+        ahead = self._ahead
+        prob_ppm = self.fault.prob_ppm
         if not prob_ppm:
             return limit
         while len(ahead) <= limit and not (ahead and ahead[-1] % PPM < prob_ppm):
@@ -43,41 +55,53 @@ class ActiveStall:
         return min(limit, len(ahead) - 1)
 
     def hits(self, line: str) -> bool:
-        """Count a point at which the program can stall, and tell whether it does."""
-        is_drawn = self.fault.line is None
-        if not (self.below(PPM) < (self.fault.prob_ppm or 0) if is_drawn else line == self.fault.line):
+        """Count a visit, and return whether the thread stalls there."""
+        if self.fault.line is None:
+            is_hit = self._draw_below(PPM) < (self.fault.prob_ppm or 0)
+            if is_hit:
+                self.remaining -= 1
+            return is_hit
+        if line != self.fault.line:
             return False
-        self.left -= 1
-        return is_drawn or not self.left
+        self.remaining -= 1
+        return self.remaining == 0
 
     def length_ns(self, timers_ns: Iterable[int], *, needs_timer: bool) -> int:
-        """Return how long a stall lasts: until just after one of the timers, which are relative to now, or for a random time."""
-        longest_ns, total_ns = self.fault.delay_ns, self.fault.total_ns
+        """Choose a stall's duration: either a random time, or just long enough for a timer to expire.
+
+        Args:
+            timers_ns: The time from now until each pending timer.
+            needs_timer: Always aim at a timer if any is in reach, instead of half of the time.
+        """
+        longest_ns = self.fault.delay_ns
+        total_ns = self.fault.total_ns
         if self.fault.line is not None:
             return longest_ns
         if total_ns is not None:
-            # Half of the rest, so that later code stalls too. Even the shortest stall lets other threads run.
-            longest_ns = min(longest_ns, (total_ns - self._spent_ns - self.left) // 2)
+            # Use at most half of the remaining budget, so that later code stalls too. Reserve 1 ns
+            # for each later stall: even that lets other threads run.
+            longest_ns = min(longest_ns, (total_ns - self._spent_ns - self.remaining) // 2)
         length_ns = self._draw_length_ns(longest_ns, timers_ns, needs_timer=needs_timer)
         self._spent_ns += length_ns
         return length_ns
 
     def _draw_length_ns(self, longest_ns: int, timers_ns: Iterable[int], *, needs_timer: bool) -> int:
-        near = [in_ns + _AFTER_TIMER_NS for in_ns in timers_ns if 0 < in_ns <= longest_ns - _AFTER_TIMER_NS]
-        if near and (needs_timer or self.below(2)):
-            return near[self.below(len(near))]
-        return 1 + self.below(max(1, longest_ns >> self.below(_HALVINGS)))
+        past_timers_ns = [in_ns + _AFTER_TIMER_NS for in_ns in timers_ns if 0 < in_ns <= longest_ns - _AFTER_TIMER_NS]
+        if past_timers_ns and (needs_timer or self._draw_below(2)):
+            return past_timers_ns[self._draw_below(len(past_timers_ns))]
+        limit_ns = max(1, longest_ns >> self._draw_below(_HALVINGS))
+        return 1 + self._draw_below(limit_ns)
 
 
 class StallHit(NamedTuple):
-    """A fault that stalls a thread, and which visit of its line that is at this time."""
+    """A decision to stall. `nth` numbers this visit among the line's visits at the current time, from 1."""
 
     fault: ActiveStall
     nth: int
 
 
 class StallFaults:
-    """The faults `stall` of one process that have begun and not ended."""
+    """The active stall faults of one process. Call `is_active` before `visit`, because it sets the current time."""
 
     def __init__(self, seed: int) -> None:
         self.seed = seed
@@ -88,16 +112,17 @@ class StallFaults:
         """How often each line was visited at the time `_visits_at_ns`."""
         self._visits_at_ns = -1
         self._stalled_until_ns = 0
-        """The steady time by which all stalls so far have ended."""
+        """An upper bound for the end of all stalls so far. Until then, exclusive faults ignore visits."""
 
     def add(self, fault: Stall, origin_ns: int) -> None:
         """Begin a fault. `origin_ns` is the steady time at the start of the run."""
         self.active.append(ActiveStall(fault, self.seed, origin_ns))
 
     def is_active(self, turn_ns: int) -> bool:
-        """Tell whether a fault lasts in the turn at this steady time. Faults name the engine's time, as the events of stalls do."""
+        """Advance to the start time of the current turn, drop expired faults, and return whether any remain."""
         if turn_ns != self._visits_at_ns:
-            self._visits, self._visits_at_ns = {}, turn_ns
+            self._visits = {}
+            self._visits_at_ns = turn_ns
             self.active = [active for active in self.active if turn_ns < active.end_ns]
         return bool(self.active)
 
@@ -112,10 +137,12 @@ class StallFaults:
     def visit(self, line: str) -> StallHit | None:
         """Count a point at which a thread can stall, and return the fault that stalls it there."""
         nth = self._visits[line] = self._visits.get(line, 0) + 1
-        is_free = self._stalled_until_ns <= self._visits_at_ns
-        hits = [active for active in self.active if (is_free or not active.fault.exclusive) and active.hits(line)]
+        no_stall_lasts = self._stalled_until_ns <= self._visits_at_ns
+        hits = [
+            active for active in self.active if (no_stall_lasts or not active.fault.exclusive) and active.hits(line)
+        ]
         if not hits:
             return None
         self._stalled_until_ns = max(self._stalled_until_ns, self._visits_at_ns + hits[0].fault.delay_ns)
-        self.active = [active for active in self.active if active.left]
+        self.active = [active for active in self.active if active.remaining]
         return StallHit(hits[0], nth)

@@ -1,4 +1,8 @@
-"""The state that a consistency check compares: how each table differs from the start of a trial (ruling SV20)."""
+"""Describe database state as the rows that have changed in each table.
+
+The consistency check compares the state that different executions of the same requests leave
+behind. It creates a `StateReader` per database before the requests, and calls `read_changes` after.
+"""
 
 from collections.abc import Collection, Mapping
 from typing import Any, Final, Protocol
@@ -6,7 +10,7 @@ from typing import Any, Final, Protocol
 import msgspec
 
 OBSERVED: Final = "observe"
-"""The names of the tables that hold the result of `observe` begin with this."""
+"""The name prefix of the pseudo-tables that hold the result of the user's `observe` function."""
 TableRow = dict[str, Any]
 """The JSON value of each column; None for NULL."""
 
@@ -22,7 +26,7 @@ class TableChanges(msgspec.Struct, frozen=True, kw_only=True):
     key: list[str] = []
     """The columns of the primary key, if it has one."""
     row_numbers: dict[str, str] = {}
-    """Only for SQLite, whose row numbers cannot be shifted: each column that holds one, with the table that assigns it."""
+    """For SQLite, whose row ids cannot be shifted: maps each column that holds a row id to the table that assigns it."""
 
 
 State = dict[str, TableChanges]
@@ -30,39 +34,39 @@ State = dict[str, TableChanges]
 
 
 class StateReader(Protocol):
-    """Reads the tables of one database. It takes their earlier contents when it is created."""
+    """Reads the changes of one database, relative to its contents when the reader was created."""
 
     tables: Collection[str]
     """The names of its tables (changed or not). Call `changes` first."""
 
     def changes(self) -> State:
-        """Return the committed changes since then."""
+        """Return the changes committed since the reader was created."""
 
     def shift_sequences(self) -> None:
         """Make later ids differ from those of a run without this call."""
 
 
 def read_changes(readers: Mapping[str, StateReader]) -> State:
-    """Return the changes of all databases. A table gets its database's label if an earlier database has the same name.
+    """Merge the changes of all databases. A table name that an earlier database has used becomes `label.table`.
 
     Unchanged tables count too. Otherwise a write to one shard would equal the same write to another.
     """
     state: State = {}
-    taken: list[str] = []
+    used_names: list[str] = []
     for label, reader in readers.items():
-        labels = {table: f"{label}.{table}" for table in taken}
+        qualified_names = {table: f"{label}.{table}" for table in used_names}
         for table, rows in reader.changes().items():
-            owners = {column: labels.get(owner, owner) for column, owner in rows.row_numbers.items()}
-            state[labels.get(table, table)] = msgspec.structs.replace(rows, row_numbers=owners)
-        taken += [*state, *reader.tables]
+            owners = {column: qualified_names.get(owner, owner) for column, owner in rows.row_numbers.items()}
+            state[qualified_names.get(table, table)] = msgspec.structs.replace(rows, row_numbers=owners)
+        used_names += [*state, *reader.tables]
     return state
 
 
 class SqliteReply(msgspec.Struct, frozen=True):
-    """The reply to `ReadSqlite`."""
+    """The reply to `ReadSqlite`: the number of a new baseline `copy`, the `changes` since a copy, or an `error`."""
 
     copy: int = 0
     changes: State = {}
     tables: list[str] = []
-    """Beside `changes`, the names of all tables."""
+    """The names of all tables, changed or not. It is set together with `changes`."""
     error: str = ""
