@@ -1,4 +1,8 @@
-"""The connection of one run to the tracer."""
+"""A run's direct connection to the tracer, the helper process that runs all executables.
+
+The run is *cold* because every request is really executed. `run_cache.py` has a subclass that
+reuses the replies and snapshots of earlier runs.
+"""
 
 from msgspec.structs import replace
 
@@ -8,19 +12,21 @@ from simharness.processes.tracer.shared.protocol import Boot, Reply, Stop
 
 
 class ColdRun(TracerClient):
-    """Sends each request of a run to the tracer.
+    """Forwards a run's requests to the tracer, and translates their disk numbers.
 
-    The requests name a disk by the position of its peer, so equal runs have equal requests. The tracer serves many runs, and
-    gets its own numbers.
+    Requests identify a disk by its peer's index, so that equal runs send equal requests. The tracer
+    serves many runs and needs unique numbers. A disk gets its number at its first `Boot`, and keeps
+    it across restarts until `close`.
     """
 
     def __init__(self, root: TracerProcess) -> None:
         self._root = root
         self._connection: TracerConnection = root
+        """Where requests go. Only `CachedRun` switches this to a branch of a snapshot."""
         self._disks: dict[int, int] = {}
         """The tracer's number for each disk of the run."""
         self._running: dict[int, Boot] = {}
-        """The start of each machine that the tracer holds, by its disk."""
+        """The `Boot` request of each running machine, by the run's disk number."""
 
     @property
     def is_alive(self) -> bool:

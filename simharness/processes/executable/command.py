@@ -1,4 +1,14 @@
-"""Resolves the settings of an executable on this machine: its program, its environment, and the image of its disk."""
+"""Resolve an executable's settings against the real machine: its program, environment and files.
+
+`kind.py` uses these functions to validate a peer and to build its `Boot` request. `config` is always
+an `ExecutableConfig` as a mapping. Terms:
+
+- A *guest* is a process of the peer. It sees the real file system, with the peer's private disk
+  mounted at `HOME` and at the keys of `files`.
+- The setting `files` maps a guest path (*target*) to the real path (*source*) that is copied there.
+  An empty source creates an empty directory. The *image* describes these initial contents.
+- A *template* is the process from which the tracer forks guests.
+"""
 
 import hashlib
 import os
@@ -26,11 +36,12 @@ from simharness.simulator.scenario_files.env_files import variables_of
 from simharness.support import own_package
 from simharness.support.run_context import measured_coverage
 
-_MAX_NAME_BYTES, _MAX_PATH_BYTES = 255, 1_024
+_MAX_NAME_BYTES: Final = 255
+_MAX_PATH_BYTES: Final = 1_024
 _ENVIRONMENT: Final = {
     **BASE_ENVIRONMENT,
     "HOME": HOME,
-    "TMPDIR": "/tmp",  # noqa: S108  # a private one
+    "TMPDIR": "/tmp",  # noqa: S108  # each peer has a private /tmp
     "USER": "user",
     "PYTHONUNBUFFERED": "1",
     "PYTHONDONTWRITEBYTECODE": "1",
@@ -44,7 +55,7 @@ def directory_of(config: Mapping[str, Any]) -> str:
 
 def objection_to_directory(path: str) -> str:
     """Return why a path cannot be the setting `directory`, or an empty string."""
-    if not os.path.isdir(path):  # noqa: PTH112  # it raises no error for any text
+    if not os.path.isdir(path):  # noqa: PTH112  # it never raises, even for an invalid path
         return f"there is no directory {path!r}"
     if (real := os.path.realpath(path)) in ("/", *VOLATILE):
         return f"each peer has its own {real}. Move the project to a directory below it"
@@ -52,7 +63,7 @@ def objection_to_directory(path: str) -> str:
 
 
 def files_of(config: Mapping[str, Any], project: str) -> dict[str, str]:
-    """Return the setting `files`. With `directory`, each relative key is also below `project`, where commands look for it."""
+    """Return the setting `files`. If commands start in `directory`, relative targets are also copied below `project`."""
     files: dict[str, str] = config["files"]
     if not config.get("directory"):
         return files
@@ -60,7 +71,7 @@ def files_of(config: Mapping[str, Any], project: str) -> dict[str, str]:
 
 
 def find_program(name: str, config: Mapping[str, Any]) -> str | None:
-    """Return the absolute path of a program as a guest names it, or None if there is none. The `PATH` of `env` wins."""
+    """Return a program's absolute path as the guest sees it, or None. A `PATH` in the peer's `env` takes precedence."""
     if "/" in name and _is_on_disk(posixpath.join(HOME, name), config):
         return posixpath.join(HOME, name)
     if "/" in name and not name.startswith("/") and (directory := directory_of(config)):
@@ -70,13 +81,15 @@ def find_program(name: str, config: Mapping[str, Any]) -> str | None:
 
 
 def arguments_of(program: str, words: Sequence[str], config: Mapping[str, Any]) -> tuple[str, ...]:
-    """Return the command as the guest gets it. A Python script that is not on the peer's disk is one of the project."""
+    """Return the guest's argv. A Python script that is not on the peer's disk is looked up in the project."""
     # Servers find their other files from the first argument, and the PATH of the peer may lead elsewhere.
     command = [program, *words[1:]]
     start = python_command.parse(command)
     if start and start.kind == "script" and not _is_on_disk(guest_path(start.target), config):
         script = Path(directory_of(config), start.target).absolute()
-        command[-1 - len(start.arguments)] = str(script) if script.is_file() else start.target
+        if script.is_file():
+            script_index = len(command) - len(start.arguments) - 1
+            command[script_index] = str(script)
     return tuple(command)
 
 
@@ -90,8 +103,8 @@ def guest_path(target: str) -> str:
 
 
 def real_path(path: str, files: Mapping[str, str]) -> str:
-    """Return the real file of which a guest's file is a copy. Any other path stays as it is."""
-    # A deeper entry is copied over the one that contains it.
+    """Return the real file from which a guest's file was copied, or `path` itself if it is not a copy."""
+    # Try deeper targets first, because they are copied over the targets that contain them.
     for target in sorted(files, key=guest_path, reverse=True):
         if files[target] and Path(path).is_relative_to(guest_path(target)):
             return str(Path(files[target], Path(path).relative_to(guest_path(target))).absolute())
@@ -99,24 +112,28 @@ def real_path(path: str, files: Mapping[str, str]) -> str:
 
 
 def environment(program: str, config: Mapping[str, Any]) -> dict[str, str]:
-    """Return the variables of a peer, apart from those with its name. None comes from the shell."""
-    # A script of `setup` needs the tools that lie beside the server, such as `psql`, and not those beside `sh`.
+    """Return a peer's environment, except for the variables with peer names. The user's shell variables are not inherited."""
+    # A `setup` script needs the tools next to the main command, such as `psql`, and not only those next to `sh`.
     folders = [posixpath.dirname(path) for path in (find_program(config["command"][0], config), program) if path]
     path = dict.fromkeys((str(python_directory()), *folders, *SYSTEM_PATH))
     inherited = [entry for entry in search_path() if not entry.startswith((sys.prefix, sys.base_prefix))]
-    own = dict.fromkeys((*map(os.path.abspath, config["python_path"]), *inherited))
-    base = {**installation_variables(), **_ENVIRONMENT, "PATH": ":".join(path), "PYTHONPATH": ":".join(own)}
+    python_path = dict.fromkeys((*map(os.path.abspath, config["python_path"]), *inherited))
+    base = {**installation_variables(), **_ENVIRONMENT, "PATH": ":".join(path), "PYTHONPATH": ":".join(python_path)}
     if directory := directory_of(config):
         base["SIMHARNESS_DIRECTORY"] = directory
-    # Sorted as in a written file, or its run would need another template.
+    # Saved scenario files sort the variables. Use the same order, so that a replay can reuse the template.
     return base | dict(sorted(variables_of(config).items()))
 
 
 def template_for(program: str, config: Mapping[str, Any], python: PythonStart | None) -> Template:
-    """Return the template from which a peer starts. That of a Python command has its variables, because C code may read any."""
+    """Describe the template from which a peer starts. `python` is None unless the command runs our Python."""
+    # A Python template gets the peer's environment, because C code may read any variable on import.
     variables = environment(program, config) if python else {**installation_variables(), **_ENVIRONMENT}
     env = variables_of(config)
-    named = [part for text in (*config["command"], *env.values()) for part in text.replace("=", ":").split(":")]
+    # Arguments and variables may contain paths, as in `--config=/tmp/a` or `/tmp/a:/tmp/b`.
+    possible_paths = [
+        part for text in (*config["command"], *env.values()) for part in text.replace("=", ":").split(":")
+    ]
     installed = (
         program,
         os.path.realpath(program),
@@ -124,15 +141,17 @@ def template_for(program: str, config: Mapping[str, Any], python: PythonStart | 
         sys.base_prefix,
         own_package.PACKAGE,
         *search_path(),
-        *named,
+        *possible_paths,
     )
-    shared = python and python_command.imports_for(python, tuple(sorted(env.items())), tuple(search_path()))
+    shared = None
+    if python:
+        shared = python_command.imports_for(python, tuple(sorted(env.items())), tuple(search_path()))
     directory = directory_of(config)
     return Template(
-        visible=_visible((*installed, os.path.realpath(sys.prefix), directory)),
+        visible=_visible_entries((*installed, os.path.realpath(sys.prefix), directory)),
         writable=tuple([os.path.realpath(path) for path in config["writable"]]),
         project=project_directories(config),
-        # A copy of a process with rseq would have threads without it, which the C library does not allow.
+        # The threads of a snapshot's copy would lack their rseq registration, which glibc does not allow.
         env=tuple({**variables, "GLIBC_TUNABLES": "glibc.pthread.rseq=0"}.items()),
         imports=(*shared.names, *config["preload"]) if shared else None,
         settings_variables=shared.settings_variables if shared else (),
@@ -142,42 +161,58 @@ def template_for(program: str, config: Mapping[str, Any], python: PythonStart | 
     )
 
 
-def _visible(paths: Iterable[str]) -> tuple[str, ...]:
-    """Return the entries of the real `/tmp` and its like that lead to these paths."""
-    entries = [
-        f"{directory}/{path.removeprefix(directory).split('/')[1]}"
-        for path in paths
-        for directory in VOLATILE
-        if path.startswith(f"{directory}/")
-        and path.strip("/") != directory[1:]
-        and (Path(path).is_dir() or Path(path).is_file())
-    ]
+def _visible_entries(paths: Iterable[str]) -> tuple[str, ...]:
+    """Return the top-level entries of `/tmp` and the other `VOLATILE` directories that contain these paths.
+
+    Each peer has private versions of those directories, which would otherwise hide the real entries.
+    """
+    entries = []
+    for path in paths:
+        for directory in VOLATILE:
+            is_below = path.startswith(f"{directory}/") and path.rstrip("/") != directory
+            if is_below and (Path(path).is_dir() or Path(path).is_file()):
+                top_name = path.removeprefix(f"{directory}/").partition("/")[0]
+                entries.append(f"{directory}/{top_name}")
     return tuple(sorted(set(entries)))
 
 
 def mounts_of(config: Mapping[str, Any]) -> tuple[str, ...]:
-    """Return the paths that are on a peer's disk. A path whose parent does not exist takes that parent along."""
+    """Return the guest paths that are on the peer's disk. A target is mounted at its outermost missing parent, if any."""
     mounts = [HOME]
     for target in sorted(config["files"]):
         path = Path(guest_path(target))
-        mounts.append(str(next((parent for parent in path.parents[::-1] if not parent.exists()), path)))
+        missing_parents = (parent for parent in reversed(path.parents) if not parent.exists())
+        mounts.append(str(next(missing_parents, path)))
     return tuple(dict.fromkeys(mounts))
 
 
 def objection_to_copy(target: str, files: Mapping[str, str]) -> str:
-    """Return why an entry of `files`, whose source exists, cannot be copied to a disk; or an empty text."""
-    path, source = Path(guest_path(target)), files[target]
+    """Return why an entry of `files` cannot be copied to a disk, or an empty string. Its source must exist."""
+    path = Path(guest_path(target))
+    source = files[target]
     if len(os.fsencode(path)) > _MAX_PATH_BYTES or any(len(os.fsencode(name)) > _MAX_NAME_BYTES for name in path.parts):
         return f"the key is too long. A name may have {_MAX_NAME_BYTES} bytes, and a path {_MAX_PATH_BYTES}"
-    for other, outer in files.items():
-        for parent in [parent for parent in path.parents if outer and parent.is_relative_to(guest_path(other))]:
-            below = parent.relative_to(guest_path(other))
-            real = Path(outer, below)
-            if (below.parts and os.path.islink(real)) or os.path.isfile(real):  # noqa: PTH113, PTH114  # they raise no error
-                return f"{parent} must be a directory, but the entry {other!r} makes it a file or a symbolic link"
-    if source and str(path) == HOME and not Path(source).is_dir():
+    if objection := _objection_to_parents(path, files):
+        return objection
+    if not source:
+        return ""
+    if str(path) == HOME and not Path(source).is_dir():
         return f"{HOME} must be a directory. Name the file in the key"
-    return source and _objection_to_source(source)
+    return _objection_to_source(source)
+
+
+def _objection_to_parents(path: Path, files: Mapping[str, str]) -> str:
+    """Check that no entry of `files` puts a file or a link where `path` needs a parent directory."""
+    for target, source in files.items():
+        for parent in path.parents:
+            if not source or not parent.is_relative_to(guest_path(target)):
+                continue
+            relative = parent.relative_to(guest_path(target))
+            real = Path(source, relative)
+            # The source itself may be a link, because it is resolved before copying.
+            if (relative.parts and os.path.islink(real)) or os.path.isfile(real):  # noqa: PTH113, PTH114  # they never raise
+                return f"{parent} must be a directory, but the entry {target!r} makes it a file or a symbolic link"
+    return ""
 
 
 def _objection_to_source(source: str) -> str:
@@ -201,28 +236,30 @@ def sources_of(files: Mapping[str, str]) -> Iterator[str]:
 
 
 def image_of(files: Mapping[str, str]) -> Image:
-    """Return the image with these `files`, as they are now."""
-    copies = (
-        (HOME, ""),
-        *[(guest_path(target), source and os.path.realpath(source)) for target, source in sorted(files.items())],
-    )
+    """Return the disk image for the setting `files`, with a digest of the sources' current contents."""
+    copies = [(HOME, "")]
+    for target, source in sorted(files.items()):
+        copies.append((guest_path(target), os.path.realpath(source) if source else ""))
     digest = hashlib.sha256()
     for target, source in copies:
-        if source and Path(source).is_dir():  # it may have thousands of files, and this runs for each example
-            digests = [
-                (
-                    path,
-                    digest_of_version(path, status.st_size, status.st_ctime_ns)
-                    if stat.S_ISREG(status.st_mode)
-                    else file_digest(path),
-                )
-                for path, status in walk(source)
-            ]
-        else:
-            digests = [(source, source and file_digest(source))]
-        for path, content in digests:
+        for path, content in _digest_source(source):
             digest.update(os.fsencode(f"{target}{path.removeprefix(source)}\0{content}\0"))
-    return Image(copies, digest.hexdigest())
+    return Image(tuple(copies), digest.hexdigest())
+
+
+def _digest_source(source: str) -> Iterator[tuple[str, str]]:
+    """Yield the path and digest of each file that a source contributes."""
+    if not source:
+        yield "", ""
+    elif not Path(source).is_dir():
+        yield source, file_digest(source)
+    else:
+        for path, status in walk(source):
+            if stat.S_ISREG(status.st_mode):
+                # Avoid another `stat`: there may be thousands of files, and this runs for each example.
+                yield path, digest_of_version(path, status.st_size, status.st_ctime_ns)
+            else:
+                yield path, file_digest(path)
 
 
 def file_digest(path: str) -> str:
@@ -235,6 +272,6 @@ def file_digest(path: str) -> str:
 
 @lru_cache(maxsize=16_384)
 def digest_of_version(path: str, *_version: int) -> str:
-    """Return the SHA-256 of a regular file, which is read once for each size and time of change."""
+    """Return the SHA-256 of a regular file. `_version`, its size and ctime, only serves as part of the cache key."""
     with Path(path).open("rb") as file:
         return hashlib.file_digest(file, "sha256").hexdigest()

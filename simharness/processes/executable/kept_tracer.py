@@ -1,11 +1,15 @@
-"""A tracer that serves one child process after another, so that its templates start only once.
+"""Keep one tracer alive across successive child processes, to make repeated replays fast.
 
-Starting the templates costs several times as much as a replay. An engine that stayed would keep them too, but also the old modules
-of the project. So only the tracer stays, which runs none of that code. Each child inherits one end of a socket pair, and writes a
-byte when it needs a tracer. The parent then passes the other end on. No socket has a name that another user could connect to.
+The tracer runs executables by forking them from *templates*, processes with preloaded libraries.
+Starting the templates costs several times as much as a replay. We cannot keep the whole engine
+alive, because it would hold stale project modules, but the tracer runs no project code.
 
-Before it accepts a connection, the tracer closes each template whose files have changed. It ends instead if its own code has
-changed or its state is unknown, and the parent starts another. If that fails too, the child starts its own and reports the error.
+Each child inherits one end of a socket pair, and writes a byte when it needs a tracer. The parent
+then passes the other end to the tracer. This avoids a named socket that other users could reach.
+
+Before accepting a connection, the tracer closes the templates whose files have changed. If its own
+code has changed or its state is unknown, it exits and the parent starts a new tracer. If that fails
+too, the child starts a tracer itself and reports the error.
 """
 
 import os
@@ -20,7 +24,7 @@ from simharness.processes.executable.tracer_process import TracerProcess, connec
 from simharness.support.child_process import run_module, socket_pair
 from simharness.support.errors import OutsideError, UnavailableError
 
-_ACCEPT_S: Final = 10
+_ACCEPT_TIMEOUT_S: Final = 10
 """How long the tracer may take to clean up after the previous child."""
 
 
@@ -32,19 +36,21 @@ class KeptTracer:
 
     def run_module(self, *words: str, scratch: str, wait: Callable[[], None]) -> subprocess.CompletedProcess[bytes]:
         """Run `python -m words...`, as `child_process.run_module` does."""
-        ours, theirs = socket_pair()
+        parent_end, child_end = socket_pair()
 
         def serve_and_wait() -> None:
+            """Connect the child to the tracer if it has asked. This is polled while the child runs."""
+            is_handed_over = parent_end.fileno() < 0
             with suppress(BlockingIOError):
-                if ours.fileno() >= 0 and ours.recv(1, socket.MSG_DONTWAIT):
-                    with closing(ours):  # else the child would miss the end of the tracer
-                        self._connect(ours)
+                if not is_handed_over and parent_end.recv(1, socket.MSG_DONTWAIT):
+                    with closing(parent_end):  # otherwise the child would not see EOF when the tracer exits
+                        self._connect(parent_end)
             wait()
 
-        with closing(ours), closing(theirs):
-            variables = {connection_variable(os.getpid()): str(theirs.fileno())}
+        with closing(parent_end), closing(child_end):
+            variables = {connection_variable(os.getpid()): str(child_end.fileno())}
             return run_module(
-                *words, scratch=scratch, environment=variables, wait=serve_and_wait, pass_fds=[theirs.fileno()]
+                *words, scratch=scratch, environment=variables, wait=serve_and_wait, pass_fds=[child_end.fileno()]
             )
 
     def close(self) -> None:
@@ -60,9 +66,9 @@ class KeptTracer:
 
 
 def _hand_over(tracer: TracerProcess, connection: socket.SocketType) -> bool:
-    """Pass a connection to a tracer, and tell whether it accepts. If not, end it."""
+    """Pass a connection to a tracer, and return whether it accepted. A tracer that does not is killed."""
     with suppress(OSError):
-        tracer.connection.settimeout(_ACCEPT_S)
+        tracer.connection.settimeout(_ACCEPT_TIMEOUT_S)
         pass_connection(tracer.connection, connection)
         if tracer.connection.recv(1):
             return True

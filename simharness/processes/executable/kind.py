@@ -1,4 +1,13 @@
-"""The host kind `executable`: it validates the configuration, and builds hosts that talk to the tracer."""
+"""The host kind `executable`, which runs an unmodified Linux program as a peer.
+
+The program runs under the *tracer*, a helper process that intercepts its system calls. This module
+is the engine's side. It has objects with three lifetimes:
+
+- A `RunConnection` connects all the executables of one run to the tracer.
+- A `_Peer` holds what survives a peer's restarts, such as its disk.
+- An `ExecutableHost` covers one start of the command. It sends `Boot`, then a `Turn` whenever the
+  program has something to do, and finally `Stop`.
+"""
 
 import os
 import signal
@@ -68,21 +77,26 @@ class ExecutableConfig(ProcessConfig):
 
 
 class _Peer:
-    """What the hosts of one peer share during a run."""
+    """The state of a peer that survives its restarts. Creating it runs any `setup` commands that are not cached."""
 
     def __init__(self, context: HostContext, run: RunConnection) -> None:
-        self.boots, self.run = Boots(context.disk), run
+        self.boots = Boots(context.disk)
+        self.run = run
         self.disk = [peer.id for peer in context.peers].index(context.host_id)
+        """The number that identifies this peer's disk and machine in requests."""
         self.image = command.image_of(command.files_of(context.config, PROJECT_CHANGES))
         if context.config["setup"]:
             self.image = set_up.image_after(
-                context.host_id, context.config, lambda words: _boot(context, words, self.image, (context.host_id,))
+                context.host_id,
+                context.config,
+                lambda words: _build_boot_request(context, words, self.image, (context.host_id,)),
             )
 
 
-def _boot(context: HostContext, words: Sequence[str], image: Image, peers: tuple[str, ...]) -> Boot:
-    """Describe the start of a command in a network of these peers. The caller fills in disk, seed and times."""
-    config, name = context.config, context.host_id
+def _build_boot_request(context: HostContext, words: Sequence[str], image: Image, peers: tuple[str, ...]) -> Boot:
+    """Build the request that starts the command `words`. The caller fills in the disk, the seed and the times."""
+    config = context.config
+    name = context.host_id
     program = command.find_program(words[0], config)
     if program is None:
         raise UnavailableError(
@@ -122,17 +136,17 @@ class ExecutableHost(ProcessHost):
 
     def __init__(self, context: HostContext, peer: _Peer, *, traces_calls: bool) -> None:
         super().__init__(context, peer.boots, " ".join(context.config["command"]))
-        self._peer, self._traces_calls = peer, traces_calls
-        self._cost = StartCost()
-        self._start = _boot(
-            context, context.config["command"], peer.image, tuple([other.id for other in context.peers])
-        )
+        self._peer = peer
+        self._traces_calls = traces_calls
+        self._start_cost = StartCost()
+        peer_ids = tuple([other.id for other in context.peers])
+        self._boot_request = _build_boot_request(context, context.config["command"], peer.image, peer_ids)
 
     def _launch(self, now_ns: int, boot_ns: int, seed: int) -> list[dict[str, Any]]:
-        cut, peer = self._power_cut, self._peer
+        cut = self._power_cut
         start = msgspec.structs.replace(
-            self._start,
-            disk=peer.disk,
+            self._boot_request,
+            disk=self._peer.disk,
             seed=seed,
             now_ns=now_ns,
             boot_ns=boot_ns,
@@ -147,20 +161,26 @@ class ExecutableHost(ProcessHost):
         if end.error:
             raise self._abort("program-cannot-start", end.error, now_ns)
         self._is_running = True
-        # Two runs are equal only with equal programs and files. With this event, a comparison shows that difference first.
-        files_digest = public_digest(start.image.digest, self._context.config)
-        digests = {"sha256": command.file_digest(start.program), "files_sha256": files_digest}
-        project = {"has_directory": True} if start.directory else {}
-        return [*end.events, {"kind": PROGRAM_STARTED, "program": Path(start.program).name, **digests, **project}]
+        # If two runs differ because a program or file has changed, this event is their first difference.
+        started: dict[str, Any] = {
+            "kind": PROGRAM_STARTED,
+            "program": Path(start.program).name,
+            "sha256": command.file_digest(start.program),
+            "files_sha256": public_digest(start.image.digest, self._context.config),
+        }
+        if start.directory:
+            started["has_directory"] = True
+        return [*end.events, started]
 
     def _exchange(self, turn: TurnStart, before_change: BeforeChange | None) -> TurnEnd:
-        end = self._ask(Turn(self._peer.disk, turn, before_change is not None), before_change, turn.now_ns)
+        request = Turn(self._peer.disk, turn, asks_before_changes=before_change is not None)
+        end = self._ask(request, before_change, turn.now_ns)
         self._power_loss = self._peer.run.power_loss
         return end
 
     def read_sqlite(self, since: int | None) -> SqliteReply:
-        """Answer `ReadSqlite`, also while the peer is down."""
-        request = AskSqlite(self._peer.disk, since, self._start.template.writable, self._start.directory)
+        """Answer `ReadSqlite`, even while the peer is down."""
+        request = AskSqlite(self._peer.disk, since, self._boot_request.template.writable, self._boot_request.directory)
         reply = self._reply_to(request, None, self._now_ns)
         assert reply.sqlite is not None
         return reply.sqlite
@@ -172,14 +192,13 @@ class ExecutableHost(ProcessHost):
             raise self._abort("snapshot-differs", str(error), now_ns) from None
 
     def _ask(self, request: Boot | Turn, before_change: BeforeChange | None, now_ns: int) -> TurnEnd:
+        """Run the program until it waits. Abort the run if it never does."""
         reply = self._reply_to(request, before_change, now_ns)
         self._store_coverage(reply)
-        if isinstance(request, Boot) and self.id != TEST_PEER:  # that one never restarts
-            self._cost = StartCost((*reply.unshared, *request.template.unshared))
-        elif reply.end and reply.end.opened and (use := current_use()) and (cause := self._cost.add(reply.end.opened)):
-            use.slow_start = use.slow_start or (
-                f"each start of {self.id} imports {MANY_MODULES} or more modules again, because {cause.module} {cause.reason}"
-            )
+        if isinstance(request, Boot) and self.id != TEST_PEER:  # the test peer never restarts
+            self._start_cost = StartCost((*reply.unshared, *request.template.unshared))
+        elif reply.end and reply.end.opened:
+            self._note_slow_start(reply.end.opened)
         if reply.spins:
             detail = (
                 f"a thread spins forever: {reply.stuck}. No other thread has ended the loop within a virtual minute, "
@@ -195,9 +214,21 @@ class ExecutableHost(ProcessHost):
             raise self._abort("program-does-not-wait", detail, now_ns)
         return reply.end
 
+    def _note_slow_start(self, opened_paths: list[bytes]) -> None:
+        """Leave a hint for the user if each start imports many modules that could not be preloaded."""
+        use = current_use()
+        if use is None:
+            return
+        cause = self._start_cost.add(opened_paths)
+        if cause and not use.slow_start:
+            use.slow_start = (
+                f"each start of {self.id} imports {MANY_MODULES} or more modules again, "
+                f"because {cause.module} {cause.reason}"
+            )
+
     def _store_coverage(self, reply: Reply) -> None:
         if reply.arcs:
-            files = command.files_of(self._context.config, self._start.directory)
+            files = command.files_of(self._context.config, self._boot_request.directory)
             real = {file: command.real_path(file, files) for file in dict.fromkeys(arc.file for arc in reply.arcs)}
             measured_coverage.store(arc._replace(file=real[arc.file]) for arc in reply.arcs)
         for program in reply.unmeasured:
@@ -205,7 +236,8 @@ class ExecutableHost(ProcessHost):
 
     def close(self) -> None:
         """Kill all processes."""
-        was_running, self._is_running = self._is_running, False
+        was_running = self._is_running
+        self._is_running = False
         if was_running and self._peer.run.is_alive:
             self._store_coverage(self._peer.run.ask(Stop(self._peer.disk)))
 
@@ -216,61 +248,72 @@ class ExecutableKind(ProcessKind):
     Config = ExecutableConfig
     kind_tag = EXECUTABLE_KIND
     table = EXECUTABLE_KIND
-    dispatch_cost = 20  # a dispatch costs more, but a system of seven servers needs a hundred runs to shrink
+    dispatch_cost = 20  # understated on purpose: a system of seven servers needs a hundred runs to shrink
     event_kinds = (*ProcessKind.event_kinds, PROGRAM_STARTED)
 
     def __init__(self) -> None:
         self.traced: tuple[str, ...] = ()
         """Peers whose system calls are written to standard error."""
         self._peers: WeakKeyDictionary[Disk, _Peer] = WeakKeyDictionary()
-        self._unfinished: WeakValueDictionary[str, RunConnection] = WeakValueDictionary()
-        """The run that is being built, for each of its peers that has no host yet."""
+        """The peers of all open runs. The engine's disk object identifies a peer across restarts."""
+        self._pending_connections: WeakValueDictionary[str, RunConnection] = WeakValueDictionary()
+        """While the engine builds a run's hosts: the connection for each peer that has no host yet."""
 
     def validate(self, config: Mapping[str, Any], facts: PeerFacts) -> Validated:
-        """Check a `kind_config`. Whether the command is installed shows when the run starts, so any machine can read the file."""
-        return Validated.of(config, [*_errors(config), *check_forwarded_ports(config, facts)])
+        """Check a `kind_config`. The command is looked up only when the run starts, so any machine can load the scenario."""
+        return Validated.of(config, [*_config_errors(config), *check_forwarded_ports(config, facts)])
 
     @reporting_full_disk()
     def new(self, context: HostContext) -> Host:
         """Build the host of one start of the command."""
         peer = self._peers.get(context.disk)
         if peer is None:
-            peer = self._peers[context.disk] = _Peer(context, self._run_of(context))
+            peer = self._peers[context.disk] = _Peer(context, self._connection_for(context))
         return ExecutableHost(context, peer, traces_calls=context.host_id in self.traced)
 
-    def _run_of(self, context: HostContext) -> RunConnection:
-        """Return the run of a new peer. An engine builds all its hosts in a row, so its first executable begins a run."""
+    def _connection_for(self, context: HostContext) -> RunConnection:
+        """Return a new peer's connection. The engine builds hosts in order, so the first executable opens it."""
         kind = next(peer.kind for peer in context.peers if peer.id == context.host_id)
         first, *others = [peer.id for peer in context.peers if peer.kind == kind]
         if context.host_id != first:
-            return self._unfinished.pop(context.host_id)
-        use, debugging = None if os.environ.get(NO_SNAPSHOTS) else current_use(), current_debugging()
-        if use is not None and any(peer.kind_config.get("writable") for peer in context.peers):
-            use.not_copied, use = "a peer has `writable` paths, and a snapshot cannot restore real files", None
-        # A recorded reply would neither print its system calls nor stop at a line.
-        is_watched = self.traced or debugging.line or debugging.error
-        recording = None if is_watched else current_recording()
-        run: RunConnection
-        if recording is None:
-            run = begin_run(tracer(), None if is_watched else use)
-        elif recording.is_replaying:
-            run = ReplayedRun(recording)
-        else:
-            run = RecordedRun(begin_run(tracer(), use), recording)
-        self._unfinished.update(dict.fromkeys(others, run))
+            return self._pending_connections.pop(context.host_id)
+        run = self._open_run(context)
+        self._pending_connections.update(dict.fromkeys(others, run))
         return run
+
+    def _open_run(self, context: HostContext) -> RunConnection:
+        """Choose whether a new run uses snapshots, and whether it is recorded or replayed."""
+        snapshot_use = None if os.environ.get(NO_SNAPSHOTS) else current_use()
+        if snapshot_use is not None and any(peer.kind_config.get("writable") for peer in context.peers):
+            snapshot_use.not_copied = "a peer has `writable` paths, and a snapshot cannot restore real files"
+            snapshot_use = None
+
+        debugging = current_debugging()
+        if self.traced or debugging.line or debugging.error:
+            # A recorded reply would neither print its system calls nor stop in the debugger.
+            return begin_run(tracer(), None)
+
+        recording = current_recording()
+        if recording is None:
+            return begin_run(tracer(), snapshot_use)
+        if recording.is_replaying:
+            return ReplayedRun(recording)
+        return RecordedRun(begin_run(tracer(), snapshot_use), recording)
 
     @staticmethod
     def may_run_python(config: Mapping[str, Any]) -> bool:
-        """Tell whether the command of a peer is this Python, a script of it, or a shell, which may start it."""
+        """Return whether a peer's command is our Python, a script for our Python, or a shell that might start it."""
         program = command.find_program(config["command"][0], config)
-        if program is None:  # the run reports that
+        if program is None:  # the run will report the missing program
             return True
         is_python = is_this_python(program) or python_command.parse([program]) is not None
         return is_python or Path(program).name in _SHELLS or program.endswith(".sh")
 
     def end_run(self, disk: Disk) -> None:
-        """Close the run after its last peer. Until the garbage collector runs, the next one would need new copies of the images."""
+        """Forget a peer, and close the connection after the run's last peer.
+
+        If we left that to the garbage collector, the next run could not reuse the disks.
+        """
         peer = self._peers.pop(disk, None)
         if peer is not None and all(other.run is not peer.run for other in self._peers.values()):
             peer.run.close()
@@ -289,7 +332,7 @@ def _command_errors(config: Mapping[str, Any]) -> Iterator[tuple[str, str]]:
         yield "base_steps", "must be between 0 and the number of commands in `setup`"
 
 
-def _errors(config: Mapping[str, Any]) -> Iterator[tuple[str, str]]:
+def _config_errors(config: Mapping[str, Any]) -> Iterator[tuple[str, str]]:
     """Yield (field, rule) for each value that is wrong."""
     yield from _command_errors(config)
     for name, value in config["env"].items():
@@ -299,7 +342,7 @@ def _errors(config: Mapping[str, Any]) -> Iterator[tuple[str, str]]:
         path = command.guest_path(target)
         if "\0" in target or not path.strip("/") or f"{path}/".startswith(_FORBIDDEN_TARGETS):
             yield f"files.{target}", "the key must be a path of the peer, outside of /proc, /sys and /dev"
-        elif source and not os.path.exists(source):  # noqa: PTH110  # it raises no error for any text
+        elif source and not os.path.exists(source):  # noqa: PTH110  # it never raises, even for an invalid path
             yield (
                 f"files.{target}",
                 f"there is no file or directory {source!r}. The value is the real path, and the key the peer's",

@@ -1,4 +1,11 @@
-"""Recognises the commands that this Python runs, and finds the installed modules that their template can import."""
+"""Recognise commands that run our own Python interpreter, and choose the modules to preload for them.
+
+Such a command need not start from scratch. It is forked from a *template*, a process that has
+already imported the command's libraries. `command.py` calls `parse` and then `imports_for`.
+
+A *launcher* is an installed program that loads the project, such as `gunicorn`. *Settings* are
+environment variables that name a project module, such as `DJANGO_SETTINGS_MODULE`.
+"""
 
 import os
 import re
@@ -13,12 +20,12 @@ from simharness.processes.tracer.shared.installed import is_this_python, python_
 from simharness.processes.tracer.shared.protocol import PythonStart, UnsharedImport
 
 _IMPLIED_OPTIONS: Final = ("-u", "-B")
-"""The environment of each peer has their effect."""
+"""Interpreter options that we can ignore, because every peer's environment has the same effect."""
 _INTERPRETER: Final = re.compile(rb"#!(?:/bin/sh\n'''exec' [\"']?|(/usr/bin/env ))?([^\n\"']+)")
-"""The first line of a script. Installers use a shell if the path of Python is too long for that line."""
+"""A shebang, with the interpreter in group 2. Installers go through `sh` if Python's path is too long for a shebang."""
 _HEAD_BYTES: Final = 1024
 _PATCHERS: Final = ("eventlet", "gevent")
-"""They replace sockets, threads and locks. A module that was imported before would keep the originals."""
+"""Packages that monkey-patch sockets, threads and locks. A preloaded module would keep the originals."""
 _LAZY_IMPORTS: Final = {
     "django": (
         *("django.core.management", "django.db.migrations", "django.db.backends.base.base"),
@@ -41,7 +48,7 @@ A template cannot learn them from earlier runs: what it has imported changes the
 
 
 def parse(command: Sequence[str]) -> PythonStart | None:
-    """Return what a command makes this Python run. None if it is another program, or has options for the interpreter."""
+    """Return the script, module or code that a command runs. None for other programs, or with interpreter options."""
     program, *arguments = command
     if not is_this_python(program):
         return PythonStart("script", program, tuple(arguments)) if _is_console_script(program) else None
@@ -80,40 +87,52 @@ class SharedImports(NamedTuple):
 
 @lru_cache(maxsize=256)
 def imports_for(start: PythonStart, env: tuple[tuple[str, str], ...], _search_path: tuple[str, ...]) -> SharedImports:
-    """Return the installed modules that a command needs. They follow from its words, its variables and the files alone."""
+    """Return the installed modules to preload for a command. `_search_path` only serves as part of the cache key."""
     imports = _imports_of(start)
-    if start.kind == "module":
-        entries = [f"{start.target}.__main__.main"]
-    else:  # a console script imports one function
-        entries = [] if start.kind == "code" or start.target.endswith(".py") else list(imports.packages)
-    entries = [entry for entry in entries if module_search.is_launcher(entry)]
-    if patcher := next(filter(_may_patch, entries), None):
+    launchers = _launcher_functions(start, imports)
+    if patcher := next(filter(_may_patch, launchers), None):
         reason = f"may apply the patches of {' or '.join(_PATCHERS)}, which is installed"
         return SharedImports(imports.packages, unshared=(UnsharedImport(patcher.partition(".")[0], reason),))
-    given = module_search.settings_in(env)
-    settings = dict(given) if entries else {}
+    env_settings = module_search.settings_in(env)
+    # The searches below add the settings that the program's code assigns.
+    settings = dict(env_settings) if launchers else {}
     if not imports.changed_by:
-        late = [name for entry in entries for name in module_search.imports_of_function(entry)]
-        imports = imports._replace(packages=(*imports.packages, *late))
-    elif not entries:
-        # A program such as `manage.py` may change only the name of its settings. Its later imports may need their changes.
+        launcher_imports = [name for launcher in launchers for name in module_search.imports_of_function(launcher)]
+        imports = imports._replace(packages=(*imports.packages, *launcher_imports))
+    elif not launchers:
+        # A script such as `manage.py` may change nothing but a settings variable. Search again, allowing that.
         changed_by = _imports_of(start, settings).changed_by
-        if all(name in given for name, _ in env if name in settings):  # else `env` names settings that we cannot read
+        if all(
+            name in env_settings for name, _ in env if name in settings
+        ):  # else `env` names settings that we cannot read
             imports = imports._replace(changed_by=changed_by)
-        settings = {name: given.get(name, module) for name, module in settings.items()}
+        settings = {name: env_settings.get(name, module) for name, module in settings.items()}
     imports = module_search.with_arguments(imports, start.arguments, settings)
     packages, changed_by, _ = module_search.with_settings(imports, settings)
     if changed_by:
-        is_target = changed_by == "__main__" and start.kind != "code"
-        cause = UnsharedImport(
-            Path(start.target).name if is_target else changed_by,
-            "has code that changes the environment or `sys.path`, which later imports must see",
-        )
-        return SharedImports(packages, tuple(settings | given), (cause,))
-    if settings and not entries:
+        return SharedImports(packages, tuple(settings | env_settings), (_explain_change(start, changed_by),))
+    if settings and not launchers:
         packages += _imports_of(start, {}).packages
-    lazy = [lazy for name in packages for lazy in _LAZY_IMPORTS.get(name.partition(".")[0], ())]
-    return SharedImports(tuple(dict.fromkeys((*packages, *lazy))), tuple(settings | given))
+    lazy_modules = [module for name in packages for module in _LAZY_IMPORTS.get(name.partition(".")[0], ())]
+    return SharedImports(tuple(dict.fromkeys((*packages, *lazy_modules))), tuple(settings | env_settings))
+
+
+def _launcher_functions(start: PythonStart, imports: module_search.ProgramImports) -> list[str]:
+    """Return the dotted names that may be a launcher's main function. The list is empty for other commands."""
+    if start.kind == "module":
+        candidates = [f"{start.target}.__main__.main"]
+    elif start.kind == "code" or start.target.endswith(".py"):
+        candidates = []
+    else:  # a console script imports its main function
+        candidates = list(imports.packages)
+    return [name for name in candidates if module_search.is_launcher(name)]
+
+
+def _explain_change(start: PythonStart, module: str) -> UnsharedImport:
+    """Tell the user which module has ended the preloading by changing the environment."""
+    if module == "__main__" and start.kind != "code":
+        module = Path(start.target).name
+    return UnsharedImport(module, "has code that changes the environment or `sys.path`, which later imports must see")
 
 
 def _imports_of(start: PythonStart, settings: module_search.Settings | None = None) -> module_search.ProgramImports:
@@ -125,12 +144,12 @@ def _imports_of(start: PythonStart, settings: module_search.Settings | None = No
 
 
 def _may_patch(launcher: str) -> bool:
-    """Tell whether a launcher may patch the standard library before it loads the project. Any of its options may say so."""
+    """Return whether a launcher might monkey-patch. Any option could enable that, so we go by its dependencies."""
     installed = [name for name in _PATCHERS if module_search.missing_module(name) is None]
     if not installed:
         return False
     try:
-        requirements = " ".join(metadata.requires(launcher.partition(".")[0]) or ())  # with those of extras
+        requirements = " ".join(metadata.requires(launcher.partition(".")[0]) or ())  # including extras
     except metadata.PackageNotFoundError:  # its distribution has another name
         return True
     return any(name in requirements for name in installed)

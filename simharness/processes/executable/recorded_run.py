@@ -1,4 +1,9 @@
-"""The connections that write and read a `Recording`."""
+"""Record the tracer's replies during a run, so that the same run can be repeated without processes.
+
+The tracer is the helper process that runs executables. A `Recording` has one step per message to
+it: the message's hash and the encoded reply. Unlike `run_cache.py`, a replay cannot depart from the
+recording. `kind.py` chooses between these connections.
+"""
 
 import hashlib
 from typing import Final
@@ -13,7 +18,7 @@ from simharness.support.run_context.recording import NotRecordedError, Recording
 
 _MAX_BYTES: Final = 64 << 20
 _STEP_BYTES: Final = 160
-"""The memory of a step, without its reply."""
+"""The estimated memory overhead of a step."""
 _encode_sorted = msgspec.msgpack.Encoder(order="deterministic").encode
 _decode = msgspec.msgpack.Decoder(Reply).decode
 
@@ -23,11 +28,13 @@ def _hash_of(message: TracerMessage) -> bytes:
 
 
 class RecordedRun(TracerClient):
-    """Passes requests on to a run, and records its replies."""
+    """Forwards requests and records the replies. A recording that outgrows `_MAX_BYTES` is emptied for good."""
 
     def __init__(self, run: ColdRun, recording: Recording) -> None:
-        self._run, self._bytes = run, 0
-        self._steps = recording.steps = list[tuple[bytes, bytes]]()
+        self._run = run
+        self._recorded_bytes = 0
+        self._steps: list[tuple[bytes, bytes]] = []
+        recording.steps = self._steps
 
     @property
     def is_alive(self) -> bool:
@@ -37,12 +44,13 @@ class RecordedRun(TracerClient):
     def exchange(self, message: TracerMessage) -> Reply:
         """Send one message, and return the next reply."""
         reply = self._run.exchange(message)
-        if self._bytes > _MAX_BYTES:
+        if self._recorded_bytes > _MAX_BYTES:
             self._steps.clear()
         else:
-            encoded = msgspec.msgpack.encode(replace(reply, arcs=(), unmeasured=()))  # a replay covers no line
+            # Drop the coverage data, because a replay executes no code.
+            encoded = msgspec.msgpack.encode(replace(reply, arcs=(), unmeasured=()))
             self._steps.append((_hash_of(message), encoded))
-            self._bytes += _STEP_BYTES + len(encoded)
+            self._recorded_bytes += _STEP_BYTES + len(encoded)
         return reply
 
     def abandon(self) -> None:
@@ -58,12 +66,13 @@ class ReplayedRun(TracerClient):
     """Answers requests from a recording, without a tracer."""
 
     def __init__(self, recording: Recording) -> None:
-        self._steps, self.is_alive = iter(recording.steps), True
+        self._steps = iter(recording.steps)
+        self.is_alive = True
 
     def exchange(self, message: TracerMessage) -> Reply:
         """Return the next reply, or raise `NotRecordedError` if it belongs to another message."""
-        expected, reply = next(self._steps, (b"", b""))
-        if not self.is_alive or _hash_of(message) != expected:
+        expected_hash, reply = next(self._steps, (b"", b""))  # past the end, no hash matches
+        if not self.is_alive or _hash_of(message) != expected_hash:
             raise NotRecordedError("the run differs from its recording")
         return _decode(reply)
 

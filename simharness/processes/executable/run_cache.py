@@ -1,8 +1,14 @@
-"""The cache between the engine and the tracer: recorded runs, and snapshots at some points of them.
+"""Skip the part of a run that an earlier run has already executed.
 
-The state of the tracer is a function of the messages that it has got in a run. The engine runs each example from time 0. While its
-messages equal those of a recorded run, it gets the recorded replies, and no process runs. At the first other message, the run
-branches from the latest snapshot that it has passed, sends the messages since then again ("catches up"), and goes on for real.
+A search runs many examples from time 0, and most begin alike, with the *start* of all services.
+The tracer, which runs the processes, is deterministic: its state depends only on the messages that
+it has received. So we keep *records* of earlier runs, as lists of *steps* (a message and its reply),
+and *snapshots* of the processes at some steps.
+
+While a run's messages match a record, it gets the recorded replies and no process runs. At the
+first new message, the run opens a *branch* (a live copy) of the latest snapshot that it has passed.
+It *catches up* by resending the messages since that snapshot, and then continues for real. Without
+a snapshot, it catches up from the beginning on the *root* tracer. The entry point is `begin_run`.
 """
 
 import os
@@ -24,23 +30,23 @@ from simharness.processes.tracer.shared.protocol import AskPaths, Boot, Reply, S
 from simharness.support.run_context.process_snapshots import ProcessSnapshotUse, at_drop
 
 MAX_STARTS: Final = 2
-"""So many snapshots of starts are kept. A search uses one start after the other, and each holds the memory of all services."""
+"""The limit on snapshots of starts. Each holds the memory of all services, and a search uses one at a time."""
 MAX_SNAPSHOTS: Final = 4
-"""So many later snapshots are kept. They do not compete with those of starts, which save far more."""
+"""The limit on later snapshots. It is separate so that they cannot evict the far more valuable starts."""
 MAX_RECORDS: Final = 8
 MIN_CALLS: Final = 2_000
 """A catch-up with fewer system calls is cheaper than a snapshot and a branch."""
 _MAX_RECORD_BYTES: Final = 64 << 20
 _STEP_BYTES: Final = 400
-"""The memory of a step, without its packets."""
+"""The estimated memory of a step, without its packets."""
 _STEPS_BACK: Final = (0, 8, 64, 512)
-"""After a refusal, the next run tries so many steps earlier. Most obstacles last for a few turns only, as a zombie does."""
+"""How many steps earlier to try a snapshot, by number of refusals. Most obstacles, such as a zombie, are short-lived."""
 _MAX_SHOWN_CHARS: Final = 300
 _decode = msgspec.msgpack.Decoder(Reply).decode
 
 
 class ReplyDiffersError(Exception):
-    """A catch-up has got another reply than the recorded one. The engine has already used that one, so the run cannot go on."""
+    """A reply during a catch-up differs from the recorded reply that the engine has already used."""
 
 
 class _Step:
@@ -49,21 +55,24 @@ class _Step:
     __slots__ = ("calls", "is_question", "message", "opened", "refusals", "reply")
 
     def __init__(self, message: TracerMessage, reply: Reply) -> None:
-        self.message, self.is_question = message, is_question(reply)
+        self.message = message
+        self.is_question = is_question(reply)
+        """Whether the tracer is waiting for an answer in mid-turn, when no snapshot is possible."""
+        # Some fields vary between equal runs, and must stay out of the comparison: signals restart
+        # system calls, bytecode caches affect the opened files, and coverage reports a line only once.
         self.calls = 0 if reply.end is None else reply.end.calls
         self.opened = [] if reply.end is None else reply.end.opened
-        """It depends on the caches of bytecode, so it is not compared."""
-        # Coverage reports a line only once, and signals arrive in real time and restart calls. So neither is compared.
-        end = reply.end and replace(reply.end, calls=0, opened=[])
+        end = None if reply.end is None else replace(reply.end, calls=0, opened=[])
         self.reply = msgspec.msgpack.encode(replace(reply, end=end, arcs=(), unmeasured=()))
-        """It is encoded, because the engine changes the objects that it gets."""
+        """The deterministic part of the reply. It is encoded because the engine mutates the objects that it gets."""
         self.refusals = 0
         """How often a snapshot for the point after this step was refused."""
 
     def recorded_reply(self) -> Reply:
         reply = _decode(self.reply)
         if reply.end is not None:
-            reply.end.calls, reply.end.opened = self.calls, self.opened
+            reply.end.calls = self.calls
+            reply.end.opened = self.opened
         return reply
 
 
@@ -73,17 +82,21 @@ class _Record:
 
     steps: list[_Step]
 
+    def is_prefix_of(self, steps: list[_Step]) -> bool:
+        # Runs share a step object only if they agree up to that step.
+        return len(self.steps) <= len(steps) and self.steps[-1] is steps[len(self.steps) - 1]
+
 
 @dataclass(eq=False)
-class _Frozen(_Record):
-    """A record with a snapshot after its last step."""
+class _SnapshotRecord(_Record):
+    """A record with a snapshot after its last step. `disks` and `running` save the state of `ColdRun` there."""
 
     snapshot: ProcessSnapshot
     disks: dict[int, int]
     running: dict[int, Boot]
     is_start: bool
-    ancestors: list["_Frozen"]
-    """The snapshots that it depends on: the one in whose branch it was made, and so on."""
+    ancestors: list["_SnapshotRecord"]
+    """The snapshot in whose branch this snapshot was taken, then its parent, and so on. They must outlive it."""
 
 
 @dataclass(eq=False)
@@ -92,62 +105,76 @@ class _Cache:
 
     root: TracerProcess
     records: list[_Record] = field(default_factory=list)
-    frozen: list[_Frozen] = field(default_factory=list)
-    users: "WeakSet[CachedRun]" = field(default_factory=WeakSet)
+    frozen: list[_SnapshotRecord] = field(default_factory=list)
+    open_runs: "WeakSet[CachedRun]" = field(default_factory=WeakSet)
     """The open run, if there is one."""
     versions: dict[str, object] = field(default_factory=dict)
-    """The files of the project that the recorded runs have looked at."""
-    defect: str = ""
-    """Why no run uses the cache any more."""
+    """The stamp of each project file that the recorded runs have accessed. Any change invalidates the cache."""
+    disabled_reason: str = ""
+    """Why the cache is permanently disabled. Empty while it works."""
 
     def add_record(self, steps: list[_Step]) -> None:
-        kept = [
-            old for old in self.records if len(old.steps) > len(steps) or old.steps[-1] is not steps[len(old.steps) - 1]
-        ]
+        kept = [record for record in self.records if not record.is_prefix_of(steps)]
         self.records = [*kept, _Record(steps)][-MAX_RECORDS:]
 
-    def touch(self, frozen: _Frozen) -> None:
-        """Mark a snapshot as used, and end the oldest one if there are too many."""
+    def touch(self, frozen: _SnapshotRecord) -> None:
+        """Add or refresh a snapshot. Over the limit, evict the least recently used with its descendants."""
         needed = [frozen, *frozen.ancestors]
-        self.frozen = [*[other for other in self.frozen if other not in needed], *needed]
-        alike = [other for other in self.frozen if other.is_start == frozen.is_start]
-        if len(alike) > (MAX_STARTS if frozen.is_start else MAX_SNAPSHOTS) and alike[0] not in needed:
-            self._end([other for other in self.frozen if alike[0] in (other, *other.ancestors)])
+        self.frozen = [other for other in self.frozen if other not in needed] + needed
+        same_kind = [other for other in self.frozen if other.is_start == frozen.is_start]
+        limit = MAX_STARTS if frozen.is_start else MAX_SNAPSHOTS
+        oldest = same_kind[0]
+        if len(same_kind) > limit and oldest not in needed:
+            self._evict([other for other in self.frozen if other is oldest or oldest in other.ancestors])
 
     def watch(self, paths: Iterable[str], project: tuple[str, ...]) -> None:
-        """Note the versions of the user's files among some real paths."""
-        own, installed = tuple([f"{directory}/" for directory in project]), f"{sys.prefix}/lib/"
+        """Add to `versions` those paths that lie in the project's directories."""
+        project_prefixes = tuple([f"{directory}/" for directory in project])
+        installed_prefix = f"{sys.prefix}/lib/"
         for path in paths:
-            if path.startswith(own) and not (
-                path in self.versions or path.startswith(installed) or "/__pycache__/" in path
-            ):
+            if not path.startswith(project_prefixes) or path in self.versions:
+                continue
+            if not path.startswith(installed_prefix) and "/__pycache__/" not in path:
                 self.versions[path] = stamp_of(os.fsencode(path))
 
     def clear(self) -> None:
-        self._end(self.frozen)
-        self.records, self.versions = [], {}
+        self._evict(self.frozen)
+        self.records = []
+        self.versions = {}
 
-    def _end(self, ended: list[_Frozen]) -> None:
+    def _evict(self, ended: list[_SnapshotRecord]) -> None:
         self.frozen = [other for other in self.frozen if other not in ended]
         for frozen in ended:
             frozen.snapshot.close()
 
 
 class CachedRun(ColdRun):
-    """A run that gets the replies of a cold one, and lets the tracer work only where it must."""
+    """A run that returns the same replies as a `ColdRun`, but takes them from the cache where it can.
+
+    The engine has seen all of `_steps`, whereas the processes have executed only the first `_executed`.
+    A catch-up closes that gap. The run is in one of three states:
+
+    - on the root tracer, while `_base` is None;
+    - *parked* at the snapshot `_base`, with no live processes (`_connection` is the root, but unused);
+    - on a branch of `_base`.
+
+    Passing or taking a snapshot parks the run, and the next catch-up opens a branch.
+    """
 
     def __init__(self, cache: _Cache, use: ProcessSnapshotUse) -> None:
         super().__init__(cache.root)
-        self._cache, self._use, self._ended_starts = cache, use, use.ended_starts
+        self._cache = cache
+        self._use = use
+        """Tells us when the start has ended, and collects statistics for the caller."""
+        self._ended_starts = use.ended_starts
         self._steps: list[_Step] = []
-        """What the engine has sent and got."""
         self._matching: list[_Record] = [*cache.frozen, *cache.records]
-        """The records that begin with these steps."""
-        self._base: _Frozen | None = None
-        """The latest snapshot among these steps."""
-        self._done = 0
-        """How many of the steps the open connection has run, or else the base."""
-        self._bytes = 0
+        """The records that begin with `_steps`."""
+        self._base: _SnapshotRecord | None = None
+        """The latest snapshot along `_steps`."""
+        self._executed = 0
+        self._recorded_bytes = 0
+        """The estimated size of `_steps`. Recording stops beyond `_MAX_RECORD_BYTES`."""
         self._is_abandoned = False
 
     @property
@@ -163,33 +190,36 @@ class CachedRun(ColdRun):
         """
         if not self.is_alive:
             raise DisconnectedError
-        if self._bytes > _MAX_RECORD_BYTES and self._done == len(self._steps) and not self._is_parked:
+        if self._recorded_bytes > _MAX_RECORD_BYTES and self._executed == len(self._steps) and not self._is_parked:
             if self._take_end_of_start():
-                self._use.not_copied = f"the start sends more than {_MAX_RECORD_BYTES >> 21} MiB"
+                sent_mib = _MAX_RECORD_BYTES // 2 // 2**20  # `_append` counts each packet twice
+                self._use.not_copied = f"the start sends more than {sent_mib} MiB"
             return self._send(message)
         if self._take_end_of_start():
-            self._freeze(is_start=True)
+            self._try_snapshot(is_start=True)
         if (step := self._follow_records(message)) is not None:
             return step.recorded_reply()
-        if isinstance(message, Stop) and self._done < len(self._steps):
-            # Its reply is known, so it can wait for the next catch-up. A run that Ctrl-C ends then needs none.
+        if isinstance(message, Stop) and self._executed < len(self._steps):
+            # The reply to `Stop` is known, so defer the request. A run ended by Ctrl-C then needs no catch-up.
             self._append(_Step(message, Reply()))
             return Reply()
-        self._freeze(is_start=False)
+        self._try_snapshot(is_start=False)
         self._catch_up(len(self._steps))
         reply = self._send(message)
-        if not is_fatal(reply):  # that may depend on real time
+        if not is_fatal(reply):  # a fatal reply may depend on wall time, so it must not be replayed
             self._append(_Step(message, reply))
-            self._done += 1
+            self._executed += 1
         return reply
 
     def _take_end_of_start(self) -> bool:
-        before, self._ended_starts = self._ended_starts, self._use.ended_starts
-        return before != self._ended_starts
+        """Return whether the start of the services has ended since the last call."""
+        has_ended = self._ended_starts != self._use.ended_starts
+        self._ended_starts = self._use.ended_starts
+        return has_ended
 
     def _append(self, step: _Step) -> None:
         self._steps.append(step)
-        self._bytes += _STEP_BYTES + 2 * len(step.reply)  # each packet is in a later request too
+        self._recorded_bytes += _STEP_BYTES + 2 * len(step.reply)  # each packet is in a later request too
 
     def _follow_records(self, message: TracerMessage) -> _Step | None:
         """Take the next step from the records that have this message. Return None if the run departs from all of them."""
@@ -202,49 +232,58 @@ class CachedRun(ColdRun):
         self._use.is_branched = True
         self._append(self._matching[0].steps[index])
         for record in self._matching:
-            if isinstance(record, _Frozen) and len(record.steps) == index + 1 and record in self._cache.frozen:
+            if isinstance(record, _SnapshotRecord) and len(record.steps) == index + 1 and record in self._cache.frozen:
                 self._park_at(record)
                 self._use.is_reused = True
         return self._steps[-1]
 
-    def _freeze(self, *, is_start: bool) -> None:
-        """Make a snapshot at the end of the start, or before a departure that needs an expensive catch-up."""
-        end = self._turn_start(len(self._steps))
-        if end < self._done + (not is_start) or not end or self._steps[end - 1].refusals >= len(_STEPS_BACK):
+    def _try_snapshot(self, *, is_start: bool) -> None:
+        """Try to take a snapshot, at the end of the start or where the run departs from the records."""
+        wanted_at = self._turn_start(len(self._steps))
+        # Processes cannot be rewound. Except at the start, a snapshot must also save some catching up.
+        earliest = self._executed if is_start else self._executed + 1
+        if wanted_at == 0 or wanted_at < earliest:
             return
-        last = self._steps[end - 1]
-        at = self._turn_start(end - _STEPS_BACK[last.refusals])
+        last_step = self._steps[wanted_at - 1]
+        if last_step.refusals >= len(_STEPS_BACK):
+            return
+        position = self._turn_start(wanted_at - _STEPS_BACK[last_step.refusals])
         ancestors = [] if self._base is None else [self._base, *self._base.ancestors]
-        if at < self._done or at == (0 if self._base is None else len(self._base.steps)):
+        base_position = 0 if self._base is None else len(self._base.steps)
+        if position < self._executed or position == base_position:
             return
-        calls = sum(step.calls for step in self._steps[self._done : at])
-        if not is_start and (calls < MIN_CALLS or len(ancestors) > MAX_SNAPSHOTS):
+        saved_calls = sum(step.calls for step in self._steps[self._executed : position])
+        if not is_start and (saved_calls < MIN_CALLS or len(ancestors) > MAX_SNAPSHOTS):
             return
-        self._catch_up(at)
-        if self._cache.defect:
+
+        self._catch_up(position)
+        if self._cache.disabled_reason:
             return
         for disk in self._running:
             self._watch_files(disk)
         snapshot = self._connection.freeze(list(self._disks.values()))
         if isinstance(snapshot, NotCopied):
-            last.refusals += 1
+            last_step.refusals += 1
             if is_start:
                 self._use.not_copied = snapshot.reason
             return
-        frozen = _Frozen(self._steps[:at], snapshot, self._disks, self._running, is_start, ancestors)
-        self._disks, self._running = {}, {}  # they belong to the snapshot now
+        frozen = _SnapshotRecord(self._steps[:position], snapshot, self._disks, self._running, is_start, ancestors)
+        # The disks and machines belong to the snapshot now.
+        self._disks = {}
+        self._running = {}
         self._park_at(frozen)
 
     def _turn_start(self, index: int) -> int:
-        """Return the latest number of steps, up to this one, after which no turn is in progress."""
+        """Round a step count down to a point between two turns."""
         while index > 0 and self._steps[index - 1].is_question:
             index -= 1
         return max(index, 0)
 
-    def _park_at(self, frozen: _Frozen) -> None:
+    def _park_at(self, frozen: _SnapshotRecord) -> None:
         """Let the next catch-up begin at a snapshot. Its branch is opened only then, because a later snapshot may follow."""
         self._disconnect()
-        self._base, self._done = frozen, len(frozen.steps)
+        self._base = frozen
+        self._executed = len(frozen.steps)
         self._cache.touch(frozen)
 
     @property
@@ -252,25 +291,27 @@ class CachedRun(ColdRun):
         return self._base is not None and self._connection is self._root
 
     def _catch_up(self, count: int) -> None:
-        """Let a tracer run the steps up to this number."""
+        """Execute steps until the first `count` are done, and check their replies against the record."""
         if self._base is not None and self._is_parked:
             try:
                 self._connection = self._base.snapshot.branch()
-                self._disks, self._running = dict(self._base.disks), dict(self._base.running)
+                self._disks = dict(self._base.disks)
+                self._running = dict(self._base.running)
                 self._use.is_branched = True
-            except DisconnectedError:  # as after a lack of memory. The root can run all steps
+            except DisconnectedError:
+                # The snapshot is gone, perhaps for lack of memory. Run all steps on the root instead.
                 self._cache.clear()
-                self._use.not_copied = self._cache.defect = (
-                    "the processes of a snapshot have ended, or could not be copied"
-                )
-                self._base, self._done = None, 0
-        while self._done < count:
-            step = self._steps[self._done]
-            again = _Step(step.message, self._send(step.message))
-            if again.reply != step.reply:
+                self._cache.disabled_reason = "the processes of a snapshot have ended, or could not be copied"
+                self._use.not_copied = self._cache.disabled_reason
+                self._base = None
+                self._executed = 0
+        while self._executed < count:
+            step = self._steps[self._executed]
+            repeated = _Step(step.message, self._send(step.message))
+            if repeated.reply != step.reply:
                 self._cache.clear()
-                raise ReplyDiffersError(_difference(step, again))
-            self._done += 1
+                raise ReplyDiffersError(_describe_difference(step, repeated))
+            self._executed += 1
 
     def _send(self, message: TracerMessage) -> Reply:
         if isinstance(message, Stop):
@@ -281,10 +322,12 @@ class CachedRun(ColdRun):
         self._cache.watch(self._send(AskPaths(disk)).real_paths, self._running[disk].template.project)
 
     def _disconnect(self) -> None:
-        """End the machines that the tracer still has. They are behind the engine if its latest steps came from records."""
+        """Stop the remaining machines. The tracer has not seen any `Stop` that was answered from a record."""
         if self._connection is not self._root:
             self._connection.stop()
-            self._connection, self._disks, self._running = self._root, {}, {}
+            self._connection = self._root
+            self._disks = {}
+            self._running = {}
         while self._running and self._root.stop.alive:
             disk = max(self._running)
             del self._running[disk]
@@ -299,42 +342,48 @@ class CachedRun(ColdRun):
 
     def close(self) -> None:
         """End the machines, and keep the record of the run."""
-        self._cache.users.discard(self)
+        self._cache.open_runs.discard(self)
         if self._steps and not self._is_abandoned:
             self._cache.add_record(self._steps)
         self._is_abandoned = True
         self._disconnect()
 
 
-def _difference(recorded: _Step, again: _Step) -> str:
-    texts = [str(_decode(step.reply)) for step in (recorded, again)]
-    equal = next((index for index, pair in enumerate(zip(*texts, strict=False)) if pair[0] != pair[1]), 0)
-    start = max(0, equal - _MAX_SHOWN_CHARS // 3)
+def _describe_difference(recorded: _Step, repeated: _Step) -> str:
+    """Quote two replies around their first difference."""
+    texts = [str(_decode(step.reply)) for step in (recorded, repeated)]
+    characters = enumerate(zip(*texts, strict=False))
+    differs_at = next((index for index, (expected, actual) in characters if expected != actual), 0)
+    start = max(0, differs_at - _MAX_SHOWN_CHARS // 3)
     first, second = [text[start : start + _MAX_SHOWN_CHARS] for text in texts]
     return f"two runs began with the same inputs, and one turn gave `{first}` in the first and `{second}` in the second"
 
 
 _current: Final[list[_Cache]] = []
+"""The cache of this process, if it has one."""
 
 
-def _drop() -> None:
+def _drop_cache() -> None:
     while _current:
         _current.pop().clear()
 
 
 def begin_run(root: TracerProcess, use: ProcessSnapshotUse | None) -> ColdRun:
-    """Return the connection of a new run. It is cold without a `use`, and while another run has the cache."""
+    """Open a run's connection. It bypasses the cache if `use` is None, or if the cache is busy or disabled."""
     if use is None:
         return ColdRun(root)
     if not (_current and _current[0].root is root):  # snapshots end with their tracer
-        _drop()
+        _drop_cache()
         _current.append(_Cache(root))
-        at_drop(_drop)
+        at_drop(_drop_cache)
     cache = _current[0]
-    if cache.users or cache.defect:  # the branches of a snapshot share its directories, so only one can be open
-        use.not_copied = use.not_copied or cache.defect
+    if (
+        cache.open_runs or cache.disabled_reason
+    ):  # the branches of a snapshot share its directories, so only one can be open
+        use.not_copied = use.not_copied or cache.disabled_reason
         return ColdRun(root)
     if any(stamp_of(os.fsencode(path)) != version for path, version in cache.versions.items()):
         cache.clear()
-    cache.users.add(run := CachedRun(cache, use))
+    run = CachedRun(cache, use)
+    cache.open_runs.add(run)
     return run

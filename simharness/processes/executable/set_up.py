@@ -1,10 +1,13 @@
-"""Runs the `setup` commands of a peer under the tracer, and caches the disk after each step.
+"""Run a peer's `setup` commands, such as `initdb` and migrations, to produce its initial disk image.
 
-Each step starts from the saved disk and the end time of the one before, even if that has just run. Keeping the live disk would
-save a copy, but its inode numbers differ, so the result would depend on which steps were cached.
+`kind.py` calls `image_after`. Each command (a *step*) runs alone under the tracer, in virtual time,
+and `set_up_cache.py` caches the resulting disk. A step always starts from the saved disk and end
+time of the previous step. Reusing the live disk would save a copy, but its inode numbers differ, so
+the result would depend on which steps were cached.
 
-The tracer cannot see which variables a command reads, so a step depends on all settings of its peer. A *base step*, such as
-`initdb`, does not get those settings. So an edit of them cannot change its result, and all systems of a project share it.
+The tracer cannot see which variables a command reads, so a step's cache key includes its peer's
+settings. The leading *base steps* run without those settings and without the peer's files. They
+therefore survive changes to the peer, and all systems of a project share them.
 """
 
 import os
@@ -14,13 +17,13 @@ from collections.abc import Callable, Mapping, Sequence
 from functools import cache, partial
 from pathlib import Path
 from textwrap import shorten
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 from msgspec.structs import replace
 
 from simharness.processes.executable.command import file_digest, image_of
 from simharness.processes.executable.set_up_cache import SetupResult, cached_step, digest_of
-from simharness.processes.executable.tracer_process import tracer
+from simharness.processes.executable.tracer_process import TracerProcess, tracer
 from simharness.processes.shared.process_protocol import TurnEnd, TurnStart
 from simharness.processes.tracer.shared import site_hook
 from simharness.processes.tracer.shared.input_recorder import with_own_changes
@@ -33,47 +36,63 @@ from simharness.support.run_context.progress import announce
 from simharness.support.safe_repr import printable
 
 _START_NS: Final = -3_600 * 1_000_000_000
+"""Setup begins an hour before the run, so that the timestamps it writes are in the past."""
 _LIMIT_NS: Final = -120 * 1_000_000_000
-"""Set-up begins an hour before the run, so the dates that it writes are in the past."""
+"""The virtual time by which all steps must have ended."""
 _UPTIME_NS: Final = 10 * 1_000_000_000
 _MAX_COMMAND_CHARS: Final = 100
 _BASE_PEER: Final = "setup"
 _BASE_VARIABLES: Final = re.compile(
     r"PATH|HOME|USER|TMPDIR|TZ|TZDIR|LANG|LANGUAGE|LOCPATH|PYTHON(?!PATH)\w+|LC_\w+|LD_(LIBRARY_PATH|PRELOAD)"
 )
+"""The only environment variables that base steps get."""
 
 
-class _Owner:
-    """Keeps a disk of the tracer."""
+class _DiskOwner:
+    """A token that reserves a disk in the tracer until the token is garbage collected."""
+
+
+class _Outcome(NamedTuple):
+    """How a command has ended."""
+
+    end_ns: int
+    problem: str
+    """Empty if the command succeeded."""
+    has_program_failed: bool
+    """Whether the program itself failed, as opposed to hanging or not starting."""
 
 
 def image_after(peer: str, config: Mapping[str, Any], boot_for: Callable[[Sequence[str]], Boot]) -> Image:
-    """Return the image that the commands of `setup` make of the first image. `boot_for` describes the start of a command.
+    """Return the disk image after all `setup` commands. `boot_for` builds the request that starts a command.
 
     Raises:
         OutsideError: If a command fails.
     """
-    boots = [_cold(boot_for(command)) for command in config["setup"]]
-    base_steps, files = config.get("base_steps") or 0, boots[0].image
-    # The cache uses a fast hash, so it gets neither the values of an `env_file` nor that file itself.
+    boots = [_with_input_recording(boot_for(command)) for command in config["setup"]]
+    base_steps = config.get("base_steps") or 0
+    files = boots[0].image
+    # Env files may hold secrets, which could be guessed from the cache's fast hashes. So their
+    # contents enter the cache only through `slow_digest`.
     env_files = [file["path"] for file in config.get("env_files", ())]
-    secret = [name for name in variables_of(config) if name not in config["env"]]
+    secret_names = [name for name in variables_of(config) if name not in config["env"]]
 
-    def make(index: int, boot: Boot, before: SetupResult, result: Path, changed: str) -> tuple[Inputs, int]:
+    def run_step(index: int, boot: Boot, before: SetupResult, result: Path, changed: str) -> tuple[Inputs, int]:
         reason = f" again, because {printable(changed)} has changed" if changed else ""
         announce(f"setting up {peer}{reason}, step {index + 1} of {len(boots)}: {_title(boot.command)}")
         start = replace(boot, image=before.image, seed=index, now_ns=before.end_ns, boot_ns=_START_NS - _UPTIME_NS)
-        inputs, end_ns = _run(f"setup[{index}] of {peer}", start, result)
-        hidden = [os.fsencode(os.path.realpath(path)) for path in env_files if index >= base_steps]
-        stamps = {
-            path: stamp for path, stamp in inputs.stamps.items() if not hidden or os.path.realpath(path) not in hidden
-        }
-        return with_own_changes(Inputs(stamps, inputs.listings), boot.template.writable), end_ns
+        inputs, end_ns = _run_command(f"setup[{index}] of {peer}", start, result)
+        if env_files and index >= base_steps:
+            inputs = _without_files(inputs, env_files)
+        return with_own_changes(inputs, boot.template.writable), end_ns
 
-    key, step = "", SetupResult(image_of({}), _START_NS, _simulator_digest())
+    # The base steps start from an empty disk. Each key includes the keys of the earlier steps.
+    key = ""
+    step = SetupResult(image_of({}), _START_NS, _simulator_digest())
     for index, boot in enumerate(map(_without_peer, boots[:base_steps])):
-        key = digest_of((key, _settings(boot, ())))
-        step = cached_step(key, step.version, partial(make, index, boot, step))
+        key = digest_of((key, _key_parts(boot, ())))
+        step = cached_step(key, step.version, partial(run_step, index, boot, step))
+
+    # Copy the peer's files on top, and run the remaining steps.
     key = digest_of((key, sorted(config["files"].items()), env_files))
     version = digest_of((step.version, files.digest, [slow_digest(path) for path in env_files]))
     image = replace(
@@ -81,20 +100,27 @@ def image_after(peer: str, config: Mapping[str, Any], boot_for: Callable[[Sequen
     )
     step = SetupResult(image, step.end_ns, version)
     for index, boot in enumerate(boots[base_steps:], base_steps):
-        key = digest_of((key, _settings(boot, secret)))
-        step = cached_step(key, step.version, partial(make, index, boot, step))
+        key = digest_of((key, _key_parts(boot, secret_names)))
+        step = cached_step(key, step.version, partial(run_step, index, boot, step))
     return step.image
 
 
-def _settings(boot: Boot, secret: Sequence[str]) -> object:
-    """Return the parts of a start that may change its result."""
-    env, template = [item for item in boot.env.items() if item[0] not in secret], boot.template
+def _without_files(inputs: Inputs, files: Sequence[str]) -> Inputs:
+    hidden_paths = [os.fsencode(os.path.realpath(file)) for file in files]
+    stamps = {path: stamp for path, stamp in inputs.stamps.items() if os.path.realpath(path) not in hidden_paths}
+    return Inputs(stamps, inputs.listings)
+
+
+def _key_parts(boot: Boot, secret_names: Sequence[str]) -> object:
+    """Return the parts of a request that belong in the step's cache key."""
+    env = [(name, value) for name, value in boot.env.items() if name not in secret_names]
+    template = boot.template
     paths = (boot.mounts, boot.directory, template.working_directory, template.visible, template.writable)
     return boot.command, boot.peer, env, boot.tolerate, boot.thread_order, paths
 
 
 def _without_peer(boot: Boot) -> Boot:
-    """Return the start of a base step."""
+    """Strip everything that is specific to the peer from the request for a base step."""
     return replace(
         boot,
         peer=_BASE_PEER,
@@ -107,8 +133,8 @@ def _without_peer(boot: Boot) -> Boot:
     )
 
 
-def _cold(boot: Boot) -> Boot:
-    """Return a start without shared imports. The machine would not see which files they read."""
+def _with_input_recording(boot: Boot) -> Boot:
+    """Make a step record the files that it reads. This disables preloading, whose reads would be missed."""
     # Coverage is not measured, because it would depend on whether the result is cached.
     template = replace(boot.template, imports=None, measured_packages=None)
     return replace(
@@ -118,37 +144,65 @@ def _cold(boot: Boot) -> Boot:
 
 def _title(command: Sequence[str]) -> str:
     """Return a command as the user wrote it. A shell script is known by its first line, which may be a comment."""
-    name = Path(command[0]).name
-    is_script = (name, *command[1:2]) == ("sh", "-c") and len(command) > 2  # noqa: PLR2004  # the script is the third word
-    text = command[2].strip().partition("\n")[0].removeprefix("# ") if is_script else shlex.join((name, *command[1:]))
+    words = [Path(command[0]).name, *command[1:]]
+    match words:
+        case ["sh", "-c", script, *_]:
+            text = script.strip().partition("\n")[0].removeprefix("# ")
+        case _:
+            text = shlex.join(words)
     return shorten(text, _MAX_COMMAND_CHARS, placeholder=" ...")
 
 
 @cache
 def _simulator_digest() -> str:
-    """Return a digest of the code that runs processes. Another version may leave other bytes."""
+    """Return a digest of our code that runs processes, because another version may produce a different disk."""
     return digest_of([file_digest(str(path)) for path in sorted(Path(own_package.PROCESSES).rglob("*.py"))])
 
 
-def _run(name: str, boot: Boot, result: Path) -> tuple[Inputs, int]:
-    """Run a command, and copy its disk to `result`. Return what it has looked at, and the time of its end."""
-    process, owner = tracer(), _Owner()
-    disk, now_ns, inputs = process.new_disk(owner), boot.now_ns, None
-    reply, events = process.ask(replace(boot, disk=disk)), []
-    end = reply.end or TurnEnd([], [], None)
-    while not (end.ended or end.error or end.escaped or reply.stuck) and now_ns < _LIMIT_NS:
-        reply = process.ask(Turn(disk, TurnStart(now_ns, now_ns), asks_before_changes=False))
-        end = reply.end or TurnEnd([], [], None)
-        events += end.events
-        now_ns = now_ns if end.ended else _LIMIT_NS if end.wake_ns is None else end.wake_ns
-    failures = [program_output(event) for event in events if event["kind"] == PROGRAM_FAILED]
-    problem = end.error or end.escaped or (failures[0] if failures else "" if end.ended else "it does not end")
+def _run_command(name: str, boot: Boot, result: Path) -> tuple[Inputs, int]:
+    """Run a command and save its disk to `result`. Return the real files that it accessed, and its end time."""
+    process = tracer()
+    owner = _DiskOwner()
+    disk = process.new_disk(owner)
+    outcome = _run_to_end(process, replace(boot, disk=disk))
+
+    problem = outcome.problem
+    inputs = None
     if process.stop.alive:
         inputs = process.ask(AskPaths(disk)).inputs
-        stopped = process.ask(Stop(disk, "" if problem else str(result))).end
-        problem = problem or (stopped.error if stopped else "")
+        save_to = "" if problem else str(result)
+        stopped = process.ask(Stop(disk, save_to)).end
+        if stopped and not problem:
+            problem = stopped.error
     if problem or inputs is None:
         message = f"{name} has failed: {_title(boot.command)}\n{problem}"
-        message += f"\n({DIRECTORY_ADVICE})" if failures and not boot.directory else ""
+        if outcome.has_program_failed and not boot.directory:
+            message += f"\n({DIRECTORY_ADVICE})"
         raise OutsideError("\n".join(map(printable, message.splitlines())))
-    return inputs, now_ns
+    return inputs, outcome.end_ns
+
+
+def _run_to_end(process: TracerProcess, boot: Boot) -> _Outcome:
+    """Act as a minimal engine: wake the command at each of its timers until it ends or time runs out."""
+    empty_turn = TurnEnd(packets=[], events=[], wake_ns=None)
+    now_ns = boot.now_ns
+    events = []
+    reply = process.ask(boot)
+    end = reply.end or empty_turn
+    while not (end.ended or end.error or end.escaped or reply.stuck) and now_ns < _LIMIT_NS:
+        reply = process.ask(Turn(boot.disk, TurnStart(now_ns, now_ns), asks_before_changes=False))
+        end = reply.end or empty_turn
+        events += end.events
+        if not end.ended:
+            now_ns = _LIMIT_NS if end.wake_ns is None else end.wake_ns
+
+    failures = [program_output(event) for event in events if event["kind"] == PROGRAM_FAILED]
+    if end.error or end.escaped:
+        problem = end.error or end.escaped
+    elif failures:
+        problem = failures[0] or ""
+    elif not end.ended:
+        problem = "it does not end"
+    else:
+        problem = ""
+    return _Outcome(now_ns, problem, has_program_failed=bool(failures))

@@ -1,12 +1,16 @@
-"""Keeps the disk after each step of `setup`, for as long as the real files that the step has read stay the same.
+"""Cache the disk after each `setup` step, for as long as the real files that the step read are unchanged.
 
-A result is a directory with the disk and a record. Its name has the digest of the record, and the record has that of the disk, so
-a damaged result is a miss. As in Git's index, a file is hashed again only if its size, inode or time of change is new.
+`set_up.py` calls `cached_step`. A *result* is a directory `.simharness/setup/KEY.DIGEST` that holds
+`disk` and `record`; its path without the digest is the *stem*. The digest covers the record, and
+the record has the disk's digests, so a damaged result is a cache miss. As in Git's index, a file is
+hashed again only if its *stamp* (size, inode and change time) differs.
 
-A disk of a database has tens of megabytes, so each new result prunes the cache. It replaces the earlier results of its key.
-Another key may belong to another system of the project, so its result goes only when it has not been used for a while.
-A fixed count would make a project with more systems than that set them all up in each session. A process holds a shared lock on
-each result that it uses, and a locked result is never removed.
+A database's disk takes tens of megabytes, so each new result prunes the cache and replaces earlier
+results with the same key. Other keys expire by age: with a fixed count, a project with many systems
+would set them all up again in every session.
+
+Several processes may share the cache. A writer holds an exclusive lock on the cache directory. A
+reader holds a shared lock on each result that it uses, which protects the result from pruning.
 """
 
 import fcntl
@@ -37,15 +41,15 @@ _PACKAGES: Final = tuple([f"{os.path.realpath(sysconfig.get_path(name))}/" for n
 _INSTALLED: Final = tuple(
     map(os.fsencode, (*_PACKAGES, f"{sys.base_prefix}/lib/", "/usr/lib/", "/usr/share/", "/lib/"))
 )
-"""A process checks the thousands of files below these once, and again after an installer has changed `_PACKAGES`."""
+"""Directories with thousands of inputs. A process checks them once, and again only after `_PACKAGES` has changed."""
 _KEPT_RESULTS: Final = 8
 _KEPT_SECONDS: Final = 24 * 3_600
 """Beyond the most recently used results, only those that were used within this time are kept."""
 _MAX_BYTES: Final = 2 << 30
-"""Only the results that are in use may exceed this."""
+"""The size limit of the cache. Results in use are kept even beyond it."""
 
 Make = Callable[[Path, str], tuple[Inputs, int]]
-"""Runs a step. It gets a new directory for the disk, and the changed path, if any. It returns its inputs and its end time."""
+"""Runs a step, given where to save the disk and which input has changed (or ""). Returns its inputs and end time."""
 
 
 class SetupResult(NamedTuple):
@@ -56,27 +60,37 @@ class SetupResult(NamedTuple):
     version: str
 
 
+class _DiskDigests(NamedTuple):
+    files: str
+    attributes: str
+
+
 class _Record(msgspec.Struct, frozen=True):
+    """The contents of a result's `record` file, from which we decide whether the result is still valid."""
+
     version: str
+    """The version of the disk from which the step started."""
     inputs: Inputs
     contents: dict[bytes, str]
-    """The `_content` of each path, unless it has changed during the step."""
+    """The `_fingerprint` of each input, except for those that changed during the step."""
     end_ns: int
     disk_stamp: str
-    disk_digests: tuple[str, str]
+    disk_digests: _DiskDigests
 
 
-class _InUse(NamedTuple):
-    """A result that this process has checked, with the descriptor of its lock, and the times of `_PACKAGES` at that check."""
+class _HeldResult(NamedTuple):
+    """A result that this process has validated and locked."""
 
     result: Path
     record: _Record
     lock: int
+    """The file descriptor that holds the shared lock."""
     installed_ns: tuple[int, ...] = ()
+    """The modification times of `_PACKAGES` at the last validation."""
 
 
-_checked: Final[dict[Path, _InUse]] = {}
-"""The result for each key, below its cache."""
+_checked: Final[dict[Path, _HeldResult]] = {}
+"""The results that this process holds, by stem."""
 
 
 def digest_of(value: object) -> str:
@@ -85,59 +99,83 @@ def digest_of(value: object) -> str:
 
 
 def cached_step(key: str, version: str, make: Make) -> SetupResult:
-    """Return the result for a key, which stands for the commands so far and their settings. `version` is that of the last disk."""
+    """Return the result of a step, from the cache if possible.
+
+    Args:
+        key: Identifies this command, the commands before it, and their settings.
+        version: The version of the disk from which the step starts.
+        make: Runs the step after a cache miss.
+    """
     stem = (_CACHE / key).absolute()
-    used = _checked.get(stem)
     installed_ns = tuple([path.stat().st_mtime_ns for path in map(Path, _PACKAGES) if path.exists()])
-    skipped = _INSTALLED if used and used.installed_ns == installed_ns else ()
-    if used is None or used.record.version != version or _change(used.record, skipped) or not used.result.is_dir():
-        if used is not None:
-            os.close(_checked.pop(stem).lock)
-        used, _ = _look_up(stem, version)
-        if used is None:
-            with _locked(stem.parent):
-                used, changed = _look_up(stem, version)  # another process may have made it meanwhile
-                used = used or _store(stem, version, make, changed)
-                _prune(stem.parent)
-    _checked[stem] = used._replace(installed_ns=installed_ns)
-    # The digest is in an event. So it is that of the content: the inputs have paths, which differ between pytest and `run`.
-    return SetupResult(
-        saved_image(used.result / "disk", used.record.disk_digests[0]), used.record.end_ns, used.result.name
-    )
+    held = _checked.get(stem)
+    if held is not None and not _is_still_valid(held, version, installed_ns):
+        os.close(_checked.pop(stem).lock)
+        held = None
+    if held is None:
+        held = _find_or_make(stem, version, make)
+    _checked[stem] = held._replace(installed_ns=installed_ns)
+
+    # The image's digest appears in an event, so it must depend only on the contents. The record's
+    # digest covers input paths, which differ between pytest and `run`.
+    image = saved_image(held.result / "disk", held.record.disk_digests.files)
+    return SetupResult(image, held.record.end_ns, version=held.result.name)
 
 
-def _look_up(stem: Path, version: str) -> tuple[_InUse | None, str]:
-    """Return a valid result. If there is none, return the path whose change has made one useless, or an empty string."""
+def _is_still_valid(held: _HeldResult, version: str, installed_ns: tuple[int, ...]) -> bool:
+    skipped = _INSTALLED if held.installed_ns == installed_ns else ()
+    return held.record.version == version and not _find_changed_input(held.record, skipped) and held.result.is_dir()
+
+
+def _find_or_make(stem: Path, version: str, make: Make) -> _HeldResult:
+    held, _ = _look_up(stem, version)
+    if held is not None:
+        return held
+    with _lock_cache(stem.parent):
+        held, changed_path = _look_up(stem, version)  # another process may have made it meanwhile
+        if held is None:
+            held = _store(stem, version, make, changed_path)
+        _prune(stem.parent)
+    return held
+
+
+def _look_up(stem: Path, version: str) -> tuple[_HeldResult | None, str]:
+    """Find and lock a valid result. On a miss, return None and the input that invalidated a result, if any."""
     changed = ""
     for result in sorted(stem.parent.glob(f"{stem.name}.*")):
         with suppress(OSError, msgspec.DecodeError):  # it is damaged, or has just been pruned
-            data, disk = (result / "record").read_bytes(), result / "disk"
+            data = (result / "record").read_bytes()
+            disk = result / "disk"
             if result.suffix != f".{digest_of(data)}":
                 continue
             record = msgspec.msgpack.decode(data, type=_Record)
-            if record.version != version or (changed := _change(record)):
+            if record.version != version:
+                continue
+            changed = _find_changed_input(record)
+            if changed:
                 continue
             if record.disk_stamp == _disk_stamp(disk) or record.disk_digests == _disk_digests(disk):
-                lock = _hold(result)
+                lock = _lock_result(result)
                 if result.is_dir():  # else it was pruned before the lock was granted
-                    return _InUse(result, record, lock), ""
+                    return _HeldResult(result, record, lock), ""
                 os.close(lock)
     return None, changed
 
 
-def _hold(result: Path) -> int:
+def _lock_result(result: Path) -> int:
     """Lock a result against pruning, and note the time of its use. Return the descriptor of the lock."""
     lock = os.open(result, os.O_RDONLY)
     with suppress(OSError):  # a file system without locks is never pruned
         fcntl.flock(lock, fcntl.LOCK_SH)
-        os.utime(lock, ns=(time.time_ns(),) * 2)
+        now_ns = time.time_ns()
+        os.utime(lock, ns=(now_ns, now_ns))
     return lock
 
 
-def _change(record: _Record, skipped: tuple[bytes, ...] = ()) -> str:
+def _find_changed_input(record: _Record, skipped: tuple[bytes, ...] = ()) -> str:
     """Return an input that has changed, or an empty string. Paths below `skipped` are not checked."""
     for path, stamp in record.inputs.stamps.items():
-        if not path.startswith(skipped) and stamp != stamp_of(path) and record.contents.get(path) != _content(path):
+        if not path.startswith(skipped) and stamp != stamp_of(path) and record.contents.get(path) != _fingerprint(path):
             return os.fsdecode(path)
     for directory, listing in record.inputs.listings.items():
         if not (directory + b"/").startswith(skipped) and (path := next(changed_names(directory, listing), b"")):
@@ -145,12 +183,14 @@ def _change(record: _Record, skipped: tuple[bytes, ...] = ()) -> str:
     return ""
 
 
-def _content(name: bytes) -> str:
-    """Return what a guest can learn of a path, apart from its times and the entries of a directory."""
-    path, facts = Path(os.fsdecode(name)), list[object]()
-    with suppress(OSError):
-        facts.append(path.is_symlink() and str(path.readlink()))
-        facts.append(mode := path.stat().st_mode)
+def _fingerprint(name: bytes) -> str:
+    """Summarise what a command can observe about a path, apart from timestamps and directory entries."""
+    path = Path(os.fsdecode(name))
+    facts: list[object] = []
+    with suppress(OSError):  # a missing or unreadable file gives a shorter list
+        facts.append(str(path.readlink()) if path.is_symlink() else False)
+        mode = path.stat().st_mode
+        facts.append(mode)
         facts.append(file_digest(str(path)) if stat.S_ISREG(mode) else os.path.realpath(path))
     return ascii(facts)
 
@@ -159,25 +199,29 @@ def _disk_stamp(disk: Path) -> str:
     return digest_of([(status.st_ino, status.st_size, status.st_ctime_ns) for _, status in walk(str(disk))])
 
 
-def _disk_digests(disk: Path) -> tuple[str, str]:
-    return image_of({"/": str(disk / "files")}).digest, file_digest(str(disk / "attributes"))
+def _disk_digests(disk: Path) -> _DiskDigests:
+    return _DiskDigests(image_of({"/": str(disk / "files")}).digest, file_digest(str(disk / "attributes")))
 
 
 def _prune(cache: Path) -> None:
-    """Remove the results that are replaced or old, and what killed processes have left. The caller has the lock of the cache."""
-    kept: list[str] = []
-    free = _MAX_BYTES
-    with suppress(OSError):  # the next result tries again
-        for used_at, path in sorted([(path.lstat().st_mtime, path) for path in sorted(cache.iterdir())], reverse=True):
-            is_current = path.stem not in kept and (path / "record").exists()
-            is_recent = len(kept) < _KEPT_RESULTS or time.time() - used_at < _KEPT_SECONDS
+    """Remove superseded and old results, and leftovers of killed processes. The caller must hold the cache's lock."""
+    kept_keys: list[str] = []
+    free_bytes = _MAX_BYTES
+    with suppress(OSError):  # the next new result prunes again
+        newest_first = sorted([(path.lstat().st_mtime, path) for path in sorted(cache.iterdir())], reverse=True)
+        for used_at, path in newest_first:
+            is_current = path.stem not in kept_keys and (path / "record").exists()
+            is_recent = len(kept_keys) < _KEPT_RESULTS or time.time() - used_at < _KEPT_SECONDS
             size = sum(status.st_size for _, status in walk(str(path))) if is_current else 0
-            if (is_current and is_recent and size <= free) or not _remove_unless_locked(path):
-                kept.append(path.stem)
-                free -= size
+            should_keep = is_current and is_recent and size <= free_bytes
+            if not should_keep and _remove_unless_locked(path):
+                continue
+            kept_keys.append(path.stem)
+            free_bytes -= size
 
 
 def _remove_unless_locked(result: Path) -> bool:
+    """Try to remove a result, and return whether that succeeded."""
     lock = os.open(result, os.O_RDONLY)
     try:
         fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
@@ -192,8 +236,8 @@ def _remove_unless_locked(result: Path) -> bool:
 
 
 @contextmanager
-def _locked(directory: Path) -> Iterator[None]:
-    """Wait until no other process sets up. Linux releases the lock however its holder ends."""
+def _lock_cache(directory: Path) -> Iterator[None]:
+    """Hold the cache's exclusive lock. Linux releases it even if this process is killed."""
     directory.mkdir(parents=True, exist_ok=True)
     ignore_in_git(directory)
     descriptor = os.open(directory, os.O_RDONLY)
@@ -211,17 +255,21 @@ def _locked(directory: Path) -> Iterator[None]:
         announce("")
 
 
-def _store(stem: Path, version: str, make: Make, changed: str) -> _InUse:
-    """Make a result in a temporary directory, and rename it. So a reader never sees a partial one."""
+def _store(stem: Path, version: str, make: Make, changed: str) -> _HeldResult:
+    """Build a result in a temporary directory and then rename it, so that readers never see a partial result."""
     scratch = Path(tempfile.mkdtemp(dir=stem.parent))
     try:
-        (draft := scratch / "result").mkdir()  # unlike `scratch`, other users may read it
-        inputs, end_ns = make(disk := draft / "disk", changed)
-        contents = {path: _content(path) for path in inputs.stamps}
+        draft = scratch / "result"
+        draft.mkdir()  # unlike `scratch`, other users may read it
+        disk = draft / "disk"
+        inputs, end_ns = make(disk, changed)
+        contents = {path: _fingerprint(path) for path in inputs.stamps}
+        # Check the stamps after hashing, so that we never store contents that the step did not see.
         contents = {path: content for path, content in contents.items() if stamp_of(path) == inputs.stamps[path]}
         record = _Record(version, inputs, contents, end_ns, _disk_stamp(disk), _disk_digests(disk))
-        (draft / "record").write_bytes(data := msgspec.msgpack.encode(record))
+        data = msgspec.msgpack.encode(record)
+        (draft / "record").write_bytes(data)
         result = draft.rename(stem.with_suffix(f".{digest_of(data)}"))
-        return _InUse(result, record, _hold(result))
+        return _HeldResult(result, record, _lock_result(result))
     finally:
         shutil.rmtree(scratch, ignore_errors=True)

@@ -1,4 +1,13 @@
-"""Controls the tracer from the engine."""
+"""The engine's handles for the tracer and its snapshots.
+
+The *tracer* is a helper process that runs executables and intercepts their system calls. It has a
+simulated *machine* for each peer, whose processes are called *guests*. `tracer()` returns the root
+tracer of this process. `freeze` turns running machines into a `ProcessSnapshot`, and each `Branch`
+of a snapshot is a further tracer that runs copies of those machines.
+
+Every handle owns a socket and has a finalizer, `stop`. Calling it ends the process at the other
+end, and it also runs when the handle is garbage collected or the engine exits.
+"""
 
 import io
 import os
@@ -24,34 +33,37 @@ from simharness.support import own_package
 from simharness.support.child_process import socket_pair
 from simharness.support.errors import OutsideError, UnavailableError
 
-_BOOT: Final = "from simharness.processes.tracer.tracer import main; main({})"
-_CLEANUP_S: Final = 30
+_STARTUP_CODE: Final = "from simharness.processes.tracer.tracer import main; main({})"
+_CLEANUP_TIMEOUT_S: Final = 30
 """How long a snapshot or a branch may take to end."""
 _decode = msgspec.msgpack.Decoder(Reply).decode
 
 
 class NotCopied(NamedTuple):
-    """Why a run cannot be frozen, in words for users."""
+    """The tracer's refusal to take a snapshot, with a reason for the user."""
 
     reason: str
 
 
 class TracerConnection(TracerClient):
-    """A tracer that runs machines: that of this process, or a branch of a snapshot."""
+    """A connection to the root tracer or to a branch. Subclasses set `connection` and `stop`, then call `_connect`."""
 
     connection: socket.SocketType
     stop: "weakref.finalize[Any, Any]"
     """Ends the tracer. `stop.alive` tells whether it still serves."""
     _origin: "ProcessSnapshot | None" = None
+    """The snapshot that this tracer is a branch of. None for the root."""
 
     def _connect(self) -> None:
+        """Wait for the tracer's first reply, which says whether it is ready."""
         self._channel = Channel(self.connection.fileno())
         self._receive()
 
     def freeze(self, disks: Iterable[int]) -> "ProcessSnapshot | NotCopied":
         """Make a snapshot of these disks and their machines, between two turns.
 
-        They then belong to the snapshot, and the run goes on in one of its branches. After `NotCopied` it goes on here.
+        On success they belong to the snapshot, and the run must continue in a branch. After
+        `NotCopied`, the run continues on this connection.
 
         Raises:
             DisconnectedError: If the tracer has ended.
@@ -99,10 +111,10 @@ def require_platform() -> None:
 
 
 class TracerProcess(HelperProcess, TracerConnection):
-    """The tracer of this process. It ends with it, and so do all guests and snapshots.
+    """The root tracer. It ends when this process does, along with all guests and snapshots.
 
     Args:
-        kept_since_ns: The real time now, for a tracer that serves the children of this process. See `kept_tracer.py`.
+        kept_since_ns: The current wall time, if the tracer is to serve our child processes (see `kept_tracer.py`).
 
     Raises:
         UnavailableError: If this machine cannot run executables.
@@ -110,16 +122,17 @@ class TracerProcess(HelperProcess, TracerConnection):
 
     def __init__(self, kept_since_ns: int | None = None) -> None:
         require_platform()
-        self._start(f"sys.dont_write_bytecode = {sys.dont_write_bytecode}; {_BOOT.format(kept_since_ns)}")
+        self._start(f"sys.dont_write_bytecode = {sys.dont_write_bytecode}; {_STARTUP_CODE.format(kept_since_ns)}")
         self._disk_numbers = count()
         self.unused_disks: list[int] = []
+        """Released disks that the tracer has not been told about yet."""
         try:
             self._connect()
         except DisconnectedError:
             raise lost_tracer_error() from None
 
     def _start(self, code: str) -> None:
-        super().__init__(code, _own_path())
+        super().__init__(code, _tracer_search_path())
 
     def has_ended(self) -> bool:
         """Tell whether the process has ended by itself, or was killed."""
@@ -132,12 +145,16 @@ class TracerProcess(HelperProcess, TracerConnection):
         return number
 
     def take_unused_disks(self) -> tuple[int, ...]:
-        """Return the disks for `Boot.unused_disks`."""
+        """Remove and return the released disks, for `Boot.unused_disks`."""
+        # Pop them one by one, because a finalizer may append to the list at any time.
         return tuple([self.unused_disks.pop(0) for _ in range(len(self.unused_disks))])
 
 
 def connection_variable(parent: int) -> str:
-    """Return the variable with the descriptor that leads to a parent's tracer. The id in its name excludes grandchildren."""
+    """Return the environment variable that holds the descriptor for a parent's tracer.
+
+    Its name includes the parent's process id, so that grandchildren ignore the variable.
+    """
     return f"SIMHARNESS_TRACER_OF_{parent}"
 
 
@@ -151,7 +168,7 @@ class _TracerOfParent(TracerProcess):
         self.connection = socket.SocketType(fileno=int(os.environ.pop(connection_variable(os.getppid()))))
         self.stop = weakref.finalize(self, self.connection.close)
         self.connection.settimeout(None)  # the project may have set a default
-        self.connection.send(b".")
+        self.connection.send(b".")  # asks the parent to pass the other end to its tracer
 
     def has_ended(self) -> bool:
         poll = select.poll()
@@ -164,15 +181,17 @@ class ProcessSnapshot:
 
     def __init__(self, connection: socket.SocketType, origin: "ProcessSnapshot | None") -> None:
         self._connection = connection
-        self._origin = origin  # it must stay open for as long as this one
+        self._origin = origin  # keeps the parent snapshot from being garbage collected
         self._dependents: list[weakref.finalize[Any, Any]] = []
         self.stop = weakref.finalize(self, _hang_up, connection, os.getpid(), self._dependents)
         if origin is not None:
-            origin.end_with_this(self.stop)
+            origin.add_dependent(self.stop)
 
-    def end_with_this(self, stop: "weakref.finalize[Any, Any]") -> None:
-        """Note a branch or a later snapshot, which must end before this one."""
-        self._dependents[:] = [*[other for other in self._dependents if other.alive], stop]
+    def add_dependent(self, stop: "weakref.finalize[Any, Any]") -> None:
+        """Register the finalizer of a branch or child snapshot, which must end before this snapshot."""
+        # Update the list in place, because our own finalizer refers to it.
+        self._dependents[:] = [other for other in self._dependents if other.alive]
+        self._dependents.append(stop)
 
     def branch(self) -> "Branch":
         """Return a tracer with copies of the machines. Of the snapshots that share disks, only one branch may be open at a time.
@@ -188,12 +207,13 @@ class ProcessSnapshot:
 
 
 class Branch(TracerConnection):
-    """A tracer that goes on from a snapshot."""
+    """A tracer that continues from a copy of a snapshot."""
 
     def __init__(self, connection: socket.SocketType, origin: ProcessSnapshot) -> None:
-        self.connection, self._origin = connection, origin
+        self.connection = connection
+        self._origin = origin
         self.stop = weakref.finalize(self, _hang_up, connection, os.getpid(), ())
-        origin.end_with_this(self.stop)
+        origin.add_dependent(self.stop)
         self._connect()
 
     def close(self) -> None:
@@ -207,7 +227,7 @@ def pass_connection(over: socket.SocketType, passed: socket.SocketType) -> None:
 
 
 def _send_connection(connection: socket.SocketType) -> socket.SocketType:
-    """Make a new connection, and pass its other end over this one."""
+    """Create a socket pair, send one end over `connection`, and return the other end."""
     ours, theirs = socket_pair()
     with closing(theirs):
         try:
@@ -225,25 +245,31 @@ def _hang_up(connection: socket.SocketType, owner: int, dependents: Iterable[Cal
     with closing(connection), suppress(OSError):
         if os.getpid() == owner:  # a forked copy of the engine runs the same finalizers
             connection.shutdown(socket.SHUT_WR)
-            connection.settimeout(_CLEANUP_S)
+            connection.settimeout(_CLEANUP_TIMEOUT_S)
             while connection.recv(io.DEFAULT_BUFFER_SIZE):
                 pass
 
 
-def _own_path() -> list[str]:
+def _tracer_search_path() -> list[str]:
     """Return the search path of the tracer. The project's directory comes last, because its modules could hide ours."""
-    first, *others = search_path()
-    return [*others, first, own_package.IMPORT_ROOT]
+    working_directory, *others = search_path()
+    return [*others, working_directory, own_package.IMPORT_ROOT]
 
 
 _current: Final[list[TracerProcess]] = []
+"""The root tracer of this process, once it has started."""
+
+
+def _is_usable(process: TracerProcess) -> bool:
+    """Return whether a tracer still runs and is ours, rather than inherited through a fork."""
+    return process.stop.alive and process.owner == os.getpid() and not process.has_ended()
 
 
 def tracer() -> TracerProcess:
     """Return the tracer of this process. It starts on first use, and again after it has ended."""
     if not _current and connection_variable(os.getppid()) in os.environ:
-        with suppress(OutsideError, OSError):  # a tracer of our own works, or says why none can
+        with suppress(OutsideError, OSError):  # fall back to starting a tracer, which reports any lasting error
             _current.append(_TracerOfParent())
-    if not (_current and _current[0].stop.alive and _current[0].owner == os.getpid() and not _current[0].has_ended()):
+    if not _current or not _is_usable(_current[0]):
         _current[:] = [TracerProcess()]
     return _current[0]
