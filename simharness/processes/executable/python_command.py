@@ -102,9 +102,8 @@ def imports_for(start: PythonStart, env: tuple[tuple[str, str], ...], _search_pa
     elif not launchers:
         # A script such as `manage.py` may change nothing but a settings variable. Search again, allowing that.
         changed_by = _imports_of(start, settings).changed_by
-        if all(
-            name in env_settings for name, _ in env if name in settings
-        ):  # else `env` names settings that we cannot read
+        can_read_settings = all(name in env_settings for name, _ in env if name in settings)
+        if can_read_settings:
             imports = imports._replace(changed_by=changed_by)
         settings = {name: env_settings.get(name, module) for name, module in settings.items()}
     imports = module_search.with_arguments(imports, start.arguments, settings)

@@ -377,9 +377,8 @@ def begin_run(root: TracerProcess, use: ProcessSnapshotUse | None) -> ColdRun:
         _current.append(_Cache(root))
         at_drop(_drop_cache)
     cache = _current[0]
-    if (
-        cache.open_runs or cache.disabled_reason
-    ):  # the branches of a snapshot share its directories, so only one can be open
+    # The branches of a snapshot share its directories, so only one can be open.
+    if cache.open_runs or cache.disabled_reason:
         use.not_copied = use.not_copied or cache.disabled_reason
         return ColdRun(root)
     if any(stamp_of(os.fsencode(path)) != version for path, version in cache.versions.items()):

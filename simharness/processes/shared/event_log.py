@@ -61,7 +61,7 @@ class EventLog:
     def __init__(self, heaps: Sequence[int] = GUEST_HEAPS) -> None:
         self._heaps = heaps
         self._events: list[dict[str, Any]] = []
-        self._incomplete_lines: dict[str, bytes] = {}  # incomplete lines, by stream
+        self._incomplete_lines: dict[str, bytes] = {}  # by stream
         self._frame_filters: defaultdict[str, FrameFilter] = defaultdict(FrameFilter)  # by stream
         self.last_lines: deque[str] = deque(maxlen=_LAST_LINES)
         """The latest printed lines. They explain a failure that has no traceback."""
