@@ -1,1 +1,4 @@
-"""The base classes of both runtimes, which present a real process to the engine as a host."""
+"""Engine-side code that presents a real process as a host. Programs and executables share it.
+
+Start with `process_host.py`.
+"""

@@ -1,4 +1,12 @@
-"""Turns the changes of a service's files into interactions, and stops its process where a fault kills it (ruling SV3)."""
+"""Let a service test crash a service at a chosen file operation.
+
+A *site* is a place at which a fault can strike, and a *visit* is one occasion on which the process
+reaches it. Files have two types of site: `change` is just before an operation such as "write
+pg_wal/*", and `changed` is between the latest operation and the next packets that the process sends.
+
+The engine only learns of visits after the turn, when the process waits again. That is too late to
+prevent the operation, so this module asks at each visit whether a fault is going to kill the peer.
+"""
 
 from collections import Counter
 from collections.abc import Callable
@@ -9,39 +17,51 @@ from simharness.processes.host.file_names import without_values
 from simharness.simulator.process_formats.interactions import Interaction, RequestEffect, Site
 
 _MAX_NAMES: Final = 64
-"""A store may name its files after its keys. So many names of one service get their own sites, and the others share one."""
-_ALL_VISITS: Final = 32
-"""So many changes at one site in one turn are visits. Of a bulk write, only the 64th, the 128th and so on are too."""
+"""A store may name its files after its keys, so all further name patterns share the name `*`."""
+_BULK_THRESHOLD: Final = 32
+"""Beyond this many changes at one site in one turn, only the 64th, 128th and so on count as visits."""
 
 
 class FileSites:
-    """The changes of the files of one peer, in all its processes.
+    """Tracks one peer's visits to file sites, across restarts.
+
+    While `is_watched` is true, `ProcessHost` calls `before_change` during a turn and
+    `dies_before_packets` at its end. The orchestrator then collects the visits with `take_turn`.
 
     Args:
-        peer: Its id.
-        service: The name of its service.
-        is_fatal: Tells whether a fault kills the peer at a site, after so many visits that the engine has not counted yet.
+        peer: The peer's id.
+        service: The name of the peer's service.
+        is_fatal: Returns whether a fault kills the peer at a site. The second argument is the
+            number of visits in this turn, which the engine has not counted yet.
     """
 
     def __init__(self, peer: str, service: str, is_fatal: Callable[[Site, int], bool]) -> None:
-        self._peer, self._service, self._is_fatal = peer, service, is_fatal
+        self._peer = peer
+        self._service = service
+        self._is_fatal = is_fatal
         self._is_watched = False
-        self._names: dict[str, None] = {}
-        self._unanswered: str | None = None
-        """The summary of the last change, until the process next sends packets."""
-        self._changes = Counter[str]()
+        self._name_patterns: dict[str, None] = {}
+        """The name patterns that have their own sites."""
+        self._latest_change: str | None = None
+        """The summary of the latest change, or None if packets have been sent since."""
+
+        # These describe the current turn. `take_turn` resets them.
+        self._change_counts = Counter[str]()
         self._visits: list[Site] = []
-        self._counts = Counter[Site]()
-        """These three are of the current turn."""
+        self._visit_counts = Counter[Site]()
 
     @property
     def is_watched(self) -> bool:
-        """Whether a block of faults may hit the peer now. Other changes cost no time and no events."""
+        """Whether a `world.faults` block may hit the peer now. If not, changes are not tracked."""
         return self._is_watched
 
     def watch(self, *, is_on: bool) -> None:
-        """Begin anew, because a block of faults begins or ends, or because a process starts."""
-        self._is_watched, self._unanswered = is_on, None
+        """Turn tracking on or off, and forget the latest change.
+
+        Called when a `world.faults` block begins or ends, and when a process starts.
+        """
+        self._is_watched = is_on
+        self._latest_change = None
 
     def before_change(self, change: FileChange) -> None:
         """Visit the site of a change.
@@ -49,38 +69,45 @@ class FileSites:
         Raises:
             ProcessStoppedError: If the process dies before the change.
         """
-        if not (
-            change.path and change.is_scheduled
-        ):  # the events of a thread in real time would differ between equal runs
+        if not change.path:
             return
-        summary = self._unanswered = f"{change.kind.removesuffix('_dir')} {self._name_of(change)}"
-        number = self._changes[summary] = self._changes[summary] + 1
-        if (number <= _ALL_VISITS or number.bit_count() == 1) and self._visit("change", summary):
+        if not change.is_scheduled:
+            # The thread runs in real time, so its events would not be deterministic.
+            return
+        summary = f"{change.kind.removesuffix('_dir')} {self._assign_name_pattern(change)}"
+        self._latest_change = summary
+        self._change_counts[summary] += 1
+        count = self._change_counts[summary]
+        is_visit = count <= _BULK_THRESHOLD or count.bit_count() == 1
+        if is_visit and self._visit("change", summary):
             raise ProcessStoppedError
 
     def dies_before_packets(self) -> bool:
-        """Visit the site between the last change and the packets that follow it. Return whether the process dies there."""
-        summary, self._unanswered = self._unanswered, None
+        """Visit the `changed` site of the latest change. Return whether the process dies there."""
+        summary = self._latest_change
+        self._latest_change = None
         return summary is not None and self._visit("changed", summary)
 
     def take_turn(self) -> list[Interaction]:
         """Return the visits since the last call."""
-        visits, self._visits = self._visits, []
-        self._changes.clear()
-        self._counts.clear()
+        visits = self._visits
+        self._visits = []
+        self._change_counts.clear()
+        self._visit_counts.clear()
         return [
             Interaction(site=site, peer=self._peer, other_peer=self._peer, effect=RequestEffect.WRITE)
             for site in visits
         ]
 
-    def _name_of(self, change: FileChange) -> str:
+    def _assign_name_pattern(self, change: FileChange) -> str:
         name = without_values(change.path, is_temporary=change.is_temporary)
-        if len(self._names) < _MAX_NAMES:
-            self._names[name] = None
-        return name if name in self._names else "*"
+        if len(self._name_patterns) < _MAX_NAMES:
+            self._name_patterns[name] = None
+        return name if name in self._name_patterns else "*"
 
     def _visit(self, type_: Literal["change", "changed"], summary: str) -> bool:
+        """Record a visit, and return whether a fault kills the peer there."""
         site = Site(service=self._service, type=type_, other=self._service, summary=summary)
         self._visits.append(site)
-        self._counts[site] += 1
-        return self._is_fatal(site, self._counts[site])
+        self._visit_counts[site] += 1
+        return self._is_fatal(site, self._visit_counts[site])

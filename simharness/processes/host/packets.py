@@ -1,4 +1,9 @@
-"""Packets between the machines of programs, as the engine delivers them."""
+"""Carry the TCP and UDP packets of real processes as engine messages.
+
+A peer's network stack (`processes/net/`) emits each packet as a protocol tag followed by the header
+and data. The engine transports a `Wire`, which holds the tag separately. The sender's IPv4 address
+is put at the start of the wire's payload, so that the receiver knows where the packet came from.
+"""
 
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, Final
@@ -13,7 +18,7 @@ from simharness.support.code_reference import load_reference
 TAG_LENGTH: Final = 3
 """Length of the tag at the start of a packet: `udp` or `tcp`."""
 _TAGS: Final = ("tcp", "udp")
-_IP_HEADER: Final = 20
+_IP_HEADER_BYTES: Final = 20
 
 
 class Packet(msgspec.Struct, frozen=True, gc=False):
@@ -24,7 +29,12 @@ class Packet(msgspec.Struct, frozen=True, gc=False):
 
 
 class Addresses:
-    """Maps between peer ids and addresses of four bytes."""
+    """Maps between peer ids and IPv4 addresses, packed into four bytes.
+
+    Attributes:
+        of: The address of each peer.
+        peer_at: The peer that has each address.
+    """
 
     def __init__(self, peers: Iterable[str]) -> None:
         address_of = HostNames(peers).address_of
@@ -50,13 +60,15 @@ class PacketCodec:
         return Packet(wire.payload[:ADDRESS_LENGTH], wire.tag.encode() + wire.payload[ADDRESS_LENGTH:])
 
     def read_messages(self, messages: Sequence[Message], configs: Mapping[str, Mapping[str, Any]]) -> None:
-        """Describe the packets of a run. A peer's `decoder` is tried before the built-in ones."""
+        """Describe a run's packets for reports. A peer's `decoder` takes priority over built-in decoders."""
         from simharness.processes.protocols.connections import read_packets  # noqa: PLC0415  # slow to import, and rarely needed
 
-        own = {peer: load_reference(config["decoder"]) for peer, config in configs.items() if config.get("decoder")}
-        read_packets(messages, own)
+        decoders = {
+            peer: load_reference(config["decoder"]) for peer, config in configs.items() if config.get("decoder")
+        }
+        read_packets(messages, decoders)
 
     def frame_overhead(self, tag: str) -> int:
-        """Return the bytes of the IP header without the sender's address, because the payload already contains that address."""
+        """Return the size of the IP header, less the source address, which the payload already counts."""
         del tag
-        return _IP_HEADER - ADDRESS_LENGTH
+        return _IP_HEADER_BYTES - ADDRESS_LENGTH

@@ -1,4 +1,8 @@
-"""The settings that programs and executables share."""
+"""The scenario settings that programs and executables share.
+
+Each of the two host kinds extends `ProcessConfig` to define the schema of a peer's `kind_config`.
+"Real" paths refer to the machine that runs the simulation.
+"""
 
 import re
 from collections.abc import Iterator, Mapping
@@ -12,18 +16,18 @@ class EnvFile(msgspec.Struct):
 
     path: str
     fingerprint: str = ""
-    """Stands for its content when the scenario was saved. Without one, a replay reports no change."""
+    """Identifies the content at the time the scenario was saved. If empty, a replay reports no change."""
 
 
 class ProcessConfig(msgspec.Struct):
-    """The part of a `kind_config` that means the same in both runtimes."""
+    """The `kind_config` fields that mean the same for programs and executables."""
 
     env: dict[str, str] = {}
     """Environment variables."""
     env_files: list[EnvFile] | None = None
-    """Files with more variables, which are read when the peer starts. `env` wins over them."""
+    """Files with more variables, read when the peer starts. `env` takes precedence."""
     preload: list[str] = []
-    """Modules that are imported once for all peers. Installed modules that the code imports at its top are always included."""
+    """Modules to import once for all peers. Top-level imports of installed modules are always included."""
     python_path: list[str] = []
     """Real directories in which the peer looks for Python modules first."""
     writable: list[str] = []
@@ -31,19 +35,19 @@ class ProcessConfig(msgspec.Struct):
     thread_order: Literal["first", "drawn"] = "first"
     """Which thread runs next: the one that has waited longest, or a random one."""
     power_loss: bool = False
-    """Whether a kill is a loss of power, which takes content and names that were not synced."""
+    """Whether a kill acts as a power loss, which discards unsynced data and directory entries."""
     decoder: str = ""
-    """`module:function` that describes data of the peer in the picture of a run. It returns None for data of another format."""
+    """A `module:function` that describes the peer's traffic in reports, or returns None if it cannot."""
     tolerate: list[str] = []
     """Failures that do not fail the run, such as `ConnectionError` with its subclasses, or `exit status 3`."""
     outage_errors: list[str] | None = None
-    """Further classes of errors that an outage causes, such as `shop.payments.GatewayDown` with its subclasses."""
+    """More exception classes (with subclasses) that an outage explains, such as `shop.payments.GatewayDown`."""
     turn_seconds: Annotated[int, msgspec.Meta(ge=1, le=3600)] = 60
     """How long a thread may compute in real time without waiting."""
     max_busy_calls: Annotated[int, msgspec.Meta(ge=1)] = 250_000
-    """How many system calls the peer may make in a burst. Each virtual second allows a fiftieth of them more."""
+    """The maximum burst of system calls. The allowance refills by 2% per virtual second."""
     forwarded_ports: dict[str, list[Annotated[int, msgspec.Meta(ge=1, le=65_535)]]] | None = None
-    """Other peers, each with those of its TCP ports that this peer reaches at `localhost`."""
+    """Maps other peers to the TCP ports of theirs that this peer can reach at `localhost`."""
 
 
 def check_outage_errors(config: Mapping[str, Any]) -> Iterator[tuple[str, str]]:

@@ -1,4 +1,9 @@
-"""Turns the SQLite statements of a service into interactions."""
+"""Describe a service's SQLite statements as interactions, like requests to a database server.
+
+SQLite runs inside the process, so its statements never appear on the network. An executable reports
+each statement at the end of a turn instead, and `ProcessHost` records it as an `Interaction`. The
+interaction's *site* identifies the statement without its values, and its *effect* says if it writes.
+"""
 
 import re
 from typing import Final
@@ -7,28 +12,41 @@ from simharness.processes.protocols.sql import Transaction
 from simharness.processes.shared.process_protocol import Statement
 from simharness.simulator.process_formats.interactions import Interaction, RequestEffect, Site
 
-_TAKES_LOCK: Final = re.compile(r"BEGIN (IMMEDIATE|EXCLUSIVE)\b", re.IGNORECASE)
+_TAKES_WRITE_LOCK: Final = re.compile(r"BEGIN (IMMEDIATE|EXCLUSIVE)\b", re.IGNORECASE)
 
 
 class StatementSites:
-    """The connections of one peer, in all its processes."""
+    """Tracks the transaction on each of a peer's SQLite connections, across restarts."""
 
     def __init__(self, peer: str, service: str) -> None:
-        self._peer, self._service = peer, service
+        self._peer = peer
+        self._service = service
         self.is_watched = False
-        self._numbers: dict[tuple[int, int, int], int] = {}
+        """Whether the process should report its statements. The orchestrator sets this."""
+        self._connection_numbers: dict[tuple[int, int, int], int] = {}
+        """Numbers each (instance, process, connection) from 1, in order of first use."""
         self._transactions: dict[int, Transaction] = {}
+        """The current transaction, by connection number. A COMMIT's effect depends on what preceded it."""
 
     def interaction_of(self, statement: Statement, instance: int) -> Interaction:
-        """Return the interaction of the next statement. `instance` counts the starts of the peer."""
-        number = self._numbers.setdefault((instance, statement.process, statement.connection), len(self._numbers) + 1)
-        if not statement.is_in_transaction or number not in self._transactions:
-            self._transactions[number] = Transaction()
-        self._transactions[number].intent_of("BEGIN")  # a savepoint also begins one, and it may predate the block
-        intent = self._transactions[number].intent_of(statement.text)
-        effect = max(intent.effect, RequestEffect.MAY_WRITE) if _TAKES_LOCK.match(statement.text) else intent.effect
-        if intent.summary.startswith("SELECT"):  # SQLite has no stored functions
+        """Describe a statement. Call this once per statement, in order. `instance` counts the peer's starts."""
+        key = (instance, statement.process, statement.connection)
+        connection = self._connection_numbers.setdefault(key, len(self._connection_numbers) + 1)
+        if not statement.is_in_transaction or connection not in self._transactions:
+            self._transactions[connection] = Transaction()
+        transaction = self._transactions[connection]
+        # We may never see a BEGIN: a savepoint also opens a transaction, and the transaction may
+        # have begun before statements were watched.
+        transaction.intent_of("BEGIN")
+        intent = transaction.intent_of(statement.text)
+
+        effect = intent.effect
+        if _TAKES_WRITE_LOCK.match(statement.text):
+            effect = max(effect, RequestEffect.MAY_WRITE)
+        if intent.summary.startswith("SELECT"):
+            # SQLite has no stored functions through which a SELECT could write.
             effect = min(effect, RequestEffect.READ)
         site = Site(service=self._service, type="statement", other=self._service, summary=intent.summary)
-        peer = self._peer
-        return Interaction(site=site, peer=peer, other_peer=peer, connection=number, effect=effect, text=statement.text)
+        return Interaction(
+            site=site, peer=self._peer, other_peer=self._peer, connection=connection, effect=effect, text=statement.text
+        )

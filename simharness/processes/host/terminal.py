@@ -1,4 +1,9 @@
-"""The engine's side of a debugger in a peer: it decides whether one opens, prints its output, and reads its commands."""
+"""Connect a debugger inside a peer to the user's terminal.
+
+A peer has no terminal, so its pdb (`processes/guest/debugger.py`) sends requests to the engine. A
+session starts with `at_breakpoint`, `at_line` or `at_error`, which asks whether to stop. If the
+answer is yes, each `prompt` request prints output and reads a command, until `resume` or `quit`.
+"""
 
 import os
 import signal
@@ -16,29 +21,34 @@ from simharness.support.units import NS_PER_MS
 
 
 def answer_debugger(request: DebuggerRequest, peer: str, now_ns: int) -> DebuggerAnswer:
-    """Answer a request of a peer.
+    """Answer one request from a peer's debugger.
 
     Raises:
         DebuggerQuit: If the user quits.
         NoTerminal: If a debugger should open, and cannot.
     """
-    setting = current_debugging()
+    state = current_debugging()
     if request.action == "prompt":
         start = real_seconds()
-        with _terminal(setting):
+        with _user_terminal(state):
             line = _read_line(request.text)
-        setting.waited_ms += int((real_seconds() - start) * 1000)
+        state.waited_ms += int((real_seconds() - start) * 1000)
         return DebuggerAnswer(is_open=True, line=line)
     if request.action in {"resume", "quit"}:
-        setting.is_at_error = False
-        with _terminal(setting):
+        state.is_at_error = False
+        with _user_terminal(state):
             sys.stdout.write(without_controls(request.text))
         if request.action == "quit":
             raise DebuggerQuit
         return DebuggerAnswer()
-    if not _take_stop(setting, request, peer):
+    if not _take_stop(state, request, peer):
         return DebuggerAnswer()
-    with _terminal(setting):
+    _open_session(state, request, peer, now_ns)
+    return DebuggerAnswer(is_open=True)
+
+
+def _open_session(state: Debugging, request: DebuggerRequest, peer: str, now_ns: int) -> None:
+    with _user_terminal(state):
         if sys.stdin is None or not sys.stdin.isatty():
             cause = f"the breakpoint at {request.text}" if request.action == "at_breakpoint" else "the debugger"
             raise NoTerminal(
@@ -46,33 +56,37 @@ def answer_debugger(request: DebuggerRequest, peer: str, now_ns: int) -> Debugge
             )
         # The escape code clears a status line.
         sys.stdout.write(f"\r\x1b[Kdebugger in peer {peer} at {now_ns // NS_PER_MS} ms; virtual time stands still\n")
-    setting.has_opened, setting.is_at_error = True, request.action == "at_error"
-    return DebuggerAnswer(is_open=True)
+    state.has_opened = True
+    state.is_at_error = request.action == "at_error"
 
 
-def _take_stop(setting: Debugging, request: DebuggerRequest, peer: str) -> bool:
-    """Tell whether a debugger opens. The stops at a line and at an error occur once."""
+def _take_stop(state: Debugging, request: DebuggerRequest, peer: str) -> bool:
+    """Return whether to open the debugger. A requested stop at a line or an error is then used up."""
     if request.action == "at_breakpoint":
-        return setting.at_breakpoints and os.environ.get("PYTHONBREAKPOINT") != "0"
+        return state.at_breakpoints and os.environ.get("PYTHONBREAKPOINT") != "0"
     if request.action == "at_line":
-        line, setting.line = setting.line, None
+        line = state.line
+        state.line = None
         return line is not None
-    if (error := setting.error) is None or (error.peer, error.signature) != (peer, request.text):
+    error = state.error
+    if error is None or error.peer != peer or error.signature != request.text:
         return False
     if error.earlier:
+        # The requested stop is at a later occurrence of the same error.
         error.earlier -= 1
-    else:
-        setting.error = None
-    return setting.error is None
+        return False
+    state.error = None
+    return True
 
 
 @contextmanager
-def _terminal(setting: Debugging) -> Iterator[None]:
-    """Make `sys.stdin` and `sys.stdout` those of the user."""
+def _user_terminal(state: Debugging) -> Iterator[None]:
+    """Connect `sys.stdin` and `sys.stdout` to the user's terminal for the duration of the block."""
     with ExitStack() as stack:
-        for free in setting.around_terminal:
-            stack.enter_context(free())
-        # `input` edits lines only on the real standard output. If that is a pipe, as with `--json`, the prompt must stay out of it.
+        for release_terminal in state.around_terminal:
+            stack.enter_context(release_terminal())
+        # `input` supports line editing only on the real stdout. But if stdout is a pipe, as with
+        # `--json`, the prompt must stay out of it.
         output = sys.__stdout__ if sys.__stdout__ is not None and sys.__stdout__.isatty() else sys.stderr
         stack.enter_context(redirect_stdout(output))
         stack.callback(output.flush)
@@ -88,14 +102,15 @@ def _cancel_line(*_: object) -> NoReturn:
 
 
 def _read_line(output: str) -> str:
-    """Print the output of pdb, whose last line is its prompt. Return the next command, or nothing after Ctrl-D."""
+    """Print pdb's output, whose last line is the prompt. Return the next command, or "" after Ctrl-D."""
     with suppress(ImportError):
         import readline  # noqa: F401, PLC0415  # it gives `input` a history; its import changes the terminal
     text, line_break, prompt = without_controls(output).rpartition("\n")
     sys.stdout.write(text + line_break)
     with ExitStack() as stack:
-        if threading.current_thread() is threading.main_thread():  # no other may set a handler
-            stack.callback(signal.signal, signal.SIGINT, signal.signal(signal.SIGINT, _cancel_line))
+        if threading.current_thread() is threading.main_thread():  # other threads cannot set handlers
+            previous_handler = signal.signal(signal.SIGINT, _cancel_line)
+            stack.callback(signal.signal, signal.SIGINT, previous_handler)
         while True:
             try:
                 return input(prompt).encode("utf-8", "backslashreplace").decode() + "\n"
