@@ -1,1 +1,4 @@
-"""Runs inside a program, and replaces the functions that wait, read the time or use the network. Start with `program.py`."""
+"""Code that runs inside a program's process and patches its threads, clock, files and network.
+
+`bootstrap.py` installs the patches, and `program.py` runs the user's code on top of them.
+"""

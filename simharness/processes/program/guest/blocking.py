@@ -1,4 +1,9 @@
-"""Suspends threads of a program. Every replacement function that blocks calls `block`, and nothing else may wait."""
+"""The interface through which simulated locks, sockets and sleeps wait in virtual time.
+
+Only one thread of a program runs at a time, so a real blocking call would hang the whole process.
+Replacement functions must call `block` instead. The functions here forward to the process's
+`ThreadScheduler`, so that their callers need no reference to it.
+"""
 
 from collections.abc import Callable
 from typing import Protocol
@@ -21,6 +26,7 @@ class Scheduler(Protocol):
 
 
 _installed: list[Scheduler] = []
+"""Holds exactly one scheduler after `install`."""
 
 
 def install(scheduler: Scheduler) -> None:
@@ -29,15 +35,16 @@ def install(scheduler: Scheduler) -> None:
 
 
 def now_ns() -> int:
-    """Return the steady virtual time of this peer in nanoseconds. It never decreases."""
+    """Return the peer's steady (monotonic) virtual time."""
     return _installed[0].now_ns()
 
 
 def block(ready: Callable[[], bool], deadline_ns: int | None = None) -> bool:
     """Suspend the calling thread until `ready()` is true or the deadline has passed; return `ready()`.
 
-    Other threads of the program run meanwhile. If none can run, the process sends its packets to the engine and waits. `ready` is
-    called often and from any thread. It must be fast, must not block, and must not change anything.
+    Other threads run meanwhile. If none can, the process sends its packets to the engine and waits.
+    `ready` is called often and from any thread, so it must be fast, must not block, and must be safe
+    to repeat.
 
     Args:
         ready: Returns whether the thread can continue.
@@ -52,10 +59,10 @@ def let_others_run() -> None:
 
 
 def count_poll() -> None:
-    """Report a poll that needed no wait. A thread that does nothing else then sees time pass, and other threads run."""
+    """Report a poll that did not wait. After many such polls, time advances and other threads run."""
     _installed[0].count_poll()
 
 
 def wake() -> None:
-    """Report that a condition may have changed. The `ready` functions of blocked threads are then called again."""
+    """Report a change that may unblock another thread. With a random thread order, this may switch threads."""
     _installed[0].wake()

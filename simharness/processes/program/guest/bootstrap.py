@@ -1,4 +1,9 @@
-"""The first code of the fork server. It installs the replacement modules before any other module can import the real ones."""
+"""The entry point of the fork server, the process from which all programs descend.
+
+It replaces the standard library's threads, clock, randomness, files and network with simulated
+versions, and then serves the engine (`fork_server.py`). Order matters: modules such as `threading`
+and `socket` copy names from their C modules on import, so the C modules must be replaced first.
+"""
 
 import _socket
 import functools
@@ -26,22 +31,24 @@ from simharness.processes.program.guest.kernel import KERNEL
 from simharness.processes.program.guest.scheduler import NoEngine, ThreadScheduler
 
 _TOO_EARLY: Final = ("threading", "queue", "logging", "asyncio", "signal", "socket", "select")
+"""Modules that would keep the real functions if they were imported before `main`."""
 _IMPORTED_BY_CTYPES: Final = ("sysconfig", "threading")
-"""Newer Pythons load these modules with `ctypes`. They have real locks, so programs must import them anew."""
+"""Newer Pythons load these along with `ctypes`. They hold real locks, so they must be reimported."""
 
 
 def main() -> None:
-    """Run as the fork server. Arguments: the descriptor of the engine's socket, its directory, then the search path for modules."""
-    assert real.kill is not None  # `real` must be imported first
+    """Patch this process and run the fork server. See `HelperProcess` for `sys.argv`."""
+    assert real.kill is not None  # importing `real` has saved the original functions
     for name in _IMPORTED_BY_CTYPES:
         sys.modules.pop(name, None)
-    early = [name for name in _TOO_EARLY if name in sys.modules]
-    assert not early, f"imported before their stand-ins: {early}"
+    imported_too_early = [name for name in _TOO_EARLY if name in sys.modules]
+    assert not imported_too_early, f"imported before their stand-ins: {imported_too_early}"
     control = _socket.socket(fileno=int(sys.argv[1]))
+
     scheduler = ThreadScheduler(NoEngine())
     blocking.install(scheduler)
     threads.install(scheduler)
-    functools.RLock = threads.RLock  # type: ignore[attr-defined]  # imported before
+    functools.RLock = threads.RLock  # type: ignore[attr-defined]  # `functools` has copied the real class
     virtual_clock = clock.VirtualClock(scheduler)
     clock.install(virtual_clock)
     clock.install_datetime(virtual_clock)
@@ -49,29 +56,38 @@ def main() -> None:
     machine.install(virtual_machine)
     system_signals = signals.Signals(scheduler)
     signals.install(system_signals)
-    source = randomness.SystemRandomness()
-    randomness.install(source)
+    random_source = randomness.SystemRandomness()
+    randomness.install(random_source)
+
+    # Several of these wrap the same functions, each on top of the previous wrapper.
     files.install()
     file_locks.install()
     file_times.install()
-    sqlite.install(virtual_clock.time_in_c, source.urandom)
+    sqlite.install(virtual_clock.time_in_c, random_source.urandom)
     networking.install(Stack("template", ["template"]))
     refusals.install()
     harmless_calls.install()
 
-    from simharness.processes.guest.sharing import ImportWatch  # noqa: PLC0415  # as above
-    from simharness.processes.program.guest.fork_server import serve  # noqa: PLC0415  # as above
-    from simharness.processes.program.guest.program import Program  # noqa: PLC0415  # it must import the replacements
+    # These modules must see the patched standard library when they are imported.
+    from simharness.processes.guest.sharing import ImportWatch  # noqa: PLC0415  # after the patches
+    from simharness.processes.program.guest.fork_server import serve  # noqa: PLC0415  # after the patches
+    from simharness.processes.program.guest.program import Program  # noqa: PLC0415  # after the patches
 
     threads.count_event_polls()
-    vars(platform)["_uname_cache"] = None  # it has the names of the real machine
+    vars(platform)["_uname_cache"] = None  # forget the real machine
+    # Objects, each with the attributes that differ between peers. A module that reads any of these
+    # on import cannot be preloaded for all peers.
     peer_state = (
         (virtual_clock, ("_scheduler",)),
         (virtual_machine, ("name", "pid")),
         # `platform.system()` is the same in all peers. Each use of the whole tuple reads `processor`.
         (platform.uname(), ("node", "processor")),
-        (source, ("_source",)),
+        (random_source, ("_source",)),
         (KERNEL, ("stack",)),
         (scheduler, ("start_thread",)),
     )
-    serve(control, Program(scheduler, virtual_machine, system_signals, source), ImportWatch(peer_state, source))
+    serve(
+        control,
+        Program(scheduler, virtual_machine, system_signals, random_source),
+        ImportWatch(peer_state, random_source),
+    )

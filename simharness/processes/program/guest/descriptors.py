@@ -1,6 +1,9 @@
-"""Replaces the functions of `os`, `fcntl` and `open` that take a descriptor.
+"""Make `open`, `os` and `fcntl` work with simulated descriptors as well as real ones.
 
-Calls with a simulated descriptor go to the simulated kernel, others to the real system.
+Sockets, pipes and a few special files exist only in the simulated kernel (`kernel.py`), whereas
+regular files are real. `install` replaces each function with a dispatcher that looks at the
+descriptor. The functions at the top of this module are the simulated halves, so they never get a
+real descriptor. Those that ignore the result of `KERNEL.find` call it to raise EBADF if it is closed.
 """
 
 import builtins
@@ -24,7 +27,7 @@ from simharness.processes.program.guest.file_times import FILE_TIMES
 from simharness.processes.program.guest.kernel import KERNEL, Pipe, PipeEnd, wait_and_write, wait_for
 from simharness.processes.program.guest.system_files import simulated_content
 
-_CHUNK: Final = 65_536
+_SENDFILE_CHUNK: Final = 65_536
 _FIONREAD: Final = 0x541B
 
 
@@ -142,11 +145,15 @@ def pipe2(flags: int, /) -> tuple[int, int]:
 
 def sendfile(out_fd: int, in_fd: int, offset: int | None, count: int) -> int:
     """Copy bytes of a real file to a simulated socket."""
-    data = os.read(in_fd, min(count, _CHUNK)) if offset is None else os.pread(in_fd, min(count, _CHUNK), offset)
+    data = (
+        os.read(in_fd, min(count, _SENDFILE_CHUNK))
+        if offset is None
+        else os.pread(in_fd, min(count, _SENDFILE_CHUNK), offset)
+    )
     return write(out_fd, data) if data else 0
 
 
-def control(fd: Any, cmd: int, arg: Any = 0) -> int:
+def simulated_fcntl(fd: Any, cmd: int, arg: Any = 0) -> int:
     """Replace `fcntl.fcntl` for the flags of a descriptor."""
     number = fd if isinstance(fd, int) else fd.fileno()
     if cmd == fcntl.F_GETFL:
@@ -160,7 +167,7 @@ def control(fd: Any, cmd: int, arg: Any = 0) -> int:
     return 0
 
 
-def control_device(fd: Any, request: int, arg: Any = 0, mutate_flag: bool = True, /) -> Any:
+def simulated_ioctl(fd: Any, request: int, arg: Any = 0, mutate_flag: bool = True, /) -> Any:
     """Replace `fcntl.ioctl`. The only supported request is the number of readable bytes."""
     del arg, mutate_flag
     number = fd if isinstance(fd, int) else fd.fileno()
@@ -187,7 +194,7 @@ class RandomDevice(OpenFile):
 
 
 class StreamDevice(OpenFile):
-    """The file `/dev/stdout` or `/dev/stderr`. The real one would be the terminal or the log file of the simulator."""
+    """`/dev/stdout` or `/dev/stderr`. The real file would be the simulator's own terminal or log."""
 
     def __init__(self, descriptor: int) -> None:
         super().__init__()
@@ -199,7 +206,7 @@ class StreamDevice(OpenFile):
 
     def write(self, data: memoryview) -> int:
         """Record the data like printed text."""
-        return _write_outside(self._descriptor, data)
+        return _write_real(self._descriptor, data)
 
 
 _DEVICES: Final[dict[str, Callable[[], OpenFile]]] = {
@@ -212,8 +219,10 @@ _DEVICES: Final[dict[str, Callable[[], OpenFile]]] = {
 class DescriptorFile(io.RawIOBase):
     """The file object that `open` returns for a simulated descriptor."""
 
-    def __init__(self, descriptor: int, mode: str, *, closes: bool) -> None:
-        self._descriptor, self._mode, self._closes = descriptor, mode, closes
+    def __init__(self, descriptor: int, mode: str, *, closefd: bool) -> None:
+        self._descriptor = descriptor
+        self._mode = mode
+        self._closefd = closefd
         self.name = descriptor
 
     def fileno(self) -> int:
@@ -249,43 +258,51 @@ class DescriptorFile(io.RawIOBase):
         """Close the file, and also its descriptor if the file owns it."""
         if not self.closed:
             super().close()
-            if self._closes:
+            if self._closefd:
                 close(self._descriptor)
 
 
-def _open_descriptor(
+def _make_file_object(
     descriptor: int,
     mode: str,
     buffering: int,
     encoding: str | None,
     errors: str | None,
     newline: str | None,
-    closes: bool,
+    closefd: bool,
 ) -> Any:
-    raw = DescriptorFile(descriptor, mode, closes=closes)
+    """Add buffering and text decoding to a simulated descriptor, as the built-in `open` does."""
+    raw = DescriptorFile(descriptor, mode, closefd=closefd)
     if buffering == 0:
         return raw
     size = io.DEFAULT_BUFFER_SIZE if buffering < 0 else buffering
     buffered: Any = io.BufferedReader(raw, size) if raw.readable() else io.BufferedWriter(raw, size)
-    return buffered if "b" in mode else io.TextIOWrapper(buffered, encoding, errors, newline, buffering == 1)
+    if "b" in mode:
+        return buffered
+    return io.TextIOWrapper(buffered, encoding, errors, newline, line_buffering=buffering == 1)
 
 
 def _open_content(content: bytes) -> int:
     """Return a descriptor from which these bytes can be read."""
     source = Pipe()
-    source.data, source.has_writer = bytearray(content), False
+    source.data = bytearray(content)
+    source.has_writer = False
     return KERNEL.open(PipeEnd(source, None))
 
 
-def _choose(simulated: Callable[..., Any], system: Callable[..., Any]) -> Callable[..., Any]:
+def _make_dispatcher(simulated: Callable[..., Any], system: Callable[..., Any]) -> Callable[..., Any]:
     """Return a function that calls `simulated` if its first argument is a simulated descriptor, else `system`."""
 
-    def chosen(fd: Any, *arguments: Any, **named: Any) -> Any:
-        number = fd if isinstance(fd, int) else fd.fileno() if hasattr(fd, "fileno") else -1
-        return (simulated if KERNEL.is_simulated(number) else system)(fd, *arguments, **named)
+    def dispatch(fd: Any, *arguments: Any, **named: Any) -> Any:
+        if isinstance(fd, int):
+            is_simulated = KERNEL.is_simulated(fd)
+        else:
+            is_simulated = hasattr(fd, "fileno") and KERNEL.is_simulated(fd.fileno())
+        function = simulated if is_simulated else system
+        return function(fd, *arguments, **named)
 
-    chosen.__name__ = chosen.__qualname__ = system.__name__
-    return chosen
+    dispatch.__name__ = dispatch.__qualname__ = system.__name__
+    return dispatch
 
 
 _BY_DESCRIPTOR: Final = (
@@ -296,48 +313,67 @@ _BY_DESCRIPTOR: Final = (
 
 _SYSTEM_WRITE: Final = posix.write
 _SYSTEM_SYNC: Final = posix.fsync
-_OWN_STREAMS: Final = [real.stat(file) for file in (1, 2, os.devnull) if os.path.exists(file)]  # noqa: PTH110  # descriptors
-"""The files of the descriptors 1 and 2 until a program redirects them. /dev/null always counts, because it may be one."""
+_ORIGINAL_STREAMS: Final = [real.stat(file) for file in (1, 2, os.devnull) if os.path.exists(file)]  # noqa: PTH110  # descriptors
+"""Identifies stdout and stderr before any redirection.
+
+/dev/null is always included, because the simulator's own output may or may not be going there.
+"""
 
 
-def _sync_outside(fd: Any) -> None:
-    """Sync a file of the system. The result for a standard stream would depend on how the simulator was started."""
-    if (fd if isinstance(fd, int) else fd.fileno()) not in {0, 1, 2}:
+def _sync_real(fd: Any) -> None:
+    """Sync a real file. Skip the standard streams, where the result depends on how we were started."""
+    number = fd if isinstance(fd, int) else fd.fileno()
+    if number not in {0, 1, 2}:
         _SYSTEM_SYNC(fd)
 
 
-def _write_outside(fd: int, data: Any, /) -> int:
-    """Write to a descriptor of the system. Data for standard output or error is recorded, unless `dup2` has redirected it."""
-    if fd not in {1, 2} or not any(os.path.samestat(real.fstat(fd), status) for status in _OWN_STREAMS):
+def _write_real(fd: int, data: Any, /) -> int:
+    """Write to a real descriptor. Capture stdout and stderr, unless `dup2` has redirected them."""
+    if fd not in {1, 2} or not any(os.path.samestat(real.fstat(fd), status) for status in _ORIGINAL_STREAMS):
         return _SYSTEM_WRITE(fd, data)
     stream: Any = sys.__stdout__ if fd == 1 else sys.__stderr__
     written: int = stream.buffer.write(data)
     return written
 
 
-def install() -> None:  # noqa: C901  # it counts the branches of the inner functions  # it counts the branches of the inner functions
-    """Replace the functions in `os` and in `posix`."""
-    replaced = {function.__name__: _choose(function, getattr(posix, function.__name__)) for function in _BY_DESCRIPTOR}
-    replaced["write"] = _choose(write, _write_outside)
+def install() -> None:
+    """Replace the descriptor functions of `os`, `posix` and `fcntl`, and both kinds of `open`."""
+    replaced = {
+        function.__name__: _make_dispatcher(function, getattr(posix, function.__name__)) for function in _BY_DESCRIPTOR
+    }
+    replaced["write"] = _make_dispatcher(write, _write_real)
     replaced |= {"pipe": pipe, "pipe2": pipe2}
-    replaced["fsync"] = replaced["fdatasync"] = _choose(fsync, _sync_outside)
+    replaced["fsync"] = replaced["fdatasync"] = _make_dispatcher(fsync, _sync_real)
     for module in (os, posix):
         vars(module).update(replaced)
-    fcntl.fcntl = _choose(control, fcntl.fcntl)
-    fcntl.ioctl = _choose(control_device, fcntl.ioctl)
-    system_open, system_open_descriptor = io.open, os.open
+    fcntl.fcntl = _make_dispatcher(simulated_fcntl, fcntl.fcntl)
+    fcntl.ioctl = _make_dispatcher(simulated_ioctl, fcntl.ioctl)
+    _replace_os_open()
+    _replace_builtin_open()
+
+
+def _replace_os_open() -> None:
+    system_open_descriptor = os.open
 
     def open_descriptor(path: Any, flags: int, mode: int = 0o777, *, dir_fd: int | None = None) -> int:
-        if not flags & (os.O_WRONLY | os.O_RDWR | os.O_CREAT) and (content := simulated_content(path)) is not None:
+        is_read_only = not flags & (os.O_WRONLY | os.O_RDWR | os.O_CREAT)
+        if is_read_only and (content := simulated_content(path)) is not None:
             return _open_content(content)
         if device := _DEVICES.get(os.fsdecode(path)):
             return KERNEL.open(device())
-        if dir_fd is not None and flags & WRITE_FLAGS:  # the audit event of this call lacks `dir_fd`
-            path = os.path.join(path_of(dir_fd), os.fsdecode(path))  # noqa: PTH118  # the path stays a text
+        if dir_fd is not None and flags & WRITE_FLAGS:
+            # The audit event omits `dir_fd`, so the check in `refusals.py` needs an absolute path.
+            path = os.path.join(path_of(dir_fd), os.fsdecode(path))  # noqa: PTH118  # must stay a string
         descriptor = system_open_descriptor(path, flags, mode, dir_fd=dir_fd)
         if flags & (os.O_WRONLY | os.O_RDWR):
             FILE_TIMES.opened(descriptor, path, dir_fd)
         return descriptor
+
+    os.open = open_descriptor
+
+
+def _replace_builtin_open() -> None:
+    system_open = io.open
 
     def open_any(
         file: Any,
@@ -349,10 +385,11 @@ def install() -> None:  # noqa: C901  # it counts the branches of the inner func
         closefd: bool = True,
         opener: Any = None,
     ) -> Any:
-        if "r" in mode and "+" not in mode and (content := simulated_content(file)) is not None:
+        is_read_only = "r" in mode and "+" not in mode
+        if is_read_only and (content := simulated_content(file)) is not None:
             file = _open_content(content)
         if isinstance(file, int) and KERNEL.is_simulated(file):
-            return _open_descriptor(file, mode, buffering, encoding, errors, newline, closefd)
+            return _make_file_object(file, mode, buffering, encoding, errors, newline, closefd)
         if isinstance(file, int) or opener is not None:
             return system_open(file, mode, buffering, encoding, errors, newline, closefd, opener)
         if os.fsdecode(file) in _DEVICES:
@@ -362,5 +399,4 @@ def install() -> None:  # noqa: C901  # it counts the branches of the inner func
             FILE_TIMES.opened(opened.fileno(), file)
         return opened
 
-    os.open = open_descriptor
     builtins.open = io.open = open_any

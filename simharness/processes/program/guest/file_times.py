@@ -1,8 +1,11 @@
-"""The status of a program's files: times from its virtual clock, and nothing that depends on the real file system.
+"""Make `os.stat` deterministic: virtual timestamps, stable inode numbers, and a fixed owner.
 
-The real system gives a changed file its own time. At the end of each turn, the files that were written get the virtual time. Other
-changes, such as those by SQLite, count from the time at which the program first sees them. Files that have not changed since the
-start of the run are as old as the run, because their real times differ between copies of a project.
+A program's files are real, so the kernel stamps them with the real time. We correct that as follows:
+
+- Files that Python has opened for writing are restamped with the virtual time at the end of each
+  *turn*, which is when all threads wait and virtual time can advance.
+- Files changed by C code, such as SQLite, are restamped when the program next calls `stat` on them.
+- Files that predate the run report its start time, because their real times differ between checkouts.
 """
 
 import os
@@ -22,32 +25,42 @@ from simharness.processes.program.guest.machine import USER_ID
 from simharness.processes.program.guest.system_files import simulated_content
 from simharness.processes.shared.process_protocol import WALL_START_NS
 
-_NS: Final = 1_000_000_000
+_NS_PER_S: Final = 1_000_000_000
 _BLOCK_BYTES: Final = 4096
-_stat, _fstat, _utime = os.stat, os.fstat, os.utime
+_SECTORS_PER_BLOCK: Final = _BLOCK_BYTES // 512
+"""`st_blocks` is measured in sectors of 512 bytes."""
+_DEVICE_ID: Final = 1
+_real_stat = os.stat
+_real_fstat = os.fstat
+_real_utime = os.utime
 
 
 class Inodes:
-    """Numbers each file by the name under which the program first sees it.
+    """Derives a file's inode number from the name under which the program first sees the file.
 
-    Real numbers, and their reuse, depend on the file system. This way a file also keeps its number when the program restarts.
+    Real inode numbers, and their reuse, depend on the file system. Using the name also lets a file
+    keep its number when the program restarts.
     """
 
     def __init__(self) -> None:
         self._numbers: dict[tuple[int, int], int] = {}
+        """Virtual inode numbers, by real (device, inode)."""
         self._deleted: dict[tuple[int, int], int] = {}
-        """The numbers of files that have no name. They may still be open."""
-        self._uses: Counter[str] = Counter()
+        """The same for unlinked files, which may still be open. A new file may reuse their real inode."""
+        self._name_uses: Counter[str] = Counter()
+        """How many files have had each name. This tells a replaced file from its predecessor."""
 
     def known_number(self, status: os.stat_result) -> int | None:
         """Return the number of the file with this real status, or None if it has none yet."""
-        return (self._numbers if status.st_nlink else self._deleted).get((status.st_dev, status.st_ino))
+        table = self._numbers if status.st_nlink else self._deleted
+        return table.get((status.st_dev, status.st_ino))
 
     def assign(self, status: os.stat_result, name: str) -> int:
         """Give a number to the file with this real status. The name must be the same on each machine."""
-        self._uses[name] += 1
-        number = self._uses[name] << 32 | crc32(os.fsencode(name))
-        (self._numbers if status.st_nlink else self._deleted)[status.st_dev, status.st_ino] = number
+        self._name_uses[name] += 1
+        number = self._name_uses[name] << 32 | crc32(os.fsencode(name))
+        table = self._numbers if status.st_nlink else self._deleted
+        table[status.st_dev, status.st_ino] = number
         return number
 
     @contextmanager
@@ -56,7 +69,8 @@ class Inodes:
         before = _real_status(path, dir_fd)
         yield
         if before is not None and (before.st_nlink == 1 or stat.S_ISDIR(before.st_mode)):
-            key, after = (before.st_dev, before.st_ino), _real_status(path, dir_fd)
+            key = (before.st_dev, before.st_ino)
+            after = _real_status(path, dir_fd)
             self._deleted.pop(key, None)
             if key in self._numbers and (after is None or after.st_ino != before.st_ino):
                 self._deleted[key] = self._numbers.pop(key)
@@ -64,7 +78,7 @@ class Inodes:
 
 def _real_status(path: Any, dir_fd: int | None) -> os.stat_result | None:
     with suppress(OSError):
-        return _stat(path, dir_fd=dir_fd, follow_symlinks=False)
+        return _real_stat(path, dir_fd=dir_fd, follow_symlinks=False)
     return None
 
 
@@ -72,28 +86,33 @@ INODES: Final = Inodes()
 
 
 class FileTimes:
-    """Replacements for the functions of `os` that read or write file times."""
+    """Replacements for the `os` functions that read or write file times.
+
+    A program calls `start` once, `opened` for each file it opens for writing, and `end_turn` after
+    each turn. Before `start`, every file counts as older than the run.
+    """
 
     def __init__(self) -> None:
         self._wall_ns: Callable[[], int] = lambda: WALL_START_NS
         self._directory = "(none)"
         """The peer's directory, with a final slash. Its path has no symbolic links."""
-        self._since_ns = sys.maxsize
+        self._real_start_ns = sys.maxsize
         """Real time at the start of the run."""
-        self._written: list[tuple[int, str]] = []
+        self._open_for_writing: list[tuple[int, str]] = []
         """Descriptors and paths of files that were opened for writing."""
 
     def start(self, directory: str, wall_ns: Callable[[], int]) -> None:
         """Use the clock of a peer, whose files are in `directory`."""
         self._directory = f"{directory}/"
         self._wall_ns = wall_ns
-        self._since_ns = _stat(f"{directory}/..").st_ctime_ns  # it has not changed since the start of the run
+        # The parent directory is created for this run and never changes, not even on a restart.
+        self._real_start_ns = _real_stat(f"{directory}/..").st_ctime_ns
 
     def stat(self, path: Any, *, dir_fd: int | None = None, follow_symlinks: bool = True) -> os.stat_result:
         """Return the status of a file."""
         if follow_symlinks and simulated_content(path) is not None:
-            return os.stat_result((stat.S_IFREG | 0o444, 1, 0, 1, 0, 0, 0, *[WALL_START_NS // _NS] * 3))
-        status = _stat(path, dir_fd=dir_fd, follow_symlinks=follow_symlinks)
+            return os.stat_result((stat.S_IFREG | 0o444, 1, 0, 1, 0, 0, 0, *[WALL_START_NS // _NS_PER_S] * 3))
+        status = _real_stat(path, dir_fd=dir_fd, follow_symlinks=follow_symlinks)
         return self.with_virtual_times(status, path, dir_fd)
 
     def lstat(self, path: Any, *, dir_fd: int | None = None) -> os.stat_result:
@@ -102,87 +121,103 @@ class FileTimes:
 
     def fstat(self, fd: int) -> os.stat_result:
         """Return the status of an open file."""
-        return self.with_virtual_times(_fstat(fd), fd)
+        return self.with_virtual_times(_real_fstat(fd), fd)
 
     def utime(self, path: Any, times: Any = None, **named: Any) -> None:
         """Set the times of a file; without times, to the present."""
         if times is None and "ns" not in named:
             named["ns"] = (self._wall_ns(), self._wall_ns())
-        _utime(path, times, **named)
+        _real_utime(path, times, **named)
 
     def opened(self, descriptor: int, path: Any, dir_fd: int | None = None) -> None:
         """Remember a file that was opened for writing."""
-        self._written.append((descriptor, _absolute(path, dir_fd)))
+        self._open_for_writing.append((descriptor, _absolute_path(path, dir_fd)))
 
     def end_turn(self) -> None:
-        """Give the files that were written in this turn the present time."""
-        written, self._written = self._written, []
+        """Stamp newly written files with the virtual time, and stop tracking those that are closed."""
+        written = self._open_for_writing
+        self._open_for_writing = []
         for descriptor, path in written:
             with suppress(OSError):  # the file may be gone, and the descriptor may be closed
-                status = _stat(path)
-                if stat.S_ISREG(status.st_mode) and self._is_real(status.st_mtime_ns):
-                    _utime(path, ns=(self._wall_ns(), self._wall_ns()))
-                if _fstat(descriptor).st_ino == status.st_ino:
-                    self._written.append((descriptor, path))
+                status = _real_stat(path)
+                if stat.S_ISREG(status.st_mode) and self._is_real_timestamp(status.st_mtime_ns):
+                    _real_utime(path, ns=(self._wall_ns(), self._wall_ns()))
+                if _real_fstat(descriptor).st_ino == status.st_ino:
+                    self._open_for_writing.append((descriptor, path))
 
     def with_virtual_times(self, status: os.stat_result, path: Any, dir_fd: int | None = None) -> os.stat_result:
-        """Return the status of a file with its virtual times."""
-        accessed_ns, modified_ns = status.st_atime_ns, status.st_mtime_ns
-        if status.st_ctime_ns < self._since_ns:
+        """Convert a real status into the one that the program sees. This may restamp the file."""
+        accessed_ns = status.st_atime_ns
+        modified_ns = status.st_mtime_ns
+        if status.st_ctime_ns < self._real_start_ns:
             accessed_ns = modified_ns = WALL_START_NS
-        elif self._is_real(modified_ns):
+        elif self._is_real_timestamp(modified_ns):
             modified_ns = self._wall_ns()
             with suppress(OSError):
-                self._set_own(_absolute(path, dir_fd), status, modified_ns)
-        if self._is_real(accessed_ns):
+                self._restamp_if_own(_absolute_path(path, dir_fd), status, modified_ns)
+        if self._is_real_timestamp(accessed_ns):
             accessed_ns = modified_ns
+
+        inode = INODES.known_number(status)
+        if inode is None:
+            inode = INODES.assign(status, self._portable_name(status, path, dir_fd))
+        links = status.st_nlink
+        size = status.st_size
+        if stat.S_ISDIR(status.st_mode):
+            # File systems disagree on both values for directories.
+            links = 2
+            size = _BLOCK_BYTES
+        blocks = (size + _BLOCK_BYTES - 1) // _BLOCK_BYTES
+
+        # A `stat_result` is built from ten positional fields and a dict of platform-specific extras.
+        # The pickle protocol gives us that dict.
         reduced: Any = status.__reduce__()
-        named = reduced[1][1]
+        _, (_, extras) = reduced
         times = {"atime": accessed_ns, "mtime": modified_ns, "ctime": modified_ns}
         for name, time_ns in times.items():
-            named |= {f"st_{name}": time_ns / _NS, f"st_{name}_ns": time_ns}
-        inode = INODES.known_number(status) or INODES.assign(status, self._portable_name(status, path, dir_fd))
-        links, size = (2, _BLOCK_BYTES) if stat.S_ISDIR(status.st_mode) else (status.st_nlink, status.st_size)
-        named |= {"st_blksize": _BLOCK_BYTES, "st_blocks": -(-size // _BLOCK_BYTES) * 8}  # in units of 512 bytes
-        fields = status.st_mode, inode, 1, links, USER_ID, USER_ID, size
-        return os.stat_result((*fields, *(time_ns // _NS for time_ns in times.values())), named)
+            extras[f"st_{name}"] = time_ns / _NS_PER_S
+            extras[f"st_{name}_ns"] = time_ns
+        extras["st_blksize"] = _BLOCK_BYTES
+        extras["st_blocks"] = blocks * _SECTORS_PER_BLOCK
+        seconds = [time_ns // _NS_PER_S for time_ns in times.values()]
+        return os.stat_result((status.st_mode, inode, _DEVICE_ID, links, USER_ID, USER_ID, size, *seconds), extras)
 
     def _portable_name(self, status: os.stat_result, path: Any, dir_fd: int | None) -> str:
-        """Return the path of a file below the peer's directory. All other files have one name, because their paths differ."""
+        """Return a path relative to the peer's directory. Other paths vary between machines, and give ""."""
         with suppress(OSError):
-            absolute = f"{_absolute(path, dir_fd)}/"
+            absolute = f"{_absolute_path(path, dir_fd)}/"
             if status.st_nlink and absolute.startswith(self._directory):
                 return f"./{absolute.removeprefix(self._directory)}"
         return ""
 
-    def _set_own(self, path: str, status: os.stat_result, time_ns: int) -> None:
+    def _restamp_if_own(self, path: str, status: os.stat_result, time_ns: int) -> None:
         """Set the time of a file in the peer's directory. Files outside may belong to others."""
         follows = not stat.S_ISLNK(status.st_mode)
-        if f"{path}/".startswith(self._directory) and _stat(path, follow_symlinks=follows).st_ino == status.st_ino:
-            _utime(path, ns=(time_ns, time_ns), follow_symlinks=follows)
+        if f"{path}/".startswith(self._directory) and _real_stat(path, follow_symlinks=follows).st_ino == status.st_ino:
+            _real_utime(path, ns=(time_ns, time_ns), follow_symlinks=follows)
 
-    def _is_real(self, time_ns: int) -> bool:
+    def _is_real_timestamp(self, time_ns: int) -> bool:
         """Return whether the real system has set this time during the run."""
-        return self._since_ns <= time_ns <= real.time_ns()
+        return self._real_start_ns <= time_ns <= real.time_ns()
 
 
-def _absolute(path: Any, dir_fd: int | None) -> str:
+def _absolute_path(path: Any, dir_fd: int | None) -> str:
     if isinstance(path, int):
         return path_of(path)
     directory = "." if dir_fd is None else path_of(dir_fd)
-    return os.path.abspath(os.path.join(directory, os.fsdecode(path)))  # noqa: PTH100, PTH118  # it stays a text
+    return os.path.abspath(os.path.join(directory, os.fsdecode(path)))  # noqa: PTH100, PTH118  # must stay a string
 
 
 FILE_TIMES: Final = FileTimes()
 
 
 def install() -> None:
-    """Replace the functions of `os`. The module `posix` keeps its own, with which Python finds outdated compiled modules."""
+    """Replace the functions of `os`. `posix.stat` stays real, as imports use it to detect stale bytecode."""
     replaced: dict[str, Any] = {name: getattr(FILE_TIMES, name) for name in ("stat", "lstat", "fstat", "utime")}
     for name in ("rename", "replace"):
-        replaced[name] = _after_end_of_turn(getattr(os, name))
+        replaced[name] = _wrap_rename(getattr(os, name))
     for name in ("remove", "unlink", "rmdir"):
-        replaced[name] = _forgetting_inode(getattr(os, name))
+        replaced[name] = _wrap_remove(getattr(os, name))
     for name, function in replaced.items():
         for supported in (os.supports_dir_fd, os.supports_fd, os.supports_follow_symlinks):
             if getattr(os, name) in supported:
@@ -200,8 +235,8 @@ def install() -> None:
     )
 
 
-def _after_end_of_turn(function: Callable[..., None]) -> Callable[..., None]:
-    """Return a function that first sets the times of written files, because it changes their paths."""
+def _wrap_rename(function: Callable[..., None]) -> Callable[..., None]:
+    """Wrap `rename` or `replace`. Written files are tracked by path, so they must be stamped first."""
 
     def rename(source: Any, target: Any, **named: Any) -> None:
         FILE_TIMES.end_turn()
@@ -211,7 +246,7 @@ def _after_end_of_turn(function: Callable[..., None]) -> Callable[..., None]:
     return rename
 
 
-def _forgetting_inode(function: Callable[..., None]) -> Callable[..., None]:
+def _wrap_remove(function: Callable[..., None]) -> Callable[..., None]:
     """Return a function that removes a name, and forgets the inode number of a file that is then gone."""
 
     def remove(path: Any, *, dir_fd: int | None = None) -> None:

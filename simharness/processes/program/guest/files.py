@@ -1,4 +1,8 @@
-"""Files of a program. Directory listings are sorted."""
+"""Make a program's directory listings and `os.access` independent of the real machine.
+
+Listings are sorted, because their natural order depends on the file system. Paths in `/etc`, `/proc`
+and `/sys` are simulated or hidden, as `system_files.py` decides.
+"""
 
 import glob
 import os
@@ -10,7 +14,9 @@ from typing import Any, Final, Self
 
 from simharness.processes.program.guest.system_files import simulated_content
 
-_listdir, _scandir, _access = os.listdir, os.scandir, os.access
+_real_listdir = os.listdir
+_real_scandir = os.scandir
+_real_access = os.access
 
 
 class SortedEntries:
@@ -37,24 +43,27 @@ class SortedEntries:
 
 
 class FileFunctions:
-    """Replacements for the functions of `os` that list directories."""
+    """Replacements for `os` functions. Like built-ins, bound methods are not rebound if a class stores them."""
 
     def listdir(self, path: Any = ".") -> list[Any]:
         """Return the names in a directory, sorted."""
-        simulated_content(path)  # raises for a directory of the system
-        return sorted(_listdir(path))
+        simulated_content(path)  # raises FileNotFoundError for a hidden system directory
+        return sorted(_real_listdir(path))
 
     def scandir(self, path: Any = ".") -> SortedEntries:
         """Return the entries of a directory, sorted by name."""
-        simulated_content(path)  # raises for a directory of the system
-        return SortedEntries(_scandir(path))
+        simulated_content(path)  # raises FileNotFoundError for a hidden system directory
+        return SortedEntries(_real_scandir(path))
 
     def access(self, path: Any, mode: int, **named: Any) -> bool:
         """Return whether the program may use a file in this mode."""
         try:
-            return _access(path, mode, **named) if simulated_content(path) is None else mode in {os.F_OK, os.R_OK}
+            content = simulated_content(path)
         except FileNotFoundError:
             return False
+        if content is None:
+            return _real_access(path, mode, **named)
+        return mode in {os.F_OK, os.R_OK}  # simulated files are read-only
 
 
 FILES: Final = FileFunctions()
@@ -64,5 +73,5 @@ def install() -> None:
     """Replace the functions of `os`."""
     for module in (os, posix):
         vars(module).update(listdir=FILES.listdir, scandir=FILES.scandir, access=FILES.access)
-    if sys.version_info[:2] == (3, 13):  # its `Path.glob` has kept the original
+    if sys.version_info[:2] == (3, 13):  # in this version, `Path.glob` keeps a reference to the real function
         glob._StringGlobber.scandir = FILES.scandir  # type: ignore[attr-defined]  # private, so it has no stub

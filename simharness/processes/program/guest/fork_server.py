@@ -1,4 +1,14 @@
-"""The fork server and the templates that it forks. A template imports modules once, and then forks a process for each program."""
+"""The main loops of the fork server and its templates. `template_process.py` is the engine's side.
+
+Starting Python and importing packages is slow, so programs are forked in two steps:
+
+1. The *fork server* (`serve`) has a patched standard library, and forks templates.
+2. A *template* (`_run_template`) confines itself, imports a set of modules, and forks programs.
+3. A *program* (`_run_program`) runs one peer.
+
+Each process has its own socket to the engine, and exits when that socket closes. Since `os` is
+patched, process management goes through `real`, which has the original functions.
+"""
 
 import _socket
 import array
@@ -43,27 +53,32 @@ from simharness.processes.shared.process_protocol import (
 )
 
 _OWN_DESCRIPTORS_FROM: Final = 900
-"""Lower descriptors belong to the program."""
+"""Our sockets are moved up here, to leave the low descriptors to the program."""
 _SIGKILL: Final = 9
+_DESCRIPTOR_BYTES: Final = 4
+_STILL_RUNNING: Final = -1
 
 
 def serve(control: "_socket.socket", program: Program, watch: ImportWatch) -> NoReturn:
-    """Fork a template for each request of the engine. Remove all files when the engine has ended, even after a crash."""
+    """Fork templates on request. Remove all temporary files when the engine exits or crashes."""
     directory = sys.argv[2]
     site.main()
     for name in [name for name in os.environ if name not in BASE_ENVIRONMENT]:  # only Python's start needed them
         del os.environ[name]
-    sysconfig.get_config_vars()  # it reads HOME, which would keep each package that calls it from being shared
+    # Fill this cache now. Doing so reads HOME, which would bar the calling package from preloading.
+    sysconfig.get_config_vars()
     harmless_calls.redirect_bytecode(f"{directory}/bytecode")
     logging.getLogger().setLevel(logging.INFO)  # before the imports, because a module may set another level
     gc.disable()
     gc.collect()
     gc.freeze()
+
     templates: list[int] = []
     with suppress(DisconnectedError, ConnectionError):
         while True:
             _execute_command(control, partial(_run_template, program, watch), templates)
-            templates[:] = [pid for pid in templates[:-1] if not real.waitpid(pid, os.WNOHANG)[0]] + templates[-1:]
+            _reap_templates(templates)
+
     if confinement.IS_SUPPORTED:  # elsewhere a template must kill its programs itself, when its connection ends
         for pid in templates:
             real.kill(pid, _SIGKILL)
@@ -72,46 +87,65 @@ def serve(control: "_socket.socket", program: Program, watch: ImportWatch) -> No
     real.exit_process(0)
 
 
+def _reap_templates(templates: list[int]) -> None:
+    """Reap and remove the templates that have exited. The last entry was only just forked."""
+    for pid in templates[:-1]:
+        has_exited, _ = real.waitpid(pid, os.WNOHANG)
+        if has_exited:
+            templates.remove(pid)
+
+
 def _execute_command(control: "_socket.socket", run_child: Callable[[int], NoReturn], children: list[int]) -> None:
-    """Carry out one command of the engine.
+    """Receive one command (`fork`, `dump`, `poll` or `kill`), carry it out, and reply.
+
+    The reply is the child's pid, except that `poll` gets a wait status or `_STILL_RUNNING`.
+
+    Args:
+        control: This process's socket to the engine.
+        run_child: Runs in a new child, and gets the descriptor of the child's socket to the engine.
+        children: The children that have not been reaped. Updated in place.
 
     Raises:
         DisconnectedError: If the engine has ended.
     """
-    data, ancillary, _, _ = control.recvmsg(COMMAND.size, _socket.CMSG_SPACE(4))
+    data, ancillary, _, _ = control.recvmsg(COMMAND.size, _socket.CMSG_SPACE(_DESCRIPTOR_BYTES))
     if not data:
         raise DisconnectedError
     command, pid = COMMAND.unpack(data)
+    reply = pid
     if command == b"fork":
-        theirs = array.array("i", ancillary[0][2][:4])[0]
-        pid = real.fork()
-        if not pid:
-            own = fcntl.fcntl(theirs, fcntl.F_DUPFD_CLOEXEC, _OWN_DESCRIPTORS_FROM)
-            os.close(theirs)
+        _level, _type, payload = ancillary[0]
+        (received_descriptor,) = array.array("i", payload[:_DESCRIPTOR_BYTES])
+        child_pid = real.fork()
+        if child_pid == 0:
+            descriptor = fcntl.fcntl(received_descriptor, fcntl.F_DUPFD_CLOEXEC, _OWN_DESCRIPTORS_FROM)
+            os.close(received_descriptor)
             control.close()
             sandbox.end_with_parent()
-            run_child(own)
-        children.append(pid)
-        os.close(theirs)
+            run_child(descriptor)
+        children.append(child_pid)
+        os.close(received_descriptor)
+        reply = child_pid
     elif command == b"dump":
         real.kill(pid, DUMP_SIGNAL)
-    elif command == b"poll":  # the answer is the status of `waitpid`, or -1 while the process runs
-        ended, status = real.waitpid(pid, os.WNOHANG)
-        if ended:
+    elif command == b"poll":
+        has_exited, status = real.waitpid(pid, os.WNOHANG)
+        if has_exited:
             children.remove(pid)
-        pid = status if ended else -1
-    elif pid in children:
+        reply = status if has_exited else _STILL_RUNNING
+    elif command == b"kill" and pid in children:  # `poll` may already have reaped it
         real.kill(pid, _SIGKILL)
         real.waitpid(pid, 0)
         children.remove(pid)
-    control.sendall(COMMAND.pack(command, pid))
+    control.sendall(COMMAND.pack(command, reply))
 
 
 def _run_template(program: Program, watch: ImportWatch, descriptor: int) -> NoReturn:
     """Confine this process, import the modules that the engine names, and then fork one process for each program."""
-    control, channel = real.socket(fileno=descriptor), Channel(descriptor)
+    control = real.socket(fileno=descriptor)
+    channel = Channel(descriptor)
     children: list[int] = []
-    stderr = sys.stderr  # the real one
+    stderr = sys.stderr  # saved before output capturing replaces it
     try:
         setup = msgspec.msgpack.decode(channel.receive(), type=TemplateSetup)
         os.environ.update(setup.env)
@@ -133,14 +167,17 @@ def _run_template(program: Program, watch: ImportWatch, descriptor: int) -> NoRe
         for pid in children:
             with suppress(OSError):  # see `sandbox.end_with_parent`
                 real.kill(pid, _SIGKILL)
-    except BaseException:  # noqa: BLE001  # a fault of ours
+    except BaseException:  # noqa: BLE001  # a bug in the simulator
         traceback.print_exc(file=stderr)
     finally:
         real.exit_process(0)
 
 
 def _confine(control: "_socket.socket", setup: TemplateSetup) -> bool:
-    """Confine this process and its children. Send the listener of the filter to the engine, and return whether there is one."""
+    """Confine this process and its children. Return whether the engine can monitor their system calls.
+
+    The engine expects one byte, with the seccomp listener attached if there is one.
+    """
     confinement.restrict_writes(setup.paths_of_programs)
     listener = sandbox.pass_calls_to_engine(control.fileno())
     if listener is None:
@@ -154,29 +191,34 @@ def _confine(control: "_socket.socket", setup: TemplateSetup) -> bool:
 
 
 def _preload(channel: Channel, watch: ImportWatch, setup: TemplateSetup) -> None:
-    """Import modules until the engine names none. End the process if one cannot be shared."""
+    """Import modules until the engine sends an empty name.
+
+    If an import uses per-peer state or makes a forbidden call, report that and exit. The engine then
+    starts a new template without the module.
+    """
     environment: dict[bytes, bytes] = dict(os.environb)
-    known: list[str] = []
+    already_loaded: list[str] = []
 
     def give_up(reason: str, _objection: str = "") -> NoReturn:
-        running, finished = progress_of_import(known, environment)
+        running, finished = progress_of_import(already_loaded, environment)
         channel.send(ImportResult(not_shared=reason, running=running, finished=finished))
         real.exit_process(0)
 
     GUARD.start(setup.paths, give_up, lambda error: give_up(str(error)))
     with watch.watching(setup.peer_variables, give_up):
         while (request := msgspec.msgpack.decode(channel.receive(), type=ImportRequest)).name:
-            known = list(sys.modules)
+            already_loaded = list(sys.modules)
             with watch.importing():
-                error = _import(request)
+                error = _import_module(request)
             channel.send(ImportResult(error=error))
     GUARD.access = None
 
 
-def _import(request: ImportRequest) -> str:
-    """Import a module. Return an error message, or an empty text."""
+def _import_module(request: ImportRequest) -> str:
+    """Import a module. Return an error message if a required import fails, and "" otherwise."""
+    load = pkgutil.resolve_name if request.is_optional else importlib.import_module
     try:
-        (pkgutil.resolve_name if request.is_optional else importlib.import_module)(request.name)
+        load(request.name)
     except BaseException as error:  # noqa: BLE001  # whatever the module raises, also `SystemExit`
         return "" if request.is_optional else f"{request.name}: {type(error).__name__}: {error}"
     return ""
@@ -191,7 +233,7 @@ def _run_program(program: Program, is_monitored: bool, descriptor: int) -> NoRet
         program.run(channel)
     except DisconnectedError:
         pass
-    except BaseException:  # noqa: BLE001  # a fault of ours, as the program's own are caught
+    except BaseException:  # noqa: BLE001  # a bug in the simulator; `run` catches the program's own errors
         channel.send(TurnEnd([], [], None, error=traceback.format_exc()))
     finally:
         real.exit_process(0)

@@ -1,4 +1,7 @@
-"""Replaces harmless things that Python does with real files and processes, so that they need no exception from the rules.
+"""Redirect harmless uses of the real machine, so that they do not trip the sandbox.
+
+A program may neither start processes nor write outside its directory (`refusals.py`). The standard
+library does both behind the scenes. Instead of making exceptions, we remove the need:
 
 - Compiled modules are written to a temporary directory, not beside their source.
 - The locks and values of `multiprocessing` need no file in `/dev/shm`. Thread pools and progress bars create such locks.
@@ -18,13 +21,15 @@ from typing import Any, Final
 from simharness.processes.program.guest.blocking import block, now_ns, wake
 
 _RECURSIVE: Final = 0
-_REAL_TEMPORARY: Final = ("/tmp", "/var/tmp", "/usr/tmp")  # noqa: S108  # these are left out
-_NS: Final = 1_000_000_000
+"""The `kind` of a recursive lock: `multiprocessing.synchronize.RECURSIVE_MUTEX`."""
+_REAL_TEMP_DIRECTORIES: Final = ("/tmp", "/var/tmp", "/usr/tmp")  # noqa: S108  # these are left out
+_NS_PER_S: Final = 1_000_000_000
 
 
 def redirect_bytecode(directory: str) -> None:
     """Write compiled modules below `directory`. Unlike with `sys.pycache_prefix`, existing `__pycache__` files are still read."""
-    get_data, set_data = SourceFileLoader.get_data, SourceFileLoader.set_data
+    get_data = SourceFileLoader.get_data
+    set_data = SourceFileLoader.set_data
 
     def read(loader: SourceFileLoader, path: str) -> bytes:
         if str(path).endswith(".pyc"):
@@ -35,11 +40,15 @@ def redirect_bytecode(directory: str) -> None:
     def write(loader: SourceFileLoader, path: str, data: Any, **named: Any) -> None:
         set_data(loader, f"{directory}/{path}", data, **named)
 
-    SourceFileLoader.get_data, SourceFileLoader.set_data = read, write  # type: ignore[assignment]  # a stand-in
+    SourceFileLoader.get_data = read  # type: ignore[assignment]  # a stand-in
+    SourceFileLoader.set_data = write  # type: ignore[assignment]  # a stand-in
 
 
 class SemLock:
-    """`_multiprocessing.SemLock` for the threads of one process: a semaphore, or a recursive lock."""
+    """Replaces `_multiprocessing.SemLock` with a semaphore or recursive lock for one process's threads.
+
+    `multiprocessing.synchronize` relies on the names of the original, including the private methods.
+    """
 
     SEM_VALUE_MAX: Final = 2**31 - 1
     name = None
@@ -50,21 +59,31 @@ class SemLock:
         del name, unlink
         if value < 0:
             raise OSError(errno.EINVAL, "Invalid argument")
-        self.kind, self.maxvalue, self._value = kind, maxvalue, value
-        self._acquisitions = self._owner = 0
+        self.kind = kind
+        self.maxvalue = maxvalue
+        self._value = value
+        self._acquisitions = 0
+        """Acquisitions minus releases. A recursive lock changes `_value` only at the outermost level."""
+        self._owner = 0
+        """The thread that last decreased the value."""
 
     def acquire(self, block: bool = True, timeout: float | None = None) -> bool:
         """Decrease the value, and wait until that is possible. Return False if it was not possible in time."""
-        if not (self.kind == _RECURSIVE and self._is_mine()):
-            if not self._value and not (block and self._wait(timeout)):
-                return False
-            self._value -= 1
-            self._owner = SemLock.current_thread()
+        if self.kind == _RECURSIVE and self._is_mine():
+            self._acquisitions += 1
+            return True
+        is_available = self._value > 0
+        if not is_available and block:
+            is_available = self._wait(timeout)
+        if not is_available:
+            return False
+        self._value -= 1
+        self._owner = SemLock.current_thread()
         self._acquisitions += 1
         return True
 
     def _wait(self, timeout: float | None) -> bool:
-        return block(lambda: self._value > 0, None if timeout is None else now_ns() + int(timeout * _NS))
+        return block(lambda: self._value > 0, None if timeout is None else now_ns() + int(timeout * _NS_PER_S))
 
     def release(self) -> None:
         """Undo one `acquire`."""
@@ -96,10 +115,10 @@ class SemLock:
 
 
 class SharedValueFinder:
-    """Lets `multiprocessing.Value` and `Array` keep their memory in the peer's directory."""
+    """An import hook that makes `multiprocessing.Value` and `Array` use TMPDIR instead of `/dev/shm`."""
 
     def find_spec(self, name: str, *_: object) -> None:
-        """Leave all modules to the next finder."""
+        """Apply the patch when it is first needed. The actual import is left to the next finder."""
         if name == "multiprocessing.sharedctypes":
             from multiprocessing import heap  # noqa: PLC0415  # few programs use it
 
@@ -116,7 +135,10 @@ def _find_in_linker_cache(name: str) -> str | None:
 
 
 def _without_thread_names(find: Callable[[Any, Any], Any]) -> Any:
-    """Hide the C functions for the name of a thread. trio gives them a simulated thread's number, which they take for a pointer."""
+    """Wrap the symbol lookup of `ctypes` to hide the functions that get and set thread names.
+
+    trio would pass them a simulated thread id, which they would dereference as a pointer.
+    """
 
     def find_function(library: object, name: object) -> Any:
         if name in {"pthread_setname_np", "pthread_getname_np"}:
@@ -127,7 +149,7 @@ def _without_thread_names(find: Callable[[Any, Any], Any]) -> Any:
 
 
 def install() -> None:
-    """Replace the locks and the search for libraries."""
+    """Install all replacements except `redirect_bytecode`, which needs a directory."""
     import _multiprocessing  # type: ignore[import-not-found]  # noqa: PLC0415  # it has no stub
     import _thread  # noqa: PLC0415  # after its parts are replaced
     import ctypes.util  # noqa: PLC0415  # it imports `threading`, whose parts must be replaced before
@@ -137,7 +159,9 @@ def install() -> None:
     vars(_multiprocessing)["SemLock"] = SemLock
     sys.meta_path.insert(0, SharedValueFinder())
     candidates = vars(tempfile)["_candidate_tempdir_list"]
-    vars(tempfile)["_candidate_tempdir_list"] = lambda: [path for path in candidates() if path not in _REAL_TEMPORARY]
+    vars(tempfile)["_candidate_tempdir_list"] = lambda: [
+        path for path in candidates() if path not in _REAL_TEMP_DIRECTORIES
+    ]
     if sys.platform == "linux":
         ctypes.util.find_library = _find_in_linker_cache
         ctypes.CDLL.__getitem__ = _without_thread_names(ctypes.CDLL.__getitem__)

@@ -1,6 +1,8 @@
-"""The simulated kernel of a program's machine: descriptors, their readiness, and pipes.
+"""A program's simulated kernel: the descriptor table, pipes, and waiting for I/O.
 
-Simulated descriptors have numbers that no real descriptor of the process can have, so both kinds can be used together.
+The replacements for sockets, `select` and `os.read` build on this module. An `OpenFile` never blocks;
+it only reports its `readiness()` as poll flags, and `wait_for` adds the blocking. Simulated
+descriptors start at `FIRST_DESCRIPTOR`, far above the real ones, so a number shows which kind it is.
 """
 
 import _socket as real
@@ -23,13 +25,14 @@ _PIPE_CAPACITY: Final = 65_536
 
 
 def wait_for(file: OpenFile, events: int, timeout_ns: int | None) -> None:
-    """Wait until the file is ready for one of `events`, or has failed. A timeout of 0 does not wait.
+    """Wait until the file is ready for one of `events`, or has failed or hung up.
 
-    Without a timeout, the mode and the options of the file decide how long.
+    `timeout_ns` is Python's socket timeout. If it is None, the file's blocking mode and its
+    SO_RCVTIMEO or SO_SNDTIMEO option apply instead.
 
     Raises:
-        BlockingIOError: If it is not ready, and the timeout is 0 or that of the file.
-        TimeoutError: If it was not ready in time.
+        BlockingIOError: If the call must not wait, or the file's own timeout has expired.
+        TimeoutError: If a positive `timeout_ns` has expired.
     """
 
     def is_ready() -> bool:
@@ -48,7 +51,7 @@ def wait_for(file: OpenFile, events: int, timeout_ns: int | None) -> None:
 
 
 def wait_and_write(file: OpenFile, data: memoryview, timeout_ns: int | None) -> int:
-    """Wait and write, as one system call does. A blocking call takes all data, unless an error stops it halfway."""
+    """Write like one system call, and return the count. A blocking write is partial only after an error."""
     wait_for(file, WRITABLE, timeout_ns)
     count = file.write(data)
     with suppress(BlockingIOError):
@@ -61,13 +64,16 @@ def wait_and_write(file: OpenFile, data: memoryview, timeout_ns: int | None) -> 
 
 
 class Pipe:
-    """Bytes on their way from one open file to another."""
+    """A bounded one-way byte buffer. Callers must wait for readiness before they read or write."""
 
     def __init__(self) -> None:
         self.data = bytearray()
-        self.has_reader = self.has_writer = True
+        self.has_reader = True
+        self.has_writer = True
         self.capacity = _PIPE_CAPACITY
-        self.reads = self.writes = 0
+        # Edge-triggered epoll detects new activity by these operation counts.
+        self.reads = 0
+        self.writes = 0
 
     def reader_flags(self) -> int:
         """Return the readiness flags of the reading end."""
@@ -101,24 +107,34 @@ class Pipe:
 
 
 class PipeEnd(OpenFile):
-    """One end of a pipe, or of a pair of connected sockets. Such a pair consists of two pipes."""
+    """One end of a pipe or socket pair, which reads from `source` and writes to `target`.
+
+    An end of a pipe has only one of the two. An end of a socket pair has both.
+    """
 
     def __init__(self, source: Pipe | None, target: Pipe | None) -> None:
         super().__init__()
-        self.source, self.target = source, target
+        self.source = source
+        self.target = target
 
     def apply_options(self) -> None:
-        """Set the size of the buffer. In the Unix domain, only that of the sender counts."""
+        """Apply SO_SNDBUF. Unix domain sockets ignore the receiver's buffer size."""
         if self.target is not None:
             self.target.capacity = int(self.options.get("SO_SNDBUF", _PIPE_CAPACITY))
 
     def option(self, name: str) -> int | bytes:
         """Return the value of an option of a pair of sockets."""
-        return {"SO_TYPE": int(real.SOCK_STREAM), "SO_DOMAIN": int(real.AF_UNIX)}.get(name, super().option(name))
+        if name == "SO_TYPE":
+            return int(real.SOCK_STREAM)
+        if name == "SO_DOMAIN":
+            return int(real.AF_UNIX)
+        return super().option(name)
 
     def progress(self) -> tuple[int, int]:
         """Return how often the other end has written and read."""
-        return self.source.writes if self.source else 0, self.target.reads if self.target else 0
+        writes = self.source.writes if self.source else 0
+        reads = self.target.reads if self.target else 0
+        return writes, reads
 
     def readiness(self) -> int:
         """Return the readiness flags of this end."""
@@ -151,21 +167,31 @@ class PipeEnd(OpenFile):
 
 
 class Kernel:
-    """The simulated descriptors of the process, and its network."""
+    """The process's simulated descriptor table and network stack.
+
+    Every descriptor ever issued is either in `_files` or in the min-heap `_free`, so together they
+    form a contiguous range. A file's `references` counts its descriptors, and the file is closed
+    when that count reaches zero.
+    """
 
     def __init__(self) -> None:
+        # Both are placeholders, which a program replaces when it starts.
         self.stack = Stack("localhost", ["localhost"])
         self.socket_faults = SocketFaults(lambda *_, **__: None)
         self.is_installed = False
+        """Whether `networking.install` has patched the standard library."""
         self.unix_ports: dict[str, Endpoint] = {}
         """Address of each listening Unix domain socket, by path."""
         self._files: dict[int, OpenFile] = {}
         self._free: list[int] = []
         self.arrival_order: dict[int, int] = {}
-        """The rank of each descriptor that was readable before the last packet of this turn."""
+        """The order in which descriptors became readable, if the engine delivers several packets at once.
+
+        `epoll` reports descriptors in this order, followed by those that have no entry.
+        """
 
     def note_arrivals(self) -> None:
-        """Rank the descriptors that have become readable."""
+        """Add newly readable descriptors to `arrival_order`. Called between two packets."""
         for descriptor, file in self._files.items():
             if file.readiness() & READABLE:
                 self.arrival_order.setdefault(descriptor, len(self.arrival_order))
@@ -183,7 +209,7 @@ class Kernel:
         Raises:
             OSError: EBADF, if there was no such descriptor.
         """
-        file.references += 1
+        file.references += 1  # first, so that the file stays open if `descriptor` already refers to it
         if descriptor in self._files:
             self.close(descriptor)
         if descriptor not in self._free:

@@ -1,4 +1,4 @@
-"""Connects the process to the simulated network."""
+"""Connect a program to the simulated network by replacing sockets, `select`, descriptors and TLS."""
 
 from simharness.processes.net.stack import Stack
 from simharness.processes.program.guest.blocking import wake
@@ -8,10 +8,11 @@ from simharness.processes.program.guest.kernel import KERNEL
 def install(stack: Stack) -> None:
     """Use `stack` as the network of this process.
 
-    The first call replaces `_socket`, `select` and similar modules. It must come before any import of `socket`. A template calls it
-    with any stack. Each process that is forked from it calls it again with its own stack.
+    The fork server calls this first, with a placeholder stack, to install the replacements. That must
+    happen before anything imports `socket`. Each forked program then calls it with its own stack.
     """
-    KERNEL.stack, stack.on_change = stack, wake
+    KERNEL.stack = stack
+    stack.on_change = wake
     if KERNEL.is_installed:
         return
     KERNEL.is_installed = True

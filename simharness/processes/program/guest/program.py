@@ -1,4 +1,13 @@
-"""Runs one program in a process that a template has forked."""
+"""Run the user's program inside a peer's process, from set-up to exit.
+
+The process is forked from a *template*, in which the standard library is already patched
+(`bootstrap.py`). `Program` gives the patches this peer's identity, clock and seed, calls the entry
+point, and imitates the interpreter's shutdown. Errors and exit statuses become events, which reach
+the engine at the end of each *turn*, when all threads wait (`turns.py`).
+
+`stall_points._CALLERS` recognizes the frames that call user code by name: `Program.run`,
+`_run_to_end`, `_guarded` and the lambdas in `_load`. Update it if you change that call chain.
+"""
 
 import _random
 import asyncio
@@ -15,7 +24,7 @@ import traceback
 from collections.abc import Callable, Iterable
 from functools import partial
 from types import FrameType
-from typing import TYPE_CHECKING, Any, Final, NoReturn
+from typing import TYPE_CHECKING, Any, Final, NoReturn, cast
 
 import msgspec
 
@@ -60,7 +69,11 @@ _decode_start = msgspec.msgpack.Decoder(ProgramStart).decode
 
 
 class Program:
-    """One program on its simulated machine: the clock, network, files and other replaced parts."""
+    """The life cycle of a program.
+
+    The fork server creates the object, a template calls `prepare`, and each forked process calls
+    `run` on its own copy. Both a normal exit and a fatal signal go through `_record_end`.
+    """
 
     def __init__(
         self,
@@ -70,21 +83,29 @@ class Program:
         source: randomness.SystemRandomness,
     ) -> None:
         self._randomness = source
-        self._scheduler, self._machine, self._signals = scheduler, virtual_machine, system_signals
+        self._scheduler = scheduler
+        self._machine = virtual_machine
+        self._signals = system_signals
         self._signals.end = self._end_by_signal
-        self.log = EventLog(heaps=(id(self), id(type(self))))  # Python keeps small and large objects apart
+        # One sample address from each heap: Python allocates small and large objects separately.
+        self.log = EventLog(heaps=(id(self), id(type(self))))
         self.arcs: list[Arc] = []
-        """The recorded lines that the engine has not got yet."""
+        """Code coverage that has not been sent to the engine yet."""
         self._end_is_explained = False
-        """Whether the program has raised an error, or exits in its handler of a signal of the scenario."""
+        """Whether a nonzero exit status needs no failure of its own.
+
+        That is so after an uncaught exception, and on exit from the handler of a scenario's signal.
+        """
         self._exits_after_bug = False
+        """Whether the program exited while handling an exception that indicates a bug."""
         self._scenario_signals: set[int] = set()
+        """The signals that the scenario has sent. Dying from one of them is not a failure."""
         self._failures = Failures(self.log)
         self._turns: Turns
         os._exit = self._exit
 
     def prepare(self) -> None:
-        """Do the part of the start that is the same for all programs. A template calls this once, after its imports."""
+        """Do the set-up that all programs share. A template calls this once, after its imports."""
         self.log.remember_search_path()
         output.install(self.log)
         unhandled.install(self._failures)
@@ -92,9 +113,27 @@ class Program:
         unmocked.protect_modules()
 
     def run(self, channel: Channel) -> NoReturn:
-        """Run the program that the engine names. When it has ended, the process continues as the machine's kernel."""
+        """Run the program that the engine names, then keep serving its network stack until killed."""
         start = _decode_start(channel.receive())
         object_hashes.start_program()
+        self._set_up_machine(start, channel)
+        self._set_up_randomness(start)
+        self._set_up_reporting(start)
+        sys.path[:0] = start.python_path
+        refusals.confine_peer(start, channel, self.log, self._failures.add_error)
+
+        self._turns.begin_turn()
+        self._install_debugger(start)
+        try:
+            main = _load(start.entry)
+        except BaseException as error:  # an import can raise anything, including `SystemExit`
+            channel.send(TurnEnd([], [], None, refused=_why_not_loaded(error), opened=refusals.GUARD.opened))
+            raise DisconnectedError from error
+        self._scheduler.resumed()
+        self._collect_and_exit(self._run_to_end(main))
+
+    def _set_up_machine(self, start: ProgramStart, channel: Channel) -> None:
+        """Create `_turns`, and give the process this peer's network, clock, identity and directory."""
         stack = Stack.of_process(
             start.peer, start.peers, start.now_ns - start.boot_ns, start.seed, start.forwarded_ports
         )
@@ -109,35 +148,30 @@ class Program:
         vars(threading)["_set_name"] = None  # Python 3.14 would undo `sandbox.mark_as_scheduled`
         file_locks.allow(start.directory)
         file_times.FILE_TIMES.start(start.directory, lambda: self._turns.wall_ns)
+
+    def _set_up_randomness(self, start: ProgramStart) -> None:
+        """Seed the random bytes, the thread order and the stall faults."""
         self._randomness.reseed(start.seed)
-        order, stalls = _random.Random(start.seed), StallFaults(start.seed)
+        order = _random.Random(start.seed)
+        stalls = StallFaults(start.seed)
         if start.thread_order == "drawn":
             self._scheduler.draw = lambda count: order.getrandbits(32) % count
+        self._turns.add_stalls = ProgramStalls(self._scheduler, self.log, stalls).add
+        self._turns.reseed = partial(self._reseed, order, stalls)
+
+    def _set_up_reporting(self, start: ProgramStart) -> None:
         self.log.directory = start.directory
         frames.set_project(start.project_packages)
         frames.set_entry(start.entry)
-        sys.path[:0] = start.python_path
         self._failures.tolerate = start.tolerate
         declare_outage_errors(start.outage_errors)
-        self._turns.add_stalls = ProgramStalls(self._scheduler, self.log, stalls).add
-        self._turns.reseed = partial(self._reseed, order, stalls)
         self._turns.at_last_turn = self._inspect
         self._turns.after_running_alone = lambda: unhandled.add_unread_errors(
             self._failures, unhandled.all_futures(), is_killed=False
         )
-        refusals.confine_peer(start, channel, self.log, self._failures.add_error)
-        self._turns.begin_turn()
-        self._install_debugger(start)
-        try:
-            main = _load(start.entry)
-        except BaseException as error:  # the module can raise any exception, also `SystemExit`
-            channel.send(TurnEnd([], [], None, refused=_why_not_loaded(error), opened=refusals.GUARD.opened))
-            raise DisconnectedError from error
-        self._scheduler.resumed()
-        self._end(self._run_to_end(main))
 
     def _reseed(self, order: _random.Random, stalls: StallFaults, seed: int) -> None:
-        """Change what a kernel would draw. The generators of the program keep their state, as those of an executable do."""
+        """Reseed the kernel's random choices. As in an executable, the program's own rngs are unaffected."""
         self._randomness.seed_bytes(seed)
         order.seed(seed)
         stalls.seed = seed
@@ -152,12 +186,13 @@ class Program:
             trace_threads(watch)
 
     def _run_to_end(self, main: Callable[[], Any]) -> int:
-        """Run the program, then the exit steps of Python. Return the exit status."""
+        """Run `main`, join the threads and run the `atexit` hooks. The last nonzero status wins."""
         status = self._guarded(main)
         status = self._guarded(threading._shutdown) or status  # type: ignore[attr-defined]  # private, so it has no stub
         return self._guarded(atexit._run_exitfuncs) or status
 
     def _guarded(self, function: Callable[[], Any]) -> int:
+        """Call user code, record any uncaught exception, and return the resulting exit status."""
         try:
             result = function()
         except SystemExit as exit_:
@@ -184,14 +219,16 @@ class Program:
         self._signals.deliver(signum)
 
     def _excuse_exit_in_handler(self, stack: Iterable[FrameType]) -> None:
-        self._end_is_explained |= not self._scenario_signals.isdisjoint(signals.handled_in(stack))
+        """Accept any exit status if `stack` is inside the handler of a signal that the scenario sent."""
+        if not self._scenario_signals.isdisjoint(signals.handled_in(stack)):
+            self._end_is_explained = True
 
-    def _end(self, status: int) -> NoReturn:
+    def _collect_and_exit(self, status: int) -> NoReturn:
         gc.collect()  # as Python does at exit, so that the finalizers of cycles run
         self._exit(status)
 
     def _exit(self, status: int) -> NoReturn:
-        """End the program immediately."""
+        """End the program without any clean-up. This also replaces `os._exit`."""
         self._excuse_exit_in_handler(frames.frames_of(sys._getframe()))
         self._exits_after_bug |= is_exit_after_bug(sys.exception())
         status &= _STATUS_MASK
@@ -203,6 +240,13 @@ class Program:
         self._turns.run_without_program()
 
     def _record_end(self, kind: str, number: int, *, by_signal: int) -> None:
+        """Record the end of the program, and a failure if the end was unexpected.
+
+        Args:
+            kind: "status" or "signal".
+            number: The exit status or the signal number.
+            by_signal: The signal that would explain this end, had the scenario sent it.
+        """
         self.log.finish_lines()
         is_killed = by_signal in self._scenario_signals
         if number and not is_killed and not self._end_is_explained:
@@ -214,45 +258,58 @@ class Program:
         self.log.add("ProgramEnded", **{kind: number})
 
     def _inspect(self, reason: Reason) -> bool:
-        """Record what only the end shows. Return whether the program must run on alone, because it holds unread errors."""
+        """Check for deadlocks and unread errors. At the end of the run, also record where threads wait.
+
+        Return whether the program holds errors that it might still read. It then gets extra time
+        without the engine to do so (see `turns.py`).
+        """
         self.log.finish_lines()
-        found = inspect_process(self._failures, reason, _threads_of(self._scheduler), unhandled.all_futures())
+        inspection = inspect_process(
+            self._failures, reason, _describe_threads(self._scheduler), unhandled.all_futures()
+        )
         if reason == "end":
-            self.log.add(PROGRAM_WAITING, places=found.places)
-            self.log.is_closed = found.holds_errors
-        return found.holds_errors
+            self.log.add(PROGRAM_WAITING, places=inspection.places)
+            self.log.is_closed = inspection.holds_errors
+        return inspection.holds_errors
 
 
-def _threads_of(scheduler: ThreadScheduler) -> waiters.Threads:
+def _describe_threads(scheduler: ThreadScheduler) -> waiters.Threads:
     """Return the threads that have started and not ended."""
     names = {thread.ident: thread.name for thread in threading.enumerate()}
-    found = []
+    user_threads = []
     for innermost in real.current_frames().values():
         stack = frames.frames_of(innermost)
+        # A waiting thread is parked in `_suspend`, whose argument tells us which thread it is.
         suspended = [frame for frame in stack if frame.f_code.co_qualname == "ThreadScheduler._suspend"]
         thread = suspended[-1].f_locals["thread"] if suspended else scheduler.current
         if any(SourceLine.of(frame).origin is not CodeOrigin.SIMULATOR for frame in stack):
             is_blocked = thread in scheduler.waiting and thread.deadline_ns is None and not thread.ready()
             name = waiters.name_of("thread", names.get(thread.ident, thread.ident))
-            found.append(waiters.Waiter(thread.ident, name, stack, is_blocked=is_blocked, ident=thread.ident))
-    # The scheduler also has threads that have not started, and the simulator's own, such as the timer of `alarm`.
-    is_idle = sum(waiter.is_blocked for waiter in found) == max(len(found), len(scheduler.waiting))
-    return waiters.Threads(sorted(found, key=lambda waiter: waiter.key), is_idle)
+            user_threads.append(waiters.Waiter(thread.ident, name, stack, is_blocked=is_blocked, ident=thread.ident))
+    # The process is idle only if every thread is blocked. That includes threads that only the
+    # scheduler knows: those that have not started, and our own, such as the timer behind `alarm`.
+    blocked_count = sum(waiter.is_blocked for waiter in user_threads)
+    is_idle = blocked_count == max(len(user_threads), len(scheduler.waiting))
+    return waiters.Threads(sorted(user_threads, key=lambda waiter: waiter.key), is_idle)
 
 
 def _load(entry: str) -> Callable[[], Any]:
     """Return the function `module:attribute`, or one that runs `module` as `python -m` does."""
     module, _, attributes = entry.partition(":")
     if not attributes:
+        # `and 0` turns the module's globals into exit status 0.
         return lambda: runpy.run_module(module, run_name="__main__", alter_sys=True) and 0
     function: Any = importlib.import_module(module)
     for attribute in attributes.split("."):
         function = getattr(function, attribute)
-    return (lambda: asyncio.run(function())) if inspect.iscoroutinefunction(function) else function
+    if inspect.iscoroutinefunction(function):
+        return lambda: asyncio.run(function())
+    return cast("Callable[[], Any]", function)
 
 
 def _why_not_loaded(error: BaseException) -> str:
     """Return why a program could not be loaded, and where its import failed."""
     stack = [frame for frame in traceback.extract_tb(error.__traceback__) if not frame.filename.startswith("<frozen")]
-    where = f" ({stack[-1].filename}, line {stack[-1].lineno})" if stack[-1].filename != __file__ else ""
+    innermost = stack[-1]
+    where = "" if innermost.filename == __file__ else f" ({innermost.filename}, line {innermost.lineno})"
     return f"cannot be loaded: {type(error).__name__}: {error}{where}"

@@ -1,7 +1,14 @@
-"""An audit hook (PEP 578) stops calls of Python code that would have an effect outside the simulation. It works on every system.
+"""Stop Python code from affecting the real machine, using an audit hook (PEP 578).
 
-A change of a real file, or the use of a real socket, ends the run, so the program cannot catch it. `sandbox.py` stops C code.
-A change that Linux would refuse anyway only fails (`containment/permissions.py`).
+The hook works on every platform. On Linux, `sandbox.py` also confines C code.
+
+- Changing a real file or using a real socket ends the run, so the program cannot catch the error.
+- A file change that Linux would deny anyway just raises OSError (`containment/permissions.py`).
+- Starting a process raises `NotSimulatedError` and is recorded as a failure.
+- Importing a package that bypasses the simulated network raises ImportError.
+
+The fork server calls `install`. Calls are checked after `GUARD.start`: in a *template* (the process
+from which programs are forked) while it preloads modules, and in a program from `confine_peer` on.
 """
 
 import _posixshmem  # type: ignore[import-not-found]  # typeshed lacks it
@@ -13,7 +20,7 @@ from contextlib import suppress
 from importlib.machinery import ModuleSpec
 from posix import getcwd
 from types import ModuleType
-from typing import Any, Final, NoReturn
+from typing import Any, Final, NamedTuple, NoReturn
 
 from simharness.processes.containment import capabilities, confinement
 from simharness.processes.containment.permissions import Need, refusal_of
@@ -33,44 +40,64 @@ from simharness.processes.shared import frames
 from simharness.processes.shared.event_log import EventLog
 from simharness.processes.shared.process_protocol import Channel, DisconnectedError, ProgramStart, TurnEnd
 
-_FILE_EVENTS: Final[dict[str, tuple[tuple[int, int | None, Change, Need], ...]]] = {
-    "open": ((0, None, Change.CONTENT, Need.CREATE),),
-    "sqlite3.connect": ((0, None, Change.CONTENT, Need.CREATE),),
-    "os.truncate": ((0, None, Change.CONTENT, Need.WRITE),),
-    "os.remove": ((0, 1, Change.ENTRY, Need.WRITE),),
-    "os.rmdir": ((0, 1, Change.ENTRY, Need.WRITE),),
-    "os.mkdir": ((0, 2, Change.NEW_DIRECTORY, Need.CREATE),),
-    "os.mkfifo": ((0, 1, Change.ENTRY, Need.CREATE),),
-    "os.mknod": ((0, 1, Change.ENTRY, Need.CREATE),),
-    "os.rename": ((0, 2, Change.ENTRY, Need.WRITE), (1, 3, Change.ENTRY, Need.CREATE)),
-    "os.link": ((0, 2, Change.CONTENT, Need.OWN), (1, 3, Change.ENTRY, Need.CREATE)),
-    "os.symlink": ((1, 2, Change.ENTRY, Need.CREATE),),
-    "os.chmod": ((0, 2, Change.CONTENT, Need.OWN),),
-    "os.utime": ((0, 3, Change.CONTENT, Need.WRITE),),
-    "os.chflags": ((0, None, Change.CONTENT, Need.OWN),),
-    "os.setxattr": ((0, None, Change.CONTENT, Need.WRITE),),
-    "os.removexattr": ((0, None, Change.CONTENT, Need.WRITE),),
+
+class _ChangedFile(NamedTuple):
+    """A file that a call changes. The indices refer to the arguments of the call's audit event."""
+
+    change: Change
+    need: Need
+    """The permission that Linux would require."""
+    path_index: int = 0
+    dir_fd_index: int | None = None
+
+
+_FILE_EVENTS: Final[dict[str, tuple[_ChangedFile, ...]]] = {
+    "open": (_ChangedFile(Change.CONTENT, Need.CREATE),),
+    "sqlite3.connect": (_ChangedFile(Change.CONTENT, Need.CREATE),),
+    "os.truncate": (_ChangedFile(Change.CONTENT, Need.WRITE),),
+    "os.remove": (_ChangedFile(Change.ENTRY, Need.WRITE, dir_fd_index=1),),
+    "os.rmdir": (_ChangedFile(Change.ENTRY, Need.WRITE, dir_fd_index=1),),
+    "os.mkdir": (_ChangedFile(Change.NEW_DIRECTORY, Need.CREATE, dir_fd_index=2),),
+    "os.mkfifo": (_ChangedFile(Change.ENTRY, Need.CREATE, dir_fd_index=1),),
+    "os.mknod": (_ChangedFile(Change.ENTRY, Need.CREATE, dir_fd_index=1),),
+    "os.rename": (
+        _ChangedFile(Change.ENTRY, Need.WRITE, dir_fd_index=2),
+        _ChangedFile(Change.ENTRY, Need.CREATE, path_index=1, dir_fd_index=3),
+    ),
+    "os.link": (
+        _ChangedFile(Change.CONTENT, Need.OWN, dir_fd_index=2),
+        _ChangedFile(Change.ENTRY, Need.CREATE, path_index=1, dir_fd_index=3),
+    ),
+    "os.symlink": (_ChangedFile(Change.ENTRY, Need.CREATE, path_index=1, dir_fd_index=2),),
+    "os.chmod": (_ChangedFile(Change.CONTENT, Need.OWN, dir_fd_index=2),),
+    "os.utime": (_ChangedFile(Change.CONTENT, Need.WRITE, dir_fd_index=3),),
+    "os.chflags": (_ChangedFile(Change.CONTENT, Need.OWN),),
+    "os.setxattr": (_ChangedFile(Change.CONTENT, Need.WRITE),),
+    "os.removexattr": (_ChangedFile(Change.CONTENT, Need.WRITE),),
 }
-"""For each file that an audit event changes: the indices of its path and of its `dir_fd`, and what the call does and needs."""
+_OPEN_FLAGS_INDEX: Final = 2
+_MAX_ARGUMENT_CHARS: Final = 200
+_HARMLESS_SQLITE_OPTIONS: Final = (("mode", "ro"), ("mode", "memory"), ("immutable", "1"), ("vfs", "memdb"))
 _ATTRIBUTE_FUNCTIONS: Final = ("chmod", "utime", "chflags", "setxattr", "removexattr")
-_STOPPED_EVENTS: Final = {
+_FORBIDDEN_EVENTS: Final = {
     # Simulated sockets raise no audit events.
     **dict.fromkeys(("socket.connect", "socket.bind", "socket.sendto", "socket.sendmsg"), NETWORK_REMEDY),
     **dict.fromkeys(("os.kill", "os.killpg", "signal.pidfd_send_signal"), MACHINE_REMEDY),
     **dict.fromkeys(("syslog.syslog", "shm_open", "shm_unlink", "time.clock_settime"), MACHINE_REMEDY),
 }
+"""The events that always end the run, with advice for the user."""
 _PROCESS_EVENTS: Final = (
     *("multiprocessing.Process", "subprocess.Popen"),
     *("os.exec", "os.fork", "os.forkpty", "os.posix_spawn", "os.spawn", "os.system"),
 )
 _PROBING_MODULES: Final = ("platform", "uuid", "ctypes.util")
-"""These modules start programs to learn about the machine, and do without the answer."""
-_EVENTS: Final = frozenset((*_FILE_EVENTS, *_STOPPED_EVENTS, *_PROCESS_EVENTS))
+"""These modules start processes to learn about the machine, and cope if that fails."""
+_EVENTS: Final = frozenset((*_FILE_EVENTS, *_FORBIDDEN_EVENTS, *_PROCESS_EVENTS))
 
 _BYPASSING_PACKAGES: Final = ("aiodns", "confluent_kafka", "gevent", "grpc", "uvloop", "zmq")
-"""Packages with an event loop in C. Other packages use some of them if they are installed, and work without them."""
+"""Packages with an event loop in C. Libraries that use them optionally fall back on ImportError."""
 _BLOCKING_PACKAGES: Final = ("psycopg", "psycopg2", "pycurl")
-"""Packages that open real sockets only when they connect. They are refused only where the kernel cannot report that."""
+"""Packages that open real sockets only on connecting. Refused only if seccomp cannot report that."""
 
 
 class NotSimulatedError(OSError):
@@ -78,29 +105,34 @@ class NotSimulatedError(OSError):
 
 
 class CallGuard:
-    """The audit hook, and what it allows."""
+    """Checks audit events. It is also the `sys.meta_path` finder that refuses imports."""
 
     stop: Callable[[str, str], NoReturn]
-    """Reports a call and the objection to it, and ends the process."""
+    """Reports a call and why it is forbidden, and ends the process."""
     record: Callable[[OSError], None]
-    """Reports a refused start of a process. The program gets the error too, and may go on if the scenario tolerates it."""
+    """Reports an attempt to start a process. The program also gets the error, and may continue."""
 
     def __init__(self) -> None:
         self.access: WriteAccess | None = None
-        """None while no code of a program runs. A template must then fork and kill."""
+        """The writable paths. None turns the checks off, so that a template can fork and kill."""
         self.linux_error: Callable[[str, str, Need], int] = lambda *_: 0
-        """Records a change that Linux refuses, and returns the errno. A template records nothing, so it stops at each change."""
+        """If Linux would deny a change, records that and returns the errno. Otherwise returns 0.
+
+        A template keeps this default, so every change outside its paths stops it.
+        """
         self.follows_links = True
         """False during a call with `follow_symlinks=False`. Audit events lack this argument."""
         self.opened: list[bytes] = []
-        """For the next `TurnEnd`. A program inherits those of its template."""
+        """The paths opened for reading and not yet sent to the engine, including the template's."""
         self.refused_packages: tuple[str, ...] = _BYPASSING_PACKAGES
 
     def start(
         self, paths: tuple[str, ...], stop: Callable[[str, str], NoReturn], record: Callable[[OSError], None]
     ) -> None:
         """Let this process change only these paths from now on."""
-        self.access, self.stop, self.record = WriteAccess(real.getpid(), paths), stop, record
+        self.access = WriteAccess(real.getpid(), paths)
+        self.stop = stop
+        self.record = record
 
     def check(self, event: str, arguments: tuple[Any, ...]) -> None:
         """Check one of `_EVENTS`.
@@ -112,40 +144,46 @@ class CallGuard:
         if self.access is None:
             return
         if event in _PROCESS_EVENTS:
-            argument_text = repr(arguments[0])[:200] if arguments else ""
-            error = NotSimulatedError(f"{event}({argument_text}) is not simulated: {PROCESS_REMEDY}")
-            if not any(
-                frame.f_globals.get("__name__") in _PROBING_MODULES for frame in frames.frames_of(sys._getframe())
-            ):
-                self.record(error)
-            raise error
-        if event in _STOPPED_EVENTS:
-            argument_text = ", ".join(repr(value)[:200] for value in arguments if isinstance(value, int | str | tuple))
-            self.stop(f"{event}({argument_text})", _STOPPED_EVENTS[event])
-        if event == "open" and (isinstance(arguments[0], int) or not arguments[2] & WRITE_FLAGS):
-            if not isinstance(arguments[0], int):
-                self.opened.append(os.fsencode(_absolute(arguments[0], None)))
-            return
+            self._refuse_new_process(event, arguments)
+        if event in _FORBIDDEN_EVENTS:
+            shown = [repr(value)[:_MAX_ARGUMENT_CHARS] for value in arguments if isinstance(value, int | str | tuple)]
+            self.stop(f"{event}({', '.join(shown)})", _FORBIDDEN_EVENTS[event])
+        if event == "open":
+            path = arguments[0]
+            if isinstance(path, int):  # wraps a descriptor that is already open
+                return
+            if not arguments[_OPEN_FLAGS_INDEX] & WRITE_FLAGS:
+                self.opened.append(os.fsencode(_absolute_path(path, None)))
+                return
         if event == "sqlite3.connect":
             arguments = (_written_database(arguments[0]),)
-        for index, directory, change, need in _FILE_EVENTS[event]:
-            self._check_file(
-                event,
-                arguments[index],
-                None if directory is None else arguments[directory],
-                change if self.follows_links else Change.LINK,
-                need_of_open(arguments[2]) if event == "open" else need,
-            )
+        for file in _FILE_EVENTS[event]:
+            dir_fd = None if file.dir_fd_index is None else arguments[file.dir_fd_index]
+            change = file.change if self.follows_links else Change.LINK
+            need = need_of_open(arguments[_OPEN_FLAGS_INDEX]) if event == "open" else file.need
+            self._check_file(event, arguments[file.path_index], dir_fd, change, need)
+
+    def _refuse_new_process(self, event: str, arguments: tuple[Any, ...]) -> NoReturn:
+        command = repr(arguments[0])[:_MAX_ARGUMENT_CHARS] if arguments else ""
+        error = NotSimulatedError(f"{event}({command}) is not simulated: {PROCESS_REMEDY}")
+        calling_modules = [frame.f_globals.get("__name__") for frame in frames.frames_of(sys._getframe())]
+        if not any(module in _PROBING_MODULES for module in calling_modules):
+            self.record(error)
+        raise error
 
     def _check_file(self, event: str, path: Any, dir_fd: int | None, change: Change, need: Need) -> None:
+        """Return if the change is allowed. Otherwise raise the error that Linux would, or end the run."""
         assert self.access is not None
-        if not (absolute := _absolute(path, dir_fd)):
+        absolute = _absolute_path(path, dir_fd)
+        if not absolute:
             return
         target = self.access.resolve(absolute, follow=change is Change.CONTENT)
-        if not (objection := self.access.objection_to_resolved(target, change)):
+        objection = self.access.objection_to_resolved(target, change)
+        if not objection:
             return
         if event == "sqlite3.connect":
-            # SQLite opens an existing file for reading if it may not write. That cannot be told to it from here.
+            # Without write permission, SQLite would open an existing file read-only. We cannot make
+            # it do that from here, so only a missing file gets the ordinary error.
             if not exists(target) and self.linux_error(absolute, target, need):
                 raise sys.modules["_sqlite3"].OperationalError("unable to open database file")
         elif code := self.linux_error(absolute, target, need):
@@ -204,8 +242,8 @@ def confine_peer(start: ProgramStart, channel: Channel, log: EventLog, add_error
     GUARD.start(start.writable, stop, lambda error: add_error(error, at=stack()))
 
 
-def _absolute(path: Any, dir_fd: int | None) -> str:
-    """Return the absolute path of an argument. It is empty if the argument names no file; the call then fails or is harmless."""
+def _absolute_path(path: Any, dir_fd: int | None) -> str:
+    """Return an argument's absolute path, or "" if it names no file. Such a call fails or is harmless."""
     with suppress(OSError, TypeError):
         if isinstance(path, int):
             return f"/proc/self/fd/{path}" if sys.platform == "linux" else path_of(path)
@@ -217,26 +255,24 @@ def _absolute(path: Any, dir_fd: int | None) -> str:
 
 
 def _written_database(name: Any) -> str:
-    """Return the file that SQLite opens for writing, or an empty text."""
+    """Return the file that SQLite would open for writing, or "" if there is none."""
     text = os.fsdecode(name)
     if text.startswith("file:"):
         from urllib.parse import parse_qsl, unquote, urlsplit  # noqa: PLC0415  # few programs need it
 
         uri = urlsplit(text)
-        is_harmless = {("mode", "ro"), ("mode", "memory"), ("immutable", "1"), ("vfs", "memdb")} & {
-            *parse_qsl(uri.query)
-        }
+        is_harmless = any(option in _HARMLESS_SQLITE_OPTIONS for option in parse_qsl(uri.query))
         text = "" if is_harmless else unquote(uri.path)
     return "" if text == ":memory:" else text
 
 
 def _audit(event: str, arguments: tuple[Any, ...]) -> None:
-    if event in _EVENTS:  # each `id()` raises an event, so all others must be cheap
+    if event in _EVENTS:  # even `id()` raises an audit event, so this filter must be fast
         GUARD.check(event, arguments)
 
 
 def _with_event(event: str, function: Callable[..., Any]) -> Callable[..., Any]:
-    """Return a function that is checked, though it raises no audit event."""
+    """Wrap a function that raises no audit event, so that it is checked as `event`."""
 
     def checked(*arguments: Any, **named: Any) -> Any:
         GUARD.check(event, (arguments[0] if arguments else named.get("path"), named.get("dir_fd")))
@@ -267,7 +303,7 @@ def _replace_in_os(name: str, function: Callable[..., Any]) -> None:
 
 
 def install() -> None:
-    """Install the hook, and refuse imports. `importlib.util.find_spec` finds no refused package."""
+    """Install the audit hook and the import finder, and wrap the calls that audit events miss."""
     import importlib.util  # noqa: PLC0415  # imports `threading`, whose parts must be replaced before
     import signal  # noqa: PLC0415  # it copies the replaced functions of `_signal`
     import time  # noqa: PLC0415  # after its parts are replaced

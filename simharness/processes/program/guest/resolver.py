@@ -1,4 +1,9 @@
-"""Resolves names and addresses for a program: `getaddrinfo` and related functions. The host names are the peer ids."""
+"""Simulated name resolution: `getaddrinfo` and the related functions of `_socket`.
+
+`sockets.py` installs these functions. Host names are peer ids, which the network stack maps to IPv4
+addresses; IPv6 callers get IPv4-mapped addresses. No DNS packets are sent, but a DNS fault can
+delay a lookup or make it fail.
+"""
 
 import _socket as real
 from collections.abc import Callable
@@ -24,18 +29,25 @@ from simharness.processes.program.guest.kernel import KERNEL
 _SERVICES: Final = {"ssh": 22, "smtp": 25, "domain": 53, "http": 80, "imap": 143, "https": 443}
 _PROTOCOLS: Final = {"icmp": 1, "tcp": 6, "udp": 17}
 _MAX_PORT: Final = 65_535
-_UNKNOWN: Final = "Name or service not known"
+_UNKNOWN_NAME: Final = "Name or service not known"
+_SOCKET_TYPES: Final = (
+    (int(real.SOCK_STREAM), _PROTOCOLS["tcp"]),
+    (int(real.SOCK_DGRAM), _PROTOCOLS["udp"]),
+    (int(real.SOCK_RAW), 0),
+)
+"""The socket types that `getaddrinfo` offers, each with its protocol number."""
+# Values of `h_errno`.
+_HOST_NOT_FOUND: Final = 1
 _TRY_AGAIN: Final = 2
-"""The `h_errno` of a name server that does not answer."""
 
 
 def address_of(host: str | bytes, family: int = real.AF_INET) -> str:
-    """Return the first of `_addresses_of`."""
-    return _addresses_of(host, family)[0]
+    """Resolve a host to its first address. This also replaces `gethostbyname`."""
+    return _resolve_host(host, family)[0]
 
 
-def _addresses_of(host: str | bytes, family: int = real.AF_INET) -> list[str]:
-    """Return the addresses of a name, or an address itself. They are IPv4, except for the loopback and the wildcard of IPv6.
+def _resolve_host(host: str | bytes, family: int = real.AF_INET) -> list[str]:
+    """Resolve a name or numeric address. Results are IPv4, except for the IPv6 loopback and wildcard.
 
     Raises:
         socket.gaierror: If no machine has this name, or if a fault hits the lookup.
@@ -49,9 +61,9 @@ def _addresses_of(host: str | bytes, family: int = real.AF_INET) -> list[str]:
         return [LOOPBACK6]
     addresses = KERNEL.stack.names.resolve(name.removeprefix(MAPPED_PREFIX))
     if not addresses:
-        raise real.gaierror(real.EAI_NONAME, f"{_UNKNOWN}: {name!r} is neither a peer id nor an address")
+        raise real.gaierror(real.EAI_NONAME, f"{_UNKNOWN_NAME}: {name!r} is neither a peer id nor an address")
     if not _is_numeric(name):
-        _look_up(name, addresses[0])
+        _apply_dns_faults(name, addresses[0])
     return addresses
 
 
@@ -60,10 +72,10 @@ def _is_numeric(host: str | bytes) -> bool:
     return name in {*WILDCARDS, LOOPBACK6} or is_address(name.removeprefix(MAPPED_PREFIX))
 
 
-def _look_up(query: str, address: str) -> None:
-    """Ask the name server, unless the address is the machine's own. Those are in /etc/hosts."""
+def _apply_dns_faults(query: str, address: str) -> None:
+    """Wait or fail as the active DNS faults demand. Local addresses are exempt, as if in /etc/hosts."""
     if address not in {*WILDCARDS, KERNEL.stack.address} and not is_loopback(address):
-        # A timeout of a socket does not limit this wait.
+        # As on Linux, socket timeouts do not apply to this wait.
         delay_ns, fails = KERNEL.socket_faults.look_up(query, now_ns())
         if delay_ns:
             block(lambda: False, now_ns() + delay_ns)
@@ -71,18 +83,18 @@ def _look_up(query: str, address: str) -> None:
             raise real.gaierror(real.EAI_AGAIN, "Temporary failure in name resolution")
 
 
-def _name_of(address: str) -> str | None:
+def _reverse_lookup(address: str) -> str | None:
     """Return the name of an address, or None if it has none.
 
     Raises:
         socket.gaierror: If a fault hits the lookup.
     """
-    _look_up(address, address)
+    _apply_dns_faults(address, address)
     return "localhost" if address in {LOOPBACK, LOOPBACK6} else KERNEL.stack.names.peer_at.get(address)
 
 
 def endpoint(address: Any, family: int) -> Endpoint:
-    """Return the endpoint of an address, as `bind`, `connect` and `sendto` accept it: (host, port), for IPv6 with two more numbers.
+    """Resolve the (host, port) argument of `bind`, `connect` or `sendto`. Extra IPv6 fields are ignored.
 
     Raises:
         TypeError: If it is not such a pair.
@@ -96,7 +108,7 @@ def endpoint(address: Any, family: int) -> Endpoint:
     return Endpoint(address_of(host, family) if host else ANY, port)
 
 
-def _port_of(service: Any) -> int:
+def _resolve_port(service: Any) -> int:
     if service is None:
         return 0
     text = service.decode() if isinstance(service, bytes) else str(service)
@@ -111,25 +123,27 @@ def getaddrinfo(host: Any, port: Any, family: int = 0, type: int = 0, proto: int
     """Resolve a host and a service. The result is for IPv6 only if the family or the host asks for it."""
     if family not in {real.AF_UNSPEC, real.AF_INET, real.AF_INET6}:
         raise real.gaierror(real.EAI_FAMILY, "ai_family not supported")
-    is_ipv6 = family == real.AF_INET6 or (
-        host is not None and ":" in (host if isinstance(host, str) else host.decode())
-    )
+    is_ipv6 = family == real.AF_INET6
+    if not is_ipv6 and host is not None:
+        name = host if isinstance(host, str) else host.decode()
+        is_ipv6 = ":" in name
     if flags & real.AI_NUMERICHOST and host is not None and not _is_numeric(host):
-        raise real.gaierror(real.EAI_NONAME, _UNKNOWN)
+        raise real.gaierror(real.EAI_NONAME, _UNKNOWN_NAME)
     if flags & real.AI_NUMERICSERV and isinstance(port, str | bytes) and port and not port.isdigit():
-        raise real.gaierror(real.EAI_NONAME, _UNKNOWN)
-    unnamed = ANY if flags & real.AI_PASSIVE else "localhost"
-    addresses = _addresses_of(unnamed if host is None else host, real.AF_INET6 if is_ipv6 else real.AF_INET)
-    kinds = ((int(real.SOCK_STREAM), 6), (int(real.SOCK_DGRAM), 17), (int(real.SOCK_RAW), 0))
-    service = _port_of(port)
-    targets = [(as_ipv6(address), service, 0, 0) if is_ipv6 else (address, service) for address in addresses]
-    canonical = str(host) if flags & real.AI_CANONNAME else ""
-    return [
-        (int(real.AF_INET6 if is_ipv6 else real.AF_INET), kind, number or proto, canonical, target)
-        for target in targets
-        for kind, number in kinds
-        if type in {0, kind} and proto in {0, number}
-    ]
+        raise real.gaierror(real.EAI_NONAME, _UNKNOWN_NAME)
+
+    result_family = int(real.AF_INET6 if is_ipv6 else real.AF_INET)
+    default_host = ANY if flags & real.AI_PASSIVE else "localhost"
+    addresses = _resolve_host(default_host if host is None else host, result_family)
+    port_number = _resolve_port(port)
+    canonical_name = str(host) if flags & real.AI_CANONNAME else ""
+    results = []
+    for address in addresses:
+        sockaddr = (as_ipv6(address), port_number, 0, 0) if is_ipv6 else (address, port_number)
+        for socket_type, protocol in _SOCKET_TYPES:
+            if type in {0, socket_type} and proto in {0, protocol}:
+                results.append((result_family, socket_type, protocol, canonical_name, sockaddr))
+    return results
 
 
 def gethostname() -> str:
@@ -139,7 +153,7 @@ def gethostname() -> str:
 
 def gethostbyname_ex(host: str, /) -> tuple[str, list[str], list[str]]:
     """Return name, aliases and addresses of a host."""
-    return host, [], _addresses_of(host)
+    return host, [], _resolve_host(host)
 
 
 def gethostbyaddr(host: str, /) -> tuple[str, list[str], list[str]]:
@@ -150,20 +164,20 @@ def gethostbyaddr(host: str, /) -> tuple[str, list[str], list[str]]:
     """
     address = address_of(host, real.AF_UNSPEC)
     try:
-        name = _name_of(address)
+        name = _reverse_lookup(address)
     except real.gaierror:
         raise real.herror(_TRY_AGAIN, "Host name lookup failure") from None
     if name is None:
-        raise real.herror(1, "Unknown host")
+        raise real.herror(_HOST_NOT_FOUND, "Unknown host")
     return name, [], [address]
 
 
 def getnameinfo(address: tuple[Any, ...], flags: int, /) -> tuple[str, str]:
     """Return host name and service of an address."""
     host = address_of(address[0], real.AF_UNSPEC)
-    name = None if flags & real.NI_NUMERICHOST else _name_of(host)
+    name = None if flags & real.NI_NUMERICHOST else _reverse_lookup(host)
     if name is None and flags & real.NI_NAMEREQD:
-        raise real.gaierror(real.EAI_NONAME, _UNKNOWN)
+        raise real.gaierror(real.EAI_NONAME, _UNKNOWN_NAME)
     return name or host, str(address[1])
 
 

@@ -1,7 +1,11 @@
-"""Lets the Linux kernel confine the process, so that C code is confined too. A feature that the kernel lacks is left out.
+"""Confine a program with seccomp, which also covers the C code that the audit hook cannot see.
 
-Landlock denies writes outside some directories. A seccomp filter passes the calls of `system_calls.py` to the engine, which can
-report them. Both are inherited by threads and forked processes, and need no privileges.
+The template process, from which programs are forked, installs a filter that suspends the calls in
+`containment/system_calls.py` until the engine (`call_monitor.py`) decides on them. Threads and
+children inherit the filter, and no privileges are needed. If the kernel cannot notify the engine,
+`deny_calls` is the fallback. On unsupported platforms, these functions do nothing.
+
+Filters are classic BPF. An instruction is (operation, skip if true, skip if false, constant).
 """
 
 import ctypes
@@ -42,26 +46,36 @@ _PR_SET_PDEATHSIG: Final = 1
 _PR_SET_NAME: Final = 15
 _SIGKILL: Final = 9
 
-_LISTENER_FLAGS: Final = 0b11001
-"""NEW_LISTENER for all threads. Linux before 5.7 rejects these flags."""
+_FLAG_TSYNC: Final = 1
+_FLAG_NEW_LISTENER: Final = 8
+_FLAG_TSYNC_ESRCH: Final = 16
+_LISTENER_FLAGS: Final = _FLAG_NEW_LISTENER | _FLAG_TSYNC | _FLAG_TSYNC_ESRCH
+"""Create a listener, and filter all threads. Linux before 5.7 rejects this combination."""
 
 
 def end_with_parent() -> None:
-    """Let the kernel kill this process when its parent ends. Without the engine, the filter denies the parent's `kill`."""
+    """Have the kernel kill this process when its parent exits.
+
+    The parent cannot do so itself once the engine is gone, because the filter then denies `kill`.
+    """
     if IS_SUPPORTED:
         prctl(_PR_SET_PDEATHSIG, _SIGKILL)
 
 
 def mark_as_scheduled() -> None:
-    """Name this thread after its real id, so that the engine can tell it from a thread of a C library, which inherits a name."""
+    """Mark this thread as one that our scheduler controls, by naming it after its real id.
+
+    A thread that a C library starts inherits its creator's name, so the engine can tell them apart.
+    """
     if IS_SUPPORTED:
         LIBC.prctl(_PR_SET_NAME, b"%d" % get_native_id())
 
 
 class CallInterrupt:
-    """Handles a signal of the engine at once, in the thread that waits in a system call.
+    """A C signal handler that runs `action` in a thread that is suspended in a system call.
 
-    A handler of Python would run too late: after the C code has seen an error, and only in the main thread.
+    The engine uses this to crash a program at a file operation. A Python handler would run too late,
+    after the C code has seen an error, and only in the main thread. `Program` sets `action`.
     """
 
     def __init__(self, signum: int) -> None:
@@ -76,54 +90,60 @@ STOP: Final = CallInterrupt(STOP_SIGNAL)
 
 
 def pass_calls_to_engine(control: int) -> int | None:
-    """Install the filter, and return the descriptor on which the engine receives the calls. None if that is not possible.
+    """Install the filter, and return its notification descriptor, or None if that is not supported.
 
-    `sendmsg` stays free on the descriptor `control`, because it must deliver the result. `write` stays free on the next
-    descriptor, which is the channel of each program.
+    Two calls are exempt: `sendmsg` on `control`, which hands the new descriptor to the engine, and
+    `write` on `control + 1`, which becomes each program's channel to the engine.
     """
     if not IS_SUPPORTED or not _engine_can_read_memory():
         return None
     calls = calls_by_number(ARCHITECTURE)
-    exceptions = [
-        instruction
-        for name, descriptor in (("sendmsg", control), ("write", control + 1))
-        for instruction in (
-            (JUMP_IF_EQUAL, 0, 4, NUMBERS[name]),
-            load_argument(0),
-            (JUMP_IF_EQUAL, 0, 1, descriptor),
-            (RETURN, 0, 0, ALLOW),
-            (LOAD, 0, 0, NUMBER_AT),
-        )
+    instructions = [
+        *_allow_on_descriptor("sendmsg", control),
+        *_allow_on_descriptor("write", control + 1),
+        *_compile_rules(calls, NOTIFY),
     ]
-    listener = install_filter([*exceptions, *_rules(calls, NOTIFY)], _LISTENER_FLAGS)
+    listener = install_filter(instructions, _LISTENER_FLAGS)
     return listener if listener >= 0 else None
 
 
+def _allow_on_descriptor(call_name: str, descriptor: int) -> list[Instruction]:
+    """Return instructions that allow a call if its first argument is `descriptor`."""
+    body = [
+        load_argument(0),
+        (JUMP_IF_EQUAL, 0, 1, descriptor),
+        (RETURN, 0, 0, ALLOW),
+        (LOAD, 0, 0, NUMBER_AT),  # the following rules expect the call number
+    ]
+    return [(JUMP_IF_EQUAL, 0, len(body), NUMBERS[call_name]), *body]
+
+
 def deny_calls(*denied: Resource) -> None:
-    """Let all calls with these effects fail. This is for kernels that cannot pass them to the engine."""
+    """Make all calls that use these resources fail with EPERM."""
     if IS_SUPPORTED:
         calls = {number: call for number, call in calls_by_number(ARCHITECTURE).items() if call.resource in denied}
-        install_filter(_rules(calls, FAIL | errno.EPERM), 0)
+        install_filter(_compile_rules(calls, FAIL | errno.EPERM), 0)
 
 
 def _engine_can_read_memory() -> bool:
-    """Return whether the engine may read the arguments of a call. From level 2 on, Yama forbids this to an ancestor too."""
+    """Return whether the engine can read a call's arguments. Yama level 2 denies that even to ancestors."""
     scope = Path("/proc/sys/kernel/yama/ptrace_scope")
     return Path("/proc/self/mem").exists() and (not scope.exists() or int(scope.read_bytes()) <= 1)
 
 
-def _rules(calls: Mapping[int, SystemCall], action: int) -> list[Instruction]:
-    """Return instructions that end these calls with `action`. They expect the number of the call in the accumulator."""
+def _compile_rules(calls: Mapping[int, SystemCall], action: int) -> list[Instruction]:
+    """Return instructions that answer `calls` with `action`. The accumulator must hold the call number."""
     instructions: list[Instruction] = []
     for number, call in calls.items():
-        body = [(RETURN, 0, 0, action)] if call.condition is None else _conditional(call.condition, action)
+        body = [(RETURN, 0, 0, action)] if call.condition is None else _compile_condition(call.condition, action)
         instructions += [(JUMP_IF_EQUAL, 0, len(body), number), *body]
     for name in HIDDEN_CALLS:
         instructions += [(JUMP_IF_EQUAL, 0, 1, NUMBERS[name]), (RETURN, 0, 0, FAIL | errno.ENOSYS)]
     return instructions
 
 
-def _conditional(condition: Condition, action: int) -> list[Instruction]:
+def _compile_condition(condition: Condition, action: int) -> list[Instruction]:
+    """Return instructions that answer with `action` if the condition holds, and allow the call if not."""
     return [
         load_argument(condition.argument),
         (JUMP_IF_SET, int(not condition.is_set), int(condition.is_set), condition.mask),

@@ -1,4 +1,16 @@
-"""Runs the threads of a program one at a time. They are real threads, and each one blocks until the scheduler chooses it."""
+"""Run a program's threads one at a time, in a deterministic order and in virtual time.
+
+Each thread is a real thread that sleeps on its own lock until it is chosen. There is no scheduler
+thread: a thread that blocks chooses its successor. If no thread can run, it calls `TimeSource.wait`,
+which ends the process's *turn* and returns when the engine has new input or has advanced the time.
+
+Computation takes no virtual time, so a polling loop would never reach its deadline. To prevent that,
+every wait, poll and clock reading counts as a *round*, and many rounds in a row cost CPU time.
+*Steady* time is the peer's monotonic clock.
+
+Stack inspection relies on names in this module. See `stall_points._CALLERS`, and
+`program._describe_threads`, which reads the `thread` argument of `_suspend`.
+"""
 
 import _thread
 import gc
@@ -16,19 +28,16 @@ _allocate_lock: Final = _thread.allocate_lock
 _start_thread: Final = _thread.start_new_thread
 
 _TEMPLATE_START_NS: Final = 1_000_000 * 1_000_000_000
-"""Steady time in a template. A peer's steady time counts from the boot of its machine."""
+"""The steady time while modules are preloaded, before there is a peer with a boot time."""
 COLLECT_EVERY: Final = 1_000
-"""Turns between two garbage collections. Collecting at fixed turns runs finalizers at the same place in every run."""
+"""Turns between garbage collections. A fixed interval makes finalizers run deterministically."""
 READING_NS: Final = 1_000
-"""The time that a reading of a clock takes (ruling PG12). A `datetime` and the float of `time.time()` can both show this step."""
+"""The cost of reading a clock. Both `datetime` and the float from `time.time()` resolve this step."""
 ROUNDS: Final = 1_000
-"""After this many waits, polls or clock readings without progress of the engine's time, `ROUNDS_COST_NS` pass.
-
-A program that polls then sees time pass.
-"""
+"""After this many rounds without the engine's time catching up, the process is charged CPU time."""
 ROUNDS_COST_NS: Final = 1_000_000
 MAX_ROUNDS_COST_NS: Final = 16_000_000
-"""The cost doubles up to this limit while the program runs without waiting. So a loop that runs for 100 ms soon ends."""
+"""The charge doubles up to this limit while the program stays busy, so long loops need few turns."""
 
 
 class TimeSource(Protocol):
@@ -49,11 +58,14 @@ class TimeSource(Protocol):
 
 
 class NoEngine:
-    """The time source of a template, where modules are imported. There is no input, and waiting takes no real time."""
+    """The time source while modules are preloaded. There is no input, and waits return immediately."""
 
     def __init__(self) -> None:
-        self.now_ns, self.wall_ns = _TEMPLATE_START_NS, WALL_START_NS
-        self.turns = self.pending_work_ns = self.calls = 0
+        self.now_ns = _TEMPLATE_START_NS
+        self.wall_ns = WALL_START_NS
+        self.turns = 0
+        self.pending_work_ns = 0
+        self.calls = 0
 
     def wait(self, until_ns: int | None) -> None:
         """Set the time to `until_ns`."""
@@ -74,23 +86,27 @@ def _never() -> bool:
 class SimThread:
     """One thread of the program. The real thread is created when it first runs."""
 
-    __slots__ = ("deadline_ns", "end", "ident", "outcome", "ready", "run", "turn_lock")
+    __slots__ = ("deadline_ns", "end", "ident", "ready", "run", "turn_lock", "was_ready")
 
     def __init__(self, ident: int, run: Callable[[], None] | None, end: Callable[[], object] = _always) -> None:
         self.ident = ident
         self.end = end
         """Called when the thread has ended and its objects are finalized."""
         self.run = run
-        """The function that the thread runs."""
+        """The function to run, or None once the thread has started."""
         self.turn_lock = _allocate_lock()
+        """A real lock on which the thread sleeps. Another thread releases it to resume this thread."""
         self.turn_lock.acquire()
         self.ready: Callable[[], bool] = _always
+        """A waiting thread can resume when this returns True, or at `deadline_ns`."""
         self.deadline_ns: int | None = None
-        self.outcome = False
+        self.was_ready = False
+        """The latest result of `ready`. If it is False when the thread resumes, the wait timed out."""
 
     def start(self) -> None:
         """Call the thread's function, and keep no reference to an object of the program."""
-        run, self.run = self.run, None
+        run = self.run
+        self.run = None
         assert run is not None, "a thread starts once"
         run()
         self.ready = _always
@@ -101,27 +117,33 @@ def _run_and_join(function: Callable[[], None]) -> None:
     if sys.version_info >= (3, 13):
         _thread.start_joinable_thread(function).join()
     else:
-        started, alive = _allocate_lock(), []
+        # The sentinel is a lock that Python releases when it deletes the thread's state.
+        started = _allocate_lock()
+        sentinels = []
 
         def run() -> None:
-            alive.append(_thread._set_sentinel())  # type: ignore[attr-defined]  # Python releases it last
-            alive[0].acquire()
+            sentinels.append(_thread._set_sentinel())  # type: ignore[attr-defined]  # private, so it has no stub
+            sentinels[0].acquire()
             started.release()
             function()
 
         started.acquire()
         _start_thread(run, ())
         started.acquire()
-        alive[0].acquire()
+        sentinels[0].acquire()
 
 
 class ThreadScheduler:
-    """Chooses the next thread whenever the running one waits. This is the thread that has waited longest, unless `draw` chooses."""
+    """Chooses the next thread whenever the running thread waits.
+
+    Only `current` executes, so the state needs no locking. All other live threads are in `_waiting`,
+    longest wait first. While `current` is blocked and choosing a successor, it is in that list too.
+    """
 
     def __init__(self, time_source: TimeSource) -> None:
         self.start_clock(time_source)
         self.draw: Callable[[int], int] | None = None
-        """Chooses the next thread: it gets the number of threads that can run, and returns an index. None for the default order."""
+        """Returns a random index below its argument. If None, the longest-waiting thread runs next."""
         self.interrupts: deque[Callable[[], object]] = deque()
         """Signal handlers that the main thread must run before it continues."""
         self.on_resume: Callable[[], None] | None = None
@@ -132,14 +154,17 @@ class ThreadScheduler:
         self._collect_at_turn = COLLECT_EVERY
 
     def start_clock(self, time_source: TimeSource) -> None:
-        """Take the time from `time_source`, and forget the times of the one before."""
+        """Switch to a new time source, and reset all time accounting."""
         self.time_source = time_source
         self.processor_ns = 0
         """How long the process has computed."""
         self._last_reading_ns = 0
+        """The result of the latest clock reading. It may be ahead of the engine's time."""
         self._rounds = 0
         self._rounds_at_ns = -1
+        """The engine's time when it last caught up, which resets `_rounds`."""
         self._busy_until_ns = -1
+        """When the latest charge for rounds ended. If that is now, the program has not slept since."""
         self._rounds_cost_ns = ROUNDS_COST_NS
 
     @property
@@ -153,7 +178,7 @@ class ThreadScheduler:
         return tuple(self._waiting)
 
     def now_ns(self) -> int:
-        """Return the steady virtual time of this peer. Readings of a clock put it ahead of the engine's."""
+        """Return the peer's steady time. Clock readings can put it ahead of the engine's time."""
         return max(self.time_source.now_ns, self._last_reading_ns)
 
     def wall_ns(self) -> int:
@@ -161,7 +186,7 @@ class ThreadScheduler:
         return self.time_source.wall_ns + self.now_ns() - self.time_source.now_ns
 
     def count_reading(self) -> None:
-        """Spend the time of a clock reading. The engine learns of it only at the next wait, because a turn is expensive."""
+        """Charge for a clock reading. This only advances the local clock, because turns are expensive."""
         if self.count_round():
             self.block(_always, None)
         self._last_reading_ns = self.now_ns() + READING_NS
@@ -169,40 +194,49 @@ class ThreadScheduler:
 
     @contextmanager
     def time_stopped(self) -> Iterator[None]:
-        """Take back the time of the clock readings in a block, unless the program has waited in it."""
-        turns, before = self.time_source.turns, (self._last_reading_ns, self.processor_ns, self._rounds)
+        """Undo the cost of clock readings in the block, unless a turn has ended. The debugger uses this."""
+        turns = self.time_source.turns
+        before = (self._last_reading_ns, self.processor_ns, self._rounds)
         yield
         if self.time_source.turns == turns:
             self._last_reading_ns, self.processor_ns, self._rounds = before
 
     def wake(self) -> None:
         """Allow a thread switch here if the order of threads is random."""
-        # The begin of a turn, such as the search for deadlocks, runs in a thread that already waits. A second wait would
-        # replace the condition of the first.
-        if self.draw is not None and self._waiting and self.current not in self._waiting and self.draw(2):
+        if self.draw is None or not self._waiting:
+            return
+        if self.current in self._waiting:
+            # The start of a turn is processed by a thread that is already waiting. A nested wait
+            # would overwrite that thread's condition.
+            return
+        if self.draw(2):
             self.block(_always, None)
 
     def count_poll(self) -> None:
-        """Count a poll that needed no wait. Let other threads run after too many without progress of time."""
+        """Count a poll that did not wait, and yield to other threads if this thread is spinning."""
         self.time_source.calls += 1
         if self.count_round():
             self.block(_always, None)
 
     def count_round(self) -> bool:
-        """Count a clock reading, a poll or a wait. Advance the time if there were too many without progress, and return whether."""
+        """Count a round. If there were too many in a row, charge CPU time and return True."""
         now_ns = self.time_source.now_ns
         if now_ns != self._rounds_at_ns and now_ns >= self._last_reading_ns:
-            self._rounds_at_ns, self._rounds = now_ns, 0
-        self._rounds += 1
-        is_busy = self._rounds >= ROUNDS
-        if is_busy:
+            self._rounds_at_ns = now_ns
             self._rounds = 0
-            goes_on = now_ns == self._busy_until_ns
-            self._rounds_cost_ns = min(2 * self._rounds_cost_ns, MAX_ROUNDS_COST_NS) if goes_on else ROUNDS_COST_NS
-            self.work(self._rounds_cost_ns)
-            self._busy_until_ns = self.time_source.now_ns
-            self.resumed()
-        return is_busy
+        self._rounds += 1
+        if self._rounds < ROUNDS:
+            return False
+
+        self._rounds = 0
+        if now_ns == self._busy_until_ns:
+            self._rounds_cost_ns = min(2 * self._rounds_cost_ns, MAX_ROUNDS_COST_NS)
+        else:
+            self._rounds_cost_ns = ROUNDS_COST_NS
+        self.work(self._rounds_cost_ns)
+        self._busy_until_ns = self.time_source.now_ns
+        self.resumed()
+        return True
 
     def work(self, duration_ns: int) -> None:
         """Use the processor for `duration_ns` in the running thread. No other thread runs meanwhile."""
@@ -221,10 +255,11 @@ class ThreadScheduler:
         thread = self.current
         if thread is not self.main:
             return self._suspend(thread, ready, deadline_ns)
+        # The main thread also wakes up to run signal handlers, and then continues to wait.
         while True:
-            outcome = self._suspend(thread, lambda: bool(self.interrupts) or ready(), deadline_ns)
+            was_ready = self._suspend(thread, lambda: bool(self.interrupts) or ready(), deadline_ns)
             if not self.interrupts:
-                return outcome
+                return was_ready
             self.run_interrupts()
             if ready() or (deadline_ns is not None and deadline_ns <= self.now_ns()):
                 return ready()
@@ -244,14 +279,15 @@ class ThreadScheduler:
             self.interrupts.popleft()()
 
     def _suspend(self, thread: SimThread, ready: Callable[[], bool], deadline_ns: int | None) -> bool:
-        thread.ready, thread.deadline_ns = ready, deadline_ns
+        thread.ready = ready
+        thread.deadline_ns = deadline_ns
         self._waiting.append(thread)
         self._hand_over(thread)
         self.resumed()
-        return thread.outcome
+        return thread.was_ready
 
     def start_thread(self, run: Callable[[], None], end: Callable[[], object] = _always) -> SimThread:
-        """Add a thread that calls `run`, finalizes its objects, and calls `end`. It first runs when another one waits."""
+        """Queue a new thread, which will call `run`, finalize its thread-local objects, and call `end`."""
         self._last_ident += 1
         thread = SimThread(self._last_ident, run, end)
         self._waiting.append(thread)
@@ -259,8 +295,8 @@ class ThreadScheduler:
         return thread
 
     def _hand_over(self, thread: SimThread | None) -> None:
-        """Run the next thread, and return when `thread` is chosen again."""
-        chosen = self._choose()
+        """Switch to the next thread, and sleep until `thread` is chosen. An ending thread passes None."""
+        chosen = self._choose_next_thread()
         self.current = chosen
         if chosen is thread:
             return
@@ -272,15 +308,15 @@ class ThreadScheduler:
             thread.turn_lock.acquire()
 
     def _run_thread(self, thread: SimThread) -> None:
-        """Run a thread in a further real thread, and hand over when that one is gone.
+        """Run `thread` in a second real thread, and hand over once that thread is completely gone.
 
-        Python finalizes the thread-local objects and context variables of a real thread after its function has returned. That runs
-        code of the program, so no other thread may run yet.
+        Python finalizes thread-local objects and context variables after a thread's function has
+        returned. Finalizers run user code, so the thread cannot safely hand over by itself.
         """
 
         def start() -> None:
             mark_as_scheduled()
-            # `threading` would set it later, in place of the one that finds stalls.
+            # If `threading` set this later, it would replace the trace function that finds stalls.
             sys.settrace(trace_function())
             self.resumed()
             thread.start()
@@ -289,19 +325,21 @@ class ThreadScheduler:
         thread.end()
         self._hand_over(None)
 
-    def _choose(self) -> SimThread:
+    def _choose_next_thread(self) -> SimThread:
         """Return the next thread that can run. If there is none, wait for the engine."""
         while True:
             now_ns = self.now_ns()
-            able = []
+            runnable = []
             for thread in self._waiting:
-                thread.outcome = thread.ready()
-                if thread.outcome or (thread.deadline_ns is not None and thread.deadline_ns <= now_ns):
-                    able.append(thread)
+                thread.was_ready = thread.ready()
+                if thread.was_ready or (thread.deadline_ns is not None and thread.deadline_ns <= now_ns):
+                    runnable.append(thread)
                     if self.draw is None:
                         break
-            if able:
-                chosen = able[0 if self.draw is None or len(able) == 1 else self.draw(len(able))]
+            if runnable:
+                chosen = runnable[0]
+                if self.draw is not None and len(runnable) > 1:
+                    chosen = runnable[self.draw(len(runnable))]
                 self._waiting.remove(chosen)
                 if self.time_source.pending_work_ns:
                     self.work(self.time_source.pending_work_ns)

@@ -1,4 +1,9 @@
-"""Replaces the module `select`: `select`, `poll` and `epoll` over simulated descriptors. Real descriptors are always ready."""
+"""Replace the `select` module with `select`, `poll` and `epoll` that wait in virtual time.
+
+`selectors` and asyncio run on top of it unchanged. Each simulated file reports its state through
+`readiness()`, as a mask with Linux's POLL* values. Real descriptors behave like regular files on
+Linux: `select` and `poll` always report them ready, and `epoll` rejects them.
+"""
 
 import errno
 import os
@@ -12,12 +17,13 @@ from simharness.processes.net.open_file import ENDED, FAILED, HUNG_UP, INVALID, 
 from simharness.processes.program.guest.blocking import block, count_poll, let_others_run, now_ns
 from simharness.processes.program.guest.kernel import KERNEL
 
+_CLOSED: Final = -1
 _ONE_SHOT: Final = 1 << 30
 _EDGE_TRIGGERED: Final = 1 << 31
 _ALWAYS_REPORTED: Final = FAILED | HUNG_UP
-_MILLISECOND: Final = 1_000_000
-_SECOND: Final = 1_000_000_000
-_CONSTANTS: Final = {
+_NS_PER_MS: Final = 1_000_000
+_NS_PER_S: Final = 1_000_000_000
+_EVENT_FLAGS: Final = {
     "IN": READABLE,
     "PRI": URGENT,
     "OUT": WRITABLE,
@@ -30,6 +36,7 @@ _CONSTANTS: Final = {
     "MSG": 0x400,
     "RDHUP": ENDED,
 }
+"""Each flag is exported twice, with the prefixes POLL and EPOLL."""
 
 
 T = TypeVar("T")
@@ -37,7 +44,7 @@ ReadyDescriptors = list[tuple[int, int]]
 """Descriptors with their readiness flags."""
 
 
-def number_of(descriptor: Any) -> int:
+def _to_descriptor(descriptor: Any) -> int:
     """Return the descriptor of an integer or of an object with `fileno`.
 
     Raises:
@@ -74,8 +81,9 @@ def _wait_for(find: Callable[[], list[T]], timeout_ns: int | None) -> list[T]:
         nonlocal ready
         try:
             ready = find()
-        # a descriptor was closed: `find` raises the error in the waiting thread below, not in the thread that checks here
         except OSError:
+            # A descriptor was closed. Any thread may be running this check, so wake the waiting
+            # thread, which gets the error from its own call below.
             return True
         return bool(ready)
 
@@ -87,7 +95,7 @@ def select(
     rlist: Iterable[Any], wlist: Iterable[Any], xlist: Iterable[Any], timeout: float | None = None, /
 ) -> tuple[list[Any], list[Any], list[Any]]:
     """Wait until at least one of the descriptors is ready. Return all that are ready."""
-    wanted = [[(item, number_of(item)) for item in items] for items in (rlist, wlist, xlist)]
+    wanted = [[(item, _to_descriptor(item)) for item in items] for items in (rlist, wlist, xlist)]
     if timeout is not None and timeout < 0:
         raise ValueError("timeout must be non-negative")
     flags = READABLE | _ALWAYS_REPORTED, WRITABLE | FAILED, URGENT
@@ -99,7 +107,7 @@ def select(
         ]
         return ready if any(ready) else []
 
-    ready = _wait_for(find, None if timeout is None else round(timeout * _SECOND))
+    ready = _wait_for(find, None if timeout is None else round(timeout * _NS_PER_S))
     reading, writing, urgent = ready or ([], [], [])
     return reading, writing, urgent
 
@@ -112,23 +120,23 @@ class Poll:
 
     def register(self, fd: Any, eventmask: int = READABLE | URGENT | WRITABLE, /) -> None:
         """Watch a descriptor."""
-        self._registered[number_of(fd)] = eventmask
+        self._registered[_to_descriptor(fd)] = eventmask
 
     def modify(self, fd: Any, eventmask: int, /) -> None:
         """Change the events that are watched."""
-        if number_of(fd) not in self._registered:
+        if _to_descriptor(fd) not in self._registered:
             raise failure(errno.ENOENT)
-        self._registered[number_of(fd)] = eventmask
+        self._registered[_to_descriptor(fd)] = eventmask
 
     def unregister(self, fd: Any, /) -> None:
         """Stop watching a descriptor."""
-        del self._registered[number_of(fd)]
+        del self._registered[_to_descriptor(fd)]
 
     def poll(self, timeout: float | None = None, /) -> ReadyDescriptors:
         """Wait up to `timeout` milliseconds. Return the ready descriptors with their flags."""
-        return _wait_for(self._ready, None if timeout is None or timeout < 0 else round(timeout * _MILLISECOND))
+        return _wait_for(self._find_ready, None if timeout is None or timeout < 0 else round(timeout * _NS_PER_MS))
 
-    def _ready(self) -> ReadyDescriptors:
+    def _find_ready(self) -> ReadyDescriptors:
         ready = []
         for number, events in self._registered.items():
             try:
@@ -140,24 +148,36 @@ class Poll:
         return ready
 
 
-def _edge_of(file: OpenFile, events: int) -> object:
-    """Return a value that changes with each of these events of a file. None if the file does not count them."""
+def _edge_token(file: OpenFile, events: int) -> object:
+    """Return a token for edge-triggered polling, which changes whenever one of `events` occurs again.
+
+    Return None if the file does not count its activity. It is then treated as level-triggered.
+    """
     progress = file.progress()
     if progress is None:
         return None
-    ends = file.readiness() & (ENDED | _ALWAYS_REPORTED)
-    return events & READABLE and progress[0], events & WRITABLE and progress[1], ends, file.options.get("SO_SNDBUF")
+    read_progress, write_progress = progress
+    return (
+        read_progress if events & READABLE else 0,
+        write_progress if events & WRITABLE else 0,
+        file.readiness() & (ENDED | _ALWAYS_REPORTED),
+        file.options.get("SO_SNDBUF"),
+    )
 
 
 class Epoll(OpenFile):
-    """`select.epoll()`."""
+    """`select.epoll()`. As on Linux, it has its own descriptor, which can be polled in turn."""
 
     def __init__(self, sizehint: int = -1, flags: int = 0) -> None:
         """Open a set of watched descriptors."""
         del sizehint, flags
         super().__init__()
         self._registered: dict[int, tuple[OpenFile, int]] = {}
-        self._reported: dict[int, object] = {}
+        """The file and event mask of each descriptor.
+
+        A one-shot entry has mask 0 after it fires. Entries for closed files stay, but are skipped.
+        """
+        self._reported_edges: dict[int, object] = {}
         """The state of each edge-triggered descriptor when it was last reported."""
         self._descriptor = KERNEL.open(self)
 
@@ -170,7 +190,7 @@ class Epoll(OpenFile):
     @property
     def closed(self) -> bool:
         """Whether `close` was called."""
-        return self._descriptor == -1
+        return self._descriptor == _CLOSED
 
     def fileno(self) -> int:
         """Return the descriptor of the set."""
@@ -179,34 +199,35 @@ class Epoll(OpenFile):
 
     def close(self) -> None:
         """Close the set."""
-        descriptor, self._descriptor = self._descriptor, -1
-        if descriptor != -1:
+        descriptor = self._descriptor
+        self._descriptor = _CLOSED
+        if descriptor != _CLOSED:
             self._registered.clear()
             KERNEL.close(descriptor)
 
     def readiness(self) -> int:
         """Return whether a descriptor of the set is ready."""
-        return READABLE if self._ready() else 0
+        return READABLE if self._find_ready() else 0
 
     def register(self, fd: Any, eventmask: int = READABLE | URGENT | WRITABLE) -> None:
         """Watch a descriptor."""
-        number, file = self._find(fd)
+        number, file = self._look_up_file(fd)
         if number in self._registered and self._registered[number][0] is file:
             raise failure(errno.EEXIST)
-        self._reported.pop(number, None)
+        self._reported_edges.pop(number, None)
         self._registered[number] = file, eventmask
 
     def modify(self, fd: Any, eventmask: int) -> None:
         """Change the events that are watched."""
-        number, file = self._find(fd)
+        number, file = self._look_up_file(fd)
         if number not in self._registered:
             raise failure(errno.ENOENT)
-        self._reported.pop(number, None)
+        self._reported_edges.pop(number, None)
         self._registered[number] = file, eventmask
 
     def unregister(self, fd: Any) -> None:
         """Stop watching a descriptor."""
-        number, _ = self._find(fd)
+        number, _ = self._look_up_file(fd)
         if self._registered.pop(number, None) is None:
             raise failure(errno.ENOENT)
 
@@ -215,41 +236,48 @@ class Epoll(OpenFile):
         self._check_open()
         if maxevents < -1 or maxevents == 0:
             raise ValueError(f"maxevents must be greater than 0, got {maxevents}")
-        ready = _wait_for(self._ready, None if timeout is None or timeout < 0 else round(timeout * _SECOND))
+        ready = _wait_for(self._find_ready, None if timeout is None or timeout < 0 else round(timeout * _NS_PER_S))
         if order := KERNEL.arrival_order:
+            # Several packets arrived in one turn. Like Linux, report in the order of arrival.
             ready.sort(key=lambda item: order.get(item[0], len(order)))
         if maxevents > 0:
             ready = ready[:maxevents]
         for number, _ in ready:
             file, events = self._registered[number]
             if events & _EDGE_TRIGGERED:
-                self._reported[number] = _edge_of(file, events)
+                self._reported_edges[number] = _edge_token(file, events)
             if events & _ONE_SHOT:
                 self._registered[number] = file, 0
         return ready
 
-    def _ready(self) -> ReadyDescriptors:
+    def _find_ready(self) -> ReadyDescriptors:
         ready = []
         for number, (file, events) in self._registered.items():
-            if events and file.references and not (events == READABLE and file.is_quiet()):
-                flags = file.readiness() & (events | _ALWAYS_REPORTED)
-                if flags and not (events & _EDGE_TRIGGERED and self._was_reported(number, _edge_of(file, events))):
-                    ready.append((number, flags))
+            if not events or not file.references:
+                continue
+            if events == READABLE and file.is_quiet():  # fast path for idle connections
+                continue
+            flags = file.readiness() & (events | _ALWAYS_REPORTED)
+            if not flags:
+                continue
+            if events & _EDGE_TRIGGERED and self._was_reported(number, _edge_token(file, events)):
+                continue
+            ready.append((number, flags))
         return ready
 
     def _was_reported(self, number: int, edge: object) -> bool:
-        return edge is not None and self._reported.get(number) == edge
+        return edge is not None and self._reported_edges.get(number) == edge
 
     def _check_open(self) -> None:
-        if self._descriptor == -1:
+        if self._descriptor == _CLOSED:
             raise ValueError("I/O operation on closed epoll object")
 
-    def _find(self, fd: Any) -> tuple[int, OpenFile]:
+    def _look_up_file(self, fd: Any) -> tuple[int, OpenFile]:
         self._check_open()
-        number = number_of(fd)
+        number = _to_descriptor(fd)
         file = KERNEL.find(number)
         if file is None:
-            os.fstat(number)
+            os.fstat(number)  # raises EBADF if it is closed
             raise failure(errno.EPERM)  # as Linux does for regular files
         return number, file
 
@@ -257,22 +285,21 @@ class Epoll(OpenFile):
 def install() -> None:
     """Replace the module `select`."""
     module: Any = types.ModuleType("select", __doc__)
-    for name, value in _CONSTANTS.items():
+    for name, value in _EVENT_FLAGS.items():
         setattr(module, f"POLL{name}", value)
         setattr(module, f"EPOLL{name}", value)
     module.POLLNVAL = INVALID
-    module.EPOLLET, module.EPOLLONESHOT, module.EPOLLEXCLUSIVE, module.EPOLL_CLOEXEC = (
-        _EDGE_TRIGGERED,
-        _ONE_SHOT,
-        1 << 28,
-        0o2000000,
-    )
+    module.EPOLLET = _EDGE_TRIGGERED
+    module.EPOLLONESHOT = _ONE_SHOT
+    module.EPOLLEXCLUSIVE = 1 << 28
+    module.EPOLL_CLOEXEC = 0o2000000
     module.PIPE_BUF = 4096
     module.error = OSError
-    Epoll.__name__ = Epoll.__qualname__ = "epoll"
+    Epoll.__name__ = "epoll"
+    Epoll.__qualname__ = "epoll"
     Epoll.__module__ = "select"
-    module.select = staticmethod(
-        select
-    )  # `selectors` stores it in a class, where a plain function would become a method
-    module.poll, module.epoll = Poll, Epoll
+    # `selectors` stores this in a class, where a plain function would become a method.
+    module.select = staticmethod(select)
+    module.poll = Poll
+    module.epoll = Epoll
     sys.modules["select"] = module

@@ -1,6 +1,11 @@
-"""Signals of a program. They come from the scenario, the program itself and its timers, never from the real system."""
+"""Simulated signals, which come from the scenario, the program itself or its alarm timer.
+
+No real signal is involved. Every signal goes through `Signals.deliver`, which leaves it pending,
+ignores it, ends the program, or queues its handler for the scheduler to run in the main thread.
+"""
 
 import _signal  # type: ignore[import-not-found]  # typeshed has `signal` only
+import errno
 import os
 import sys
 from collections.abc import Callable, Iterable
@@ -12,12 +17,13 @@ from simharness.processes.program.guest.scheduler import ThreadScheduler
 from simharness.processes.program.guest.threads import deadline_of
 
 _IGNORED_BY_DEFAULT: Final = (_signal.SIGCHLD, _signal.SIGCONT, _signal.SIGURG, _signal.SIGWINCH)
-_NOT_HANDLED: Final = (_signal.SIGKILL, _signal.SIGSTOP)
+_UNCATCHABLE: Final = (_signal.SIGKILL, _signal.SIGSTOP)
 
 SignalHandler = Callable[[int, Any], object] | int | None
 
 
 def _run_handler(handler: Callable[[int, Any], object], signum: int) -> None:
+    """Call a handler. `handled_in` looks for this frame and reads its `signum`."""
     handler(signum, sys._getframe())
 
 
@@ -41,23 +47,28 @@ class Signals:
             _signal.SIGPIPE: _signal.SIG_IGN,
         }
         self._wakeup_descriptor = -1
-        self._delivered = 0
+        """The descriptor from `set_wakeup_fd`, or -1 for none."""
+        self._delivery_count = 0
         self._masks: dict[int, frozenset[int]] = {}
-        """The blocked signals of each thread that has changed them. Only those of the main thread delay a signal."""
+        """Signal masks by thread id, for threads that set one. Only the main thread's mask has an effect."""
         self._awaited: list[frozenset[int]] = []
+        """The signal set of each `sigwait` in progress."""
         self._pending: set[int] = set()
+        """Signals that arrived while blocked or awaited, and have not been consumed."""
         self._alarm_ns: int | None = None
-        self._alarm_number = 0
-        self._interval = 0.0
+        """The monotonic time of the next SIGALRM, or None if the timer is off."""
+        self._alarm_generation = 0
+        """Incremented by each `setitimer`, which tells the previous timer's thread to exit."""
+        self._alarm_interval_s = 0.0
 
     def deliver(self, signum: int) -> None:
         """Deliver a signal to the program. Its handler runs when the main thread next starts or ends a wait."""
-        if signum not in _NOT_HANDLED and any(signum in held for held in (self._main_mask, *self._awaited)):
+        if signum not in _UNCATCHABLE and any(signum in held for held in (self._main_mask, *self._awaited)):
             self._pending.add(signum)
             return
-        self._delivered += 1
+        self._delivery_count += 1
         handler = self._handlers.get(signum, _signal.SIG_DFL)
-        if signum in _NOT_HANDLED or handler in {_signal.SIG_DFL, None}:
+        if signum in _UNCATCHABLE or handler in {_signal.SIG_DFL, None}:
             if signum not in _IGNORED_BY_DEFAULT:
                 self.end(signum)
         elif callable(handler):
@@ -69,13 +80,13 @@ class Signals:
         """Set the handler of a signal, and return the previous one."""
         if self._scheduler.current is not self._scheduler.main:
             raise ValueError("signal only works in main thread of the main interpreter")
-        if signum in _NOT_HANDLED:
-            raise OSError(22, "Invalid argument")
+        if signum in _UNCATCHABLE:
+            raise OSError(errno.EINVAL, "Invalid argument")
         if not callable(handler) and handler not in {_signal.SIG_DFL, _signal.SIG_IGN}:
             raise TypeError("signal handler must be signal.SIG_IGN, signal.SIG_DFL, or a callable object")
-        before = self.getsignal(signum)
+        previous = self.getsignal(signum)
         self._handlers[int(signum)] = handler
-        return before
+        return previous
 
     def getsignal(self, signum: int) -> SignalHandler:
         """Return the handler of a signal."""
@@ -84,8 +95,9 @@ class Signals:
     def set_wakeup_fd(self, fd: int, *, warn_on_full_buffer: bool = True) -> int:
         """Write the number of each signal to this descriptor. Return the previous descriptor."""
         del warn_on_full_buffer
-        before, self._wakeup_descriptor = self._wakeup_descriptor, fd
-        return before
+        previous = self._wakeup_descriptor
+        self._wakeup_descriptor = fd
+        return previous
 
     def raise_signal(self, signum: int) -> None:
         """Send a signal to the program itself."""
@@ -95,8 +107,8 @@ class Signals:
     def kill(self, pid: int, signum: int) -> None:
         """Send a signal to a process. The program is the only process of this machine."""
         if pid not in {self.pid, 0, -self.pid}:
-            raise ProcessLookupError(3, "No such process")
-        if signum:
+            raise ProcessLookupError(errno.ESRCH, "No such process")
+        if signum:  # signal 0 only checks that the process exists
             self.raise_signal(signum)
 
     def pthread_kill(self, thread: int, signum: int) -> None:
@@ -107,8 +119,8 @@ class Signals:
 
     def pause(self) -> None:
         """Wait for a signal."""
-        before = self._delivered
-        block(lambda: self._delivered != before)
+        previous = self._delivery_count
+        block(lambda: self._delivery_count != previous)
 
     @property
     def _main_mask(self) -> frozenset[int]:
@@ -116,20 +128,21 @@ class Signals:
 
     def pthread_sigmask(self, how: int, mask: Iterable[int]) -> set[int]:
         """Change the blocked signals of this thread, and return the previous ones."""
-        thread, signals = self._scheduler.current.ident, frozenset(mask)
-        before = self._masks.get(thread, self._main_mask)
+        thread = self._scheduler.current.ident
+        signals = frozenset(mask)
+        previous = self._masks.get(thread, self._main_mask)
         masks = {
-            _signal.SIG_BLOCK: before | signals,
-            _signal.SIG_UNBLOCK: before - signals,
+            _signal.SIG_BLOCK: previous | signals,
+            _signal.SIG_UNBLOCK: previous - signals,
             _signal.SIG_SETMASK: signals,
         }
         if how not in masks:
-            raise OSError(22, "Invalid argument")
+            raise OSError(errno.EINVAL, "Invalid argument")
         self._masks[thread] = masks[how]
         for signum in sorted(self._pending - self._main_mask):
             self._pending.discard(signum)
             self.raise_signal(signum)
-        return set(before)
+        return set(previous)
 
     def sigpending(self) -> set[int]:
         """Return the signals that arrived while they were blocked."""
@@ -151,38 +164,45 @@ class Signals:
     def sigtimedwait(self, sigset: Iterable[int], timeout: float | None = None) -> Any:
         """Wait like `sigwait`, and return a `struct_siginfo`."""
         signum = self.sigwait(sigset, timeout)
-        return None if signum is None else _signal.struct_siginfo((int(signum), 0, 0, 1, 0, 0, 0))
+        if signum is None:
+            return None
+        sender_pid = 1
+        return _signal.struct_siginfo((int(signum), 0, 0, sender_pid, 0, 0, 0))
 
     sigwaitinfo = sigtimedwait
 
     def alarm(self, seconds: int) -> int:
-        """Send SIGALRM after the given number of seconds. Return the remaining seconds of the previous request."""
-        return -int(-self.setitimer(_signal.ITIMER_REAL, seconds)[0] // 1)
+        """Schedule SIGALRM. Return the seconds that remained of the previous alarm, rounded up."""
+        remaining_s, _ = self.setitimer(_signal.ITIMER_REAL, seconds)
+        return -int(-remaining_s // 1)
 
     def setitimer(self, which: int, seconds: float, interval: float = 0.0) -> tuple[float, float]:
         """Send SIGALRM after the given number of seconds, then at each interval."""
         if which != _signal.ITIMER_REAL:
-            raise OSError(22, "Invalid argument: only ITIMER_REAL is simulated")
-        before = self.getitimer(which)
-        self._alarm_number += 1
-        self._alarm_ns, self._interval = None, interval
+            raise OSError(errno.EINVAL, "Invalid argument: only ITIMER_REAL is simulated")
+        previous = self.getitimer(which)
+        self._alarm_generation += 1
+        self._alarm_ns = None
+        self._alarm_interval_s = interval
         if seconds:
-            number = self._alarm_number
+            generation = self._alarm_generation
             self._alarm_ns = deadline_of(self._scheduler, seconds)
-            self._scheduler.start_thread(lambda: self._run_alarm(number))
-        return before
+            self._scheduler.start_thread(lambda: self._run_alarm(generation))
+        return previous
 
     def getitimer(self, which: int) -> tuple[float, float]:
         """Return the seconds until SIGALRM, and the interval."""
         del which
-        left = 0 if self._alarm_ns is None else max(self._alarm_ns - self._scheduler.now_ns(), 0)
-        return left / 1_000_000_000, self._interval
+        remaining_ns = 0 if self._alarm_ns is None else max(self._alarm_ns - self._scheduler.now_ns(), 0)
+        return remaining_ns / 1_000_000_000, self._alarm_interval_s
 
-    def _run_alarm(self, number: int) -> None:
+    def _run_alarm(self, generation: int) -> None:
+        """Run the timer's thread: deliver SIGALRM at each deadline until the timer ends or is replaced."""
         while self._alarm_ns is not None:
-            if block(lambda: self._alarm_number != number, self._alarm_ns):
+            is_replaced = block(lambda: self._alarm_generation != generation, self._alarm_ns)
+            if is_replaced:
                 return
-            self._alarm_ns = deadline_of(self._scheduler, self._interval) if self._interval else None
+            self._alarm_ns = deadline_of(self._scheduler, self._alarm_interval_s) if self._alarm_interval_s else None
             self.deliver(_signal.SIGALRM)
 
 

@@ -1,4 +1,10 @@
-"""Replaces the module `_socket`. The standard library's `socket.py` runs on it unchanged."""
+"""Replace the C module `_socket`, so that the standard `socket.py` runs on the simulated network.
+
+The work is divided as on a real system. `Socket` plays the part of CPython: it converts arguments
+and applies Python's timeouts. The protocol state is in an `OpenFile` of the simulated kernel: a
+`StreamSocket` (TCP), a `DatagramSocket` (UDP), a `UnixSocket`, or a `PipeEnd` for `socketpair`.
+Those files never block, so `Socket` first waits for them in virtual time with `wait_for`.
+"""
 
 import _socket as real
 import errno
@@ -21,19 +27,19 @@ from simharness.processes.program.guest.kernel import KERNEL, Pipe, PipeEnd, wai
 from simharness.processes.program.guest.refusals import NotSimulatedError
 from simharness.processes.program.guest.unix_sockets import UnixSocket
 
-_SECOND: Final = 1_000_000_000
+_NS_PER_S: Final = 1_000_000_000
+_CLOSED: Final = -1
 _TYPE_FLAGS: Final = 0o2004000
 """SOCK_NONBLOCK and SOCK_CLOEXEC: flags that callers add to the socket type."""
 _NONBLOCK: Final = 0o4000
 _ERROR_QUEUE: Final = getattr(real, "MSG_ERRQUEUE", 0)
-_TARGET: Final = int(real.IPPROTO_IPV6), getattr(real, "IPV6_PKTINFO", -1)
-_PURE: Final = (
+_PKTINFO: Final = int(real.IPPROTO_IPV6), getattr(real, "IPV6_PKTINFO", -1)
+"""The level and type of the control message that carries a datagram's destination address."""
+_UNCHANGED_MEMBERS: Final = (
     *("ntohs", "ntohl", "htons", "htonl", "inet_aton", "inet_ntoa", "inet_pton", "inet_ntop", "CMSG_LEN", "CMSG_SPACE"),
     *("error", "herror", "gaierror", "timeout", "CAPI"),
 )
 """Members of the real module that have no effect on the system."""
-
-Buffer = bytes | bytearray | memoryview
 
 
 def _refuse_urgent(flags: int) -> None:
@@ -42,7 +48,12 @@ def _refuse_urgent(flags: int) -> None:
 
 
 class Socket:
-    """`_socket.socket`: a descriptor with a timeout."""
+    """Replaces `_socket.socket`.
+
+    `_timeout_ns` is None to block, 0 not to block, or else the limit for each call. Duplicates of a
+    socket share its `_file`, but have their own timeout. After `close` or `detach`, `_descriptor` is
+    `_CLOSED` while `_file` stays set, so operations must get the file from `_require_open`.
+    """
 
     __slots__ = ("_descriptor", "_family", "_file", "_kind", "_timeout_ns", "proto")
 
@@ -50,10 +61,11 @@ class Socket:
 
     def __init__(self, family: int = -1, type: int = -1, proto: int = -1, fileno: int | None = None) -> None:
         """Open a socket, or use the existing one with the descriptor `fileno`."""
-        self._descriptor = -1
+        self._descriptor = _CLOSED
         self._timeout_ns = Socket.default_timeout_ns
         if fileno is None:
-            family, kind = int(real.AF_INET if family == -1 else family), real.SOCK_STREAM if type == -1 else int(type)
+            family = int(real.AF_INET if family == -1 else family)
+            kind = real.SOCK_STREAM if type == -1 else int(type)
             self._file = _new_file(family, kind & ~_TYPE_FLAGS)
             self._descriptor = KERNEL.open(self._file)
             if kind & _NONBLOCK:
@@ -61,15 +73,16 @@ class Socket:
         else:
             self._file = _socket_file(fileno)
             self._descriptor = int(fileno)
-        self._file.is_blocking &= self._timeout_ns is None
+        if self._timeout_ns is not None:
+            self._file.is_blocking = False  # CPython implements timeouts on non-blocking descriptors
         self._family = self._file.family if isinstance(self._file, InternetSocket) else int(real.AF_UNIX)
         self._kind = int(real.SOCK_DGRAM if isinstance(self._file, DatagramSocket) else real.SOCK_STREAM)
         self.proto = max(int(proto), 0)
 
     def __del__(self) -> None:
-        if getattr(self, "_descriptor", -1) != -1:
+        if getattr(self, "_descriptor", _CLOSED) != _CLOSED:
             warnings.warn(f"unclosed {self!r}", ResourceWarning, stacklevel=2, source=self)
-            KERNEL.close(Socket.detach(self))  # a finalizer does not linger
+            KERNEL.close(Socket.detach(self))  # unlike `close`, this does not wait for SO_LINGER
 
     # --- descriptor and timeout --------------------------------------------------------------------------------------
 
@@ -78,20 +91,22 @@ class Socket:
         return self._descriptor
 
     def close(self) -> None:
-        """Close the descriptor."""
-        descriptor, self._descriptor = self._descriptor, -1
-        if descriptor == -1:
+        """Close the descriptor. With SO_LINGER, closing the last descriptor waits for unsent data."""
+        descriptor = self._descriptor
+        self._descriptor = _CLOSED
+        if descriptor == _CLOSED:
             return
         KERNEL.close(descriptor)
         file = self._file
         if isinstance(file, StreamSocket) and not file.references and (seconds := file.linger_seconds()):
             connection = file.connection
             if connection is not None and connection.unsent:
-                block(lambda: not connection.unsent, now_ns() + seconds * _SECOND)
+                block(lambda: not connection.unsent, now_ns() + seconds * _NS_PER_S)
 
     def detach(self) -> int:
         """Close the object, but leave the descriptor open."""
-        descriptor, self._descriptor = self._descriptor, -1
+        descriptor = self._descriptor
+        self._descriptor = _CLOSED
         return descriptor
 
     @property
@@ -107,7 +122,7 @@ class Socket:
     @property
     def timeout(self) -> float | None:
         """The timeout of each call, in seconds."""
-        return None if self._timeout_ns is None else self._timeout_ns / _SECOND
+        return None if self._timeout_ns is None else self._timeout_ns / _NS_PER_S
 
     def gettimeout(self) -> float | None:
         """Return the timeout in seconds."""
@@ -115,8 +130,8 @@ class Socket:
 
     def settimeout(self, value: float | None, /) -> None:
         """Set the timeout in seconds. None waits without limit, and 0 does not wait."""
-        self._timeout_ns = timeout_ns(value)
-        self._open_file().is_blocking = value is None
+        self._timeout_ns = _to_timeout_ns(value)
+        self._require_open().is_blocking = value is None
 
     def setblocking(self, flag: bool, /) -> None:
         """Set blocking mode without a timeout, or non-blocking mode."""
@@ -130,7 +145,7 @@ class Socket:
 
     def bind(self, address: Any, /) -> None:
         """Bind to an address and a port."""
-        file = self._internet()
+        file = self._require_internet_socket()
         if isinstance(file, UnixSocket):
             file.bind_path(os.fsdecode(address))
         else:
@@ -138,18 +153,19 @@ class Socket:
 
     def listen(self, backlog: int = 128, /) -> None:
         """Start to accept connections."""
-        self._stream().listen(backlog)
+        self._require_stream().listen(backlog)
 
     def getsockname(self) -> Any:
         """Return the socket's own address."""
-        file = self._open_file()
+        file = self._require_open()
         if isinstance(file, UnixSocket):
             return file.path
         return self._address_tuple(file.local) if isinstance(file, InternetSocket) else ""
 
     def getpeername(self) -> Any:
         """Return the address of the other side."""
-        file = self._open_file()
+        file = self._require_open()
+        # Read `remote` for a Unix socket too, because that raises if it is not connected.
         remote = self._address_tuple(file.remote) if isinstance(file, InternetSocket) else ""
         return file.remote_path if isinstance(file, UnixSocket) else remote
 
@@ -160,16 +176,17 @@ class Socket:
         return tuple(endpoint)
 
     def _accept(self) -> tuple[int, Any]:
-        """Return the descriptor of a new connection, and the address of the other side."""
-        listening = self._stream()
+        """Return a new connection's descriptor and remote address. `socket.py` calls this by name."""
+        listening = self._require_stream()
         if listening.listener is None:
             raise failure(errno.EINVAL)
         wait_for(listening, READABLE, self._timeout_ns)
         accepted = listening.accept()
         assert accepted.connection is not None
-        return KERNEL.open(accepted), "" if isinstance(accepted, UnixSocket) else self._address_tuple(
-            accepted.connection.remote
-        )
+        descriptor = KERNEL.open(accepted)
+        if isinstance(accepted, UnixSocket):
+            return descriptor, ""
+        return descriptor, self._address_tuple(accepted.connection.remote)
 
     def connect(self, address: Any, /) -> None:
         """Connect, and wait for the connection as long as the timeout allows."""
@@ -189,11 +206,12 @@ class Socket:
             return error.errno
 
     def _connect(self, address: Any) -> int:
-        file = self._internet()
+        """Start or continue to connect, and return 0 or an errno. Immediate errors and timeouts raise."""
+        file = self._require_internet_socket()
         if isinstance(file, DatagramSocket):
             file.connect(None if address[0] == "" else resolver.endpoint(address, self._family))
             return 0
-        stream = self._stream()
+        stream = self._require_stream()
         if isinstance(stream, UnixSocket):
             stream.connect_path(os.fsdecode(address))
             return self._wait_until_connected(stream, errno.EAGAIN)
@@ -209,11 +227,11 @@ class Socket:
         wait_for(stream, WRITABLE, self._timeout_ns)
         return stream.take_error()
 
-    def _wait_until_connected(self, stream: StreamSocket, if_unfinished: int) -> int:
+    def _wait_until_connected(self, stream: StreamSocket, unfinished_errno: int) -> int:
         try:
             wait_for(stream, WRITABLE, self._timeout_ns)
         except BlockingIOError:  # SO_SNDTIMEO has passed
-            return if_unfinished
+            return unfinished_errno
         return stream.finish_connect()
 
     # --- data --------------------------------------------------------------------------------------------------------
@@ -242,13 +260,14 @@ class Socket:
         return len(data), address
 
     def recvmsg(self, bufsize: int, ancbufsize: int = 0, flags: int = 0, /) -> tuple[bytes, list[Any], int, Any]:
-        """Receive, with the only control message that is supported: the address that a datagram was sent to (RFC 3542)."""
+        """Receive a message. The only supported ancillary data is IPV6_PKTINFO (RFC 3542)."""
         data, address = self._receive(bufsize, flags)
-        file = self._open_file()
+        file = self._require_open()
         if not (ancbufsize and isinstance(file, DatagramSocket) and file.options.get("IPV6_RECVPKTINFO")):
             return data, [], 0, address
-        target = real.inet_pton(real.AF_INET6, as_ipv6(KERNEL.stack.address))
-        return data, [(*_TARGET, target + bytes(4))], 0, address
+        destination = real.inet_pton(real.AF_INET6, as_ipv6(KERNEL.stack.address))
+        interface_index = bytes(4)
+        return data, [(*_PKTINFO, destination + interface_index)], 0, address
 
     def recvmsg_into(
         self, buffers: Iterable[Any], ancbufsize: int = 0, flags: int = 0, /
@@ -265,24 +284,27 @@ class Socket:
         return len(data), [], 0, address
 
     def _receive(self, size: int, flags: int) -> tuple[bytes, Any]:
+        """Wait for data, and return it with the sender's address. The address is None for streams."""
         if size < 0:
             raise ValueError("negative buffersize in recv")
         _refuse_urgent(flags)
-        file, keep = self._open_file(), bool(flags & real.MSG_PEEK)
+        file = self._require_open()
+        is_peek = bool(flags & real.MSG_PEEK)
         if flags & _ERROR_QUEUE:  # it is always empty
             raise failure(errno.EAGAIN)
         if isinstance(file, StreamSocket) and file.connection is None:
             raise failure(errno.ENOTCONN)
-        limit = 0 if flags & real.MSG_DONTWAIT else self._timeout_ns
-        wait_for(file, READABLE, limit)
+        limit_ns = 0 if flags & real.MSG_DONTWAIT else self._timeout_ns
+        wait_for(file, READABLE, limit_ns)
         if isinstance(file, DatagramSocket):
-            data, sender = file.receive(keep=keep)
+            data, sender = file.receive(keep=is_peek)
             return data[:size], self._address_tuple(sender)
-        data = file.read(size, keep=keep) if isinstance(file, StreamSocket) else file.read(size)
-        # With a timeout, Python makes the descriptor non-blocking. Then Linux returns what it has, despite MSG_WAITALL.
-        while flags & real.MSG_WAITALL and limit is None and data and len(data) < size and not keep:
+        data = file.read(size, keep=is_peek) if isinstance(file, StreamSocket) else file.read(size)
+        # With a timeout, Python makes the descriptor non-blocking, and Linux then ignores MSG_WAITALL.
+        waits_for_all = flags & real.MSG_WAITALL and limit_ns is None and not is_peek
+        while waits_for_all and 0 < len(data) < size:
             try:
-                wait_for(file, READABLE, limit)
+                wait_for(file, READABLE, None)
             except BlockingIOError:
                 break
             chunk = file.read(size - len(data))
@@ -292,16 +314,16 @@ class Socket:
         return data, None
 
     def send(self, data: Any, flags: int = 0, /) -> int:
-        """Send bytes, and return their number. Only a blocking socket without a timeout waits until all fit."""
+        """Send bytes, and return the count. Only a blocking socket without a timeout waits to send all."""
         _refuse_urgent(flags)
-        return wait_and_write(
-            self._open_file(), memoryview(data).cast("B"), 0 if flags & real.MSG_DONTWAIT else self._timeout_ns
-        )
+        limit_ns = 0 if flags & real.MSG_DONTWAIT else self._timeout_ns
+        return wait_and_write(self._require_open(), memoryview(data).cast("B"), limit_ns)
 
     def sendall(self, data: Any, flags: int = 0, /) -> None:
         """Send all bytes. The timeout applies to the whole call."""
         _refuse_urgent(flags)
-        file, view = self._open_file(), memoryview(data).cast("B")
+        file = self._require_open()
+        view = memoryview(data).cast("B")
         deadline_ns = None if self._timeout_ns is None else now_ns() + self._timeout_ns
         while True:
             wait_for(file, WRITABLE, None if deadline_ns is None else max(deadline_ns - now_ns(), 0))
@@ -311,7 +333,7 @@ class Socket:
 
     def sendto(self, data: Any, *arguments: Any) -> int:
         """Send one datagram. Arguments: optional flags, then the address."""
-        file = self._open_file()
+        file = self._require_open()
         if not isinstance(file, DatagramSocket):
             return self.send(data, *arguments[:-1])
         return file.send_to(bytes(data), resolver.endpoint(arguments[-1], self._family))
@@ -320,14 +342,14 @@ class Socket:
         self, buffers: Iterable[Any], ancdata: Sequence[Any] = (), flags: int = 0, address: Any = None, /
     ) -> int:
         """Send several buffers as one."""
-        if any((level, kind) != _TARGET for level, kind, _ in ancdata):
+        if any((level, kind) != _PKTINFO for level, kind, _ in ancdata):
             raise failure(errno.EOPNOTSUPP)
         data = b"".join(bytes(buffer) for buffer in buffers)
         return self.send(data, flags) if address is None else self.sendto(data, address)
 
     def shutdown(self, how: int, /) -> None:
         """Close one direction or both."""
-        file = self._open_file()
+        file = self._require_open()
         if isinstance(file, StreamSocket):
             file.shut_down(reading=how != real.SHUT_WR, writing=how != real.SHUT_RD)
         elif isinstance(file, PipeEnd) and how != real.SHUT_RD:
@@ -336,14 +358,17 @@ class Socket:
     # --- options -----------------------------------------------------------------------------------------------------
 
     def setsockopt(self, level: int, option: int, value: Any, optlen: int = 0, /) -> None:
-        """Set an option, or refuse it."""
-        file = self._open_file()
-        given = value if isinstance(value, int) else bytes(optlen if value is None else memoryview(value))
-        file.set_option(self._option_name(level, option, given), given, KERNEL.stack.groups)
+        """Set an option. Raise `NotSimulatedError` if the simulator does not know the option."""
+        file = self._require_open()
+        if value is None:
+            value = bytes(optlen)
+        elif not isinstance(value, int):
+            value = bytes(memoryview(value))
+        file.set_option(self._option_name(level, option, value), value, KERNEL.stack.groups)
 
     def getsockopt(self, level: int, option: int, buflen: int = 0, /) -> int | bytes:
-        """Return an option, or refuse it."""
-        value = self._open_file().option(self._option_name(level, option))
+        """Return an option as a C int, or as bytes if `buflen` is given."""
+        value = self._require_open().option(self._option_name(level, option))
         data = value.to_bytes(4, sys.byteorder, signed=True) if isinstance(value, int) else value
         return data[:buflen] if buflen else int.from_bytes(data[:4], sys.byteorder, signed=True)
 
@@ -357,25 +382,25 @@ class Socket:
 
     # --- files -------------------------------------------------------------------------------------------------------
 
-    def _open_file(self) -> OpenFile:
-        if self._descriptor == -1:
+    def _require_open(self) -> OpenFile:
+        if self._descriptor == _CLOSED:
             raise failure(errno.EBADF)
         return self._file
 
-    def _internet(self) -> InternetSocket:
-        file = self._open_file()
+    def _require_internet_socket(self) -> InternetSocket:
+        file = self._require_open()
         if not isinstance(file, InternetSocket):
             raise failure(errno.EOPNOTSUPP)
         return file
 
-    def _stream(self) -> StreamSocket:
-        file = self._open_file()
+    def _require_stream(self) -> StreamSocket:
+        file = self._require_open()
         if not isinstance(file, StreamSocket):
             raise failure(errno.EOPNOTSUPP)
         return file
 
 
-def timeout_ns(seconds: float | None) -> int | None:
+def _to_timeout_ns(seconds: float | None) -> int | None:
     """Return a timeout in nanoseconds.
 
     Raises:
@@ -385,7 +410,7 @@ def timeout_ns(seconds: float | None) -> int | None:
         return None
     if seconds < 0:
         raise ValueError("Timeout value out of range")
-    return round(seconds * _SECOND)
+    return round(seconds * _NS_PER_S)
 
 
 def _new_file(family: int, kind: int) -> OpenFile:
@@ -409,7 +434,8 @@ def socketpair(family: int = real.AF_UNIX, type: int = real.SOCK_STREAM, proto: 
     """Return two connected sockets."""
     if family != real.AF_UNIX or int(type) & ~_TYPE_FLAGS != real.SOCK_STREAM:
         raise failure(errno.EOPNOTSUPP)
-    there, back = Pipe(), Pipe()
+    there = Pipe()
+    back = Pipe()
     ends = PipeEnd(back, there), PipeEnd(there, back)
     first, second = (Socket(family, type, proto, KERNEL.open(end)) for end in ends)
     return first, second
@@ -422,13 +448,13 @@ def duplicate(descriptor: int, /) -> int:
 
 def set_default_timeout(seconds: float | None, /) -> None:
     """Set the timeout of new sockets."""
-    Socket.default_timeout_ns = timeout_ns(seconds)
+    Socket.default_timeout_ns = _to_timeout_ns(seconds)
 
 
 def get_default_timeout() -> float | None:
     """Return the timeout of new sockets."""
     value = Socket.default_timeout_ns
-    return None if value is None else value / _SECOND
+    return None if value is None else value / _NS_PER_S
 
 
 def install() -> None:
@@ -436,12 +462,16 @@ def install() -> None:
     module: Any = types.ModuleType("_socket", real.__doc__)
     constants = {name: value for name, value in vars(real).items() if name[:1].isupper() and isinstance(value, int)}
     vars(module).update(constants)
-    vars(module).update({name: vars(real)[name] for name in _PURE if hasattr(real, name)})
+    vars(module).update({name: vars(real)[name] for name in _UNCHANGED_MEMBERS if hasattr(real, name)})
     vars(module).update(resolver.functions())
-    Socket.__name__ = Socket.__qualname__ = "socket"
+    Socket.__name__ = "socket"
+    Socket.__qualname__ = "socket"
     Socket.__module__ = "_socket"
     module.socket = module.SocketType = Socket
     module.has_ipv6 = False
-    module.socketpair, module.dup, module.close = socketpair, duplicate, KERNEL.close
-    module.getdefaulttimeout, module.setdefaulttimeout = get_default_timeout, set_default_timeout
+    module.socketpair = socketpair
+    module.dup = duplicate
+    module.close = KERNEL.close
+    module.getdefaulttimeout = get_default_timeout
+    module.setdefaulttimeout = set_default_timeout
     sys.modules["_socket"] = module

@@ -1,4 +1,13 @@
-"""Replaces the module `_thread`: locks and threads that wait in virtual time. `threading` and `queue` run on it unchanged."""
+"""Replace the C module `_thread` with locks and threads that wait in virtual time.
+
+`threading` and `queue` run on top of it unchanged, so names and signatures follow CPython, including
+the private methods. The scheduler runs one thread at a time and never preempts this code. A lock is
+therefore just a flag, and a condition still holds when `block` returns True.
+
+Each lock records in `ownership` which thread acquired it, and in which frame. The deadlock detector
+(`processes/guest/deadlocks.py`) reads that, and recognizes the waiting methods by their qualified
+names. Do not rename them, and do not move `sys._getframe(1)` into a helper.
+"""
 
 import _thread
 import sys
@@ -10,15 +19,15 @@ from simharness.processes.guest.ownership import Ownership
 from simharness.processes.program.guest.blocking import block, count_poll, wake
 from simharness.processes.program.guest.scheduler import SimThread, ThreadScheduler
 
-_NS: Final = 1_000_000_000
-TIMEOUT_MAX: Final = _thread.TIMEOUT_MAX
+_NS_PER_S: Final = 1_000_000_000
 
 
 def deadline_of(scheduler: ThreadScheduler, timeout: float | None) -> int | None:
-    """Return the steady time that is `timeout` seconds from now, rounded up, or None if the timeout is None or negative."""
+    """Convert a timeout in seconds to a monotonic deadline. None or a negative timeout gives no deadline."""
     if timeout is None or timeout < 0:
         return None
-    return scheduler.now_ns() - int(-timeout * _NS // 1)
+    timeout_ns = -int(-timeout * _NS_PER_S // 1)  # rounded up
+    return scheduler.now_ns() + timeout_ns
 
 
 class Lock:
@@ -66,7 +75,9 @@ class Lock:
     def _at_fork_reinit(self) -> None:
         self._is_locked = False
 
-    acquire_lock, release_lock, locked_lock = acquire, release, locked
+    acquire_lock = acquire
+    release_lock = release
+    locked_lock = locked
 
     def __exit__(self, kind: type[BaseException] | None, error: BaseException | None, at: TracebackType | None) -> None:
         self.release()
@@ -76,12 +87,16 @@ class Lock:
 
 
 class RLock:
-    """A lock that its owner may acquire again."""
+    """A reentrant lock.
+
+    `_owner` is the holder's thread id and `_count` is the recursion depth. Both are 0 if it is free.
+    """
 
     scheduler: ThreadScheduler
 
     def __init__(self) -> None:
-        self._owner = self._count = 0
+        self._owner = 0
+        self._count = 0
         self.ownership = Ownership()
 
     def acquire(self, blocking: bool = True, timeout: float = -1) -> bool:
@@ -121,11 +136,13 @@ class RLock:
         return self._count if self._is_owned() else 0
 
     def _release_save(self) -> tuple[int, int]:
+        """Release all levels for `Condition.wait`, which later passes the result to `_acquire_restore`."""
         if not self._count:
             raise RuntimeError("cannot release un-acquired lock")
         state = self._count, self._owner
         self.ownership.released(self._owner)
-        self._count = self._owner = 0
+        self._count = 0
+        self._owner = 0
         wake()
         return state
 
@@ -136,7 +153,8 @@ class RLock:
         self.ownership.acquired(self._owner, sys._getframe(1))
 
     def _at_fork_reinit(self) -> None:
-        self._owner = self._count = 0
+        self._owner = 0
+        self._count = 0
 
     __enter__ = acquire
 
@@ -184,7 +202,9 @@ class ThreadFunctions:
     def __init__(self, scheduler: ThreadScheduler) -> None:
         self._scheduler = scheduler
         self._sentinels: dict[int, Lock] = {}
+        """By thread id, the lock to release when the thread ends. Before Python 3.13, `join` waits on it."""
         self._joinable: list[ThreadHandle] = []
+        """The non-daemon threads, for which `shutdown` waits (Python 3.13 and later)."""
 
     def get_ident(self) -> int:
         """Return the number of the running thread. The main thread has number 1."""
@@ -222,11 +242,13 @@ class ThreadFunctions:
         kwargs: Mapping[str, Any],
         handle: ThreadHandle | None,
     ) -> SimThread:
+        # `stall_points._CALLERS` refers to `run` by its qualified name.
         def run() -> None:
             try:
                 function(*args, **kwargs)
             except SystemExit as exit_:
-                if exit_.code:  # Python ignores it, so the program's own hook must not see it
+                if exit_.code:
+                    # Report it, but bypass the program's own hook: real Python ignores this exit.
                     sys.__excepthook__(SystemExit, exit_, exit_.__traceback__)
             except BaseException as error:  # noqa: BLE001  # as the original: reported, never raised
                 sys.excepthook(type(error), error, error.__traceback__)
@@ -254,7 +276,7 @@ class ThreadFunctions:
         return self._scheduler.thread_count - 1
 
     def interrupt_main(self, signum: int = 2) -> None:
-        """Handle a signal in the main thread."""
+        """Raise KeyboardInterrupt in the main thread, whatever the signal and its handler."""
         del signum
         self._scheduler.interrupts.append(_raise_keyboard_interrupt)
 
@@ -263,15 +285,13 @@ def _raise_keyboard_interrupt() -> None:
     raise KeyboardInterrupt
 
 
-def _always(*_: object) -> bool:
-    return True
-
-
 def install(scheduler: ThreadScheduler) -> None:
     """Replace the module `_thread`. No module may have imported `threading` before."""
     Lock.scheduler = RLock.scheduler = scheduler
     for kind, name in ((Lock, "lock"), (RLock, "RLock"), (ThreadHandle, "_ThreadHandle")):
-        kind.__module__, kind.__qualname__, kind.__name__ = "_thread", name, name
+        kind.__module__ = "_thread"
+        kind.__qualname__ = name
+        kind.__name__ = name
     threads = ThreadFunctions(scheduler)
     module = ModuleType("_thread", _thread.__doc__)
     replaced: dict[str, object] = {
@@ -291,12 +311,14 @@ def install(scheduler: ThreadScheduler) -> None:
     }
     vars(module).update(vars(_thread) | {name: value for name, value in replaced.items() if hasattr(_thread, name)})
     sys.modules["_thread"] = module
-    sys.modules["_frozen_importlib"]._thread = module  # type: ignore[attr-defined]  # the locks of imports
-    sys.modules["_queue"] = None  # type: ignore[assignment]  # its `SimpleQueue` waits in C; `queue` has one of its own
+    # The import system's locks must also wait in virtual time.
+    sys.modules["_frozen_importlib"]._thread = module  # type: ignore[attr-defined]  # private, so it has no stub
+    # The C version of `SimpleQueue` would really block. Without it, `queue` falls back on Python code.
+    sys.modules["_queue"] = None  # type: ignore[assignment]  # None makes the import fail
 
 
 def count_event_polls() -> None:
-    """Let a loop that only asks `Event.is_set` see time pass, and let other threads set the event meanwhile."""
+    """Patch `Event.is_set`, so that spinning on it advances time and lets other threads set the event."""
     from threading import Event  # noqa: PLC0415  # not before `install`
 
     is_set = Event.is_set

@@ -1,4 +1,9 @@
-"""TLS connections of sockets. `ssl.SSLSocket` uses memory buffers here, because its C code would read real descriptors."""
+"""Make `ssl.SSLSocket` work on simulated sockets.
+
+OpenSSL normally reads and writes the socket's descriptor directly, but a simulated descriptor means
+nothing to the real kernel. So OpenSSL works on two memory buffers instead, as it does for asyncio,
+and we copy the encrypted bytes between those buffers and the socket. The encryption itself is real.
+"""
 
 import os
 import ssl
@@ -7,12 +12,16 @@ from typing import Any, Final
 
 from simharness.processes.program.guest.sockets import Socket
 
-_HEADER: Final = 5
+_RECORD_HEADER_BYTES: Final = 5
 """A TLS record begins with its type, a version, and its length in two bytes."""
 
 
 class TlsConnection:
-    """Replaces `_ssl._SSLSocket` for `SSLSocket`, on a simulated socket."""
+    """Replaces `_ssl._SSLSocket`. Everything except I/O is delegated to the real TLS object.
+
+    `sock` is the `SSLSocket`, whose `send` and `recv` lead back here. Raw I/O therefore calls the
+    methods of the base class, `Socket`, explicitly.
+    """
 
     def __init__(
         self,
@@ -24,13 +33,16 @@ class TlsConnection:
         session: Any,
     ) -> None:
         self._socket = sock
-        self._incoming, self._outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
+        self._incoming = ssl.MemoryBIO()
+        self._outgoing = ssl.MemoryBIO()
         self._unsent = b""
-        self._accepted = 0
-        """How many bytes were encrypted by a call of `write` that has to be repeated."""
+        """Encrypted bytes that did not fit into the socket yet."""
+        self._pending_write_size = 0
+        """The plaintext length of an unfinished `write`. Its retry must not encrypt the data again."""
         self._header = b""
+        """The part of the next record's header that has been received."""
         self._record_bytes_left = 0
-        """How many bytes are left of the record whose header was received."""
+        """The unread bytes of the current record's body. It is 0 while a header is being read."""
         wrap: Any = context._wrap_bio  # type: ignore[attr-defined]  # as SSLObject does
         self._tls = wrap(
             self._incoming,
@@ -46,11 +58,11 @@ class TlsConnection:
 
     def do_handshake(self) -> None:
         """Perform the TLS handshake."""
-        self._run(self._tls.do_handshake)
+        self._call_with_io(self._tls.do_handshake)
 
     def read(self, *arguments: Any) -> Any:
         """Receive and decrypt."""
-        return self._run(self._tls.read, *arguments)
+        return self._call_with_io(self._tls.read, *arguments)
 
     def write(self, data: Any) -> int:
         """Encrypt and send.
@@ -58,32 +70,33 @@ class TlsConnection:
         Raises:
             SSLWantWriteError: If a non-blocking socket is full. The caller repeats the call with the same data.
         """
-        if self._accepted:
-            self._send()
+        if self._pending_write_size:
+            self._flush_outgoing()
         else:
-            self._accepted = self._run(self._tls.write, data)
+            self._pending_write_size = self._call_with_io(self._tls.write, data)
         if self._unsent:
             raise ssl.SSLWantWriteError(ssl.SSL_ERROR_WANT_WRITE, "The operation did not complete (write)")
-        count, self._accepted = self._accepted, 0
+        count = self._pending_write_size
+        self._pending_write_size = 0
         return count
 
     def shutdown(self) -> Any:
-        """Send the closing message, and wait for that of the other side."""
-        self._run(self._tls.shutdown)
+        """Exchange `close_notify` alerts with the other side, and return the underlying socket."""
+        self._call_with_io(self._tls.shutdown)
         return self._socket
 
-    def _run(self, function: Callable[..., Any], *arguments: Any) -> Any:
+    def _call_with_io(self, function: Callable[..., Any], *arguments: Any) -> Any:
         """Call `function` until it needs no more input, and transfer the bytes in both directions."""
         while True:
             try:
                 return function(*arguments)
             except ssl.SSLWantReadError:
-                self._send()
-                self._receive()
+                self._flush_outgoing()
+                self._fill_incoming()
             finally:
-                self._send()
+                self._flush_outgoing()
 
-    def _send(self) -> None:
+    def _flush_outgoing(self) -> None:
         self._unsent += self._outgoing.read()
         while self._unsent:
             try:
@@ -91,10 +104,13 @@ class TlsConnection:
             except BlockingIOError:
                 return
 
-    def _receive(self) -> None:
+    def _fill_incoming(self) -> None:
         """Receive a part of one record. Later records stay in the socket, so that `select` reports them."""
+        size = self._record_bytes_left
+        if size == 0:
+            size = _RECORD_HEADER_BYTES - len(self._header)
         try:
-            data = Socket.recv(self._socket, self._record_bytes_left or _HEADER - len(self._header))
+            data = Socket.recv(self._socket, size)
         except BlockingIOError:
             raise ssl.SSLWantReadError(ssl.SSL_ERROR_WANT_READ, "The operation did not complete (read)") from None
         if not data:
@@ -105,8 +121,9 @@ class TlsConnection:
             self._record_bytes_left -= len(data)
             return
         self._header += data
-        if len(self._header) == _HEADER:
-            self._record_bytes_left, self._header = int.from_bytes(self._header[-2:], "big"), b""
+        if len(self._header) == _RECORD_HEADER_BYTES:
+            self._record_bytes_left = int.from_bytes(self._header[-2:], "big")
+            self._header = b""
 
 
 def install() -> None:

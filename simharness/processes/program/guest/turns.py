@@ -1,7 +1,16 @@
-"""The turns of a process. The program runs until all its threads wait; then the engine sends the next input."""
+"""The program's side of the turn protocol. `ProcessHost` is the engine's side.
+
+A *turn* begins when the engine sends a `TurnStart` with the time, packets and faults. The program
+then runs until all its threads wait, and the scheduler calls `Turns.wait`. That sends a `TurnEnd`
+with the output, and blocks the whole process until the next turn.
+
+At the end of the run, a program may hold a failed future whose error it has not read yet. To find
+out whether it ever would, the program *runs alone* for a while: it advances its own clock without
+the engine, and its packets are discarded. In a second phase, its connections are also reset.
+"""
 
 from collections.abc import Callable, Iterator, Sequence
-from typing import Any, NoReturn
+from typing import Any, NamedTuple, NoReturn
 
 import msgspec
 
@@ -27,8 +36,17 @@ from simharness.support.run_context.coverage_arc import Arc
 _decode_turn = msgspec.msgpack.Decoder(TurnStart).decode
 
 
+class _TurnAlone(NamedTuple):
+    phase_end_ns: int
+    resets_connections: bool
+
+
 class Turns:
-    """The time source of a program. The network and the clock are controlled by the engine.
+    """Implements the scheduler's `TimeSource` by exchanging turns with the engine.
+
+    `Program` sets the four callbacks and then calls `begin_turn` once. After that, each `wait` ends
+    one turn and begins the next. Times here are *steady*: they count from the machine's boot,
+    whereas the engine's times count from the start of the run.
 
     Args:
         channel: The connection to the engine.
@@ -48,20 +66,29 @@ class Turns:
         deliver_signal: Callable[[int], None],
         origin_ns: int,
     ) -> None:
-        self._channel, self._stack, self._log, self._deliver_signal = channel, stack, log, deliver_signal
-        self._arcs, self._origin_ns = arcs, origin_ns
-        self.now_ns, self.wall_ns = origin_ns, WALL_START_NS
-        self.turns = self.calls = 0
+        self._channel = channel
+        self._stack = stack
+        self._log = log
+        self._deliver_signal = deliver_signal
+        self._arcs = arcs
+        self._origin_ns = origin_ns
+        self.now_ns = origin_ns
+        self.wall_ns = WALL_START_NS
+        self.turns = 0
+        self.calls = 0
         self.pending_work_ns = 0
         self._has_ended = False
+
         self.at_last_turn: Callable[[Any], bool] = lambda _: False
-        """Called with `TurnStart.last` if the program has not ended. Returns whether the program must run on alone."""
+        """Inspects the program before it is killed. Gets `TurnStart.last`, and returns whether to run alone."""
         self.after_running_alone: Callable[[], None] = lambda: None
+        """Records the errors that are still unread."""
         self.add_stalls: Callable[[Sequence[Stall], int], None] = lambda _faults, _origin_ns: None
         """Called with the `stall` faults that begin, and with the steady time at the start of the run."""
         self.reseed: Callable[[int], None] = lambda _seed: None
         """Called with `TurnStart.seed`."""
-        self._turns_alone: Iterator[tuple[int, bool]] | None = None
+        self._turns_alone: Iterator[_TurnAlone] | None = None
+        """The remaining turns while the program runs alone, and None otherwise."""
 
     def wait(self, until_ns: int | None) -> None:
         """End the turn. The next one begins at `until_ns` or earlier."""
@@ -74,12 +101,14 @@ class Turns:
             self._wait_alone(self._turns_alone, until_ns)
             return
         wake_ns = None if until_ns is None else until_ns - self._origin_ns
-        calls, self.calls = self.calls, 0
+        calls = self.calls
+        self.calls = 0
         self._send(TurnEnd(packets, self._log.take(), wake_ns, ended=self._has_ended, calls=calls))
         self.begin_turn()
 
     def _send(self, end: TurnEnd) -> None:
-        end.opened, GUARD.opened = GUARD.opened, []
+        end.opened = GUARD.opened
+        GUARD.opened = []
         end.arcs = self._arcs.copy()
         self._arcs.clear()
         self._channel.send(end)
@@ -107,6 +136,7 @@ class Turns:
     def begin_turn(self) -> None:
         """Wait for the engine, and process its input."""
         try:
+            # A "last" turn only asks for an inspection, and does not resume the program.
             while (turn := _decode_turn(self._channel.receive())).last:
                 if self.at_last_turn(turn.last):
                     self._turns_alone = self._plan_turns_alone()
@@ -115,7 +145,8 @@ class Turns:
         except DisconnectedError:
             real.exit_process(0)
         self.turns += 1
-        self.now_ns, self.wall_ns = turn.now_ns + self._origin_ns, turn.wall_ns + WALL_START_NS
+        self.now_ns = turn.now_ns + self._origin_ns
+        self.wall_ns = turn.wall_ns + WALL_START_NS
         self.pending_work_ns = turn.work_ns
         if turn.seed is not None:
             self.reseed(turn.seed)
@@ -127,36 +158,35 @@ class Turns:
         if turn.signal and not self._has_ended:
             self._deliver_signal(turn.signal)
 
-    def _plan_turns_alone(self) -> Iterator[tuple[int, bool]]:
-        """Yield for each turn the end of its phase, and whether connections are reset in it."""
-        for resets in (False, True):
+    def _plan_turns_alone(self) -> Iterator[_TurnAlone]:
+        """Yield the turns of both phases. This must stay lazy, because `now_ns` advances between turns."""
+        for resets_connections in (False, True):
             end_ns = self.now_ns + ALONE_NS
             for _ in range(MAX_TURNS_ALONE):
                 if self.now_ns < end_ns:
-                    yield end_ns, resets
+                    yield _TurnAlone(end_ns, resets_connections)
 
-    def _wait_alone(self, turns: Iterator[tuple[int, bool]], until_ns: int | None) -> None:
-        """Begin the next turn without the engine. After the last one, answer the engine, which then kills the process."""
-        if (turn := next(turns, None)) is None:
+    def _wait_alone(self, turns: Iterator[_TurnAlone], until_ns: int | None) -> None:
+        """Begin the next turn without the engine. If none is left, report back and wait to be killed."""
+        turn = next(turns, None)
+        if turn is None:
             self.after_running_alone()
             self._turns_alone = None
             self._send(TurnEnd([], self._log.take(), None))
             self.begin_turn()
             return
-        end_ns, resets = turn
         self.turns += 1
-        # The program may wait for an answer without a timeout. A reset lets it go on.
-        if not (resets and self._stack.reset_remote_connections()):
-            passed_ns = max(0, (end_ns if until_ns is None else min(until_ns, end_ns)) - self.now_ns)
+        # The program may be waiting for a reply without a timeout. A reset unblocks it.
+        has_reset = turn.resets_connections and self._stack.reset_remote_connections()
+        if not has_reset:
+            wake_ns = turn.phase_end_ns if until_ns is None else min(until_ns, turn.phase_end_ns)
+            passed_ns = max(0, wake_ns - self.now_ns)
             self.now_ns += passed_ns
             self.wall_ns += passed_ns
         self._stack.advance(self.now_ns)
 
     def run_without_program(self) -> NoReturn:
-        """Run the machine's network without the program, as a kernel does after a process has ended.
-
-        Return only by being killed.
-        """
+        """Keep the network stack running after the program has exited, as a kernel does, until killed."""
         self._has_ended = True
         self._stack.process_ended()
         while True:

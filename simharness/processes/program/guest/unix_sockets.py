@@ -1,4 +1,9 @@
-"""Stream sockets of the Unix domain, for a program."""
+"""Unix domain stream sockets for a program, implemented as simulated TCP over loopback.
+
+Binding to a path takes a free port on a reserved loopback address, and records the port in
+`KERNEL.unix_ports`, where `connect_path` finds it. A real socket file is created too, so that the
+program can see and remove it.
+"""
 
 import _socket as real
 import errno
@@ -12,7 +17,7 @@ from simharness.processes.net.stack import Stack
 from simharness.processes.net.stream import Connection, Endpoint
 from simharness.processes.program.guest.kernel import KERNEL
 
-_UNIX: Final = Endpoint("127.255.0.1", 0)
+_RESERVED_ENDPOINT: Final = Endpoint("127.255.0.1", 0)
 """Loopback address for sockets of the Unix domain. Other sockets do not use it."""
 
 
@@ -22,7 +27,8 @@ class UnixSocket(StreamSocket):
     def __init__(self, stack: Stack, connection: Connection | None = None) -> None:
         super().__init__(stack, connection)
         self.family = int(real.AF_UNIX)
-        self.path = self.remote_path = ""
+        self.path = ""
+        self.remote_path = ""
 
     def bind_path(self, path: str) -> None:
         """Bind to a path, and create it in the file system.
@@ -37,7 +43,7 @@ class UnixSocket(StreamSocket):
                 os.mknod(path, stat.S_IFSOCK | 0o755)
             except FileExistsError:
                 raise failure(errno.EADDRINUSE) from None
-        self.bind(_UNIX)
+        self.bind(_RESERVED_ENDPOINT)
         self.path = path
         KERNEL.unix_ports[os.path.realpath(path)] = self.local
 
