@@ -1,7 +1,14 @@
-"""Decides, in the engine, about the system calls that the seccomp filter of a template passes on (`seccomp_unotify(2)`).
+"""Decide, in the engine, whether a program's system calls may run (see `seccomp_unotify(2)`).
 
-The calling thread waits in the kernel until the engine answers. So the engine learns of a forbidden call even if C code makes it
-and ignores the error. This guards against accidents, not attacks: another thread could change a path after the check.
+Programs are forked from a *template* process and inherit its seccomp filter (`guest/sandbox.py`).
+The filter suspends risky calls until this monitor answers, so the engine sees them even if C code
+makes the call and ignores the error. Besides running normally, a call can end in three ways:
+
+- An *escape* would affect the real machine. The call is denied, and the run is aborted.
+- A *refusal* is a file change that Linux would deny to an ordinary user. It fails with that errno.
+- A simulated fault makes the call fail, or stops the process before it.
+
+This guards against accidents, not attacks: another thread could change a path after the check.
 """
 
 import errno
@@ -32,13 +39,27 @@ from simharness.processes.shared.process_protocol import DUMP_SIGNAL, POWER_SIGN
 from simharness.simulator.disk.interface import DiskError, PowerLostError
 from simharness.support.child_process import real_seconds
 
-_RECEIVE: Final = 0xC0502100
-_SEND: Final = 0xC0182101
+_IOCTL_NOTIF_RECV: Final = 0xC0502100
+_IOCTL_NOTIF_SEND: Final = 0xC0182101
 _NOTIFICATION: Final = struct.Struct("=QIIiIQ6Q")
+"""`seccomp_notif`: id, thread, flags, call number, architecture, instruction pointer, arguments."""
 _RESPONSE: Final = struct.Struct("=QqiI")
-_CONTINUE: Final = 1
-_DONE: Final = -1
-"""In place of an error: the call succeeds, but the kernel does not run it."""
+"""`seccomp_notif_resp`: id, return value, negated errno, flags."""
+_FLAG_CONTINUE: Final = 1
+_MSGHDR_NAME: Final = struct.Struct("=QI")
+"""The start of `msghdr`: a pointer to the destination address, and its size."""
+
+# A decision is either a positive errno or one of these two values.
+_RUN_CALL: Final = 0
+_SKIP_CALL: Final = -1
+"""Report success without running the call."""
+
+# Fields of `sockaddr_un`, `sockaddr_in` and `sockaddr_in6`.
+_UNIX_PATH: Final = slice(2, None)
+_PORT: Final = slice(2, 4)
+_IPV4_ADDRESS: Final = slice(4, 8)
+_IPV6_ADDRESS: Final = slice(8, 24)
+
 _AT_SYMLINK_NOFOLLOW: Final = 0x100
 _AF_NETLINK: Final = 16
 _USER_DATABASES: Final = ("/var/run/nscd/", "/run/nscd/", "/run/systemd/userdb/", "/var/lib/sss/", "/run/nslcd/")
@@ -47,26 +68,36 @@ _MAX_SETTLE_SECONDS: Final = 0.2
 
 
 class CallMonitor:
-    """Answers the calls of one template and its programs.
+    """Answers the system calls of one template and its programs.
+
+    For each program, call `allow` after the fork, `wait` in every turn, `settle` before the kill and
+    `forget` after it. The monitor has no thread, so calls are only answered in `wait` and `settle`.
 
     Args:
-        listener: The descriptor of the filter. None if the kernel offers none; then `wait` returns at once.
-        template_pid: The process of the template.
+        listener: The filter's notification descriptor. If the kernel offers none, pass None, and
+            `wait` and `settle` return immediately.
+        template_pid: The template's process id.
         paths: The paths that the template may change.
     """
 
     def __init__(self, listener: int | None, template_pid: int, paths: tuple[str, ...]) -> None:
-        self._listener, self._template_pid, self._template_paths = listener, template_pid, paths
+        self._listener = listener
+        self._template_pid = template_pid
+        self._template_paths = paths
         self.is_active = listener is not None
         self.template_may_fork = False
+        """Set once the template has finished its imports, and only forks and kills programs."""
+
+        # All of these are keyed by process id.
         self._access: dict[int, WriteAccess] = {}
         self._disks: dict[int, ProgramDisk] = {}
         self._projects: dict[int, tuple[str, ...]] = {}
         self.refusals: dict[int, list[Refusal]] = {}
-        """The changes of files that have failed as on Linux, by process. Its host takes them after each turn."""
+        """The refused file changes. `ProgramHost` removes them after each turn."""
         self.own_signals: dict[int, set[int]] = {}
         """The real signals that each process has sent to itself."""
         self._escapes: dict[int, EscapeError] = {}
+        """The first escape of each process, until `wait` or `settle` raises it."""
         self.power_losses: dict[int, PowerLostError] = {}
         """The processes that have lost their power in a call. They have been told to end their turn."""
         if listener is not None:
@@ -74,8 +105,12 @@ class CallMonitor:
             weakref.finalize(self, os.close, listener).atexit = False
 
     def allow(self, pid: int, paths: tuple[str, ...], disk: ProgramDisk, project: tuple[str, ...]) -> None:
-        """Let a process change these paths. `disk` learns of each change. `project` is for `refusal_of`."""
-        self._disks[pid], self._projects[pid] = disk, project
+        """Let a process change `paths`, and report each change to `disk`.
+
+        `project` lists the user's real directories, which helps to tell escapes from refusals.
+        """
+        self._disks[pid] = disk
+        self._projects[pid] = project
         self._access[pid] = WriteAccess(pid, paths)
 
     def forget(self, pid: int) -> None:
@@ -102,12 +137,15 @@ class CallMonitor:
         poll.register(self._listener, select.POLLIN)
         deadline = None if seconds is None else real_seconds() + seconds
         while pid not in self._escapes:
-            left_ms = None if deadline is None else (deadline - real_seconds()) * 1000
-            if (left_ms is not None and left_ms <= 0) or not (ready := poll.poll(left_ms)):
+            remaining_ms = None if deadline is None else (deadline - real_seconds()) * 1000
+            if remaining_ms is not None and remaining_ms <= 0:
+                raise BlockingIOError
+            ready = poll.poll(remaining_ms)
+            if not ready:
                 raise BlockingIOError
             if (self._listener, select.POLLIN) not in ready:
                 return
-            self._answer(self._listener)
+            self._answer_next_call(self._listener)
         raise self._escapes.pop(pid)
 
     def settle(self, pid: int) -> None:
@@ -126,60 +164,68 @@ class CallMonitor:
             if real_seconds() > deadline:
                 return
             if (self._listener, select.POLLIN) in poll.poll(1 if is_busy else 0):
-                self._answer(self._listener)
+                self._answer_next_call(self._listener)
             elif not is_busy:
                 return
         raise self._escapes.pop(pid)
 
-    def _answer(self, listener: int) -> None:
+    def _answer_next_call(self, listener: int) -> None:
+        """Receive one suspended call, and resume, fail or interrupt it."""
         notification = bytearray(_NOTIFICATION.size)
         with suppress(FileNotFoundError, ProcessLookupError):  # a signal has interrupted the call, or killed the caller
-            fcntl.ioctl(listener, _RECEIVE, notification)
+            fcntl.ioctl(listener, _IOCTL_NOTIF_RECV, notification)
             cookie, thread, _, number, _, _, *arguments = _NOTIFICATION.unpack(notification)
-            is_main = thread in self._access or thread == self._template_pid
-            caller = (
-                CallingThread(thread, thread, tuple(arguments)) if is_main else _other_thread(thread, tuple(arguments))
-            )
+            if thread in self._access or thread == self._template_pid:
+                # A main thread's id is the process id.
+                caller = CallingThread(thread, thread, tuple(arguments))
+            else:
+                caller = _identify_thread(thread, tuple(arguments))
             try:
-                error = self._decide(self._calls[number], caller)
+                decision = self._decide(self._calls[number], caller)
             except EscapeError as escape:
-                error = errno.EPERM
-                if self._escapes.setdefault(caller.pid, escape) is escape:
-                    os.kill(caller.pid, DUMP_SIGNAL)
+                decision = errno.EPERM
+                if caller.pid not in self._escapes:
+                    self._escapes[caller.pid] = escape
+                    os.kill(caller.pid, DUMP_SIGNAL)  # the report needs a stack trace
             except PowerLostError as lost:
                 if self.power_losses.setdefault(caller.pid, lost) is lost:
-                    os.kill(thread, POWER_SIGNAL)  # it interrupts the call, which needs no answer then
+                    os.kill(thread, POWER_SIGNAL)  # an interrupted call needs no response
                 return
             except ProcessStoppedError:
                 os.kill(thread, STOP_SIGNAL)
                 return
-            except DiskError as refusal:
-                error = refusal.errno or errno.EIO
+            except DiskError as disk_error:
+                decision = disk_error.errno or errno.EIO
             except (OSError, OverflowError) as failure:
                 raise_if_disk_full(failure)
-                error = errno.EFAULT  # an argument points to no readable memory
-            fcntl.ioctl(listener, _SEND, _RESPONSE.pack(cookie, 0, -max(error, 0), 0 if error else _CONTINUE))
+                decision = errno.EFAULT  # an argument points to unreadable memory
+            error_number = max(decision, 0)
+            flags = _FLAG_CONTINUE if decision == _RUN_CALL else 0
+            fcntl.ioctl(listener, _IOCTL_NOTIF_SEND, _RESPONSE.pack(cookie, 0, -error_number, flags))
 
     def _decide(self, call: SystemCall, caller: CallingThread) -> int:
-        """Return 0 if the call may run, `_DONE`, or the error with which it fails without a report.
+        """Return `_RUN_CALL`, `_SKIP_CALL`, or the errno with which the call should fail.
 
         Raises:
-            EscapeError: If it is forbidden.
+            EscapeError: If the call is forbidden.
         """
         if call.resource is Resource.DISK:
             disk = self._disks.get(caller.pid)
-            return _DONE if disk is not None and disk.before_descriptor_call(call, caller) else 0
+            is_emulated = disk is not None and disk.before_descriptor_call(call, caller)
+            return _SKIP_CALL if is_emulated else _RUN_CALL
         if call.resource is Resource.FILE:
             return self._check_files(call, caller)
         if call.resource is Resource.NETWORK:
             return _check_network(call, caller)
         if caller.pid == self._template_pid and self.template_may_fork and call.name in {"clone", "fork", "kill"}:
-            return 0
+            return _RUN_CALL
+        # A process may act on itself and on its own threads.
         if call.target is not None and Path(f"/proc/{caller.pid}/task/{caller.integer(call.target)}").exists():
             if call.resource is Resource.SIGNAL:
-                number = caller.integer(2 if call.name in {"tgkill", "rt_tgsigqueueinfo"} else 1)
+                signal_index = 2 if call.name in {"tgkill", "rt_tgsigqueueinfo"} else 1
+                number = caller.integer(signal_index)
                 self.own_signals.setdefault(caller.pid, set()).add(number)
-            return 0
+            return _RUN_CALL
         remedy = PROCESS_REMEDY if call.resource is Resource.NEW_PROCESS else MACHINE_REMEDY
         raise EscapeError(f"the system call {call.name}", remedy)
 
@@ -193,50 +239,58 @@ class CallMonitor:
             change = Change.LINK if is_link and raw_path else argument.change
             target = access.resolve(path, follow=change is Change.CONTENT)
             if objection := access.objection_to_resolved(target, change):
-                # A template has no project. It gives up the module, so that each peer makes the call and records it.
-                project, need = self._projects.get(caller.pid), call.need_of(argument, caller.arguments)
+                # A template has no project, so for it every denied change is an escape. The module
+                # is then not preloaded, and each peer makes the call and records the refusal itself.
+                project = self._projects.get(caller.pid)
+                need = call.need_of(argument, caller.arguments)
                 if project is not None and (refusal := refusal_of(path, target, need, project)):
                     self.refusals.setdefault(caller.pid, []).append(refusal)
                     return refusal.code
                 raise EscapeError(f"the system call {call.name}" + (f"({raw_path!r})" if raw_path else ""), objection)
             targets.append(access.resolve(path, follow=argument.change is Change.CONTENT))
             if targets[-1] in DEVICES and any(word in call.name for word in ("chmod", "chown", "xattr", "link")):
-                raise EscapeError(f"the system call {call.name}({targets[-1]!r})", MACHINE_REMEDY)  # root could
+                # Writing to these devices is allowed, but as root this call would alter the real node.
+                raise EscapeError(f"the system call {call.name}({targets[-1]!r})", MACHINE_REMEDY)
         if (disk := self._disks.get(caller.pid)) is not None:
             disk.before_path_call(call, caller, targets)
-        return 0
+        return _RUN_CALL
 
 
 def _check_network(call: SystemCall, caller: CallingThread) -> int:
     """Decide about a call on a real socket, as `CallMonitor._decide` does."""
     if call.target is None:
         raise EscapeError(f"the system call {call.name}", NETWORK_REMEDY)
-    pointer, size = caller.arguments[call.target], caller.arguments[call.target + 1]
+    pointer = caller.arguments[call.target]
+    size = caller.arguments[call.target + 1]
     if call.name in {"sendmsg", "sendmmsg"}:
-        pointer, size = struct.unpack("=QI", caller.read(pointer, 12))
-    if not pointer:  # no socket is connected, except for a pair inside the process
-        return 0
-    address = caller.read(pointer, min(size, MAX_PATH)).ljust(24, b"\0")
+        pointer, size = _MSGHDR_NAME.unpack(caller.read(pointer, _MSGHDR_NAME.size))
+    if not pointer:
+        # Without an address, the socket must be connected. Only pairs within the process are.
+        return _RUN_CALL
+    address = caller.read(pointer, min(size, MAX_PATH)).ljust(_IPV6_ADDRESS.stop, b"\0")
     (family,) = struct.unpack_from("=H", address)
     if family == _AF_NETLINK:  # the C library asks the kernel for the network interfaces
-        return 0
+        return _RUN_CALL
     address_text = f"address family {family}"
     if family == socket.AF_UNIX:
-        address_text = os.fsdecode(address[2:].rstrip(b"\0").partition(b"\0")[0]) or "an abstract address"
+        path, _, _ = address[_UNIX_PATH].partition(b"\0")
+        address_text = os.fsdecode(path) or "an abstract address"
         if address_text.startswith(_USER_DATABASES):
             return errno.ENOENT
     elif family in {socket.AF_INET, socket.AF_INET6}:
-        port = int.from_bytes(address[2:4], "big")
-        if call.name == "bind" and not port:  # a probe for IPv6
-            return 0
-        address_text = (
-            f"{socket.inet_ntop(family, address[4:8] if family == socket.AF_INET else address[8:24])}, port {port}"
-        )
+        port = int.from_bytes(address[_PORT], "big")
+        if call.name == "bind" and not port:  # libraries do this to test for IPv6 support
+            return _RUN_CALL
+        packed_ip = address[_IPV4_ADDRESS if family == socket.AF_INET else _IPV6_ADDRESS]
+        address_text = f"{socket.inet_ntop(family, packed_ip)}, port {port}"
     raise EscapeError(f"the system call {call.name}({address_text})", NETWORK_REMEDY)
 
 
-def _other_thread(thread: int, arguments: tuple[int, ...]) -> CallingThread:
-    """Return a caller that is not the main thread of its process. See `sandbox.mark_as_scheduled` for its name."""
+def _identify_thread(thread: int, arguments: tuple[int, ...]) -> CallingThread:
+    """Identify a caller other than a main thread.
+
+    Threads that our scheduler controls are named after their id (`sandbox.mark_as_scheduled`).
+    """
     status = Path(f"/proc/{thread}/status").read_bytes()
     pid = int(status.partition(b"\nTgid:")[2].split()[0])
     return CallingThread(pid, thread, arguments, is_scheduled=status.startswith(b"Name:\t%d\n" % thread))
@@ -246,8 +300,12 @@ def _has_running_threads(pid: int) -> bool:
     """Return whether a process has several threads, of which one runs or waits for the disk."""
     try:
         threads = sorted(Path(f"/proc/{pid}/task").iterdir())
-        return len(threads) > 1 and any(
-            thread.joinpath("stat").read_bytes().rpartition(b") ")[2][:1] in b"RD" for thread in threads
-        )
+        return len(threads) > 1 and any(_read_thread_state(thread) in b"RD" for thread in threads)
     except OSError:  # a thread has just ended
         return True
+
+
+def _read_thread_state(thread_directory: Path) -> bytes:
+    """Return the state letter, which follows the parenthesized name in `stat`. See `proc(5)`."""
+    _, _, fields = (thread_directory / "stat").read_bytes().rpartition(b") ")
+    return fields[:1]

@@ -1,4 +1,10 @@
-"""The host of a program: its process, its directory, and the reports on a process that hangs or leaves the simulation."""
+"""The engine's side of one running Python program.
+
+`ProcessHost` decides when the program gets a *turn*, in which it runs until all its threads wait.
+`ProgramHost` supplies the process: it forks one from a *template* with preloaded modules, and
+exchanges one message pair per turn with `guest/turns.py`. It aborts the run if the process hangs,
+crashes, or *escapes* by making a call that would affect the real machine.
+"""
 
 import os
 import select
@@ -8,7 +14,7 @@ import tempfile
 import weakref
 from contextlib import suppress
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, NoReturn
 
 import msgspec
 
@@ -21,38 +27,35 @@ from simharness.processes.shared.outside import require_space, signal_error
 from simharness.processes.shared.process_protocol import DisconnectedError, ProgramStart, TurnEnd, TurnStart
 from simharness.processes.shared.stack_dump import location_in
 from simharness.simulator.disk.interface import Disk
-from simharness.simulator.hosts.host import (
-    HostContext,
-)
+from simharness.simulator.hosts.host import HostContext
 from simharness.simulator.process_formats.program_events import PROGRAM_FILES_UNSEEN, PROGRAM_KIND, data_lost_event
 from simharness.simulator.scenario_files.env_files import variables_of
 from simharness.support.errors import InputError
 from simharness.support.project import project_packages
 from simharness.support.run_context import measured_coverage
 
-_decode = msgspec.msgpack.Decoder(TurnEnd).decode
-_SENT_SIGNALS: Final = (signal.SIGKILL, signal.SIGTERM, signal.SIGINT, signal.SIGHUP, signal.SIGQUIT)
-"""The kernel answers no mistake of a program with one of these."""
+_decode_turn_end = msgspec.msgpack.Decoder(TurnEnd).decode
+_TERMINATION_SIGNALS: Final = (signal.SIGKILL, signal.SIGTERM, signal.SIGINT, signal.SIGHUP, signal.SIGQUIT)
+"""Signals that do not indicate a crash: a bug in the program never makes the kernel raise them."""
 _DUMP_START_MS: Final = 5_000
 _DUMP_SILENCE_MS: Final = 300
 """How long to wait for a dump of stack traces, and for each further part of it. A dump has no end marker."""
 
 
 class PeerFiles:
-    """A real directory for the program.
-
-    It is kept when its process ends, and deleted at the end of the run.
+    """A peer's real working directory and machine state. Both survive restarts of the program.
 
     Args:
-        template: It removes all directories of its programs when this process ends.
-        disk: The machine's disk. It records power losses, and the directories are removed with it.
+        template: Provides the temporary directory in which the peer's directory is created.
+        disk: The peer's simulated disk. The files are deleted when it is garbage collected.
     """
 
     def __init__(self, template: TemplateProcess, disk: Disk) -> None:
         self._template = template  # keeps the template alive as long as this object
         root = Path(tempfile.mkdtemp(prefix="peer-", dir=template.directory))
         weakref.finalize(disk, shutil.rmtree, root, ignore_errors=True)
-        self.directory, scratch = root / "files", root / "scratch"
+        self.directory = root / "files"
+        scratch = root / "scratch"
         for directory in (self.directory, scratch):
             directory.mkdir()
             directory.chmod(0o755)  # whatever the umask of the shell is
@@ -67,16 +70,27 @@ class ProgramHost(ProcessHost):
 
     def __init__(self, context: HostContext, template: TemplateProcess, files: PeerFiles) -> None:
         super().__init__(context, files.boots, context.config["entry"])
-        self._template, self._files = template, files
+        self._template = template
+        self._files = files
         self._process: ProgramProcess | None = None
         self._has_unseen_files = False
+        """Whether `PROGRAM_FILES_UNSEEN` has been recorded for this process."""
 
     def _launch(self, now_ns: int, boot_ns: int, seed: int) -> list[dict[str, Any]]:
-        config, context, cut, log = self._context.config, self._context, self._power_cut, self._files.disk.log
-        losses = [] if cut is None else log.lose_power(cut.kept_ppm, lambda bound: cut.rng.u64() % bound)
+        config = self._context.config
+        context = self._context
+        power_cut = self._power_cut
+        disk_log = self._files.disk.log
+        losses = (
+            []
+            if power_cut is None
+            else disk_log.lose_power(power_cut.kept_ppm, lambda bound: power_cut.rng.u64() % bound)
+        )
         if self._is_rebooted:
-            log.restart()
-        self._process, self._is_running = self._template.fork(config["turn_seconds"]), True
+            disk_log.restart()
+
+        self._process = self._template.fork(config["turn_seconds"])
+        self._is_running = True
         writable = (str(self._files.directory), *self._template.paths)
         project = project_directories(config)
         self._template.monitor.allow(self._process.pid, writable, self._files.disk, project)
@@ -101,13 +115,15 @@ class ProgramHost(ProcessHost):
             debug_at_ns=self._debug_at_ns(),
             forwarded_ports=config.get("forwarded_ports", {}),
         )
-        with suppress(DisconnectedError):  # the first turn finds the cause
+        with suppress(DisconnectedError):  # the first turn will report why the process died
             self._process.channel.send(start)
         return [data_lost_event(losses)] if losses else []
 
     def close(self) -> None:
-        """Kill the process."""
-        process, self._process, self._is_running = self._process, None, False
+        """Kill the process, after checking that no background thread of a C library has escaped."""
+        process = self._process
+        self._process = None
+        self._is_running = False
         if process is None:
             return
         try:
@@ -121,10 +137,11 @@ class ProgramHost(ProcessHost):
 
     def _exchange(self, turn: TurnStart, before_change: BeforeChange | None) -> TurnEnd:
         assert self._process is not None
-        now_ns, self._files.disk.before_change = turn.now_ns, before_change
+        now_ns = turn.now_ns
+        self._files.disk.before_change = before_change
         try:
             self._process.channel.send(turn)
-            end = self._receive()
+            end = self._receive_turn_end()
         except BlockingIOError:
             detail = _describe_stuck(self._template, self._process, self._context.config["turn_seconds"])
             raise self._abort("program-does-not-wait", detail, now_ns) from None
@@ -132,29 +149,47 @@ class ProgramHost(ProcessHost):
             detail = describe_escape(escape.call, _read_location(self._process), escape.objection)
             raise self._abort(ESCAPED, detail, now_ns) from None
         except DisconnectedError:
-            require_space(self._template.directory)  # a write to a mapped file then ends in SIGBUS
-            number = self._template.fatal_signal(self._process)
-            if number in _SENT_SIGNALS and number not in self._template.monitor.own_signals.get(self._process.pid, ()):
-                raise signal_error(f"the process of {self.id}", number) from None
-            detail = "its process has crashed; a C extension may have failed. Its last output is on standard error"
-            raise self._abort("program-crashed", detail, now_ns) from None
+            self._raise_for_dead_process(self._process, now_ns)
         finally:
             self._files.disk.before_change = None  # threads of C libraries run between turns, in real time
         require_space(self._template.directory)
-        if end.opened:  # see `redirect_bytecode`. TMPDIR may be inside the project
-            bytecode, private = os.fsencode(f"{self._template.bytecode}/"), os.fsencode(self._template.directory)
-            paths = [path.removeprefix(bytecode) for path in end.opened]
-            end.opened = [path for path in paths if not path.startswith(private)]
+        if end.opened:
+            end.opened = self._without_private_paths(end.opened)
         measured_coverage.store(end.arcs)
         if not self._template.monitor.is_active:
             self._report_unseen_disk(end, is_checked=before_change is not None)
-        # They come first: the error of such a call may have ended the program in this turn.
-        end.events[:0] = [refusal.event() for refusal in self._template.monitor.refusals.pop(self._process.pid, ())]
+        # Record refused file changes first, since their errors may have ended the program in this turn.
+        refusals = self._template.monitor.refusals.pop(self._process.pid, ())
+        end.events[:0] = [refusal.event() for refusal in refusals]
         self._power_loss = self._template.monitor.power_losses.get(self._process.pid)
         return end
 
+    def _raise_for_dead_process(self, process: ProgramProcess, now_ns: int) -> NoReturn:
+        """Report why the process died: the real disk is full, it was killed from outside, or it crashed."""
+        require_space(self._template.directory)  # on a full disk, writing to a mapped file raises SIGBUS
+        signum = self._template.fatal_signal(process)
+        own_signals = self._template.monitor.own_signals.get(process.pid, ())
+        if signum in _TERMINATION_SIGNALS and signum not in own_signals:
+            raise signal_error(f"the process of {self.id}", signum) from None
+        detail = "its process has crashed; a C extension may have failed. Its last output is on standard error"
+        raise self._abort("program-crashed", detail, now_ns) from None
+
+    def _without_private_paths(self, opened_paths: list[bytes]) -> list[bytes]:
+        """Drop our temporary files, which would pass for sources if TMPDIR is inside the project.
+
+        Paths that `redirect_bytecode` has moved are first mapped back to their original location.
+        """
+        bytecode_prefix = os.fsencode(f"{self._template.bytecode}/")
+        private_prefix = os.fsencode(self._template.directory)
+        paths = [path.removeprefix(bytecode_prefix) for path in opened_paths]
+        return [path for path in paths if not path.startswith(private_prefix)]
+
     def _report_unseen_disk(self, end: TurnEnd, *, is_checked: bool) -> None:
-        """Refuse the faults that need the system calls of a program, and record that its files are no sites."""
+        """Handle a system without seccomp notifications, on which file changes cannot be intercepted.
+
+        Reject disk faults and `power_loss`. If a service test wants to crash the program at file
+        operations, record once that it cannot. `is_checked` says if this turn needed interception.
+        """
         config = self._context.config
         # The default faults include `disk_crash`, which means nothing to a program without files.
         has_files = is_checked and bool(sorted(self._files.directory.iterdir()))
@@ -167,14 +202,15 @@ class ProgramHost(ProcessHost):
                 file=config["entry"], field="power_loss" if config["power_loss"] else "(disk fault)", rule=rule
             )
 
-    def _receive(self) -> TurnEnd:
-        """Return what ends the turn, and answer its debugger until then. While that is open, there is no limit of real time."""
+    def _receive_turn_end(self) -> TurnEnd:
+        """Wait for the end of the turn, serving debugger requests. An open debugger suspends the timeout."""
         assert self._process is not None
-        channel, is_debugged = self._process.channel, False
+        channel = self._process.channel
+        is_debugged = False
         while True:
             try:
                 self._template.monitor.wait(self._process.pid, channel.descriptor, self._context.config["turn_seconds"])
-                end = _decode(channel.receive())
+                end = _decode_turn_end(channel.receive())
             except BlockingIOError:
                 if is_debugged:
                     continue
@@ -187,7 +223,7 @@ class ProgramHost(ProcessHost):
 
 
 def _describe_stuck(template: TemplateProcess, process: ProgramProcess, seconds: int) -> str:
-    """Return a description of where a process is that has computed for `seconds` of real time without waiting."""
+    """Describe where a process is stuck after running for `seconds` of real time without waiting."""
     template.dump_stacks(process)
     return (
         f"the program has not waited for {seconds} s of wall time{_read_location(process)}. It computes without end, "
@@ -197,7 +233,7 @@ def _describe_stuck(template: TemplateProcess, process: ProgramProcess, seconds:
 
 
 def _read_location(process: ProgramProcess) -> str:
-    """Read the stack traces that a process writes after `DUMP_SIGNAL`. Return ` at FILE:LINE ...`, or an empty text."""
+    """Read the stack dump that follows `DUMP_SIGNAL`. Return ` at FILE:LINE ...`, or "" if unknown."""
     text = ""
     poll = select.poll()
     poll.register(process.channel.descriptor, select.POLLIN)

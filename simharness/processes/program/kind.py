@@ -1,4 +1,9 @@
-"""The host kind `program`: it validates the configuration and builds hosts."""
+"""The host kind `program`: validate a peer's configuration and build its hosts.
+
+The plugin registry loads `KIND`. To start quickly, each program is forked from a *template*, a
+process that has already imported the installed packages. Templates are slow to start, so this
+module also works out which peers can share one.
+"""
 
 import os
 import re
@@ -27,16 +32,14 @@ from simharness.processes.shared.outside import reporting_full_disk
 from simharness.simulator.disk.interface import Disk  # noqa: TC001  # the types of a run are loaded anyway
 from simharness.simulator.hosts.host import Host, HostContext
 from simharness.simulator.hosts.kind import ConfigError, PeerFacts, Validated
-from simharness.simulator.process_formats.program_events import (
-    PROGRAM_KIND,
-)
+from simharness.simulator.process_formats.program_events import PROGRAM_KIND
 from simharness.simulator.scenario_files.env_files import variables_of
 from simharness.support.errors import InputError
 from simharness.support.run_context import measured_coverage
 
-_NAME: Final = r"[^\W\d]\w*(\.[^\W\d]\w*)*"
-_ENTRY: Final = re.compile(rf"(?P<module>{_NAME})(:{_NAME})?")
-_TOLERATED: Final = re.compile(rf"({_NAME}|never awaited)( at .+:\d+( \(unread\))?)?|exit (status|signal) -?\d+")
+_DOTTED_NAME: Final = r"[^\W\d]\w*(\.[^\W\d]\w*)*"
+_ENTRY: Final = re.compile(rf"(?P<module>{_DOTTED_NAME})(:{_DOTTED_NAME})?")
+_TOLERATED: Final = re.compile(rf"({_DOTTED_NAME}|never awaited)( at .+:\d+( \(unread\))?)?|exit (status|signal) -?\d+")
 _PLATFORMS: Final = ("linux", "darwin")
 
 
@@ -59,13 +62,14 @@ class ProgramKind(ProcessKind):
 
     def __init__(self) -> None:
         self._files: WeakKeyDictionary[Disk, PeerFiles] = WeakKeyDictionary()
+        """Keyed by the peer's disk, so that files survive restarts but not the end of the run."""
 
     def validate(self, config: Mapping[str, Any], facts: PeerFacts) -> Validated:
         """Check the names and paths in a `kind_config`, without importing the program."""
         if sys.platform not in _PLATFORMS:
             rule = f"programs run on Linux and macOS only, not on {sys.platform}. Use a Linux container or a virtual machine"
             return Validated({}, (ConfigError("kind", rule),))
-        return Validated.of(config, [*_errors(config), *check_forwarded_ports(config, facts)])
+        return Validated.of(config, [*_check_config(config), *check_forwarded_ports(config, facts)])
 
     @reporting_full_disk()
     def new(self, context: HostContext) -> Host:
@@ -76,11 +80,12 @@ class ProgramKind(ProcessKind):
             raise InputError(file=context.config["entry"], field="preload", rule=f"cannot import {error}") from None
         files = self._files.get(context.disk)
         if files is None:
-            files = self._files[context.disk] = PeerFiles(template, context.disk)
+            files = PeerFiles(template, context.disk)
+            self._files[context.disk] = files
         return ProgramHost(context, template, files)
 
 
-def _wrong_code_names(config: Mapping[str, Any]) -> Iterator[tuple[str, str]]:
+def _check_code_references(config: Mapping[str, Any]) -> Iterator[tuple[str, str]]:
     """Yield (field, rule) for each module or function that is named wrongly."""
     if not (match := _ENTRY.fullmatch(config["entry"])):
         yield "entry", "must name a function, as in `my_app.node:main`, or a module"
@@ -97,11 +102,11 @@ def _wrong_code_names(config: Mapping[str, Any]) -> Iterator[tuple[str, str]]:
     yield from wrong_preload(config["preload"])
 
 
-def _errors(config: Mapping[str, Any]) -> Iterator[tuple[str, str]]:
+def _check_config(config: Mapping[str, Any]) -> Iterator[tuple[str, str]]:
     """Yield (field, rule) for each name or path that is wrong."""
     yield from check_real_paths(config)
     yield from check_outage_errors(config)
-    yield from _wrong_code_names(config)
+    yield from _check_code_references(config)
     for index, name in enumerate(config["tolerate"]):
         if not _TOLERATED.fullmatch(name):
             examples = "`ConnectionError`, `KeyError at app.py:15`, `exit status 3` or `deadlock`"
@@ -109,16 +114,18 @@ def _errors(config: Mapping[str, Any]) -> Iterator[tuple[str, str]]:
 
 
 def _template_key(context: HostContext) -> TemplateKey:
-    """Return the template of a peer. Peers that differ only in `entry` and in the values of `env` share one (ruling Z4)."""
-    config, env = context.config, variables_of(context.config)
+    """Describe the template that a peer needs.
+
+    Environment variables that differ between peers are left out, so that peers that differ only in
+    `entry` and `env` can share a template. Those variables are set after the fork.
+    """
+    config = context.config
+    env = variables_of(context.config)
     programs = [peer.kind_config for peer in context.peers if peer.kind == PROGRAM_KIND]
-    others = [variables_of(program) for program in programs]
-    # The time zone always belongs to the template, because C code reads it.
-    names = sorted({name for other in (env, *others) for name in other} - {"TZ"})
-    differing = tuple(name for name in names if any(other.get(name) != env.get(name) for other in others))
+    differing = _differing_variables(env, [variables_of(program) for program in programs])
     return TemplateKey(
         preload=tuple(config["preload"]),
-        optional=_packages(config, programs),
+        optional=_packages_to_preload(config, programs),
         env=tuple((name, value) for name, value in env.items() if name not in differing),
         peer_variables=differing,
         writable=tuple(os.path.realpath(path) for path in config["writable"]),
@@ -126,21 +133,38 @@ def _template_key(context: HostContext) -> TemplateKey:
     )
 
 
-def _packages(config: Mapping[str, Any], programs: Sequence[Mapping[str, Any]]) -> tuple[str, ...]:
-    """Return the installed modules that a peer imports, with those of the peers that share its template."""
+def _differing_variables(env: Mapping[str, str], peer_envs: Sequence[Mapping[str, str]]) -> tuple[str, ...]:
+    """Return the sorted names of the variables that do not have the same value in all peers."""
+    names = set(env).union(*peer_envs)
+    # The time zone must always be set in the template, because C code reads it.
+    names.discard("TZ")
+    return tuple(name for name in sorted(names) if any(other.get(name) != env.get(name) for other in peer_envs))
+
+
+def _packages_to_preload(config: Mapping[str, Any], programs: Sequence[Mapping[str, Any]]) -> tuple[str, ...]:
+    """Return the installed modules imported by this peer and by the peers that share its template."""
     path = tuple(search_path())
-    own = _imports(config["entry"], tuple(config["args"]), path)
-    if not own.allows_others:
-        return own.packages
-    alike = [other for other in programs if all(other.get(key) == config[key] for key in ("preload", "writable"))]
-    starts = dict.fromkeys((other["entry"], tuple(other.get("args", ()))) for other in alike)
-    imports = [*[_imports(*start, path) for start in starts], own]
-    return tuple(dict.fromkeys(name for other in imports if other.allows_others for name in other.packages))
+    own_imports = _scan_imports(config["entry"], tuple(config["args"]), path)
+    if not own_imports.allows_others:
+        # For example, the program changes environment variables that other packages might read.
+        return own_imports.packages
+
+    # Go in scenario order, so that all peers that can share a template compute the same key.
+    packages: list[str] = []
+    for other in programs:
+        if other.get("preload") == config["preload"] and other.get("writable") == config["writable"]:
+            imports = _scan_imports(other["entry"], tuple(other.get("args", ())), path)
+            if imports.allows_others:
+                packages += imports.packages
+    packages += own_imports.packages
+    return tuple(dict.fromkeys(packages))
 
 
 @lru_cache(maxsize=256)
-def _imports(entry: str, args: tuple[str, ...], _path: tuple[str, ...]) -> ProgramImports:
-    return with_arguments(imports_of(entry.partition(":")[0]), args)
+def _scan_imports(entry: str, args: tuple[str, ...], _search_path: tuple[str, ...]) -> ProgramImports:
+    """Find a program's imports without running it. The search path only serves as a cache key."""
+    module, _, _ = entry.partition(":")
+    return with_arguments(imports_of(module), args)
 
 
 KIND: Final = ProgramKind()

@@ -1,7 +1,12 @@
-"""Controls the processes of programs from the engine.
+"""Start and kill the processes of programs. This is the engine's side of `guest/fork_server.py`.
 
-One fork server starts Python and installs the replacement modules. It forks a template for each set of modules and settings. A
-template imports these modules once, and then forks a process for each program.
+There are three levels of processes. One *fork server* starts Python and patches the standard
+library. It forks a *template* for each set of modules and settings. A template imports those modules
+once, and then forks a process for each *program*. `warm_template` is the entry point.
+
+A module cannot be *shared* through a template if importing it uses something that differs between
+peers, such as the clock. An import cannot be undone, so the template is then restarted without the
+module, and each program imports that module itself.
 """
 
 import os
@@ -34,22 +39,23 @@ from simharness.support.child_process import socket_pair
 from simharness.support.errors import OutsideError
 from simharness.support.run_context import measured_coverage
 
-_BOOT: Final = """from simharness.processes.guest import object_hashes; object_hashes.install()
+_BOOT_CODE: Final = """from simharness.processes.guest import object_hashes; object_hashes.install()
 from simharness.processes.program.guest.bootstrap import main; main()"""
 _TIMEVAL: Final = struct.Struct("@ll")
 _EXIT_POLLS: Final = 500
 _EXIT_POLL_MS: Final = 10
+_END_OF_IMPORTS: Final = ImportRequest("")
 
 
 @contextmanager
-def _reporting_loss() -> Iterator[None]:
-    """Turn the end of a template or of the fork server into an `OutsideError`. The next run then starts new ones."""
+def _reporting_dead_process() -> Iterator[None]:
+    """Report a dead template or fork server as an `OutsideError`, and make the next run start new ones."""
     try:
         yield
     except (DisconnectedError, ConnectionError, OutsideError) as error:
         _template.cache_clear()
         _fork_server.cache_clear()
-        if isinstance(error, OutsideError):  # the answer to the last command is still unread
+        if isinstance(error, OutsideError):  # the process is alive, but unusable with its last reply unread
             raise
         message = f"the programs' template process crashed or was killed. {KILL_ADVICE}"
         raise OutsideError(message) from None
@@ -63,84 +69,105 @@ class ProgramProcess(NamedTuple):
 
 
 class TemplateKey(NamedTuple):
-    """Everything in which templates differ."""
+    """The settings of a template. Peers with equal keys share a template."""
 
     preload: tuple[str, ...]
+    """Modules that must import successfully."""
     optional: tuple[str, ...]
-    """Modules and attributes of modules that may fail to import."""
+    """Modules, or attributes of modules, whose import errors are ignored."""
     env: tuple[tuple[str, str], ...]
-    """The variables of `env` that all its programs have."""
+    """The environment variables that all its programs have in common."""
     peer_variables: tuple[str, ...]
-    """The names of the other variables."""
+    """The names of the variables that differ between its programs."""
     writable: tuple[str, ...]
+    """The real paths that its programs may change."""
     measured_packages: tuple[str, ...] | None = None
+    """Installed packages to include in code coverage, or None if coverage is off."""
 
 
 class ForkServer(HelperProcess):
     """The parent of all templates. Its directory holds the files of all programs."""
 
     def __init__(self) -> None:
-        super().__init__(_BOOT, search_path())
+        super().__init__(_BOOT_CODE, search_path())
         self.bytecode = self.directory / "bytecode"
         self.bytecode.mkdir()
 
     def fork(self) -> tuple[int, socket.SocketType]:
         """Start the process of a template, and return its id and the connection to it."""
         connection = _request_fork(self.connection)
-        return _read_answer(self.connection), connection
+        return _read_reply(self.connection), connection
 
 
 class TemplateProcess:
-    """A process with imported modules. Forked copies of it start in milliseconds."""
+    """A handle to a template, which exits when the handle is garbage collected.
+
+    Each process from `fork` must be passed to `kill`, even if it has already died. Commands are
+    synchronous: every method reads its reply from the control socket before it returns.
+    """
+
+    monitor: CallMonitor
+    """Answers the system calls of the template and its programs."""
+    _pid: int
+    _control: socket.SocketType
 
     def __init__(self, server: ForkServer, key: TemplateKey) -> None:
-        """Start the process. A module that the peers cannot share is left out, see `processes/guest/sharing.py`.
+        """Start the template, leaving out modules that cannot be shared (`processes/guest/sharing.py`).
 
         Raises:
             ImportError: If a module of `key.preload` cannot be imported.
         """
         self._server = server
-        self.directory, self.bytecode = server.directory, server.bytecode
+        self.directory = server.directory
+        self.bytecode = server.bytecode
         self.paths = (str(server.bytecode), *key.writable)
         """The paths that each program may change, besides its own directories."""
         self.not_shared: dict[str, str] = {}
-        """The modules that were left out, each with what it has used."""
-        imports = [ImportRequest(name, is_optional=True) for name in key.optional] + [
-            ImportRequest(name) for name in key.preload
-        ]
-        while (retry := self._start(key, imports)) is not None:
-            imports = retry
+        """Maps each module that was left out to the per-peer resource that its import used."""
+        self._imports = [ImportRequest(name, is_optional=True) for name in key.optional]
+        self._imports += [ImportRequest(name) for name in key.preload]
+        while not self._try_start(key):
+            pass
 
-    @_reporting_loss()
-    def _start(self, key: TemplateKey, imports: list[ImportRequest]) -> list[ImportRequest] | None:
-        """Start a process that imports modules. If one cannot be shared, return the imports for the next attempt."""
+    @_reporting_dead_process()
+    def _try_start(self, key: TemplateKey) -> bool:
+        """Start a process and run `_imports`. If a module cannot be shared, drop it and return False."""
         self._pid, self._control = self._server.fork()
-        close = weakref.finalize(self, self._control.close)
-        channel, own_paths = Channel(self._control.fileno()), (str(self._server.bytecode),)
-        all_paths = (str(self.directory), "/proc", *key.writable)
-        channel.send(TemplateSetup(dict(key.env), key.peer_variables, own_paths, all_paths, key.measured_packages))
+        close_control = weakref.finalize(self, self._control.close)
+        channel = Channel(self._control.fileno())
+        template_paths = (str(self._server.bytecode),)
+        program_paths = (str(self.directory), "/proc", *key.writable)
+        channel.send(
+            TemplateSetup(dict(key.env), key.peer_variables, template_paths, program_paths, key.measured_packages)
+        )
         _, listeners, _, _ = socket.recv_fds(self._control, 1, 1)  # type: ignore[arg-type]  # the C type has `recvmsg`
-        self.monitor = CallMonitor(listeners[0] if listeners else None, self._pid, own_paths)
-        for index, request in enumerate([*imports, ImportRequest("")]):
-            answer = self._import(channel, request)
-            measured_coverage.store(answer.arcs)
-            if answer.error:
-                close()
-                raise ImportError(answer.error)
-            if answer.not_shared:
-                close()
-                if not request.name:
-                    raise RuntimeError(f"the programs' template process failed: {answer.not_shared}")
-                self.not_shared |= dict.fromkeys((request.name, *answer.running), answer.not_shared)
-                # The packages that it has imported up to that point can still be shared.
-                finished = [ImportRequest(name, is_optional=True) for name in answer.finished]
-                dropped = tuple(f"{name}." for name in self.not_shared)
-                retry = [*imports[:index], *finished, *imports[index:]]
-                return [request for request in retry if not f"{request.name}.".startswith(dropped)]
-        self.monitor.template_may_fork = True
-        return None
+        self.monitor = CallMonitor(listeners[0] if listeners else None, self._pid, template_paths)
 
-    def _import(self, channel: Channel, request: ImportRequest) -> ImportResult:
+        for index, request in enumerate([*self._imports, _END_OF_IMPORTS]):
+            result = self._import_module(channel, request)
+            measured_coverage.store(result.arcs)
+            if result.error:
+                close_control()
+                raise ImportError(result.error)
+            if result.not_shared:
+                close_control()
+                if request is _END_OF_IMPORTS:
+                    raise RuntimeError(f"the programs' template process failed: {result.not_shared}")
+                self._drop_import(index, result)
+                return False
+        self.monitor.template_may_fork = True
+        return True
+
+    def _drop_import(self, index: int, result: ImportResult) -> None:
+        """Drop an import that cannot be shared, the imports that were in progress, and their submodules."""
+        for name in (self._imports[index].name, *result.running):
+            self.not_shared[name] = result.not_shared
+        # The dependencies that had finished loading can still be shared.
+        self._imports[index:index] = [ImportRequest(name, is_optional=True) for name in result.finished]
+        dropped_prefixes = tuple(f"{name}." for name in self.not_shared)
+        self._imports = [request for request in self._imports if not f"{request.name}.".startswith(dropped_prefixes)]
+
+    def _import_module(self, channel: Channel, request: ImportRequest) -> ImportResult:
         try:
             channel.send(request)
             self.monitor.wait(self._pid, channel.descriptor)
@@ -150,11 +177,11 @@ class TemplateProcess:
                 os.kill(self._pid, signal.SIGKILL)
             return ImportResult(not_shared=escape.call)
         except DisconnectedError:
-            if not request.name:  # no module has caused it
+            if request is _END_OF_IMPORTS:  # no module can be to blame
                 raise
             return ImportResult(not_shared="the end of the process")
 
-    @_reporting_loss()
+    @_reporting_dead_process()
     def fork(self, turn_seconds: int) -> ProgramProcess:
         """Start the process of a program.
 
@@ -162,56 +189,61 @@ class TemplateProcess:
         """
         connection = _request_fork(self._control)
         connection.setsockopt(socket.SOL_SOCKET, socket.SO_RCVTIMEO, _TIMEVAL.pack(turn_seconds, 0))
-        return ProgramProcess(self._answer(), Channel(connection.detach()))
+        return ProgramProcess(self._await_reply(), Channel(connection.detach()))
 
-    @_reporting_loss()
+    @_reporting_dead_process()
     def kill(self, process: ProgramProcess) -> None:
         """Kill a program's process, and wait until it has ended."""
         process.channel.close()
         self._control.sendall(COMMAND.pack(b"kill", process.pid))
-        self._answer()
+        self._await_reply()
         self.monitor.forget(process.pid)
 
-    @_reporting_loss()
+    @_reporting_dead_process()
     def dump_stacks(self, process: ProgramProcess) -> None:
         """Make a process that does not respond write the stack traces of its threads to its channel, as text."""
         self._control.sendall(COMMAND.pack(b"dump", process.pid))
-        self._answer()
+        self._await_reply()
 
-    @_reporting_loss()
+    @_reporting_dead_process()
     def fatal_signal(self, process: ProgramProcess) -> int:
-        """Return the signal that has ended a process whose channel is closed; 0 if it has exited, or only closed that."""
+        """Return the signal that killed a process whose channel has closed.
+
+        Return 0 if the process exited normally, or is still running after a few seconds.
+        """
         for _ in range(_EXIT_POLLS):
             self._control.sendall(COMMAND.pack(b"poll", process.pid))
-            if (status := self._answer()) >= 0:
+            status = self._await_reply()
+            if status >= 0:  # negative while the process is running
                 return os.WTERMSIG(status) if os.WIFSIGNALED(status) else 0
             select.poll().poll(_EXIT_POLL_MS)
         return 0
 
-    def _answer(self) -> int:
+    def _await_reply(self) -> int:
         self.monitor.wait(self._pid, self._control.fileno())
-        return _read_answer(self._control)
+        return _read_reply(self._control)
 
 
 def _request_fork(control: socket.SocketType) -> socket.SocketType:
     """Ask a process to fork, and return the connection to its child."""
-    ours, theirs = socket_pair()
-    with closing(theirs):
-        socket.send_fds(control, [COMMAND.pack(b"fork", 0)], [theirs.fileno()])  # type: ignore[arg-type]  # the C type has `sendmsg`
-    return ours
+    engine_end, child_end = socket_pair()
+    with closing(child_end):
+        socket.send_fds(control, [COMMAND.pack(b"fork", 0)], [child_end.fileno()])  # type: ignore[arg-type]  # the C type has `sendmsg`
+    return engine_end
 
 
-def _read_answer(control: socket.SocketType) -> int:
+def _read_reply(control: socket.SocketType) -> int:
     data = control.recv(COMMAND.size, socket.MSG_WAITALL)
     if len(data) < COMMAND.size:
         raise DisconnectedError
-    pid: int = COMMAND.unpack(data)[1]
-    return pid
+    value: int
+    _command, value = COMMAND.unpack(data)
+    return value
 
 
 @lru_cache(maxsize=2)
 def _fork_server(owner: int, path: tuple[str, ...]) -> ForkServer:
-    del owner, path
+    del owner, path  # cache keys: a forked engine or a new search path needs its own server
     return ForkServer()
 
 
@@ -221,8 +253,8 @@ def _template(server: ForkServer, key: TemplateKey) -> TemplateProcess:
 
 
 def warm_template(key: TemplateKey) -> TemplateProcess:
-    """Return this process's template for these settings and the present search path. It starts on first use.
+    """Return the template for these settings and the current search path, starting it if necessary.
 
-    It ends with this process, or when it is no longer used.
+    The template exits with this process, or once it has left the cache and no host uses it.
     """
     return _template(_fork_server(os.getpid(), tuple(search_path())), key)
