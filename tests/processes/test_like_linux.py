@@ -42,3 +42,8 @@ def test_hooks_call_no_mock(run: Run) -> None:
     ran = run("like_linux:works_with_mocks", mutations=(stall,))
     assert ran.printed() == ["done"], ran.failures()
     assert all(ran.of("a", kind) for kind in ("Printed", "ProgramLogged", "ProgramStalled"))
+
+
+def test_a_peek_leaves_the_data_in_a_socket_pair(run: Run) -> None:
+    ran = run("like_linux:peeks_at_a_socket_pair")
+    assert ran.printed() == ["ab abc"], ran.failures()

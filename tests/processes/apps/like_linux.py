@@ -106,3 +106,10 @@ def works_with_mocks():
                 sleep(0.5)
             show('{"kind": "Printed"}')
     print("done")
+
+
+def peeks_at_a_socket_pair():
+    sender, receiver = socket.socketpair()
+    with sender, receiver:
+        sender.sendall(b"abc")
+        print(receiver.recv(2, socket.MSG_PEEK).decode(), receiver.recv(3).decode())

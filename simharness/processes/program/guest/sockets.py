@@ -299,6 +299,8 @@ class Socket:
         if isinstance(file, DatagramSocket):
             data, sender = file.receive(keep=is_peek)
             return data[:size], self._address_tuple(sender)
+        if is_peek and isinstance(file, PipeEnd) and file.source is not None:
+            return bytes(file.source.data[:size]), None
         data = file.read(size, keep=is_peek) if isinstance(file, StreamSocket) else file.read(size)
         # With a timeout, Python makes the descriptor non-blocking, and Linux then ignores MSG_WAITALL.
         waits_for_all = flags & real.MSG_WAITALL and limit_ns is None and not is_peek
