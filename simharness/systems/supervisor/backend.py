@@ -81,7 +81,7 @@ class Nature(Protocol):
         """Return a used id for the object of a Start, or None for a fresh one."""
 
     def visible_lag_ns(self, obj: str) -> int:
-        """Return how long Finds miss a new object; at most `visible_lag_ns` of the timing (B5)."""
+        """Return how long Finds miss a new object; at most `visible_lag_ns` of the timing."""
 
     def kill_after_ns(self, obj: str, runs: int) -> int:
         """Return how long a stopped execution takes to end."""
@@ -90,10 +90,10 @@ class Nature(Protocol):
         """Return how long a lost node stays away, or None if it never returns (kubeflow)."""
 
     def purge_after_ns(self, obj: str, runs: int) -> int | None:
-        """Return how long after its end an object is collected, or None for never (B7)."""
+        """Return how long after its end an object is collected, or None for never."""
 
     def processes_left(self, job: str) -> bool:
-        """Tell whether a process of the job is left on any node."""
+        """Return whether a process of the job is left on any node."""
 
 
 Watch = Callable[[BackendObject, str, object, object], None]
@@ -104,7 +104,9 @@ class MemoryBackend:
     """Objects of any number of jobs, in creation order, and the transitions of ground truth."""
 
     def __init__(self, *, shape: Shape, nature: Nature, watch: Watch | None = None) -> None:
-        self.shape, self.nature, self.watch = shape, nature, watch
+        self.shape = shape
+        self.nature = nature
+        self.watch = watch
         self.objects: list[BackendObject] = []
         self._by_name: dict[tuple[str, str], BackendObject] = {}
         self._next_id = 1
@@ -112,7 +114,7 @@ class MemoryBackend:
         """Nothing falls due before this instant; 0 if that must be looked for again."""
 
     def create(self, *, job: str, submission: int, attempt: int, now: int, gated: bool = True) -> BackendObject:
-        """Add a pending object. One atomic step: there is no instant at which a gated one is not gated (B1)."""
+        """Add a pending object. One atomic step: there is no instant at which a gated one is not gated."""
         number = self.nature.id_for(submission, attempt)
         if number is None:
             number = self._next_id
@@ -132,7 +134,7 @@ class MemoryBackend:
     def plant(self, job_object: BackendObject) -> BackendObject:
         """Add an object unchanged. If it is alive, `nature` decides when it becomes visible."""
         key = (job_object.job, job_object.obj)
-        assert key not in self._by_name, "an identity is never given twice (B8)"
+        assert key not in self._by_name, "an identity is never given twice"
         self._next_id = max(self._next_id, job_object.id + 1)
         self.due_ns = 0
         if job_object.alive:
@@ -144,7 +146,7 @@ class MemoryBackend:
         return job_object
 
     def get(self, job: str, obj: str) -> BackendObject | None:
-        """Return the object of this whole identity, unless there is none or it was purged (B8)."""
+        """Return the object of this whole identity, unless there is none or it was purged."""
         job_object = self._by_name.get((job, obj))
         return None if job_object is None or job_object.purged else job_object
 
@@ -179,7 +181,7 @@ class MemoryBackend:
     # --- effects of calls --------------------------------------------------------------------------------------------
 
     def open(self, job_object: BackendObject) -> None:
-        """Take the gate away; an ended object cannot be opened (B2)."""
+        """Take the gate away; an ended object cannot be opened."""
         if job_object.alive and job_object.gated:
             self._set(job_object, gated=False, opened=True)
 
@@ -229,7 +231,7 @@ class MemoryBackend:
 
     def revive(self, job_object: BackendObject) -> None:
         """Bring an ended object back: pending, ungated, unheld."""
-        assert not job_object.purged, "a purged object never runs again (B7)"
+        assert not job_object.purged, "a purged object never runs again"
         self._set(
             job_object,
             revived=True,
@@ -257,7 +259,7 @@ class MemoryBackend:
         self._set(job_object, state="running")
 
     def purge(self, job_object: BackendObject) -> None:
-        """Collect an ended object, bit and all (B7)."""
+        """Collect an ended object, bit and all."""
         assert not job_object.alive, "only what has ended is collected"
         self._set(job_object, purge_at=None, bit=False, purged=True)
 
@@ -289,26 +291,29 @@ class MemoryBackend:
 class Adapter:
     """One job's calls on a backend. `execute` is the undisturbed call; a simulated world takes it apart.
 
-    A call starts with `admit`, which looks at the clock (B3); what was admitted may land at once or later, a bounded call not
+    A call starts with `admit`, which looks at the clock; what was admitted may land at once or later, a bounded call not
     after `bound_ns` of the instant at which it started.
     """
 
     def __init__(self, backend: MemoryBackend, *, job: str, timing: Timing, bugs: Bugs = NO_BUGS) -> None:
-        self._backend, self._job, self._timing, self._bugs = backend, job, timing, bugs
+        self._backend = backend
+        self._job = job
+        self._timing = timing
+        self._bugs = bugs
 
     def execute(self, call: BackendCall, now: int) -> BackendReply:
         """Do a call, whole and at once."""
         return self.admit(call, now) or self.land(call, now)
 
     def admit(self, call: BackendCall, now: int) -> Refused | None:
-        """Start a call: refuse a bounded one that comes too late, without any effect (B3, B4)."""
+        """Start a call: refuse a bounded one that comes too late, without any effect."""
         if not isinstance(call, BoundedCall):
             return None
         late = now > call.deadline_ns and SupervisorBug.LATE_CLIENT_DEADLINE not in self._bugs
         return Refused() if late else None
 
     def bound_ns(self, call: BoundedCall, started_at: int) -> int:
-        """Return the last instant at which an admitted bounded call may have an effect (B3)."""
+        """Return the last instant at which an admitted bounded call may have an effect."""
         # Only with LATE_CLIENT_DEADLINE does a call start after its deadline.
         return max(call.deadline_ns, started_at) + self._timing.call_bound_ns
 
@@ -361,7 +366,7 @@ class Adapter:
         return Ok()
 
     def found(self, now: int) -> Found:
-        """Return the objects of the job (B8), except those that are too young to be listed (B5)."""
+        """Return the objects of the job, except those that are too young to be listed."""
         return Found(
             views=tuple(_view(job_object) for job_object in self._backend.of(self._job) if job_object.visible_at <= now)
         )
@@ -390,7 +395,7 @@ class Env:
         self._backend = backend
 
     def possible(self, job_object: BackendObject, act: Act) -> bool:
-        """Tell whether `act` is possible in the present state of an object."""
+        """Return whether `act` is possible in the present state of an object."""
         if job_object.purged:
             return False
         match act:
@@ -409,7 +414,7 @@ class Env:
                 return job_object.alive and job_object.lost
 
     def do(self, job_object: BackendObject, act: Act, now: int) -> bool:
-        """Do it, if it is possible; tell whether it was."""
+        """Do it, if it is possible, and return whether it was."""
         if not self.possible(job_object, act):
             return False
         backend = self._backend

@@ -23,7 +23,7 @@ def open_in_cleanup(context: DecisionContext) -> Decision | None:
 
 
 def resends_start(context: DecisionContext, attempt: Attempt) -> bool:
-    """Tell whether a Start without an answer is sent again."""
+    """Return whether a Start without an answer is sent again."""
     if SupervisorBug.RESEND_START not in context.bugs:
         return False
     ago = context.since("start", f"{attempt.submission}/{attempt.number}")

@@ -1,7 +1,7 @@
 """Checkpoints of a job as files: publishing one, and finding the one to resume from (§9 of the design).
 
 A checkpoint is a file `SSSSSSSS.trainer`; its content names its step and carries a digest, so that half a file is none. Names
-are unique, the greatest step wins. `LATEST` is a pointer for people to look at: nothing may rely on it (R19).
+are unique, the greatest step wins. `LATEST` is a pointer for people to look at: nothing may rely on it.
 """
 
 import hashlib
@@ -87,7 +87,7 @@ def publish(step: int, trainer: str) -> Process[bool]:
 
 
 def resolve(bugs: Bugs = NO_BUGS) -> Process[int]:
-    """Find the greatest valid checkpoint by listing, and make it durable before it is recorded (R19).
+    """Find the greatest valid checkpoint by listing, and make it durable before it is recorded.
 
     Returns:
         Its step; 0 if there is none.

@@ -13,7 +13,7 @@ SECOND: Final = 10**9
 
 
 class SupervisorBug(StrEnum):
-    """A rule of the protocol, switched off (K1). Each is one `if` where the rule is kept, and one in `apply` if it has a row."""
+    """A rule of the protocol, switched off. Each is one `if` where the rule is kept, and one in `apply` if it has a row."""
 
     STALE_FIND_EVIDENCE = "STALE_FIND_EVIDENCE"
     OPEN_DURING_REQUEUE = "OPEN_DURING_REQUEUE"

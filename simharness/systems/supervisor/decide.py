@@ -54,7 +54,7 @@ def next_step(state: JobState, local_view: LocalView, now: int, incarnation: str
         local_view: The incarnation's memory; it is not changed.
         now: The instant, in ns.
         incarnation: Name of the incarnation.
-        bugs: Rules switched off.
+        bugs: The enabled planted bugs.
     """
     if state.settled:
         return Done()
@@ -77,7 +77,7 @@ def next_step(state: JobState, local_view: LocalView, now: int, incarnation: str
 
 
 def _new_objects(context: DecisionContext) -> Batch:
-    """Return what the evidence shows for the first time. The adapter has left out what is not this job's (B8)."""
+    """Return what the evidence shows for the first time. The adapter has left out what is not this job's."""
     state = context.state
     views = context.evidence.views.values() if context.evidence else ()
     return tuple(
@@ -90,7 +90,7 @@ def _new_objects(context: DecisionContext) -> Batch:
 
 
 def _changed_listings(context: DecisionContext) -> Batch:
-    """Return which known objects the evidence lists no more, or again. Absence only times a question (R7)."""
+    """Return which known objects the evidence lists no more, or again. Absence only times a question."""
     if context.evidence is None:
         return ()
     changes: list[ev.JobEvent] = []
@@ -114,8 +114,9 @@ def _changed_listings(context: DecisionContext) -> Batch:
 
 
 def _cleanup(context: DecisionContext) -> Decision:
-    """Stop, verify and fence everything, then close the record (R14)."""
-    state, now = context.state, context.now
+    """Stop, verify and fence everything, then close the record."""
+    state = context.state
+    now = context.now
     unwanted = [known for known in state.objects.values() if known.role == "seen"]
     if unwanted:
         return CommitBatch(tuple(ev.ObjectRetired(obj=known.obj, at=now) for known in unwanted))
@@ -140,7 +141,7 @@ def _nothing_listed_lives(context: DecisionContext) -> bool:
 
 
 def _report_cleanup(context: DecisionContext) -> Decision:
-    """Report the clean-up after a second clean Find, far enough from the first for a new object to be listed (R14)."""
+    """Report the clean-up after a second clean Find, far enough from the first for a new object to be listed."""
     report = CommitBatch((ev.CleanupCompleted(at=context.now),))
     if SupervisorBug.SINGLE_CANCEL_SWEEP in context.bugs:
         return report
@@ -155,7 +156,9 @@ def _report_cleanup(context: DecisionContext) -> Decision:
 
 
 def _run_job(context: DecisionContext) -> Decision:
-    state, now, submission = context.state, context.now, context.state.current
+    state = context.state
+    now = context.now
+    submission = context.state.current
     if submission is None:
         first = CommitBatch((ev.SubmissionAuthorised(submission=1, resume=0, why="first", at=now),))
         return find_if_stale(context) or wait_while_held(context) if state.hold else first
@@ -186,7 +189,8 @@ def _stop_condemned(context: DecisionContext) -> Decision | None:
 
 def _after_submission(context: DecisionContext, submission: Submission) -> Decision:
     """Decide what follows a submission that is over."""
-    state, now = context.state, context.now
+    state = context.state
+    now = context.now
     step = _stop_condemned(context)
     if step:
         return step
@@ -208,7 +212,7 @@ def _after_submission(context: DecisionContext, submission: Submission) -> Decis
 
 
 def _resume_point(context: DecisionContext, submission: Submission) -> int | None:
-    """Return the checkpoint step for the next submission, or None if it must be looked for first (R19)."""
+    """Return the checkpoint step for the next submission, or None if it must be looked for first."""
     checkpoint = context.local_view.checkpoint
     remembered = SupervisorBug.RESUME_REMEMBERED in context.bugs
     if checkpoint is None or (checkpoint.version != context.state.version and not remembered):
@@ -225,28 +229,31 @@ def _recovery(state: JobState, cause: str) -> str:
 
 
 def _policy_hold(context: DecisionContext, cause: str) -> Decision:
-    state, now = context.state, context.now
-    if barring_calls(state, context.bugs, kind="release"):  # R11
+    state = context.state
+    now = context.now
+    if barring_calls(state, context.bugs, kind="release"):
         return wait_for_poll(context)
     shared = state.declared.shared
     hold = ev.Hold(by="policy", why="shared" if shared else cause, at=now)
     waits_for_cessation = shared and state.declared.shape == "slurm"
-    asked = () if waits_for_cessation else escalation_events(context, "held", str(now))  # R21
+    asked = () if waits_for_cessation else escalation_events(context, "held", str(now))
     return CommitBatch((hold, *asked))
 
 
 def _launch(context: DecisionContext, submission: Submission) -> Decision:
     """Get one object of the submission created and chosen."""
-    state, now, timing = context.state, context.now, context.timing
+    state = context.state
+    now = context.now
+    timing = context.timing
     seen = [known for known in state.objects.values() if known.submission == submission.number and known.role == "seen"]
-    if seen:  # the object of the lowest attempt becomes canonical (R4)
+    if seen:  # the object of the lowest attempt becomes canonical
         chosen = ev.ObjectChosen(submission=submission.number, obj=min(seen, key=lambda known: known.attempt).obj)
         return planted.local_choice(context, submission, seen) or CommitBatch((chosen,))
     attempt = submission.unresolved
     if attempt is not None:
         is_unsent = (
             context.is_own(attempt.by) and (attempt.submission, attempt.number) not in context.local_view.sent
-        )  # R2
+        )
         if is_unsent or planted.resends_start(context, attempt):
             return SendCall(Start(submission=submission.number, attempt=attempt.number, version=state.version))
         return _stop_condemned(context) or wait_for_poll(context, attempt.deadline + 1)
@@ -273,7 +280,8 @@ def _launch(context: DecisionContext, submission: Submission) -> Decision:
 
 def _keep_canonical(context: DecisionContext, submission: Submission, canonical: KnownObject) -> Decision:
     """Open the canonical object, keep it as the record wants it, and see how it ends."""
-    state, now = context.state, context.now
+    state = context.state
+    now = context.now
     step = _stop_condemned(context)
     if step:
         return step
@@ -313,7 +321,7 @@ def _record_end(context: DecisionContext, submission: Submission, view: View) ->
 
 
 def _have_earlier_ended(context: DecisionContext, submission: Submission) -> bool:
-    """Tell whether no earlier canonical object can run any more (R10)."""
+    """Return whether no earlier canonical object can run any more."""
     for before in context.state.submissions[: submission.number - 1]:
         if before.canonical is None:
             continue

@@ -303,16 +303,16 @@ class Context(Protocol):
 
     @property
     def draining(self) -> bool:
-        """Whether it was asked to leave."""
+        """Whether the process was asked to shut down gracefully."""
 
     def now(self) -> int:
-        """Return the instant, in ns."""
+        """Return the current time, in nanoseconds."""
 
     def owns_lock(self) -> bool:
-        """Tell whether the lock table names this incarnation as an owner."""
+        """Return whether the lock table names this incarnation as an owner."""
 
     def may_acquire(self) -> bool:
-        """Tell whether the lock is free, or granted to every process."""
+        """Return whether the lock is free, or granted to every process."""
 
 
 class Store(Protocol):

@@ -55,9 +55,11 @@ class SupervisorHost:
     def __init__(self, context: HostContext) -> None:
         self.id = context.host_id
         config = dict(context.config)
-        schedule, bugs = config.pop("schedule", None), config.pop("bugs", ())
+        schedule = config.pop("schedule", None)
+        bugs = config.pop("bugs", ())
         draws = Draws(context.rng)
-        self._draws, self._profile = draws, draw(draws, None, config)
+        self._draws = draws
+        self._profile = draw(draws, None, config)
         self._replay = None if schedule is None else ReplayedSchedule(read(schedule))
         self._bugs = frozenset(map(SupervisorBug, bugs))
         self._world: World | None = None

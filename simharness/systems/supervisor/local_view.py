@@ -83,7 +83,7 @@ class LocalView:
         """When the first Find was sent: only the bug WAITS_START_ANEW reads this."""
 
     def sending(self, call: BackendCall, now: int) -> None:
-        """Note a call before it is sent, so that it counts as sent even without a reply (R2)."""
+        """Note a call before it is sent, so that it counts as sent even without a reply."""
         match call:
             case Start(submission=submission, attempt=attempt):
                 self.sent.add((submission, attempt))
@@ -110,7 +110,8 @@ class LocalView:
             case Stop(obj=obj), _:
                 self.facts.append(StopSent(obj=obj, at=now))
             case Find(), Found(views=views):
-                self.unread, self.unanswered = True, 0
+                self.unread = True
+                self.unanswered = 0
                 self.listed |= dict.fromkeys((view.obj for view in views), now)
                 self.find = FindEvidence(sent_at, state.version, {view.obj: view for view in views})
             case Find(), _:
@@ -124,7 +125,7 @@ class LocalView:
 
 
 def is_unrecorded(state: JobState, fact: JobEvent) -> bool:
-    """Tell whether the record does not know a fact yet and can still take it."""
+    """Return whether the record does not know a fact yet and can still take it."""
     match fact:
         case ObjectSeen(obj=obj):
             return obj not in state.objects

@@ -77,7 +77,7 @@ def answer(state: JobState, escalation_id: str, given: Answer, now: int, bugs: B
 
 
 def _is_over(state: JobState, question: Escalation) -> bool:
-    """Tell whether a question is about an earlier hold or submission, so that its answer would act on the present one."""
+    """Return whether a question is about an earlier hold or submission, so that its answer would act on the present one."""
     if question.kind == "held":
         return state.hold is None or str(state.hold.at) != question.subject
     return question.kind == "launch_exhausted" and (

@@ -20,7 +20,7 @@ class PlantedSupervisorBug(PlantedBug, frozen=True, kw_only=True):
     searched_with: str = "supervisor"
     shapes: tuple[Shape, ...] = SHAPES
     skip: tuple[str, ...] = ()
-    """Invariants that are not judged."""
+    """The invariants to ignore."""
 
     def target(self) -> Worlds:
         """Return the worlds of the bug's shapes."""

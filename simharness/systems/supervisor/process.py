@@ -56,7 +56,7 @@ def supervisor(ctx: Context, store: Store, bugs: Bugs = NO_BUGS) -> Process[Endi
     Args:
         ctx: The facts that this incarnation can read without a call.
         store: The job's record.
-        bugs: Rules switched off.
+        bugs: The enabled planted bugs.
 
     Raises:
         Illegal: If the record holds what no supervisor and no operator may have put there.
@@ -70,8 +70,12 @@ class _Incarnation:
     __slots__ = ("_bugs", "_commits", "_ctx", "_local_view", "_state", "_store")
 
     def __init__(self, ctx: Context, store: Store, bugs: Bugs) -> None:
-        self._ctx, self._store, self._bugs = ctx, store, bugs
-        self._local_view, self._state, self._commits = LocalView(), JobState(), 0
+        self._ctx = ctx
+        self._store = store
+        self._bugs = bugs
+        self._local_view = LocalView()
+        self._state = JobState()
+        self._commits = 0
 
     def run(self) -> Process[Ending]:
         try:

@@ -34,7 +34,8 @@ class Illegal(Exception):  # noqa: N818 - the design's word: a verdict on an eve
 
     def __init__(self, kind: str, rule: str) -> None:
         super().__init__(f"event: {kind}\nrule: {rule}")
-        self.kind, self.rule = kind, rule
+        self.kind = kind
+        self.rule = rule
 
 
 def _refuse(event: JobEvent, rule: str) -> NoReturn:

@@ -1,4 +1,4 @@
-"""One rule for the calls that are repeated until they have their effect (R23): Find, Open, ClearBit, Hold, Release and Requeue.
+"""One rule for the calls that are repeated until they have their effect: Find, Open, ClearBit, Hold, Release and Requeue.
 
 A reply proves nothing: a Find shows the effect. The first repetition records the call as stalled. When the stall has lasted
 `esc_age_ns`, the operator is asked. So a refusal, a lost call and an `Ok` without effect all lead to the same question.
@@ -28,7 +28,8 @@ _FINDS_PER_REPORT: Final = 8
 
 def review_stalls(context: DecisionContext) -> Decision | None:
     """Record that Finds fail, end the stalls that are over, and ask about those that have lasted."""
-    state, unanswered = context.state, context.local_view.unanswered
+    state = context.state
+    unanswered = context.local_view.unanswered
     if context.evidence is not None:
         over = tuple(ev.StallEnded(call=name) for name in state.stalled if _is_over(context, name))
         if over:
@@ -47,12 +48,12 @@ def review_stalls(context: DecisionContext) -> Decision | None:
 
 
 def _is_over(context: DecisionContext, name: str) -> bool:
-    """Tell whether the evidence shows that a stalled call is no longer needed."""
+    """Return whether the evidence shows that a stalled call is no longer needed."""
     if name == FIND:
         return not context.local_view.unanswered
     operation, _, obj = name.partition(":")
     view = context.view(obj)
-    if view is None:  # absence proves nothing (R7)
+    if view is None:  # absence proves nothing
         return context.state.objects[obj].verified
     if operation == "clearbit":
         return not view.bit
@@ -77,7 +78,8 @@ def _missing_effect(context: DecisionContext, view: View) -> CallKind | None:
 
 def reconcile(context: DecisionContext, view: View) -> Decision | None:
     """Bring the opened object in line with the record: its gate, its hold, a requeue, its requeue bit."""
-    state, obj = context.state, view.obj
+    state = context.state
+    obj = view.obj
     if view.gated and not state.hold and (step := _send(context, "open", obj)):
         return step
     if state.declared.shape != "slurm" or barring_calls(state, context.bugs, obj=obj):
@@ -89,13 +91,14 @@ def reconcile(context: DecisionContext, view: View) -> Decision | None:
 
 
 def clear_bit(context: DecisionContext, view: View) -> Decision | None:
-    """Clear the requeue bit of an object, and retry until a Find shows it clear (R22)."""
+    """Clear the requeue bit of an object, and retry until a Find shows it clear."""
     return _send(context, "clearbit", view.obj)
 
 
 def _send(context: DecisionContext, operation: Literal["open", "clearbit"], obj: str) -> Decision | None:
     """Send a call that needs no deadline, unless it was sent lately."""
-    timing, version = context.timing, context.state.version
+    timing = context.timing
+    version = context.state.version
     if not context.is_due(operation, obj, timing.open_retry_ns if operation == "open" else timing.bit_retry_ns):
         return None
     if context.since(operation, obj) is not None and (stall := _stall(context, f"{operation}:{obj}")):
@@ -104,9 +107,12 @@ def _send(context: DecisionContext, operation: Literal["open", "clearbit"], obj:
 
 
 def _authorise(context: DecisionContext, kind: CallKind, view: View) -> Decision | None:
-    """Put a bounded call and its deadline in the record, before it is sent (R1, R8)."""
-    state, obj, timing = context.state, view.obj, context.timing
-    name, stall = f"{kind}:{obj}", Batch()
+    """Put a bounded call and its deadline in the record, before it is sent."""
+    state = context.state
+    obj = view.obj
+    timing = context.timing
+    name = f"{kind}:{obj}"
+    stall = Batch()
     last = next((call for call in reversed([*state.calls.values()]) if call.obj == obj), None)
     if last is not None and last.kind == kind and (kind != "requeue" or last.runs == view.runs):
         # Each try adds two batches to the record, so tries are rare while the operator is asked.

@@ -158,11 +158,11 @@ class JobState(_Part, frozen=True, kw_only=True):
         return self.cancelled_at is None and self.outcome is None and self.hold is None
 
     def keeps(self, obj: str) -> bool:
-        """Tell whether an object is to run: the canonical one of a submission that is not over, without cancel, outcome or hold."""
+        """Return whether an object is to run: the canonical one of a submission that is not over, without cancel, outcome or hold."""
         return self.launching and self.current is not None and self.current.canonical == obj and not self.current.over
 
     def has_retries(self, resume: int) -> bool:
-        """Tell whether a further submission may resume from this checkpoint step. Progress renews the retries (R24)."""
+        """Return whether a further submission may resume from this checkpoint step. Progress renews the retries."""
         return sum(earlier.resume == resume for earlier in self.submissions) < self.declared.timing.max_submissions
 
     def submission(self, number: int) -> Submission:
@@ -188,14 +188,14 @@ class JobState(_Part, frozen=True, kw_only=True):
 
 
 def is_clean(state: JobState, bugs: Bugs = NO_BUGS) -> bool:
-    """Tell whether every attempt is resolved, every call closed and every known object verified (R14)."""
+    """Return whether every attempt is resolved, every call closed and every known object verified."""
     resolved = SupervisorBug.SETTLE_UNRESOLVED in bugs or not state.unresolved()
     fenced = SupervisorBug.SETTLE_BEFORE_FENCE in bugs or not state.open_calls()
     return resolved and fenced and all(known.verified for known in state.objects.values())
 
 
 def condemned_at(state: JobState, known: KnownObject) -> int | None:
-    """Return since when an object may be stopped (R4), or None if it may not."""
+    """Return since when an object may be stopped, or None if it may not."""
     submission = state.submission(known.submission)
     since = [known.retired_at, submission.fenced_at, submission.ended_at, submission.exhausted_at]
     since.append(state.submission(known.submission + 1).at if known.submission < len(state.submissions) else None)
@@ -204,7 +204,7 @@ def condemned_at(state: JobState, known: KnownObject) -> int | None:
 
 
 def is_condemned(state: JobState, known: KnownObject, bugs: Bugs) -> bool:
-    """Tell whether an object may be stopped (R4)."""
+    """Return whether an object may be stopped."""
     if (
         SupervisorBug.ABANDONED_IS_CONDEMNED in bugs
         and state.submission(known.submission).attempts[known.attempt - 1].status == "abandoned"
@@ -214,7 +214,7 @@ def is_condemned(state: JobState, known: KnownObject, bugs: Bugs) -> bool:
 
 
 def barring_calls(state: JobState, bugs: Bugs, *, obj: str | None = None, kind: CallKind | None = None) -> list[Call]:
-    """Return the open calls that block another call on the object, or a hold (R8, R11)."""
+    """Return the open calls that block another call on the object, or a hold."""
     pending = state.open_calls(obj=obj, kind=kind)
     if SupervisorBug.HOLD_DURING_RELEASE in bugs:
         return [call for call in pending if call.kind != "release"]
@@ -222,7 +222,7 @@ def barring_calls(state: JobState, bugs: Bugs, *, obj: str | None = None, kind: 
 
 
 def requeue_in_flight(state: JobState, obj: str, bugs: Bugs) -> bool:
-    """Tell whether an open requeue call can still bring the object back (R9)."""
+    """Return whether an open requeue call can still bring the object back."""
     if SupervisorBug.OPEN_DURING_REQUEUE in bugs:
         return False
     if SupervisorBug.SETTLE_BEFORE_FENCE in bugs and state.outcome is not None:

@@ -71,7 +71,7 @@ class DecisionContext:
         return self.state.declared.timing
 
     def is_own(self, by: str) -> bool:
-        """Tell whether this incarnation is the one that an authorisation names (R2)."""
+        """Return whether this incarnation is the one that an authorisation names."""
         if SupervisorBug.NAME_WITHOUT_INCARNATION in self.bugs:
             return by.partition(".")[0] == self.incarnation.partition(".")[0]
         return by == self.incarnation
@@ -82,7 +82,7 @@ class DecisionContext:
         return None if at is None else self.now - at
 
     def is_due(self, op: str, obj: str, retry_ns: int) -> bool:
-        """Tell whether an operation on an object may be sent (again)."""
+        """Return whether an operation on an object may be sent (again)."""
         ago = self.since(op, obj)
         return ago is None or ago >= retry_ns
 
@@ -93,19 +93,19 @@ class DecisionContext:
         return recorded
 
     def view(self, obj: str) -> View | None:
-        """Return what the evidence shows of an object; absence is not evidence (R7)."""
+        """Return what the evidence shows of an object; absence is not evidence."""
         assert self.evidence is not None
         view = self.evidence.views.get(obj)
         return GONE if view is None and SupervisorBug.ABSENT_MEANS_ENDED in self.bugs else view
 
     def has_ended(self, view: View) -> bool:
-        """Tell whether an object is shown ended."""
+        """Return whether an object is shown ended."""
         unseen = SupervisorBug.FENCE_WITHOUT_VERIFY in self.bugs and view.lost
         return not view.alive or (unseen and self.since("stop", view.obj) is not None)
 
     @property
     def is_stale(self) -> bool:
-        """Whether the backend should be asked again (R6).
+        """Whether the backend should be asked again.
 
         Each answer is used at least once, however late it came. Otherwise a slow backend would never be read.
         """
@@ -115,7 +115,7 @@ class DecisionContext:
         )
 
     def has_requeue_bit(self, view: View) -> bool:
-        """Tell whether an object is shown with its requeue bit set."""
+        """Return whether an object is shown with its requeue bit set."""
         return view.bit and SupervisorBug.IGNORE_REQUEUE_BIT not in self.bugs
 
 
@@ -129,12 +129,13 @@ def find_if_stale(context: DecisionContext) -> Decision | None:
 
 
 def escalate_from_record(context: DecisionContext) -> Decision | None:
-    """Ask about a cause that the record shows by itself, also while the backend does not answer (R21).
+    """Ask about a cause that the record shows by itself, also while the backend does not answer.
 
     An answer may end two of these causes, so they wait for one. Restarts may cut off every Find, so after twice the
     time the question comes without an answer.
     """
-    state, submission = context.state, context.state.current
+    state = context.state
+    submission = context.state.current
     if SupervisorBug.SILENT_IN_OUTAGE in context.bugs and (context.evidence is None or context.local_view.unanswered):
         return None
     patience = 0 if context.local_view.unanswered else context.timing.esc_age_ns
@@ -155,7 +156,8 @@ def escalate_from_record(context: DecisionContext) -> Decision | None:
 
 def wait_for_poll(context: DecisionContext, *wakes: int) -> Wait:
     """Wait for the next poll, or for the earliest instant at which something falls due."""
-    state, timing = context.state, context.timing
+    state = context.state
+    timing = context.timing
     fences = [_fence(context, call) + 1 for call in state.open_calls()]
     return Wait(min(at for at in (context.now + timing.poll_ns, *wakes, *fences) if at > context.now))
 
@@ -168,7 +170,7 @@ def bounded_call(state: JobState, call: Call | ev.CallAuthorised) -> BoundedCall
 
 
 def send_or_fence_calls(context: DecisionContext) -> Decision | None:
-    """Send this incarnation's authorised call, once. Close the calls that are past their fence (R8)."""
+    """Send this incarnation's authorised call, once. Close the calls that are past their fence."""
     state = context.state
     pending = state.open_calls()
     if state.cancelled_at is None and state.outcome is None:
@@ -186,15 +188,17 @@ def _fence(context: DecisionContext, call: Call) -> int:
 
 
 def _awaited_cessation(state: JobState) -> str | None:
-    """Return the object of the old run if the hold ends by itself when no process of that run is left, else None (R20)."""
+    """Return the object of the old run if the hold ends by itself when no process of that run is left, else None."""
     submission = state.current
     shared = state.hold is not None and state.hold.why == "shared" and state.declared.shape == "slurm"
     return submission.canonical if shared and submission is not None and submission.ended is not None else None
 
 
 def wait_while_held(context: DecisionContext) -> Decision:
-    """Wait for the end of the hold; a hold for shared checkpoints ends when the old run's processes are gone (R20)."""
-    state, hold, obj = context.state, context.state.hold, _awaited_cessation(context.state)
+    """Wait for the end of the hold; a hold for shared checkpoints ends when the old run's processes are gone."""
+    state = context.state
+    hold = context.state.hold
+    obj = _awaited_cessation(context.state)
     assert hold is not None
     if obj is not None:
         skips_fence = SupervisorBug.CESSATION_BEFORE_FENCE in context.bugs
@@ -221,7 +225,7 @@ def escalation_events(context: DecisionContext, kind: EscalationKind, subject: s
 
 
 def escalate(context: DecisionContext, kind: EscalationKind, subject: str, since: int | None) -> Decision | None:
-    """Ask the operator about a condition that has lasted, unless the question is open or was answered lately (R21)."""
+    """Ask the operator about a condition that has lasted, unless the question is open or was answered lately."""
     if since is None:
         return None
     for asked in context.state.escalations.values():

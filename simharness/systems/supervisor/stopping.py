@@ -1,4 +1,4 @@
-"""Stopping the objects that may not run any more, and verifying that they have ended (R4, R9)."""
+"""Stopping the objects that may not run any more, and verifying that they have ended."""
 
 from collections.abc import Iterable
 
@@ -19,7 +19,7 @@ def condemned(context: DecisionContext) -> list[KnownObject]:
 
 
 def stop_without_listing(context: DecisionContext) -> Decision | None:
-    """Stop each condemned object once after each Find that fails. The record alone permits a Stop (R4)."""
+    """Stop each condemned object once after each Find that fails. The record alone permits a Stop."""
     if not context.local_view.unanswered or SupervisorBug.STOP_NEEDS_LISTING in context.bugs:
         return None
     for known in condemned(context):
@@ -29,7 +29,7 @@ def stop_without_listing(context: DecisionContext) -> Decision | None:
 
 
 def stop_and_verify(context: DecisionContext, objects: Iterable[KnownObject]) -> Decision | None:
-    """Stop live objects, clear requeue bits, record final ends (R9, R22), and abandon late attempts."""
+    """Stop live objects, clear requeue bits, record final ends, and abandon late attempts."""
     verified: list[ev.JobEvent] = []
     question: Decision | None = None
     again: Decision | None = None
@@ -40,7 +40,7 @@ def stop_and_verify(context: DecisionContext, objects: Iterable[KnownObject]) ->
         stop = SendCall(Stop(obj=known.obj, version=context.state.version))
         if known.stopping_since is None and (view is None or not context.has_ended(view)):
             return stop
-        if view is None:  # R7
+        if view is None:
             question = question or escalate(
                 context, "object_missing", known.obj, context.waiting_since(known.absent_since)
             )

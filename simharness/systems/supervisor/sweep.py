@@ -29,7 +29,7 @@ class Worlds(SweepTarget):
     case_options = MappingProxyType({"shape": SHAPES})
     options = MappingProxyType({"size": ("drawn", "mixed"), "coverage": ("all", "common")})
     skip: tuple[str, ...] = ()
-    """Invariants that are not judged."""
+    """The invariants to ignore."""
 
     @rare_collections()
     def run(self, seed: int, case: Case) -> SweepRow:

@@ -24,7 +24,8 @@ class RecordCorrupt(Exception):  # noqa: N818 - the design's word: a verdict on 
 
     def __init__(self, *, file: str, rule: str) -> None:
         super().__init__(f"file: {file}\nrule: {rule}")
-        self.file, self.rule = file, rule
+        self.file = file
+        self.rule = rule
 
 
 class RecordForeign(RecordCorrupt):
@@ -99,7 +100,7 @@ def decode_entry(name: str, data: bytes) -> StoredBatch:
 
 
 def verify_entry(name: str, data: bytes, entry: StoredBatch, previous: str) -> None:
-    """Check that a file is, to the byte, the one that followed `previous` when it was written (R17).
+    """Check that a file is, to the byte, the one that followed `previous` when it was written.
 
     Raises:
         RecordCorrupt: If it is not.

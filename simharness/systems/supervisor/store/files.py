@@ -63,11 +63,12 @@ class FileStore:
 
     Args:
         job: The job whose record it is; a directory that holds another job's is refused.
-        bugs: Rules switched off.
+        bugs: The enabled planted bugs.
     """
 
     def __init__(self, job: str, bugs: Bugs = NO_BUGS) -> None:
-        self._job, self._bugs = job, bugs
+        self._job = job
+        self._bugs = bugs
         self._known: list[tuple[str, bytes, StoredBatch]] = []
         """Name, content and entry of the first files, verified. The same bytes are not verified twice."""
         self._durable = 0
@@ -82,7 +83,7 @@ class FileStore:
         return self._known[-1][2].digest if self._known else GENESIS
 
     def read(self, have: int) -> Process[ReadReply]:
-        """Read the batches after the first `have`: list, verify, and make durable what was listed (R16, R17).
+        """Read the batches after the first `have`: list, verify, and make durable what was listed.
 
         Raises:
             RecordCorrupt: If the record cannot be trusted.
@@ -154,7 +155,7 @@ class FileStore:
         return Committed(version=version) if isinstance(reply, FsDone) else Unknown()
 
     def _entries(self, listing: object) -> list[StoredBatch] | None:
-        """Return the record as a listing shows it, verified; None if it was closed: a tombstone outranks every file (R18)."""
+        """Return the record as a listing shows it, verified; None if it was closed: a tombstone outranks every file."""
         assert isinstance(listing, FsListing), "a reply of another call"
         files = listing.files
         tomb = files.get(TOMBSTONE)

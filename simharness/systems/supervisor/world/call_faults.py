@@ -39,7 +39,9 @@ class TargetedFaults:
     """Draws the targeted faults of a seed. `on` is false in the quiet phase."""
 
     def __init__(self, state: WorldState, faults: ProcessFaults) -> None:
-        self._state, self._faults, self._draws = state, faults, state.draws
+        self._state = state
+        self._faults = faults
+        self._draws = state.draws
         self._kinds = frozenset(state.profile.kinds)
         self._launch_storm = state.profile.seed_class == "launch_storm"
         self.on = True
@@ -69,7 +71,8 @@ class TargetedFaults:
             self._maybe_freeze(process, "freeze_mid_commit", MID_COMMIT_PPM, _COMMIT)
 
     def _before_commit(self, process: SimProcess, batch: ev.Batch) -> None:
-        kinds, draws = self._kinds, self._draws
+        kinds = self._kinds
+        draws = self._draws
         address = f"{process.name}/{process.calls}"
         for event in batch:
             if isinstance(event, _SETTLING):

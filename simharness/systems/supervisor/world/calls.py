@@ -46,10 +46,18 @@ class Calls:
         lasting: LastingFault | None,
         note: "Callable[[str, str, str], None]",
     ) -> None:
-        self._draws, self._scheduler, self._checker, self._ledger = draws, scheduler, checker, ledger
-        self._memory, self._record, self._checkpoints, self._lock = memory, record, checkpoints, lock
-        self._seen, self._note = seen, note
-        self.faults, self.lasting = faults, lasting
+        self._draws = draws
+        self._scheduler = scheduler
+        self._checker = checker
+        self._ledger = ledger
+        self._memory = memory
+        self._record = record
+        self._checkpoints = checkpoints
+        self._lock = lock
+        self._seen = seen
+        self._note = note
+        self.faults = faults
+        self.lasting = lasting
         self._do: dict[type, Callable[[SimProcess, Any, str | None], Any]] = {
             effects.Sleep: self._sleep,
             effects.AcquireLock: self._acquire,

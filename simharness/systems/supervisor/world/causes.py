@@ -40,7 +40,8 @@ class CauseLog:
             self._line(step, now_ns, "fault", fault)
         self.faults.clear()
         if self.drawn:
-            self.drawn_by_step[step], self.drawn = self.drawn, []
+            self.drawn_by_step[step] = self.drawn
+            self.drawn = []
         for record in records:
             for says in _sentences(record):
                 self._line(step, now_ns, record.get("incarnation", actor), says)

@@ -18,7 +18,7 @@ KIND: Final = "event"
 """The field of a record event that names what happened."""
 
 _LAUNCHES: Final = frozenset({"submission_authorised", "attempt_authorised", "open_authorised"})
-"""The events that are illegal while the record says held (R11)."""
+"""The events that are illegal while the record says held."""
 _AFTER_CANCEL: Final = frozenset(
     {
         "submission_authorised",
@@ -49,7 +49,8 @@ class Violation(Exception):  # noqa: N818  # what the design calls it
 
     def __init__(self, invariant: str, message: str) -> None:
         super().__init__(f"invariant {invariant}: {message}")
-        self.invariant, self.message = invariant, message
+        self.invariant = invariant
+        self.message = message
 
 
 class Watched:
@@ -58,9 +59,15 @@ class Watched:
     __slots__ = ("alive", "bit", "gated", "held", "name", "opened", "revived", "running", "submission")
 
     def __init__(self, name: str) -> None:
-        self.name, self.submission = name, int(name.split("/", 1)[0])
-        self.alive = self.gated = True
-        self.opened = self.held = self.bit = self.revived = self.running = False
+        self.name = name
+        self.submission = int(name.split("/", 1)[0])
+        self.alive = True
+        self.gated = True
+        self.opened = False
+        self.held = False
+        self.bit = False
+        self.revived = False
+        self.running = False
 
     @property
     def loose(self) -> bool:
@@ -73,7 +80,7 @@ class InvariantChecker:
 
     Args:
         plain: Gives a batch as plain JSON values.
-        skip: Invariants that are not looked at (the second pass of the kill test leaves out X1).
+        skip: The invariants to ignore (the second pass of the kill test leaves out X1).
     """
 
     def __init__(self, plain: Plain, skip: Iterable[str] = ()) -> None:
@@ -84,7 +91,11 @@ class InvariantChecker:
         """The invariant that was found broken."""
         # --- the shadow
         self.outcome: str | None = None
-        self.settled = self.cleaned = self.held = self.manual = self.any_abandon = False
+        self.settled = False
+        self.cleaned = False
+        self.held = False
+        self.manual = False
+        self.any_abandon = False
         self._cancel_version: int | None = None
         self._retry_bound = 3
         self._current = 0
@@ -200,7 +211,8 @@ class InvariantChecker:
         self._retry_bound = event["timing"]["retry_bound"]
 
     def _on_submission(self, event: PlainEvent, version: int) -> None:
-        submission, resume = event["n"], event["resume"]
+        submission = event["n"]
+        resume = event["resume"]
         self._current = submission
         if submission > 1:
             least = min([basis.resolving for basis in self._bases(version)], default=0)
@@ -225,7 +237,8 @@ class InvariantChecker:
         self._known.add(event["obj"])
 
     def _on_chosen(self, event: PlainEvent, _version: int) -> None:
-        submission, obj = event["n"], event["obj"]
+        submission = event["n"]
+        obj = event["obj"]
         if self._canonical.setdefault(submission, obj) != obj:
             self.fail(
                 "12",
@@ -292,7 +305,8 @@ class InvariantChecker:
         """A Start has created an object of the job."""
         seen = self.objects[obj] = Watched(obj)
         if not gated:
-            seen.gated, seen.opened = False, True
+            seen.gated = False
+            seen.opened = True
             self._look_at(obj)
         if self.settled:
             self._look_at_alive()

@@ -58,13 +58,14 @@ class DrivenJob:
         shape: The scheduler.
         seed: Decides the times of restarts, stops and checkpoints.
         given: Profile fields, under their scenario names.
-        bugs: Rules that are switched off.
+        bugs: The enabled planted bugs.
     """
 
     def __init__(
         self, shape: Shape, seed: int = 0, given: Mapping[str, Any] | None = None, bugs: Bugs = NO_BUGS
     ) -> None:
-        draws, self._schedule = Draws.of_seed(seed), HypothesisSchedule()
+        draws = Draws.of_seed(seed)
+        self._schedule = HypothesisSchedule()
         profile = draw(draws, shape, {**_PLAIN, **(given or {})})
         self.world = World(draws, profile, schedule=self._schedule, bugs=bugs)
         self.lifetime_s: int | None = None
@@ -97,7 +98,8 @@ class DrivenJob:
 
     def wait(self, seconds: int) -> None:
         """Let each process go on whenever it is ready."""
-        world, end_ns = self.world, self.world.now + seconds * NS_PER_S
+        world = self.world
+        end_ns = self.world.now + seconds * NS_PER_S
         while (first := min((at_ns, pid) for pid, at_ns in world.ready.items()))[0] <= end_ns:
             at_ns, pid = first
             process = world.by_pid[pid]
@@ -117,9 +119,11 @@ class DrivenJob:
     def act(self, actions: Iterable[Action]) -> None:
         """Perform the actions that are possible. `crashed_requeue` is a requeue that leaves its bit set."""
         for name, seconds in actions:
-            one, calls = self.canonical, self.world.calls
+            one = self.canonical
+            calls = self.world.calls
             if name == "crashed_requeue":
-                before, calls.lasting = calls.lasting, LastingFault("Requeue", "crash")
+                before = calls.lasting
+                calls.lasting = LastingFault("Requeue", "crash")
                 self.act([("requeue", 10)])
                 calls.lasting = before
             elif name not in ENV:
@@ -132,7 +136,9 @@ class DrivenJob:
 
     def unfinished(self) -> str | None:
         """Return what the supervisors still have to bring about, by ground truth; None if the job is settled, queued or running."""
-        record, one, fault = self.record, self.canonical, self.world.calls.lasting
+        record = self.record
+        one = self.canonical
+        fault = self.world.calls.lasting
         if record.settled:
             return None
         if one is None or not record.keeps(one.obj) or not one.alive or one.lost:

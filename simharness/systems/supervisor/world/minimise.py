@@ -61,7 +61,9 @@ class _Search:
     """Simplifies a failing run step by step. A candidate is kept if it breaks the same invariant."""
 
     def __init__(self, first: WorldRun, bugs: Bugs, skip: tuple[str, ...]) -> None:
-        self._bugs, self._skip, self._steps_left = bugs, skip, MAX_STEPS
+        self._bugs = bugs
+        self._skip = skip
+        self._steps_left = MAX_STEPS
         self._quiet = first.quiet_steps > 0
         self.best = first
         self.entries = list(first.schedule)

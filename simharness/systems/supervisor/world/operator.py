@@ -42,7 +42,8 @@ class Operator:
 
     def live(self, process: "SimProcess") -> "Body":
         """Act every 5 to 60 s, every 2 to 15 s in the storms; in the quiet phase answer within seconds and do nothing else."""
-        world, stream = self._world, process.stream
+        world = self._world
+        stream = process.stream
         store = world.store_of(process)
         quiet = world.quiet
         low, high = (2, 15) if self._class.storm else (5, 60)
@@ -50,7 +51,8 @@ class Operator:
             wait_ns = span_ns(stream, 2 * NS_PER_S, 90 * NS_PER_S)
         else:
             wait_ns = span_ns(stream, low * NS_PER_S, high * NS_PER_S)
-        number = have = 0
+        number = 0
+        have = 0
         while True:
             yield effects.Sleep(until_ns=world.now + (span_ns(stream, NS_PER_S, 4 * NS_PER_S) if quiet else wait_ns))
             wait_ns = span_ns(stream, low * NS_PER_S, high * NS_PER_S)
@@ -125,14 +127,16 @@ class Operator:
     def _commands(self, state: JobState) -> list[Command]:
         """Return the commands that are legal; the same record is not judged twice, for no rule of theirs asks the time."""
         if state is not self._judged:
-            now, bugs = self._world.now, self._world.bugs
+            now = self._world.now
+            bugs = self._world.bugs
             self._possible = [name for name in COMMANDS if not isinstance(command(state, name, now, bugs), Refusal)]
             self._judged = state
         return self._possible
 
     def _answer(self, state: JobState, question: Escalation, *, resubmit: bool) -> ev.Batch:
         """Answer a question as an operator would who looks at what it is about."""
-        world, subject = self._world, question.subject
+        world = self._world
+        subject = question.subject
         wanted: ev.Answer
         match question.kind:
             case "start_unresolved":

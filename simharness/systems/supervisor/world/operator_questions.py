@@ -51,12 +51,13 @@ class Waits:
     """Judges the questions of one run.
 
     Args:
-        checker: Is told what is wrong.
+        checker: Raises the violations found here.
         objects: Returns the objects of the job as the scheduler has them.
     """
 
     def __init__(self, checker: InvariantChecker, objects: Callable[[], Iterable[BackendObject]]) -> None:
-        self._checker, self._objects = checker, objects
+        self._checker = checker
+        self._objects = objects
         self.asked: list[Asked] = []
         self._absent: dict[str, _Absence] = {}
         self._clean_ns: int | None = None
@@ -131,7 +132,7 @@ class Waits:
             self._cleaned(state, event.at)
 
     def _cleaned(self, state: JobState, at: int) -> None:
-        """Judge the report of a clean-up: two Finds, far enough apart, found nothing left (R14)."""
+        """Judge the report of a clean-up: two Finds, far enough apart, found nothing left."""
         since = at if self._clean_ns is None else self._clean_ns
         early = since + state.declared.timing.settle_gap_ns - at
         if early > 0 and is_clean(state):  # invariants 7, 9 and 16 judge what a report leaves out
@@ -140,7 +141,9 @@ class Waits:
 
     def _raised(self, state: JobState, question: EscalationRaised) -> None:
         """Judge a question: its cause is true, and has lasted long enough."""
-        kind, subject, at = question.kind, question.subject, question.at
+        kind = question.kind
+        subject = question.subject
+        at = question.at
         since = self._since(state, kind, subject)
         if since is None:
             self._checker.fail("L", f"escalation {question.id} is raised, but its cause is not true")
@@ -182,9 +185,11 @@ class Waits:
     def _unseen_since(self, known: KnownObject, kind: str) -> int | None:
         """Return since when an object has not stopped, or is not listed. A crash may hide the first sign of it from the record."""
         if kind == "stop_stuck":
-            first, recorded = self._stopped_ns.get(known.obj), known.stopping_since
+            first = self._stopped_ns.get(known.obj)
+            recorded = known.stopping_since
         else:
-            absence, recorded = self._absent.get(known.obj), known.absent_since
+            absence = self._absent.get(known.obj)
+            recorded = known.absent_since
             first = None if absence is None else absence.since_ns
         return None if known.verified or first is None else max(first, recorded or 0)
 

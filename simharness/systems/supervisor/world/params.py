@@ -18,7 +18,8 @@ _LINGERS: Final = (2 * NS_PER_S, 30 * NS_PER_S, 180 * NS_PER_S)
 _STORM_LINGERS: Final = (0, 0, 2 * NS_PER_S, 30 * NS_PER_S)
 _TAMPER_PPM: Final = 60_000
 _MAX_SUPERVISORS: Final = 3
-_MIN_STEPS, _MAX_STEPS = 300, 1_200
+_MIN_STEPS = 300
+_MAX_STEPS = 1_200
 _HOUR_NS: Final = 3_600 * NS_PER_S
 _Steps = Annotated[int, msgspec.Meta(ge=0, le=1_000_000)]
 

@@ -103,7 +103,8 @@ class ProcessFaults:
         self._tell(
             f"power cut of the machine with the {'record' if which == 'record' else 'checkpoints'}", "cut", which
         )
-        epoch, before = disk.epoch, steps_of(disk.listing().files)
+        epoch = disk.epoch
+        before = steps_of(disk.listing().files)
         lost = disk.cut(lambda name: self._state.draws.below(PPM, f"cut/{which}/{epoch}/{name}"))
         if which == "record":
             if disk.epoch != epoch:

@@ -38,7 +38,10 @@ class ProcessTable:
         calls: Calls,
         own_forms: Sequence[str] = (),
     ) -> None:
-        self._state, self._faults, self._targeted, self._calls = state, faults, targeted, calls
+        self._state = state
+        self._faults = faults
+        self._targeted = targeted
+        self._calls = calls
         self._operator = Operator(state)
         state.scheduler.execution = self._execution
         self._declare()

@@ -18,7 +18,7 @@ class LockTable:
         self._owners: list[str] = []
 
     def free(self, owner: str) -> bool:
-        """Tell whether `owner` would get the lock."""
+        """Return whether `owner` would get the lock."""
         return self._everyone or not self._owners or self._owners == [owner]
 
     def acquire(self, owner: str) -> bool:
@@ -30,7 +30,7 @@ class LockTable:
         return True
 
     def owns(self, owner: str) -> bool:
-        """Tell whether `owner` holds the lock."""
+        """Return whether `owner` holds the lock."""
         return owner in self._owners
 
     def owners(self) -> tuple[str, ...]:
@@ -91,7 +91,9 @@ class SimProcess:
         stream_of: Callable[[str, int], Stream],
         ready: dict[str, int],
     ) -> None:
-        self.pid, self._spawn, self._stream_of = pid, spawn, stream_of
+        self.pid = pid
+        self._spawn = spawn
+        self._stream_of = stream_of
         self.supervises = pid.startswith("sup")
         self.incarnation = -1
         self.name = ""
@@ -104,7 +106,8 @@ class SimProcess:
         self.reply: Any = None
         """A reply that is on its way."""
         self.calls = 0
-        self.wake_ns = self.frozen_ns = 0
+        self.wake_ns = 0
+        self.frozen_ns = 0
         self.ready = ready
         ready[pid] = 0
         self.draining = False
@@ -128,8 +131,11 @@ class SimProcess:
         self.name = f"{self.pid}.{self.incarnation}"
         self._stream = None
         self.calls = 0
-        self.draining = self.crash_after = False
-        self.stalled = self.reply = self.call = None
+        self.draining = False
+        self.crash_after = False
+        self.stalled = None
+        self.reply = None
+        self.call = None
         self.watch = CommitWatch()
         self.body = self._spawn(self)
 
@@ -154,7 +160,9 @@ class SimProcess:
         """End the incarnation; the next may begin at `restart_ns`."""
         if self.body is not None:
             self.body.close()
-        self.body = self.call = self.reply = None
+        self.body = None
+        self.call = None
+        self.reply = None
         self.frozen_ns = 0
         self.sleep_until(restart_ns)
 
@@ -170,7 +178,10 @@ class Surroundings:
     __slots__ = ("_clock", "_lock", "_name", "_process")
 
     def __init__(self, process: SimProcess, clock: Callable[[], int], lock: LockTable) -> None:
-        self._process, self._name, self._clock, self._lock = process, process.name, clock, lock
+        self._process = process
+        self._name = process.name
+        self._clock = clock
+        self._lock = lock
 
     @property
     def incarnation(self) -> str:
@@ -179,17 +190,17 @@ class Surroundings:
 
     @property
     def draining(self) -> bool:
-        """Whether it was asked to leave."""
+        """Whether the process was asked to shut down gracefully."""
         return self._process.draining
 
     def now(self) -> int:
-        """Return the instant, in ns."""
+        """Return the current time, in nanoseconds."""
         return self._clock()
 
     def owns_lock(self) -> bool:
-        """Tell whether the lock table names this incarnation."""
+        """Return whether the lock table names this incarnation."""
         return self._lock.owns(self._name)
 
     def may_acquire(self) -> bool:
-        """Tell whether the lock could be had."""
+        """Return whether the lock could be had."""
         return self._lock.free(self._name)

@@ -49,12 +49,13 @@ class Progress:
     """Judges one run.
 
     Args:
-        checker: Is told what is wrong.
+        checker: Raises the violations found here.
         objects: Returns the objects of the job as the scheduler has them.
     """
 
     def __init__(self, checker: InvariantChecker, objects: Callable[[], Iterable[BackendObject]]) -> None:
-        self._checker, self._objects = checker, objects
+        self._checker = checker
+        self._objects = objects
         self._streaks: dict[str, _Streak] = {}
         """By object; the streak of failed Finds is under `find`."""
         self._unstopped: dict[str, int] = {}
@@ -71,7 +72,8 @@ class Progress:
         if type(call) not in _ON_OBJECTS:
             return
         assert isinstance(call, effects.Open | effects.ClearBit | effects.BoundedCall)
-        name, one = late_name(call), self._object(call.obj)
+        name = late_name(call)
+        one = self._object(call.obj)
         if one is None or (name.startswith("requeue") and one.state != "running"):  # there is nothing to change
             self._streaks.pop(call.obj, None)
             return
@@ -96,7 +98,7 @@ class Progress:
                     self._checker.fail("L", f"the job is over, but {one.obj} gets no Stop while {finds} Finds fail")
 
     def _count(self, streak: _Streak, state: JobState, now: int, limit: int) -> None:
-        """Count a call without effect (R23). A crash may hide the start of the streak from the record."""
+        """Count a call without effect. A crash may hide the start of the streak from the record."""
         answers = [asked.answered_at for asked in state.escalations.values() if asked.subject == streak.name]
         since = max([streak.since_ns, state.stalled.get(streak.name, 0), *[at or now for at in answers]])
         streak.overdue = streak.overdue + 1 if now - since >= state.declared.timing.esc_age_ns else 0
@@ -106,7 +108,7 @@ class Progress:
             )
 
     def _check_request(self, incarnation: str, state: JobState, now: int) -> None:
-        """Fail if the execution runs on, and no call is authorised for the request (R23)."""
+        """Fail if the execution runs on, and no call is authorised for the request."""
         request = self._request
         one = None if request is None else self._object(request.obj)
         if request is None or one is None or (one.state, one.runs) != ("running", request.runs):
@@ -135,5 +137,5 @@ class Progress:
                 self._request = _Request(one.obj, one.runs) if one is not None and one.state == "running" else None
             case ev.OutcomeDecided(cause="recovery_exhausted"):
                 recent = state.submissions[-state.declared.timing.max_submissions :]
-                if recent[0].resume < recent[-1].resume:  # R24
+                if recent[0].resume < recent[-1].resume:
                     self._checker.fail("L", f"the retries are used up, but the job got to step {recent[-1].resume}")

@@ -26,7 +26,7 @@ class Ledger:
     Args:
         checker: Is told every proposal and every acknowledged batch.
         seen: Counters of this run.
-        bugs: Rules that are switched off.
+        bugs: The enabled planted bugs.
         judge: Judges each acknowledged event by the record that holds it.
         purged: Tells whether anything was ever purged.
     """
@@ -39,7 +39,11 @@ class Ledger:
         judge: Callable[[JobState, ev.JobEvent], None],
         purged: Callable[[], bool],
     ) -> None:
-        self._checker, self._seen, self._bugs, self._judge, self._purged = checker, seen, bugs, judge, purged
+        self._checker = checker
+        self._seen = seen
+        self._bugs = bugs
+        self._judge = judge
+        self._purged = purged
         self._states = [JobState()]
         self._proposal: tuple[int, ev.Batch, JobState] | None = None
         self.tampered = False
@@ -138,8 +142,13 @@ class WatchedStore:
         watch: CommitWatch,
         owns_lock: Callable[[], bool],
     ) -> None:
-        self._inner, self._incarnation, self._ledger, self._checker = inner, incarnation, ledger, checker
-        self._seen, self._watch, self._owns_lock = seen, watch, owns_lock
+        self._inner = inner
+        self._incarnation = incarnation
+        self._ledger = ledger
+        self._checker = checker
+        self._seen = seen
+        self._watch = watch
+        self._owns_lock = owns_lock
 
     def read(self, have: int) -> effects.Process[effects.ReadReply]:
         """Read; what is returned is acknowledged from now on."""
@@ -159,7 +168,8 @@ class WatchedStore:
         """Commit; a batch that is reported as committed is acknowledged."""
         watch = self._watch
         self._ledger.propose(self._incarnation, expected, batch)
-        watch.batch, watch.linked = batch, False
+        watch.batch = batch
+        watch.linked = False
         try:
             reply = yield from self._inner.commit(expected, batch, mutation_id)
         except RecordCorrupt:

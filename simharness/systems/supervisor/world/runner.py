@@ -57,10 +57,10 @@ def run(
         given: Profile fields, under their scenario names, that are not drawn.
         is_large: Give the world its maximum size; see `params.draw`.
         schedule: Replayed in place of the drawn schedule.
-        bugs: Rules that are switched off.
-        skip: Invariants that are not looked at.
+        bugs: The enabled planted bugs.
+        skip: The invariants to ignore.
         keep: Keep the schedule and a line for each step.
-        causes: Takes what happens, in words.
+        causes: Collects a readable log of the run.
         quiet: Go through the quiet phase; else the run ends before it.
 
     Raises:
@@ -69,13 +69,15 @@ def run(
     draws = Draws.of_seed(seed)
     profile = draw(draws, shape, given, is_large=is_large)
     replay = None if schedule is None else ReplayedSchedule(schedule)
-    violated, message = None, ""
+    violated = None
+    message = ""
     world = World(draws, profile, schedule=replay, bugs=bugs, skip=skip, keep=keep, causes=causes)
     try:
         while not world.done and (quiet or not world.quiet):
             world.step()
     except Violation as violation:
-        violated, message = violation.invariant, violation.message
+        violated = violation.invariant
+        message = violation.message
         if causes is not None and isinstance(world.checker, RecordingChecker):
             causes.add(world.steps, world.now, world.last_target, world.checker.take())
             causes.violation(world.steps, world.now, violated, message)

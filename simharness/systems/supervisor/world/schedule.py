@@ -94,7 +94,8 @@ def parse(text: str) -> ScheduleEntry:
     line = _LINE.fullmatch(text)
     if line is None or line[2] not in _GRAMMAR:
         raise ValueError(f"must be '<dt_ns> <actor>[ <op>]' with an actor of {', '.join(_FORMS)}")
-    verb, rest = line[2], line[4] or ""
+    verb = line[2]
+    rest = line[4] or ""
     if _GRAMMAR[verb].fullmatch(rest) is None:
         raise ValueError(f"'{verb}' is followed by {_SAID[verb]}")
     target, _, arg = rest.partition(" ")

@@ -34,7 +34,11 @@ class LateCall:
     __slots__ = ("bound_ns", "call", "late_id", "sent_ns", "style")
 
     def __init__(self, late_id: str, call: effects.BackendCall, style: str, sent_ns: int, bound_ns: int | None) -> None:
-        self.late_id, self.call, self.style, self.sent_ns, self.bound_ns = late_id, call, style, sent_ns, bound_ns
+        self.late_id = late_id
+        self.call = call
+        self.style = style
+        self.sent_ns = sent_ns
+        self.bound_ns = bound_ns
 
 
 class SchedulerModel:
@@ -46,7 +50,7 @@ class SchedulerModel:
         timing: The job's declared timing.
         checker: Is told every transition.
         seen: Counters that this run has raised.
-        bugs: Rules that are switched off.
+        bugs: The enabled planted bugs.
     """
 
     def __init__(
@@ -58,7 +62,10 @@ class SchedulerModel:
         seen: set[str],
         bugs: Bugs,
     ) -> None:
-        self._profile, self._draws, self._timing, self._checker = profile, draws, timing, checker
+        self._profile = profile
+        self._draws = draws
+        self._timing = timing
+        self._checker = checker
         self._seen = seen
         self.execution: Callable[[str, int, bool], None] = _ignored
         """Told that an execution (object, run) began or ended."""
@@ -121,7 +128,7 @@ class SchedulerModel:
         return self._draws.span_ns(*_PURGE, f"purge/{obj}/{runs}")
 
     def processes_left(self, job: str) -> bool:
-        """Tell whether a trainer of the job is alive."""
+        """Return whether a trainer of the job is alive."""
         return job == JOB and bool(self.living_trainers)
 
     # --- time --------------------------------------------------------------------------------------------------------
@@ -242,7 +249,8 @@ class SchedulerModel:
             return self.adapter.land(call, self.now)
         if isinstance(call, effects.Stop):
             self._checker.stop_landed(job_object.obj)
-        before, bit = job_object.state, job_object.bit
+        before = job_object.state
+        bit = job_object.bit
         reply = self.adapter.land(call, self.now, steps=steps)
         self._landed(call, job_object, before, late=late)
         if isinstance(call, effects.ClearBit) and bit and not job_object.bit:
@@ -269,7 +277,7 @@ class SchedulerModel:
                     seen.add("requeue_after_outcome")
 
     def act(self, obj: str, act: Act) -> bool:
-        """Let the environment act on an object; tell whether it could."""
+        """Let the environment act on an object, and return whether it could."""
         job_object = self.backend.get(JOB, obj)
         if job_object is None or not self.env.do(job_object, act, self.now):
             return False
@@ -301,7 +309,8 @@ class SchedulerModel:
             self.purged_at[job_object.obj] = self.now
 
     def _created(self, job_object: BackendObject) -> None:
-        checker, seen = self._checker, self._seen
+        checker = self._checker
+        seen = self._seen
         if checker.cancelled:
             seen.add("create_after_cancel")
         if checker.settled:

@@ -27,9 +27,11 @@ class WorldParts(Protocol):
 
 def begin(world: WorldParts) -> None:
     """Turn every fault off, bring back who can come back, and set the clock's jump."""
-    state, processes = world.state, world.processes
+    state = world.state
+    processes = world.processes
     state.quiet = True
-    world.calls.faults, world.calls.lasting = {}, None
+    world.calls.faults = {}
+    world.calls.lasting = None
     world.targeted.on = False
     state.scheduler.quiet = True
     for process in list(state.by_pid.values()):

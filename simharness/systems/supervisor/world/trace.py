@@ -38,7 +38,8 @@ class RecordingChecker(InvariantChecker):
 
     def take(self) -> list[dict[str, Any]]:
         """Return the records since the last call."""
-        records, self._records = self._records, []
+        records = self._records
+        self._records = []
         return records
 
     def note(self, kind: str, **fields: Any) -> None:

@@ -49,11 +49,11 @@ class World:
         draws: Process draws, keyed draws and the schedule of the seed.
         profile: The seed's parameters.
         schedule: Replayed in place of the drawn schedule.
-        bugs: Rules that are switched off, fixed for the run.
+        bugs: The enabled planted bugs, fixed for the run.
         record: Keep trace records; `act` returns them.
         keep: Keep the schedule and a line for each step.
-        causes: Takes what happens, in words.
-        skip: Invariants that are not looked at.
+        causes: Collects a readable log of the run.
+        skip: The invariants to ignore.
     """
 
     def __init__(
@@ -70,8 +70,12 @@ class World:
     ) -> None:
         own_forms = () if schedule is None else schedule.stands_in_for()
         state = self.state = WorldState(draws, profile, bugs=bugs, record=record, causes=causes, skip=skip)
-        self.checker, self.scheduler, self.ledger, self.seen = state.checker, state.scheduler, state.ledger, state.seen
-        self.by_pid, self.ready = state.by_pid, state.ready
+        self.checker = state.checker
+        self.scheduler = state.scheduler
+        self.ledger = state.ledger
+        self.seen = state.seen
+        self.by_pid = state.by_pid
+        self.ready = state.ready
         self.calls = Calls(
             draws=draws,
             scheduler=state.scheduler,
@@ -90,7 +94,8 @@ class World:
         self.targeted = TargetedFaults(state, faults)
         self.processes = ProcessTable(state, faults, self.targeted, self.calls, own_forms)
         self.schedule_source: ScheduleSource = SeededSchedule(draws.schedule()) if schedule is None else schedule
-        self.steps = self.quiet_steps = 0
+        self.steps = 0
+        self.quiet_steps = 0
         self.done = False
         self.jump_ns = 0
         self.schedule: list[ScheduleEntry] | None = [] if keep else None
@@ -267,7 +272,9 @@ class World:
 
     def _perform(self, entry: ScheduleEntry) -> tuple[str, str, str]:
         """Let an entry happen; return actor, operation and reply for the trace."""
-        verb, target, arg = entry.verb, entry.target, entry.arg
+        verb = entry.verb
+        target = entry.target
+        arg = entry.arg
         if verb == "reply":
             return self._run(target, None)
         if verb == "late":
@@ -298,7 +305,8 @@ class World:
             self.processes.resume(process, _OK)
             return pid, "Sleep", "Ok"
         if process.reply is not None:
-            reply, process.reply = process.reply, None
+            reply = process.reply
+            process.reply = None
             self.seen.add("find_reply_late")
         else:
             reply = self._execute(process, mode)
@@ -318,7 +326,8 @@ class World:
 
     def _execute(self, process: SimProcess, mode: str | None) -> Any:
         """Execute the parked call, and tell the checks of liveness."""
-        state, call = self.state, process.call
+        state = self.state
+        call = process.call
         state.waits.executed(process.name, call, state.now)
         is_judged = process.supervises and not self.ledger.tampered
         if is_judged:

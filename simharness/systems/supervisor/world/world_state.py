@@ -40,9 +40,9 @@ class WorldState:
     Args:
         draws: Process draws, keyed draws and the schedule of the seed.
         profile: The seed's parameters.
-        bugs: Rules that are switched off, fixed for the run.
+        bugs: The enabled planted bugs, fixed for the run.
         record: Keep trace records.
-        skip: Invariants that are not looked at.
+        skip: The invariants to ignore.
     """
 
     def __init__(
@@ -55,7 +55,9 @@ class WorldState:
         causes: CauseLog | None = None,
         skip: Iterable[str] = (),
     ) -> None:
-        self.draws, self.profile, self.bugs = draws, profile, bugs
+        self.draws = draws
+        self.profile = profile
+        self.bugs = bugs
         self.now = 0
         self.quiet = False
         self.seen: set[str] = set()
@@ -71,7 +73,8 @@ class WorldState:
             timing=timing,
         )
         self.lock = LockTable(everyone=profile.lock == "everyone")
-        self.record, self.checkpoints = Files(), Files()
+        self.record = Files()
+        self.checkpoints = Files()
         self.memory = MemoryRecord(bugs)
         self.scheduler = SchedulerModel(profile, draws, timing, self.checker, self.seen, bugs)
         self.waits = Waits(self.checker, self.scheduler.objects)
@@ -87,7 +90,7 @@ class WorldState:
         self.progress.recorded(state, event)
 
     def clock(self) -> int:
-        """Return the instant, in ns since the first tick."""
+        """Return the current time, in nanoseconds since the first tick."""
         return self.now
 
     def may_use(self, process: SimProcess, call: effects.Find) -> bool:
@@ -112,11 +115,11 @@ class WorldState:
         return lambda: self.lock.owns(name)
 
     def requeue_open(self) -> bool:
-        """Tell whether the acknowledged record has an open requeue call."""
+        """Return whether the acknowledged record has an open requeue call."""
         return bool(self.ledger.state.open_calls(kind="requeue"))
 
     def tombstone(self) -> bool:
-        """Tell whether the record's disk shows a tombstone."""
+        """Return whether the record's disk shows a tombstone."""
         return TOMBSTONE in self.record.listing().files
 
 
