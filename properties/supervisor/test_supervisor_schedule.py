@@ -1,7 +1,11 @@
-"""Schedules of the job supervisor, drawn by Hypothesis rules: every invariant holds.
+"""The job supervisor keeps its invariants under any schedule that a Hypothesis state machine builds.
 
-Each rule appends entries to a schedule, which is played at once. A rule stands for several steps, so an example has a few dozen
-rules. The batch of seeds covers deep interleavings. This property gives fast feedback and readable counterexamples.
+A *schedule* lists the steps of a simulated world: which process runs, which fault strikes, and how
+much time passes. Each rule appends entries and plays them immediately. The rules need no
+assertions, because the world raises `Violation` as soon as an invariant breaks.
+
+Examples are only a few dozen rules long, which gives fast feedback and readable counterexamples.
+Seed sweeps cover the deeper interleavings.
 """
 
 from typing import Any, Final
@@ -36,7 +40,11 @@ _calls = st.integers(1, _MAX_CALLS)
 
 
 class ScheduleMachine(RuleBasedStateMachine):
-    """One world, and the schedule that its rules have written so far."""
+    """One world, and the schedule that the rules have played in it so far.
+
+    In a rule, `i` selects a supervisor, a scheduler object or a delayed call. The world skips
+    entries that are impossible, such as crashing a supervisor that is already down.
+    """
 
     bugs: Bugs = NO_BUGS
 
@@ -73,47 +81,47 @@ class ScheduleMachine(RuleBasedStateMachine):
         self.world = World(draws, self.profile, schedule=self.schedule_source, bugs=self.bugs)
 
     @property
-    def going(self) -> World:
+    def running_world(self) -> World:
         """The world, once it is built."""
         assert self.world is not None
         return self.world
 
     def play(self, *entries: ScheduleEntry) -> None:
-        """Append entries and play them; a move that is cut at a bound takes several steps."""
+        """Append entries and play them. An entry takes several steps if a delayed call expires during it."""
         for entry in entries:
             self.schedule_source.choose(entry)
             while not self.schedule_source.over:
-                self.going.step()
+                self.running_world.step()
 
     @rule(i=_supervisors, calls=_calls)
     def run(self, i: int, calls: int) -> None:
         """A supervisor performs some calls without faults, unless it sleeps."""
-        self._go_on(f"sup{i}", calls)
+        self._run_calls(f"sup{i}", calls)
 
     @rule(i=_supervisors, calls=st.integers(0, _MAX_CALLS), mode=st.sampled_from(_FAULTS))
     def run_fault(self, i: int, calls: int, mode: str) -> None:
         """A supervisor performs some calls, and a fault affects the next one."""
         pid = f"sup{i}"
-        self._go_on(pid, calls)
-        if self._ready(pid):
+        self._run_calls(pid, calls)
+        if self._is_runnable(pid):
             self.play(ScheduleEntry(0, "run", pid, mode))
 
-    def _go_on(self, pid: str, calls: int) -> None:
+    def _run_calls(self, pid: str, calls: int) -> None:
         for _ in range(calls):
-            if not self._ready(pid):
+            if not self._is_runnable(pid):
                 return
             self.play(ScheduleEntry(0, "run", pid, "ok"))
 
-    def _ready(self, pid: str) -> bool:
-        return self.going.ready.get(pid, NEVER) <= self.going.now
+    def _is_runnable(self, pid: str) -> bool:
+        return self.running_world.ready.get(pid, NEVER) <= self.running_world.now
 
     @rule(seconds=st.sampled_from(_MOVES_S))
     def advance(self, seconds: int) -> None:
-        """Time passes; trainers that are due publish."""
+        """Time passes, and the job's processes (trainers) write any checkpoints that are due."""
         self.play(ScheduleEntry(seconds * NS_PER_S, "idle"))
-        for pid in [pid for pid in self.going.by_pid if pid.startswith("trainer")]:
+        for pid in [pid for pid in self.running_world.by_pid if pid.startswith("trainer")]:
             for _ in range(_MAX_CALLS):
-                if not self._ready(pid):
+                if not self._is_runnable(pid):
                     break
                 self.play(ScheduleEntry(0, "run", pid))
 
@@ -121,13 +129,13 @@ class ScheduleMachine(RuleBasedStateMachine):
     def work(self, i: int, seconds: int) -> None:
         """Time passes, and a supervisor works until it sleeps. Without this rule, few examples get as far as a running job."""
         self.advance(seconds)
-        self._go_on(f"sup{i}", _CALLS_UNTIL_SLEEP)
+        self._run_calls(f"sup{i}", _CALLS_UNTIL_SLEEP)
 
-    @precondition(lambda self: bool(self.going.scheduler.late))
+    @precondition(lambda self: bool(self.running_world.scheduler.late))
     @rule(i=st.integers(0, 3), fate=st.sampled_from(("land", "lose")))
     def settle_late(self, i: int, fate: str) -> None:
-        """A late call lands or is lost; one without a bound always lands in the end."""
-        late = self.going.scheduler.late[i % len(self.going.scheduler.late)]
+        """A delayed call takes effect (lands) or is lost. Only calls with a time limit can be lost."""
+        late = self.running_world.scheduler.late[i % len(self.running_world.scheduler.late)]
         self.play(ScheduleEntry(0, "late", late.late_id, "land" if late.bound_ns is None else fate))
 
     @rule(i=_supervisors)
@@ -145,38 +153,38 @@ class ScheduleMachine(RuleBasedStateMachine):
         """A frozen supervisor continues."""
         self.play(ScheduleEntry(0, "thaw", f"sup{i}"))
 
-    @precondition(lambda self: bool(self.going.scheduler.objects()))
+    @precondition(lambda self: bool(self.running_world.scheduler.objects()))
     @rule(i=st.integers(0, _OBJECTS - 1), what=st.sampled_from(ENV))
     def env(self, i: int, what: str) -> None:
         """The environment acts on an object."""
-        objects = self.going.scheduler.objects()
+        objects = self.running_world.scheduler.objects()
         self.play(ScheduleEntry(0, "env", objects[i % len(objects)].obj, what))
 
-    @precondition(lambda self: bool(self.going.scheduler.objects()))
+    @precondition(lambda self: bool(self.running_world.scheduler.objects()))
     @rule(i=_supervisors, seconds=st.sampled_from(_MOVES_S), what=st.sampled_from(ENV))
     def react(self, i: int, seconds: int, what: str) -> None:
         """The newest object is placed, the environment acts on it, and a supervisor reacts."""
-        newest = len(self.going.scheduler.objects()) - 1
+        newest = len(self.running_world.scheduler.objects()) - 1
         self.env(newest, "place")
         self.env(newest, what)
         self.work(i, seconds)
 
-    @rule(command=st.sampled_from(OPERATOR_COMMANDS[:-1]))
+    @rule(command=st.sampled_from(OPERATOR_COMMANDS))
     def person(self, command: str) -> None:
         """The operator asks for something."""
         self.play(ScheduleEntry(0, "person", command))
 
-    @precondition(lambda self: self._question() is not None)
+    @precondition(lambda self: self._open_question_id() is not None)
     @rule()
     def answer(self) -> None:
         """The operator answers a question."""
-        question = self._question()
+        question = self._open_question_id()
         assert question is not None
         self.play(ScheduleEntry(0, "person", "answer", question))
 
-    def _question(self) -> str | None:
-        escalations = self.going.ledger.state.escalations.values()
-        return next((one.id for one in escalations if one.answered_at is None), None)
+    def _open_question_id(self) -> str | None:
+        escalations = self.running_world.ledger.state.escalations.values()
+        return next((escalation.id for escalation in escalations if escalation.answered_at is None), None)
 
     @rule(which=st.sampled_from(DISKS))
     def power_cut(self, which: str) -> None:
@@ -184,7 +192,7 @@ class ScheduleMachine(RuleBasedStateMachine):
         self.play(ScheduleEntry(0, "cut", which))
 
     def teardown(self) -> None:
-        """End the schedule, and let the quiet phase bring the job to its end."""
+        """Stop all faults, and check that the job then finishes."""
         if self.world is None or self.world.checker.violated is not None:
             return
         self.schedule_source.close()
@@ -200,5 +208,5 @@ class ScheduleMachine(RuleBasedStateMachine):
 
 def test_schedules_keep_the_invariants() -> None:
     """No rule sequence breaks an invariant or the liveness of the quiet phase."""
-    chosen = session_options.current().options.profile.options(BUDGET)
-    run_state_machine_as_test(ScheduleMachine, settings=settings(**chosen, stateful_step_count=STEPS))
+    profile_options = session_options.current().options.profile.options(BUDGET)
+    run_state_machine_as_test(ScheduleMachine, settings=settings(**profile_options, stateful_step_count=STEPS))

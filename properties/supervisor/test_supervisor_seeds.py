@@ -1,4 +1,8 @@
-"""Random seeds of the job supervisor break no invariant. Seeds cannot shrink, because they are only hashed; their schedules can."""
+"""The job supervisor keeps its invariants for any seed, on both batch schedulers (*shapes*).
+
+A seed determines a whole simulated run. A smaller seed does not give a simpler run, so Hypothesis
+cannot usefully shrink a failure. We minimise the run's list of steps instead.
+"""
 
 from pathlib import Path
 
@@ -20,8 +24,8 @@ def test_any_seed_is_clean() -> None:
     @settings(**session_options.current().options.profile.options(BUDGET))
     @given(seed=st.integers(0, 2**32 - 1), shape=st.sampled_from(SHAPES))
     def holds(seed: int, shape: Shape) -> None:
-        found = run(seed, shape)
-        if found.violated is not None:
+        result = run(seed, shape)
+        if result.violated is not None:
             raise AssertionError(_report(seed, shape))
 
     holds()
@@ -30,13 +34,13 @@ def test_any_seed_is_clean() -> None:
 def _report(seed: int, shape: Shape) -> str:
     """Write the regression file of a failing seed; return the text of the failure."""
     options = session_options.current().options
-    found = run(seed, shape, keep=True)
-    small = minimise(found)
-    name, text = regression(small)
-    place = Path(options.directory, options.artefacts, "supervisor", name)
-    place.parent.mkdir(parents=True, exist_ok=True)
-    write_file(place, text.encode())
-    return (
-        f"invariant {found.violated}: {found.message}\n{small.before} entries, minimised to {small.size}: {place}\n"
-        f"simharness sweep supervisor --seed {seed} --option supervisor.shape={shape} --trace"
-    )
+    result = run(seed, shape, keep=True)
+    minimised = minimise(result)
+    name, text = regression(minimised)
+    path = Path(options.directory, options.artefacts, "supervisor", name)
+    path.parent.mkdir(parents=True, exist_ok=True)
+    write_file(path, text.encode())
+    violation = f"invariant {result.violated}: {result.message}"
+    shrinking = f"{minimised.before} entries, minimised to {minimised.size}: {path}"
+    trace_command = f"simharness sweep supervisor --seed {seed} --option supervisor.shape={shape} --trace"
+    return f"{violation}\n{shrinking}\n{trace_command}"

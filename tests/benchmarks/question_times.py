@@ -27,7 +27,7 @@ def run(seed: int) -> tuple[bool, list[Asked], dict[str, int]]:
     world = World(draws, draw(draws, shape, {"kinds": tuple(dict.fromkeys((*kinds, *_FAULTS)))}))
     while not world.quiet and not world.done:
         world.step()
-    return "crash" in world.seen, world.state.waits.asked, world.state.waits.most_rounds
+    return "crash" in world.coverage, world.state.questions.asked, world.state.questions.most_rounds
 
 
 def main(seeds: int) -> None:

@@ -1,11 +1,17 @@
-"""The assertions about a job supervisor. They judge the last record of its world, which checks every invariant in every step."""
+"""The scenario assertions for the job supervisor.
+
+The simulated world checks its own invariants at every step. Its host (`host.py`) ends the run with
+one of two events, `SupervisorViolation` or `SupervisorSettled`, and the checkers here only turn
+that event into a verdict. The *quiet phase* is the final, fault-free part of a run, in which the
+job must finish.
+"""
 
 from typing import Final
 
 from simharness import Scenario
 from simharness.extension import Checker, EvidenceRef, Outcome, Payload, SafetyAssertion, Subscription, int_field
 
-_NO_END: Final = "the run ends before its quiet phase is over"
+_UNFINISHED_NOTE: Final = "the run ends before its quiet phase is over"
 
 
 class SupervisorInvariantsHold(SafetyAssertion, frozen=True, kw_only=True, tag="supervisor_invariants_hold"):
@@ -27,19 +33,19 @@ class SupervisorSettlesWithin(SafetyAssertion, frozen=True, kw_only=True, tag="s
 
 
 class _WorldChecker(Checker):
-    """Concludes at the last record of the world, or is Inconclusive without one."""
+    """Fails on a violation, and is inconclusive if the run ends before the world does."""
 
     def __init__(self, scenario: Scenario) -> None:
         super().__init__()
-        self._world = next((peer.id for peer in scenario.peers if peer.kind == "supervisor"), None)
+        self._peer_id = next((peer.id for peer in scenario.peers if peer.kind == "supervisor"), None)
 
     def subscriptions(self) -> tuple[Subscription, ...]:
-        """Subscribe to both records that can end a world."""
-        if self._world is None:
+        """Subscribe to the two events that can end a world."""
+        if self._peer_id is None:
             return ()
         return (
-            Subscription("SupervisorSettled", "host_id", self._world, self.on_settled),
-            Subscription("SupervisorViolation", "host_id", self._world, self.on_violation),
+            Subscription("SupervisorSettled", "host_id", self._peer_id, self.on_settled),
+            Subscription("SupervisorViolation", "host_id", self._peer_id, self.on_violation),
         )
 
     def on_settled(self, at_ns: int, host: str | None, event: Payload, key: int) -> None:
@@ -50,28 +56,28 @@ class _WorldChecker(Checker):
         """Fail at the first violation."""
         del host
         self.note = f"invariant {event.get('invariant')}: {event.get('message')}"
-        self._end("Fail", EvidenceRef(at_ns, "", key))
+        self._conclude_once("Fail", EvidenceRef(at_ns, "", key))
 
     def on_end(self, end_ns: int, *, cut: bool) -> None:
-        """Conclude without a last record."""
+        """Report that the run ended without either final event."""
         del end_ns, cut
-        self.note = "no peer is a supervisor" if self._world is None else _NO_END
+        self.note = "no peer is a supervisor" if self._peer_id is None else _UNFINISHED_NOTE
         self.conclude("Inconclusive")
 
-    def _end(self, outcome: Outcome, mark: EvidenceRef) -> None:
+    def _conclude_once(self, outcome: Outcome, evidence: EvidenceRef) -> None:
         if self.outcome is None:
-            self.conclude(outcome, mark)
+            self.conclude(outcome, evidence)
 
 
 class _InvariantsChecker(_WorldChecker):
     """Passes when the job has settled and the quiet phase is over."""
 
     def on_settled(self, at_ns: int, host: str | None, event: Payload, key: int) -> None:
-        """Pass."""
+        """Pass, noting if the supervisors rightly refused a corrupt record instead of finishing."""
         del host
         if event.get("tampered") is True:
             self.note = "the record was tampered with, and refused"
-        self._end("Pass", EvidenceRef(at_ns, "", key))
+        self._conclude_once("Pass", EvidenceRef(at_ns, "", key))
 
 
 class _SettlingChecker(_WorldChecker):
@@ -79,11 +85,11 @@ class _SettlingChecker(_WorldChecker):
 
     def __init__(self, assertion: SupervisorSettlesWithin, scenario: Scenario) -> None:
         super().__init__(scenario)
-        self._most = assertion.steps
+        self._max_steps = assertion.steps
 
     def on_settled(self, at_ns: int, host: str | None, event: Payload, key: int) -> None:
         """Compare the length of the quiet phase."""
         del host
         steps = int_field(event, "steps")
         self.note = f"{steps} quiet steps"
-        self._end("Pass" if steps <= self._most else "Fail", EvidenceRef(at_ns, "", key))
+        self._conclude_once("Pass" if steps <= self._max_steps else "Fail", EvidenceRef(at_ns, "", key))

@@ -1,8 +1,12 @@
-"""A batch scheduler in memory with the behaviour of §7.2 of the design, the adapter that keeps its contract, and the environment.
+"""An in-memory model of a batch scheduler, either Slurm or Kubeflow (its *shape*).
 
-`MemoryBackend` is ground truth and its transitions, `Adapter` is what a supervisor's calls go through (contract B1 to B8), and
-`Env` does what only an environment does. Nothing here draws: what is left to chance is asked of a `Nature`. Timed behaviour is
-computed from the clock in `advance`, never by a timer.
+`MemoryBackend` holds the scheduler's *objects*, one for each Start call that took effect. An object
+is pending, running, stopping or ended. `Adapter` applies a supervisor's calls to the backend, with
+the guarantees of §7.2 of the design. `Env` applies the changes that no call causes, such as a
+preemption.
+
+The model has no randomness and no timers. It asks a `Nature` for every arbitrary decision, and
+applies timed transitions when `advance` is called. `world/scheduler_model.py` adds the faults.
 """
 
 from collections.abc import Callable
@@ -33,7 +37,10 @@ from simharness.systems.supervisor.events import STORED_KEYS
 
 
 class BackendObject(msgspec.Struct, kw_only=True, eq=False, rename=STORED_KEYS):
-    """Ground truth of one object. Its identity is (job, submission, attempt, id). `opened`: it could run once."""
+    """The true state of one scheduler object. All times are in nanoseconds.
+
+    Schedulers reuse ids, so only (job, submission, attempt, id) identifies an object.
+    """
 
     job: str
     submission: int
@@ -41,30 +48,42 @@ class BackendObject(msgspec.Struct, kw_only=True, eq=False, rename=STORED_KEYS):
     id: int
     created_at: int
     visible_at: int
+    """When Finds begin to list the object."""
     gated: bool = True
+    """Whether the object is still blocked from running. An Open call removes the gate."""
     opened: bool = False
+    """Whether the object has ever been without its gate."""
     held: bool = False
+    """Whether a Hold call keeps the object in the queue. Independent of the gate."""
     bit: bool = False
+    """Slurm's permission to requeue the object. While it is set, an ended object may run again."""
     state: ObjectState = "pending"
     cause: str | None = None
+    """Why the object ended."""
     lost: bool = False
+    """Whether the object's node is unreachable (Kubeflow only)."""
     lost_until: int | None = None
+    """When the lost node returns, or None if it never does."""
     runs: int = 0
+    """How many times the object has been requeued or revived."""
     stop_requested: bool = False
+    """Whether a Stop is waiting for the lost node to return."""
     revived: bool = False
     kill_at: int | None = None
+    """When a stopping object will end."""
     ended_at: int | None = None
     purge_at: int | None = None
     purged: bool = False
+    """Whether the scheduler has deleted the ended object. It can then never run again."""
 
     @property
     def obj(self) -> str:
-        """Its identity within the job, as events and views spell it."""
+        """The object's name within the job, as used in calls and events."""
         return f"{self.submission}/{self.attempt}/{self.id}"
 
     @property
     def alive(self) -> bool:
-        """Whether it is not ended."""
+        """Whether the object is pending, running or stopping."""
         return self.state != "ended"
 
 
@@ -75,7 +94,7 @@ _NEVER: Final = 1 << 62
 
 
 class Nature(Protocol):
-    """The decisions of a real cluster. Equal arguments always give equal answers."""
+    """Makes the decisions that are unpredictable in a real cluster."""
 
     def id_for(self, submission: int, attempt: int) -> int | None:
         """Return a used id for the object of a Start, or None for a fresh one."""
@@ -97,33 +116,37 @@ class Nature(Protocol):
 
 
 Watch = Callable[[BackendObject, str, object, object], None]
-"""Told of every transition: the object, the field, its old and its new value."""
+"""A callback for every change, given the object, the field name, and the old and new values."""
 
 
 class MemoryBackend:
-    """Objects of any number of jobs, in creation order, and the transitions of ground truth."""
+    """The scheduler's objects, for any number of jobs, and their state transitions.
+
+    Every transition goes through `_set`, which notifies `watch` and invalidates `due_ns`.
+    """
 
     def __init__(self, *, shape: Shape, nature: Nature, watch: Watch | None = None) -> None:
         self.shape = shape
         self.nature = nature
         self.watch = watch
         self.objects: list[BackendObject] = []
+        """All objects in creation order, including purged ones."""
         self._by_name: dict[tuple[str, str], BackendObject] = {}
         self._next_id = 1
         self.due_ns = 0
-        """Nothing falls due before this instant; 0 if that must be looked for again."""
+        """The time of the next timed transition, or 0 if it must be recomputed."""
 
     def create(self, *, job: str, submission: int, attempt: int, now: int, gated: bool = True) -> BackendObject:
-        """Add a pending object. One atomic step: there is no instant at which a gated one is not gated."""
-        number = self.nature.id_for(submission, attempt)
-        if number is None:
-            number = self._next_id
+        """Create a pending object. Its gate is set atomically, so it cannot start by accident."""
+        object_id = self.nature.id_for(submission, attempt)
+        if object_id is None:
+            object_id = self._next_id
         return self.plant(
             BackendObject(
                 job=job,
                 submission=submission,
                 attempt=attempt,
-                id=number,
+                id=object_id,
                 created_at=now,
                 visible_at=now,
                 gated=gated,
@@ -132,7 +155,7 @@ class MemoryBackend:
         )
 
     def plant(self, job_object: BackendObject) -> BackendObject:
-        """Add an object unchanged. If it is alive, `nature` decides when it becomes visible."""
+        """Add a prebuilt object. If it is alive, `nature` decides when it becomes visible."""
         key = (job_object.job, job_object.obj)
         assert key not in self._by_name, "an identity is never given twice"
         self._next_id = max(self._next_id, job_object.id + 1)
@@ -146,11 +169,11 @@ class MemoryBackend:
         return job_object
 
     def get(self, job: str, obj: str) -> BackendObject | None:
-        """Return the object of this whole identity, unless there is none or it was purged."""
+        """Return a job's object by name, or None if it never existed or was purged."""
         job_object = self._by_name.get((job, obj))
         return None if job_object is None or job_object.purged else job_object
 
-    def of(self, job: str) -> list[BackendObject]:
+    def objects_of(self, job: str) -> list[BackendObject]:
         """Return the objects of a job that are not purged, in creation order."""
         return [job_object for job_object in self.objects if job_object.job == job and not job_object.purged]
 
@@ -171,10 +194,10 @@ class MemoryBackend:
             if job_object.kill_at is not None and job_object.kill_at <= now:
                 self.end(job_object, "stopped", job_object.kill_at)
             if job_object.lost_until is not None and job_object.lost_until <= now:
-                back = job_object.lost_until
+                returned_at = job_object.lost_until
                 self._set(job_object, lost_until=None, lost=False)
                 if job_object.stop_requested:
-                    self.end(job_object, "stopped", back)
+                    self.end(job_object, "stopped", returned_at)
             if job_object.purge_at is not None and job_object.purge_at <= now:
                 self.purge(job_object)
 
@@ -186,7 +209,7 @@ class MemoryBackend:
             self._set(job_object, gated=False, opened=True)
 
     def stop(self, job_object: BackendObject, now: int) -> None:
-        """End a pending object, begin to end a running one, leave word for a lost one."""
+        """End a pending object now, a running one after a delay, and a lost one when its node returns."""
         if job_object.lost:
             self._set(job_object, stop_requested=True)
         elif job_object.state == "pending":
@@ -206,21 +229,23 @@ class MemoryBackend:
         self._set(job_object, held=False)
 
     def requeue(self, job_object: BackendObject, *, steps: int = REQUEUE_STEPS) -> None:
-        """Put an execution back in the queue, in three steps: allow it, do it, take the permission back.
+        """Put an object back in the queue, in three steps: set its bit, requeue it, and clear the bit.
 
         Args:
-            job_object: The object; an ended one lives again, a pending or stopping one only gets the permission and loses it.
+            job_object: An ended object is revived. A pending or stopping object keeps its state.
             steps: How many steps are done before the scheduler crashes; fewer than all leave the bit set.
         """
-        allow, do, done = (step < steps for step in range(REQUEUE_STEPS))
-        if allow:
+        sets_bit = steps > 0
+        requeues = steps > 1
+        clears_bit = steps >= REQUEUE_STEPS
+        if sets_bit:
             self._set(job_object, bit=True)
-        if do:
+        if requeues:
             if job_object.state == "running":
                 self._set(job_object, state="pending", runs=job_object.runs + 1)
             elif job_object.state == "ended":
                 self.revive(job_object)
-        if done:
+        if clears_bit:
             self._set(job_object, bit=False)
 
     def clear_bit(self, job_object: BackendObject) -> None:
@@ -251,20 +276,20 @@ class MemoryBackend:
         if self.shape == "slurm":
             self.end(job_object, "node_lost", now)
             return
-        away = self.nature.lost_for_ns(job_object.obj, job_object.runs)
-        self._set(job_object, lost=True, lost_until=None if away is None else now + away)
+        outage_ns = self.nature.lost_for_ns(job_object.obj, job_object.runs)
+        self._set(job_object, lost=True, lost_until=None if outage_ns is None else now + outage_ns)
 
     def place(self, job_object: BackendObject) -> None:
-        """Give a pending object its nodes."""
+        """Start running a pending object."""
         self._set(job_object, state="running")
 
     def purge(self, job_object: BackendObject) -> None:
-        """Collect an ended object, bit and all."""
+        """Delete an ended object, even if its requeue bit is set."""
         assert not job_object.alive, "only what has ended is collected"
         self._set(job_object, purge_at=None, bit=False, purged=True)
 
     def end(self, job_object: BackendObject, cause: str, at: int) -> None:
-        """End an object, at an instant that may lie before now, for a cause."""
+        """End an object as of `at`, which may be in the past, and schedule its purge."""
         self._set(
             job_object,
             kill_at=None,
@@ -275,10 +300,11 @@ class MemoryBackend:
             ended_at=at,
             state="ended",
         )
-        after = self.nature.purge_after_ns(job_object.obj, job_object.runs)
-        self._set(job_object, purge_at=None if after is None else at + after)
+        purge_delay_ns = self.nature.purge_after_ns(job_object.obj, job_object.runs)
+        self._set(job_object, purge_at=None if purge_delay_ns is None else at + purge_delay_ns)
 
     def _set(self, job_object: BackendObject, **changes: object) -> None:
+        """Assign the fields in the given order, notifying `watch` after each one that changes."""
         self.due_ns = 0
         for field, value in changes.items():
             old = getattr(job_object, field)
@@ -289,10 +315,11 @@ class MemoryBackend:
 
 
 class Adapter:
-    """One job's calls on a backend. `execute` is the undisturbed call; a simulated world takes it apart.
+    """Applies one job's scheduler calls to a backend.
 
-    A call starts with `admit`, which looks at the clock; what was admitted may land at once or later, a bounded call not
-    after `bound_ns` of the instant at which it started.
+    A call has two stages: `admit` checks its deadline, and `land` applies its effect. `execute`
+    does both at once, whereas a simulation may let time pass in between. A bounded call (Hold,
+    Release or Requeue) must not land after `bound_ns`.
     """
 
     def __init__(self, backend: MemoryBackend, *, job: str, timing: Timing, bugs: Bugs = NO_BUGS) -> None:
@@ -302,11 +329,14 @@ class Adapter:
         self._bugs = bugs
 
     def execute(self, call: BackendCall, now: int) -> BackendReply:
-        """Do a call, whole and at once."""
-        return self.admit(call, now) or self.land(call, now)
+        """Admit and apply a call immediately."""
+        refusal = self.admit(call, now)
+        if refusal is not None:
+            return refusal
+        return self.land(call, now)
 
     def admit(self, call: BackendCall, now: int) -> Refused | None:
-        """Start a call: refuse a bounded one that comes too late, without any effect."""
+        """Return `Refused` for a bounded call that is past its deadline, and None otherwise."""
         if not isinstance(call, BoundedCall):
             return None
         late = now > call.deadline_ns and SupervisorBug.LATE_CLIENT_DEADLINE not in self._bugs
@@ -322,19 +352,18 @@ class Adapter:
 
         Args:
             call: The call.
-            now: The instant.
-            steps: How far a requeue comes before the scheduler crashes.
+            now: The current time.
+            steps: How many steps of a requeue complete before the scheduler crashes.
 
         Returns:
-            The reply that its sender gets if nothing is in the way.
+            The reply, assuming that it is not lost.
         """
         if isinstance(call, Start):
             gated = SupervisorBug.UNGATED_START not in self._bugs
-            return Created(
-                obj=self._backend.create(
-                    job=self._job, submission=call.submission, attempt=call.attempt, now=now, gated=gated
-                ).obj
+            created = self._backend.create(
+                job=self._job, submission=call.submission, attempt=call.attempt, now=now, gated=gated
             )
+            return Created(obj=created.obj)
         if isinstance(call, Find):
             return self.found(now)
         job_object = self._backend.get(self._job, call.obj)
@@ -346,10 +375,12 @@ class Adapter:
             case Stop():
                 self._backend.stop(job_object, now)
             case _:
-                return self._slurm(call, job_object, steps)
+                return self._land_slurm_call(call, job_object, steps)
         return Ok()
 
-    def _slurm(self, call: BoundedCall | ClearBit | Cessation, job_object: BackendObject, steps: int) -> BackendReply:
+    def _land_slurm_call(
+        self, call: BoundedCall | ClearBit | Cessation, job_object: BackendObject, steps: int
+    ) -> BackendReply:
         assert self._backend.shape == "slurm", "the other shape has no such call"
         match call:
             case Cessation():
@@ -368,7 +399,9 @@ class Adapter:
     def found(self, now: int) -> Found:
         """Return the objects of the job, except those that are too young to be listed."""
         return Found(
-            views=tuple(_view(job_object) for job_object in self._backend.of(self._job) if job_object.visible_at <= now)
+            views=tuple(
+                _view(job_object) for job_object in self._backend.objects_of(self._job) if job_object.visible_at <= now
+            )
         )
 
 
@@ -414,7 +447,7 @@ class Env:
                 return job_object.alive and job_object.lost
 
     def do(self, job_object: BackendObject, act: Act, now: int) -> bool:
-        """Do it, if it is possible, and return whether it was."""
+        """Apply `act` to an object if possible, and return whether it was applied."""
         if not self.possible(job_object, act):
             return False
         backend = self._backend

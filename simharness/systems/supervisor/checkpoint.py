@@ -1,7 +1,12 @@
-"""Checkpoints of a job as files: publishing one, and finding the one to resume from (§9 of the design).
+"""Write a job's checkpoints, and find the one to resume from.
 
-A checkpoint is a file `SSSSSSSS.trainer`; its content names its step and carries a digest, so that half a file is none. Names
-are unique, the greatest step wins. `LATEST` is a pointer for people to look at: nothing may rely on it.
+The job's processes (*trainers*) call `publish`, and a supervisor calls `resolve` before it
+resubmits the job. Both are generators that yield file calls (see `effects.py`). An *epoch* is the
+period between two power cuts, and a call that names a past epoch fails.
+
+A checkpoint is a file named `<step>.<trainer>`, where the step measures the job's progress. Its
+content includes a digest, so a partly written file is recognised. The file `LATEST` is only for
+people to read: it can be out of date, so supervisors list the directory instead.
 """
 
 import hashlib
@@ -26,7 +31,7 @@ from simharness.systems.supervisor.effects import (
 
 LATEST: Final = "LATEST"
 TEMPORARY: Final = "t"
-"""First letter of the name of a checkpoint that is not whole yet."""
+"""The name prefix of a checkpoint that is still being written."""
 
 FS: Final[FileSystem] = "checkpoint"
 _NAME: Final = re.compile(r"(\d{8,})\.[A-Za-z0-9._-]+")
@@ -43,30 +48,37 @@ def content_of(name: str) -> bytes:
 
 
 def step_of(name: str, content: bytes) -> int | None:
-    """Return the step of a checkpoint, or None if the file is something else or not whole."""
-    named = _NAME.fullmatch(name)
-    return int(named[1]) if named and content == content_of(name) else None
+    """Return a checkpoint's step, or None if the file is incomplete or not a checkpoint."""
+    name_match = _NAME.fullmatch(name)
+    return int(name_match[1]) if name_match and content == content_of(name) else None
 
 
 def greatest(files: Mapping[str, bytes]) -> str | None:
-    """Return the name of the greatest valid checkpoint of a listing; of equal steps the last by name."""
-    valid = [(step, name) for name, content in files.items() if (step := step_of(name, content)) is not None]
-    return max(valid)[1] if valid else None
+    """Return the name of the valid checkpoint with the highest step. The last name wins a tie."""
+    checkpoints = []
+    for name, content in files.items():
+        step = step_of(name, content)
+        if step is not None:
+            checkpoints.append((step, name))
+    if not checkpoints:
+        return None
+    _, newest_name = max(checkpoints)
+    return newest_name
 
 
 def newest_step() -> Process[int]:
-    """List, and return the greatest step that is there, durable or not; 0 if there is none."""
+    """Return the highest checkpoint step on the disk, durable or not, or 0 if there is none."""
     listing = yield FsList(fs=FS)
     assert isinstance(listing, FsListing)
     name = greatest(listing.files)
-    return 0 if name is None else _step(name)
+    return 0 if name is None else _step_from_name(name)
 
 
 def publish(step: int, trainer: str) -> Process[bool]:
     """Publish a checkpoint and point `LATEST` to it.
 
     Returns:
-        Whether it is durable: all of it happened in one epoch.
+        Whether the checkpoint is known to be durable. False if a power cut interrupted the write.
     """
     name = name_of(step, trainer)
     temporary = f"{TEMPORARY}{name}"
@@ -87,10 +99,13 @@ def publish(step: int, trainer: str) -> Process[bool]:
 
 
 def resolve(bugs: Bugs = NO_BUGS) -> Process[int]:
-    """Find the greatest valid checkpoint by listing, and make it durable before it is recorded.
+    """Find the newest valid checkpoint and make it durable, starting over after a power cut.
+
+    Its trainer may not have synced it yet, and the job must not be told to resume from a checkpoint
+    that can still be lost.
 
     Returns:
-        Its step; 0 if there is none.
+        The checkpoint's step, or 0 if there is none.
     """
     while True:
         listing = yield FsList(fs=FS)
@@ -98,18 +113,18 @@ def resolve(bugs: Bugs = NO_BUGS) -> Process[int]:
         name = greatest(listing.files)
         if SupervisorBug.TRUST_LATEST_POINTER in bugs:
             pointer = yield FsRead(fs=FS, name=LATEST)
-            pointed = pointer.data.decode("ascii", "replace") if isinstance(pointer, FsData) else ""
-            name = pointed if step_of(pointed, listing.files.get(pointed, b"")) is not None else None
+            latest_name = pointer.data.decode("ascii", "replace") if isinstance(pointer, FsData) else ""
+            name = latest_name if step_of(latest_name, listing.files.get(latest_name, b"")) is not None else None
         if name is None:
             return 0
         if SupervisorBug.RESOLVE_WITHOUT_SYNC in bugs:
-            return _step(name)
+            return _step_from_name(name)
         synced = yield FsSync(fs=FS, name=name, epoch=listing.epoch)
         if isinstance(synced, FsDone):
             synced = yield FsSyncDir(fs=FS, epoch=listing.epoch)
             if isinstance(synced, FsDone):
-                return _step(name)
+                return _step_from_name(name)
 
 
-def _step(name: str) -> int:
+def _step_from_name(name: str) -> int:
     return int(name.partition(".")[0])

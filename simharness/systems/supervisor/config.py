@@ -1,4 +1,9 @@
-"""The declaration of a job, and the list of the supervisor's bugs. Integers only; durations in nanoseconds."""
+"""A supervised job's settings, and the names of the supervisor's planted bugs.
+
+A `JobSpec` is stored as the first event of the job's record (its shared event log), so all
+supervisors use the same settings. Durations are integer nanoseconds. Find, Start, Open and Stop are
+scheduler calls (see `effects.py`). The *bounded* calls are Hold, Release and Requeue.
+"""
 
 from enum import StrEnum
 from typing import Final, Literal
@@ -13,7 +18,11 @@ SECOND: Final = 10**9
 
 
 class SupervisorBug(StrEnum):
-    """A rule of the protocol, switched off. Each is one `if` where the rule is kept, and one in `apply` if it has a row."""
+    """A planted bug, which disables one rule of the protocol. `planted_bugs.py` describes each.
+
+    The code checks for the bug where it applies the rule, and again in `record_transitions.py` if
+    the rule is also enforced there.
+    """
 
     STALE_FIND_EVIDENCE = "STALE_FIND_EVIDENCE"
     OPEN_DURING_REQUEUE = "OPEN_DURING_REQUEUE"
@@ -67,45 +76,52 @@ NO_BUGS: Final[Bugs] = frozenset()
 
 
 class Timing(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """Periods and bounds of one job. Part of its declaration, so every reader of a record uses the same ones."""
+    """The intervals, timeouts and retry limits of one job."""
 
     poll_ns: int = 5 * SECOND
-    """Age at which a Find is repeated."""
+    """The interval between Finds."""
     call_window_ns: int = 20 * SECOND
-    """Deadline of a bounded call = the instant of its decision plus this."""
+    """The time from a bounded call's authorisation to its deadline."""
     call_bound_ns: int = 15 * SECOND
-    """A bounded call has no effect later than its deadline plus this."""
+    """How long after its deadline a bounded call can still take effect."""
     start_wait_ns: int = 45 * SECOND
+    """How long to wait for the result of a Start."""
     stop_retry_ns: int = 6 * SECOND
     open_retry_ns: int = 6 * SECOND
     bit_retry_ns: int = 6 * SECOND
+    """The interval between calls that clear an object's requeue permission."""
     settle_gap_ns: int = 30 * SECOND
-    """Least distance of the two clean Finds after a cancel."""
+    """After a cancel, the minimum time between the two Finds that must show nothing alive."""
     visible_lag_ns: int = 25 * SECOND
-    """Longest that a new object may be missing from a Find. Less than `settle_gap_ns`."""
+    """How long Finds may omit a new object. Must be less than `settle_gap_ns`."""
     esc_age_ns: int = 180 * SECOND
+    """How long a problem must last before it is escalated to the operator."""
     retry_bound: int = 3
-    """Attempts of one submission."""
+    """The maximum number of Start attempts per submission."""
     max_submissions: int = 4
-    """Submissions that resume from the same checkpoint."""
+    """The maximum number of submissions that resume from the same checkpoint."""
     prune_after_ns: int = 240 * SECOND
+    """How long a closed record is kept."""
 
 
 class Policy(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """The reaction to a submission that was lost without fault of the job."""
+    """Whether to resubmit the job or hold it for the operator, by the cause of its interruption."""
 
     preempted: Recovery = "resubmit"
     node_lost: Recovery = "resubmit"
 
 
 class JobSpec(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """One job. `shared`: its checkpoints have other readers, so that every recovery waits as a hold."""
+    """The declaration of one job."""
 
     job: str
     shape: Shape
+    """The batch scheduler that runs the job."""
     policy: Policy = Policy()
     shared: bool = False
+    """Whether the checkpoints have other readers. If so, every recovery begins with a hold."""
     abandon: Abandon = "auto"
+    """Whether a Start with an unknown result is given up automatically or by the operator."""
     timing: Timing = Timing()
 
 
@@ -113,14 +129,10 @@ _PERIODS: Final = tuple(name for name in Timing.__struct_fields__ if name.endswi
 
 
 def spec_errors(spec: JobSpec) -> list[tuple[str, str]]:
-    """Return every mistake of a declaration as (field, one-line rule); none means that it may be declared."""
+    """Return a (field, message) pair for each invalid setting."""
     timing = spec.timing
-    errors = [(f"timing.{name}", "must be at least 1") for name in _PERIODS if getattr(timing, name) < 1]
-    errors += [
-        (f"timing.{name}", "must be at least 1")
-        for name in ("retry_bound", "max_submissions")
-        if getattr(timing, name) < 1
-    ]
+    positive_fields = (*_PERIODS, "retry_bound", "max_submissions")
+    errors = [(f"timing.{name}", "must be at least 1") for name in positive_fields if getattr(timing, name) < 1]
     if timing.visible_lag_ns >= timing.settle_gap_ns:
         errors.append(("timing.visible_lag_ns", "must be less than settle_gap_ns"))
     if not spec.job or "/" in spec.job:

@@ -1,7 +1,13 @@
-"""Everything a process of the job may ask of its surroundings, and everything it may be answered (closed on both sides).
+"""The interface between supervisors and the outside world: every call and every reply.
 
-A process is a generator: it yields one of these calls and is sent the reply. Between two yields it runs alone, at one instant.
-Names of file calls are those of the Disk port. `version` of a backend call is the record version it was decided from.
+Supervisors perform no I/O themselves. A process is a generator that yields one of these calls and
+is sent the reply, as in `reply = yield Find(version=3)`. A simulation can therefore delay, fail or
+interleave any call. No simulated time passes between two yields.
+
+The *record* is the job's append-only log of event batches, and its *version* is the number of
+batches. The *backend* is the batch scheduler, where each successful Start creates an *object*,
+named by `obj`. A backend call carries the record version on which the decision to send it was
+based.
 """
 
 from collections.abc import Generator, Mapping
@@ -50,8 +56,8 @@ class MemCommit(_Value, frozen=True, kw_only=True):
 
 
 # --- calls: files ----------------------------------------------------------------------------------------------------
-# `epoch` counts the power cuts of a file system. A call that names an epoch other than the present one does nothing and is
-# answered `FsStale`; None names no epoch.
+# `epoch` counts a file system's power cuts. A call with an outdated epoch does nothing and gets
+# `FsStale`, which tells the caller that its unsynced work may be lost. None skips this check.
 
 
 class FsList(_Value, frozen=True, kw_only=True):
@@ -69,7 +75,7 @@ class FsRead(_Value, frozen=True, kw_only=True):
 
 
 class FsWrite(_Value, frozen=True, kw_only=True):
-    """Give a file this content; not durable before `FsSync`. Reply: `FsDone` or `FsStale`."""
+    """Create or overwrite a file, which is not durable until `FsSync`. Reply: `FsDone` or `FsStale`."""
 
     fs: FileSystem
     name: str
@@ -86,7 +92,7 @@ class FsSync(_Value, frozen=True, kw_only=True):
 
 
 class FsLink(_Value, frozen=True, kw_only=True):
-    """Give the file `old` the further name `new`, which must be free. Reply: `FsDone`, `FsExists`, `FsMissing`, `FsStale`."""
+    """Hard-link `old` as `new`, unless `new` exists. Reply: `FsDone`, `FsExists`, `FsMissing` or `FsStale`."""
 
     fs: FileSystem
     old: str
@@ -95,7 +101,7 @@ class FsLink(_Value, frozen=True, kw_only=True):
 
 
 class FsRename(_Value, frozen=True, kw_only=True):
-    """Name the file `old` `new` instead, whatever had that name. Reply: `FsDone`, `FsMissing` or `FsStale`."""
+    """Rename `old` to `new`, replacing any existing file. Reply: `FsDone`, `FsMissing` or `FsStale`."""
 
     fs: FileSystem
     old: str
@@ -104,7 +110,7 @@ class FsRename(_Value, frozen=True, kw_only=True):
 
 
 class FsUnlink(_Value, frozen=True, kw_only=True):
-    """Take a name away. Reply: `FsDone`, `FsMissing` or `FsStale`."""
+    """Remove a directory entry. Reply: `FsDone`, `FsMissing` or `FsStale`."""
 
     fs: FileSystem
     name: str
@@ -122,7 +128,7 @@ class FsSyncDir(_Value, frozen=True, kw_only=True):
 
 
 class Start(_Value, frozen=True, kw_only=True):
-    """Create the gated object of an attempt. Reply: `Created`, `Refused` (no effect, ever) or `Unknown`."""
+    """Create an object that is *gated*, so it cannot run yet. Reply: `Created`, `Refused` or `Unknown`."""
 
     submission: int
     attempt: int
@@ -130,7 +136,7 @@ class Start(_Value, frozen=True, kw_only=True):
 
 
 class Open(_Value, frozen=True, kw_only=True):
-    """Take an object's gate away. Reply: `Ok` or `Unknown`."""
+    """Remove an object's gate, so that it can run. Reply: `Ok` or `Unknown`."""
 
     obj: str
     version: int
@@ -150,7 +156,11 @@ class Find(_Value, frozen=True, kw_only=True):
 
 
 class BoundedCall(_Value, frozen=True, kw_only=True):
-    """Hold, release or requeue an object (slurm). Reply: `Ok` (its effects are over), `Refused` (none ever) or `Unknown`."""
+    """Hold, release or requeue an object (Slurm only). Reply: `Ok`, `Refused` or `Unknown`.
+
+    The call is refused if it starts after `deadline_ns`, and has no effect later than
+    `Timing.call_bound_ns` after that deadline. After `Ok`, it has no further effect.
+    """
 
     call_id: str
     kind: CallKind
@@ -160,7 +170,7 @@ class BoundedCall(_Value, frozen=True, kw_only=True):
 
 
 class ClearBit(_Value, frozen=True, kw_only=True):
-    """Take back "may be requeued" (slurm). Reply: `Ok` or `Unknown`."""
+    """Revoke an object's permission to be requeued (Slurm only). Reply: `Ok` or `Unknown`."""
 
     obj: str
     version: int
@@ -177,37 +187,42 @@ class Cessation(_Value, frozen=True, kw_only=True):
 
 
 class Ok(_Value, frozen=True, kw_only=True):
-    """It is done."""
+    """The call was accepted."""
 
 
 class Refused(_Value, frozen=True, kw_only=True):
-    """It is not done and never will be."""
+    """The call had no effect and never will."""
 
 
 class Unknown(_Value, frozen=True, kw_only=True):
-    """It may or may not be done, now or later."""
+    """The call may have taken effect, may still do so later, or may be lost."""
 
 
 class Created(_Value, frozen=True, kw_only=True):
-    """The object of a Start."""
+    """The Start created this object."""
 
     obj: str
 
 
 class View(_Value, frozen=True, kw_only=True):
-    """One object as a Find shows it. `alive` = its state is not `ended`; `bit` = requeue allowed; `lost` = its node is."""
+    """One object as a Find shows it."""
 
     obj: str
     submission: int
     attempt: int
     alive: bool
+    """Whether `state` is anything but "ended"."""
     gated: bool
     state: ObjectState
     cause: str | None = None
+    """Why the object ended."""
     held: bool = False
     bit: bool = False
+    """Whether the scheduler may requeue the object, even after it has ended."""
     lost: bool = False
+    """Whether the object's node is unreachable."""
     runs: int = 0
+    """How many times the object has been requeued."""
 
 
 class Found(_Value, frozen=True, kw_only=True):
@@ -236,7 +251,7 @@ class Committed(_Value, frozen=True, kw_only=True):
 
 
 class Conflict(_Value, frozen=True, kw_only=True):
-    """The batch is not in the record: it had moved on."""
+    """The batch was not appended, because the record is no longer at the expected version."""
 
 
 class Down(_Value, frozen=True, kw_only=True):
@@ -248,7 +263,7 @@ class Tombstoned(_Value, frozen=True, kw_only=True):
 
 
 class FsListing(_Value, frozen=True, kw_only=True):
-    """Name -> content of every file."""
+    """The content of every file, by name."""
 
     epoch: int
     files: Mapping[str, bytes]
@@ -283,6 +298,7 @@ BackendCall = Start | Open | Stop | Find | BoundedCall | ClearBit | Cessation
 MemCall = MemRead | MemCommit
 FsCall = FsList | FsRead | FsWrite | FsSync | FsLink | FsRename | FsUnlink | FsSyncDir
 SeamCall = Sleep | AcquireLock | MemCall | FsCall | BackendCall
+"""Anything that a process may yield."""
 BackendReply = Ok | Refused | Unknown | Created | Found | Ceased
 ReadReply = Batches | Down | Tombstoned
 CommitReply = Committed | Conflict | Unknown | Tombstoned
@@ -291,11 +307,14 @@ Reply = BackendReply | ReadReply | CommitReply | FsReply
 
 T = TypeVar("T")
 Process = Generator[SeamCall, Reply, T]
-"""A process, or a part of one, that ends with a T."""
+"""A generator that yields calls, receives their replies, and returns a `T`."""
 
 
 class Context(Protocol):
-    """The facts that an incarnation can read without a call. They are read between two yields and never kept."""
+    """What an incarnation (one start of a supervisor) can query without yielding a call.
+
+    The answers can change at any yield, so do not cache them.
+    """
 
     @property
     def incarnation(self) -> str:

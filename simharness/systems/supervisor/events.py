@@ -1,7 +1,14 @@
-"""The events of a job's record (§4.2 of the design): constructors, schemas and the one canonical encoding.
+"""The events in a job's record, and their JSON encoding.
 
-An event is a JSON object whose field `event` names its kind; the bytes of a batch are fixed: sorted keys, no spaces. `obj` is
-an object's identity within the job, `submission/attempt/id`. Instants and durations are whole nanoseconds.
+The record is an append-only log through which supervisors and the operator coordinate. Events are
+appended in atomic *batches*. An `...Authorised` event must be durable before the action that it
+permits. `record_transitions.py` defines when each event is legal. Batches are hashed, so class and
+field names are part of the stored format.
+
+A *submission* is one try at running the job, and an *attempt* is one Start call for it. A Start
+creates a scheduler *object*, whose name `obj` is `submission/attempt/id`. Only the submission's
+*canonical* object may run. An *incarnation* is one start of a supervisor, a Find lists the job's
+objects, and "person" means the operator. `at` and `deadline` are times in nanoseconds.
 """
 
 import re
@@ -24,7 +31,7 @@ STORED_KEYS: Final = MappingProxyType({"submission": "n", "attempt": "a", "call_
 """The JSON keys of the fields that the record's format abbreviates. Submissions and attempts are numbered from 1."""
 
 
-def _kind(name: str) -> str:
+def _to_snake_case(name: str) -> str:
     return re.sub(r"(?<!^)(?=[A-Z])", "_", name).lower()
 
 
@@ -34,7 +41,7 @@ class _Event(
     kw_only=True,
     forbid_unknown_fields=True,
     tag_field="event",
-    tag=_kind,
+    tag=_to_snake_case,
     rename=STORED_KEYS,
 ):
     """Shared settings: immutable, strict, tagged with its name in snake case."""
@@ -86,7 +93,7 @@ class AttemptFailed(_Event, frozen=True, kw_only=True):
 
 
 class AttemptAbandoned(_Event, frozen=True, kw_only=True):
-    """The Start is no longer waited for."""
+    """Supervisors stop waiting for the Start's result. The Start may still create an object."""
 
     submission: int
     attempt: int
@@ -122,7 +129,7 @@ class OpenAuthorised(_Event, frozen=True, kw_only=True):
 
 
 class FenceAuthorised(_Event, frozen=True, kw_only=True):
-    """The submission is given up because its node is lost; its canonical may be stopped."""
+    """The submission is given up because its node is lost, so its canonical object may be stopped."""
 
     submission: int
     obj: str
@@ -130,7 +137,7 @@ class FenceAuthorised(_Event, frozen=True, kw_only=True):
 
 
 class SubmissionEnded(_Event, frozen=True, kw_only=True):
-    """The canonical of the submission was seen ended, for this cause."""
+    """The submission's canonical object was seen to have ended."""
 
     submission: int
     cause: str
@@ -138,7 +145,7 @@ class SubmissionEnded(_Event, frozen=True, kw_only=True):
 
 
 class CallAuthorised(_Event, frozen=True, kw_only=True):
-    """A bounded call that may be sent until `deadline` and has no effect after `deadline` + the call bound."""
+    """Incarnation `by` may send this Hold, Release or Requeue until `deadline`."""
 
     call_id: str
     kind: CallKind
@@ -146,11 +153,11 @@ class CallAuthorised(_Event, frozen=True, kw_only=True):
     by: str
     deadline: int
     runs: int | None = None
-    """How often the object had been requeued; None if it did not run."""
+    """The object's requeue count, which identifies its execution. None if it was not running."""
 
 
 class CallClosed(_Event, frozen=True, kw_only=True):
-    """The call has had all the effect it will ever have. `fenced`: it is too late for any further effect."""
+    """The call can have no further effect: it was answered, or its time ran out (`fenced`)."""
 
     call_id: str
     how: CallEnd
@@ -170,14 +177,14 @@ class StallEnded(_Event, frozen=True, kw_only=True):
 
 
 class StopSent(_Event, frozen=True, kw_only=True):
-    """The first Stop of the object was sent; `at`: when its reply came or failed to come."""
+    """The object's first Stop was sent. `at` is when the call returned, with or without a result."""
 
     obj: str
     at: int
 
 
 class ObjectAbsent(_Event, frozen=True, kw_only=True):
-    """A Find did not list a known object. `at`: when its answer was read; the question about the object counts from there."""
+    """A Find omitted a known object. The wait before asking the operator starts at `at`."""
 
     obj: str
     at: int
@@ -232,13 +239,13 @@ class ResubmitRequested(_Event, frozen=True, kw_only=True):
 
 
 class CancelRequested(_Event, frozen=True, kw_only=True):
-    """The operator wants the job gone."""
+    """The operator cancels the job."""
 
     at: int
 
 
 class GiveUp(_Event, frozen=True, kw_only=True):
-    """The operator wants no further try. Outcome `gave_up`."""
+    """The operator stops further retries, which ends the job with the outcome `gave_up`."""
 
     at: int
 
@@ -252,7 +259,7 @@ class OutcomeDecided(_Event, frozen=True, kw_only=True):
 
 
 class CleanupSeen(_Event, frozen=True, kw_only=True):
-    """After a cancel a Find has shown nothing of the job pending or running. A second one, later, completes the clean-up."""
+    """The first of the two Finds that must show nothing alive after a cancel."""
 
     at: int
 
@@ -328,7 +335,7 @@ _DECODER: Final = msgspec.json.Decoder(Batch)
 
 
 def kind_of(event: JobEvent) -> str:
-    """Return the kind that the record spells, such as `object_seen`."""
+    """Return the event's name in the stored format, such as `object_seen`."""
     return cast("str", type(event).__struct_config__.tag)
 
 
@@ -338,7 +345,7 @@ def encode_batch(batch: Batch) -> bytes:
 
 
 def decode_batch(data: bytes) -> Batch:
-    """Return the batch of its JSON form.
+    """Parse a batch from JSON.
 
     Raises:
         msgspec.DecodeError: If `data` is not JSON, or does not match the schema exactly.

@@ -1,7 +1,11 @@
-"""The engine driver: the whole world of one job as a host of kind `supervisor`.
+"""Run a supervised job inside the simulation engine, as a peer of kind `supervisor`.
 
-The waiting calls of the world are not in the engine's queue, because time does not decide which of them continues. The queue
-holds one timer, and each time it fires the world performs one step.
+One host wraps a whole `World`, with its supervisors, batch scheduler, operator and faults. The
+world chooses its own interleaving, so its pending calls are not in the engine's event queue.
+Instead, the host keeps a single timer and performs one world step each time it fires.
+
+The host forwards the world's trace records as events. The last is `SupervisorSettled` or
+`SupervisorViolation`, which `assertions.py` turns into a verdict.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
@@ -22,8 +26,8 @@ from simharness.systems.supervisor.world.schedule_source import JOB, Draws, Repl
 from simharness.systems.supervisor.world.trace import RecordingChecker
 from simharness.systems.supervisor.world.world import World
 
-_STEP: Final = 1
-_NOTHING: Final[tuple[Action, ...]] = ()
+_STEP_TIMER: Final = 1
+_NO_ACTIONS: Final[tuple[Action, ...]] = ()
 
 
 class NoMessages:
@@ -48,7 +52,11 @@ class NoMessages:
 
 
 class SupervisorHost:
-    """A world behind the host Protocol. World time is relative to the first tick."""
+    """Adapts a `World` to the `Host` protocol.
+
+    The first `tick` builds the world. From then on, exactly one timer is pending until the host
+    halts.
+    """
 
     kind_tag = "supervisor"
 
@@ -64,32 +72,33 @@ class SupervisorHost:
         self._bugs = frozenset(map(SupervisorBug, bugs))
         self._world: World | None = None
         self._start_ns = 0
-        self._over = False
+        """The engine time of the first tick, which is time 0 in the world."""
+        self._halted = False
 
     def tick(self, now_ns: int) -> Sequence[Action]:
         """Build the world at the first tick; later ones change nothing."""
         if self._world is not None:
-            return _NOTHING
+            return _NO_ACTIONS
         self._start_ns = now_ns
         world = self._world = World(self._draws, self._profile, schedule=self._replay, bugs=self._bugs, record=True)
         assert isinstance(world.checker, RecordingChecker)
-        return [*map(RecordEvent, world.checker.take()), self._timer(world, now_ns)]
+        return [*map(RecordEvent, world.checker.take()), self._next_step_timer(world, now_ns)]
 
     def recv(self, message: HostMessage, now_ns: int) -> Sequence[Action]:
-        """Perform one step, and ask for the next."""
+        """Perform one step, and then either set the timer for the next step or halt."""
         world = self._world
         if not isinstance(message, TimerFired) or world is None:
             detail = f"{type(message).__name__} reached the world of a job, which takes timers only"
             raise EngineAbort(rule="supervisor-has-no-messages", detail=detail, host_id=self.id, at_ns=now_ns)
-        if self._over:
-            return _NOTHING
+        if self._halted:
+            return _NO_ACTIONS
         assert isinstance(world.checker, RecordingChecker)
         try:
             world.advance(now_ns - self._start_ns)
             records = world.act()
         except Violation as violation:
             world.checker.note("SupervisorViolation", invariant=violation.invariant, message=violation.message)
-            return self._end(world.checker)
+            return self._halt(world.checker)
         if world.done:
             world.checker.note(
                 "SupervisorSettled",
@@ -97,38 +106,43 @@ class SupervisorHost:
                 tampered=world.ledger.tampered,
                 trace_hash=world.trace_hash(),
             )
-            return [*map(RecordEvent, records), *self._end(world.checker)]
-        return [*map(RecordEvent, records), self._timer(world, now_ns)]
+            return [*map(RecordEvent, records), *self._halt(world.checker)]
+        return [*map(RecordEvent, records), self._next_step_timer(world, now_ns)]
 
     def snapshot(self) -> bytes:
-        """Return the fold of the record, the object table, the parked calls and the counters."""
+        """Return the world's state as JSON, or an empty object before the first tick."""
         return orjson.dumps({} if self._world is None else self._world.snapshot())
 
     def trace_hash(self) -> str:
         """Return the trace hash so far; empty before the first tick."""
         return "" if self._world is None else self._world.trace_hash()
 
-    def _timer(self, world: World, now_ns: int) -> ScheduleTimer:
-        return ScheduleTimer(now_ns + world.next_dt(), _STEP)
+    def _next_step_timer(self, world: World, now_ns: int) -> ScheduleTimer:
+        return ScheduleTimer(now_ns + world.next_dt(), _STEP_TIMER)
 
-    def _end(self, checker: RecordingChecker) -> list[Action]:
-        self._over = True
+    def _halt(self, checker: RecordingChecker) -> list[Action]:
+        self._halted = True
         return [*map(RecordEvent, checker.take()), Halt()]
 
 
-class SupervisorKind(Kind):
-    """`kind_config`: any field of a profile (the others are drawn from the seed), `bugs`, `schedule`. Starts "fresh".
+def _config_fields() -> list[tuple[str, Any, None]]:
+    """Return the (name, type, default) of each `kind_config` field. All of them are optional."""
+    types: dict[str, Any] = {field.name: field.type for field in msgspec.structs.fields(WorldProfile)}
+    types["bugs"] = list[SupervisorBug]
+    types["schedule"] = list[str]
+    return [(name, field_type | None, None) for name, field_type in types.items()]
 
-    No mutation may be aimed at it: the schedule of the world contains the faults of processes and machines.
+
+class SupervisorKind(Kind):
+    """The host kind `supervisor`.
+
+    Its `kind_config` takes `bugs`, `schedule` and any field of `WorldProfile`. It accepts none of
+    the engine's faults, because the world injects its own.
     """
 
     Config = msgspec.defstruct(
         "SupervisorTable",
-        [
-            *[(field.name, field.type | None, None) for field in msgspec.structs.fields(WorldProfile)],
-            ("bugs", list[SupervisorBug] | None, None),
-            ("schedule", list[str] | None, None),
-        ],
+        _config_fields(),
         rename={field.name: field.encode_name for field in msgspec.structs.fields(WorldProfile)},
     )
     kind_tag = "supervisor"
@@ -138,8 +152,8 @@ class SupervisorKind(Kind):
     accepts = ()
 
     def validate(self, config: Mapping[str, Any], facts: PeerFacts) -> Validated:
-        """Check a `kind_config`; what is absent stays absent, for the seed to draw."""
-        validated = Validated.of(config, _errors(config))
+        """Check a `kind_config`. Missing fields get no defaults, since the seed draws them."""
+        validated = Validated.of(config, _config_errors(config))
         if facts.id == JOB:
             return validated
         error = ConfigError("id", f'the peer of a supervisor scenario is called "{JOB}"')
@@ -150,7 +164,8 @@ class SupervisorKind(Kind):
         return SupervisorHost(context)
 
 
-def _errors(config: Mapping[str, Any]) -> Iterator[tuple[str, str]]:
+def _config_errors(config: Mapping[str, Any]) -> Iterator[tuple[str, str]]:
+    """Yield a (field, message) pair for each mistake that the field types cannot catch."""
     for index, kind in enumerate(config.get("kinds", ())):
         if kind not in KINDS:
             yield f"kinds[{index}]", f"unknown fault kind {kind!r}; choose from {', '.join(KINDS)}"

@@ -1,4 +1,11 @@
-"""The memory of one incarnation: what it has seen, sent and learnt (§5.1 of the design). It ends with the incarnation."""
+"""What one supervisor process remembers in addition to the job's record (its durable event log).
+
+The loop in `process.py` updates a `LocalView` around each scheduler call, and `decide.py` reads it.
+This memory belongs to one *incarnation* (one start of the process) and is lost in a crash.
+
+Observations are stored with the record version at which they began, because they are valid only
+until the record changes.
+"""
 
 from collections.abc import Mapping
 from typing import NamedTuple
@@ -22,15 +29,17 @@ from simharness.systems.supervisor.state import JobState
 
 
 class FindEvidence(NamedTuple):
-    """A Find: the instant before it was sent, the version read before that, and what it showed, by object."""
+    """The result of a Find, the call that lists the job's objects in the scheduler."""
 
     start: int
+    """When the Find was sent."""
     version: int
     views: Mapping[str, View]
+    """The listed objects, by name."""
 
 
 class CessationAnswer(NamedTuple):
-    """The answer about an object, and the version at which the question was sent."""
+    """The scheduler's answer to whether all processes of an ended object have exited."""
 
     version: int
     obj: str
@@ -38,44 +47,48 @@ class CessationAnswer(NamedTuple):
 
 
 class ResolvedCheckpoint(NamedTuple):
-    """The greatest checkpoint, and the version at which it was looked for."""
+    """The step of the newest checkpoint that a lookup found."""
 
     version: int
     step: int
 
 
 class LocalView:
-    """Memory of one incarnation.
+    """The volatile memory of one incarnation.
 
-    Timeouts that decide a question or an outcome start in the record, not here, because a restart would reset them.
+    Call `sending` before each scheduler call, `learn` with its reply, and `drop_recorded_facts`
+    after each read of the record. Do not keep the timers for operator questions or outcomes here,
+    because a restart would reset them. They belong in the record.
     """
 
     __slots__ = (
         "cessation",
         "checkpoint",
         "facts",
+        "failed_finds",
         "find",
+        "find_is_unused",
         "first_find_at",
-        "last",
-        "listed",
+        "last_listed_at",
+        "last_sent_at",
         "sent",
-        "unanswered",
-        "unread",
     )
 
     def __init__(self) -> None:
         self.find: FindEvidence | None = None
-        self.unread = False
+        """The latest successful Find."""
+        self.find_is_unused = False
         """Whether nothing has been decided since the last Find was answered."""
-        self.unanswered = 0
+        self.failed_finds = 0
         """How many Finds in a row got no answer."""
         self.sent: set[tuple[int, int] | str] = set()
-        """Pairs (submission, attempt) and call ids that this incarnation has sent."""
+        """The calls that must not be sent again: (submission, attempt) for a Start, otherwise the call
+        id."""
         self.facts: list[JobEvent] = []
         """Facts from replies that the record does not have yet."""
-        self.last: dict[tuple[str, str], int] = {}
-        """(operation, object) -> when it was sent last."""
-        self.listed: dict[str, int] = {}
+        self.last_sent_at: dict[tuple[str, str], int] = {}
+        """When each (operation, subject) was last sent. A Find has the subject ""."""
+        self.last_listed_at: dict[str, int] = {}
         """When a Find listed each object last."""
         self.cessation: CessationAnswer | None = None
         self.checkpoint: ResolvedCheckpoint | None = None
@@ -87,17 +100,18 @@ class LocalView:
         match call:
             case Start(submission=submission, attempt=attempt):
                 self.sent.add((submission, attempt))
-                self.last["start", f"{submission}/{attempt}"] = now
+                self.last_sent_at["start", f"{submission}/{attempt}"] = now
             case BoundedCall(call_id=call_id):
                 self.sent.add(call_id)
             case Find():
-                self.last["find", ""] = now
-                self.first_find_at = now if self.first_find_at is None else self.first_find_at
+                self.last_sent_at["find", ""] = now
+                if self.first_find_at is None:
+                    self.first_find_at = now
             case _:
-                self.last[type(call).__name__.lower(), call.obj] = now
+                self.last_sent_at[type(call).__name__.lower(), call.obj] = now
 
     def learn(self, call: BackendCall, reply: BackendReply, state: JobState, sent_at: int, now: int) -> None:
-        """Keep what a reply says. An unknown one says nothing."""
+        """Remember a call's reply. `state` is the record as it was read before the call."""
         match call, reply:
             case Start(submission=submission, attempt=attempt), Created(obj=obj):
                 self.facts.append(ObjectSeen(job=state.declared.job, submission=submission, attempt=attempt, obj=obj))
@@ -108,14 +122,15 @@ class LocalView:
             case BoundedCall(call_id=call_id), Refused():
                 self.facts.append(CallClosed(call_id=call_id, how="refused"))
             case Stop(obj=obj), _:
+                # No reply proves that the object has ended, so we only record that we tried.
                 self.facts.append(StopSent(obj=obj, at=now))
             case Find(), Found(views=views):
-                self.unread = True
-                self.unanswered = 0
-                self.listed |= dict.fromkeys((view.obj for view in views), now)
+                self.find_is_unused = True
+                self.failed_finds = 0
+                self.last_listed_at |= dict.fromkeys((view.obj for view in views), now)
                 self.find = FindEvidence(sent_at, state.version, {view.obj: view for view in views})
             case Find(), _:
-                self.unanswered += 1
+                self.failed_finds += 1
             case _, Ceased(ceased=ceased) if not isinstance(call, Start):
                 self.cessation = CessationAnswer(state.version, call.obj, ceased)
 

@@ -1,4 +1,13 @@
-"""The planted bugs of the job supervisor: what each one breaks, and the invariants of which one must find it."""
+"""The catalogue of the supervisor's planted bugs, which `simharness bugs` searches for.
+
+A planted bug disables one protocol rule, to prove that the simulation notices. Each entry names a
+member of `config.SupervisorBug`, and lists the invariants that may catch it and the number of seeds
+within which one of them must.
+
+The ids refer to `docs/specification/supervisor.md`: protocol rules begin with R, and scheduler
+guarantees with B. Invariants are numbered, apart from the extra checks X1 to X3 and "L" for
+liveness. A *shape* is a batch scheduler, either Slurm or Kubeflow.
+"""
 
 from collections.abc import Iterator
 from typing import Any, Final
@@ -10,12 +19,12 @@ from simharness.sweep.planted_bugs import PlantedBug
 from simharness.systems.supervisor.sweep import Worlds
 from simharness.systems.supervisor.world.params import SHAPES, Shape
 
-LONGER: Final = 3
-"""Without invariant X1, a numbered invariant must find the bug within so many times its budget."""
+_BUDGET_FACTOR_WITHOUT_X1: Final = 3
+"""The factor by which the seed budget grows when invariant X1 is ignored."""
 
 
 class PlantedSupervisorBug(PlantedBug, frozen=True, kw_only=True):
-    """A planted bug. The budget is the number of seeds of each shape."""
+    """A planted bug of the supervisor. Its `budget` is the number of seeds per shape."""
 
     searched_with: str = "supervisor"
     shapes: tuple[Shape, ...] = SHAPES
@@ -23,21 +32,29 @@ class PlantedSupervisorBug(PlantedBug, frozen=True, kw_only=True):
     """The invariants to ignore."""
 
     def target(self) -> Worlds:
-        """Return the worlds of the bug's shapes."""
+        """Return the sweep target that runs with this bug enabled."""
         worlds = Worlds(self.searched_with, Overrides.parse([self.name]), {"shape": self.shapes})
         worlds.skip = self.skip
         return worlds
 
 
 def _bug(
-    name: str, breaks: str, found_by: str, budget: int, shapes: tuple[Shape, ...] = SHAPES, **more: Any
+    name: str, breaks: str, found_by: str, budget: int, shapes: tuple[Shape, ...] = SHAPES, **extra_fields: Any
 ) -> Iterator[PlantedSupervisorBug]:
-    """Yield the search for a bug, and a longer one without X1 if X1 is among the invariants that may find it."""
-    kinds = tuple(found_by.split())
-    bug = PlantedSupervisorBug(name=name, breaks=breaks, found_by=kinds, budget=budget, shapes=shapes, **more)
+    """Yield the searches for one bug. `found_by` holds invariant ids, separated by spaces.
+
+    X1 (an object recorded as ended stays ended) can catch a bug before it does any damage. Such a
+    bug gets a second, longer search without X1, in which another invariant must catch it.
+    """
+    invariants = tuple(found_by.split())
+    bug = PlantedSupervisorBug(
+        name=name, breaks=breaks, found_by=invariants, budget=budget, shapes=shapes, **extra_fields
+    )
     yield bug
-    if "X1" in kinds:
-        yield msgspec.structs.replace(bug, budget=LONGER * budget, skip=(*bug.skip, "X1"), variant="without X1")
+    if "X1" in invariants:
+        yield msgspec.structs.replace(
+            bug, budget=_BUDGET_FACTOR_WITHOUT_X1 * budget, skip=(*bug.skip, "X1"), variant="without X1"
+        )
 
 
 _SLURM: Final[tuple[Shape, ...]] = ("slurm",)

@@ -1,4 +1,12 @@
-"""The supervisor's loop, one generator an incarnation: reads, decides, does one thing, reads again (§6.1 of the design)."""
+"""The supervisor's main loop: read the job's record, decide, perform one action, and repeat.
+
+The record is the append-only event log that all supervisors of a job share, and `decide.py` makes
+the decisions. The loop is a generator that yields its I/O calls (see `effects.py`). Each start of a
+supervisor, called an *incarnation*, gets a new generator, which a crash may close at any yield.
+
+The lock only avoids duplicate work. Safety comes from the commits, which succeed only if the record
+has not changed since it was read.
+"""
 
 from enum import StrEnum
 from typing import Final
@@ -44,10 +52,13 @@ class Ending(StrEnum):
     """Why an incarnation ended by itself. Its runner releases the lock."""
 
     DONE = "done"
+    """The job is finished and its record is closed."""
     DRAINED = "drained"
+    """The supervisor was asked to shut down gracefully."""
     REFUSED = "refused"
-    """The record cannot be trusted: it did not act again."""
+    """The record is corrupt."""
     TOMBSTONED = "tombstoned"
+    """The record has been closed and deleted."""
 
 
 def supervisor(ctx: Context, store: Store, bugs: Bugs = NO_BUGS) -> Process[Ending]:
@@ -59,13 +70,13 @@ def supervisor(ctx: Context, store: Store, bugs: Bugs = NO_BUGS) -> Process[Endi
         bugs: The enabled planted bugs.
 
     Raises:
-        Illegal: If the record holds what no supervisor and no operator may have put there.
+        Illegal: If the record contains an event that violates the protocol.
     """
     return _Incarnation(ctx, store, bugs).run()
 
 
 class _Incarnation:
-    """State of the loop between two of its rounds."""
+    """One run of the main loop. Call `run` once."""
 
     __slots__ = ("_bugs", "_commits", "_ctx", "_local_view", "_state", "_store")
 
@@ -75,15 +86,18 @@ class _Incarnation:
         self._bugs = bugs
         self._local_view = LocalView()
         self._state = JobState()
+        """The record as last read. Even our own commits only appear here after the next read."""
         self._commits = 0
+        """The number of commits so far, which makes their mutation ids unique."""
 
     def run(self) -> Process[Ending]:
         try:
             while True:
-                if self._ctx.draining and not self._local_view.facts:  # nothing learnt is dropped
+                # Before a graceful exit, record everything that we have learnt from replies.
+                if self._ctx.draining and not self._local_view.facts:
                     return Ending.DRAINED
                 if not self._ctx.owns_lock():
-                    yield from self._acquire()
+                    yield from self._acquire_lock()
                     continue
                 reply = yield from self._store.read(self._state.version)
                 if not isinstance(reply, Batches):
@@ -93,34 +107,36 @@ class _Incarnation:
                     continue
                 self._state = extend(self._state, reply.batches, self._bugs)
                 self._local_view.drop_recorded_facts(self._state)
-                step = next_step(self._state, self._local_view, self._ctx.now(), self._ctx.incarnation, self._bugs)
-                self._local_view.unread = False
-                ending = yield from self._perform(step)
+                decision = next_step(self._state, self._local_view, self._ctx.now(), self._ctx.incarnation, self._bugs)
+                self._local_view.find_is_unused = False
+                ending = yield from self._perform(decision)
                 if ending is not None:
                     return ending
         except RecordCorrupt:
             return Ending.REFUSED
 
-    def _acquire(self) -> Process[None]:
-        """Ask for the lock if there is a chance; safety does not rest on it."""
+    def _acquire_lock(self) -> Process[None]:
+        """Try to take the lock, and back off if that fails."""
         if self._ctx.may_acquire():
             reply = yield AcquireLock()
             if isinstance(reply, Ok):
                 return
         yield Sleep(until_ns=self._ctx.now() + LOCK_RETRY_NS)
 
-    def _perform(self, step: Decision) -> Process[Ending | None]:
-        match step:
+    def _perform(self, decision: Decision) -> Process[Ending | None]:
+        """Carry out a decision. Return why the loop must end, or None to continue."""
+        match decision:
             case Done():
                 return Ending.DONE
             case Wait(until_ns=until):
                 yield Sleep(until_ns=until)
             case Resolve():
-                newest = yield from resolve(self._bugs)
-                self._local_view.checkpoint = ResolvedCheckpoint(self._state.version, newest)
+                newest_step = yield from resolve(self._bugs)
+                self._local_view.checkpoint = ResolvedCheckpoint(self._state.version, newest_step)
             case SendCall(call=call, then=then):
                 yield from self._send(call)
-                return (yield from self._commit(then)) if then else None
+                if then:
+                    return (yield from self._commit(then))
             case CommitBatch(batch=batch):
                 return (yield from self._commit(batch))
         return None
@@ -134,17 +150,18 @@ class _Incarnation:
             reply = Refused()
         self._local_view.learn(call, reply, self._state, sent_at, self._ctx.now())
         if isinstance(call, Find) and not isinstance(reply, Found):
-            last = len(FIND_RETRIES_NS) - 1
-            yield Sleep(until_ns=self._ctx.now() + FIND_RETRIES_NS[min(self._local_view.unanswered - 1, last)])
+            retry_index = min(self._local_view.failed_finds, len(FIND_RETRIES_NS)) - 1
+            yield Sleep(until_ns=self._ctx.now() + FIND_RETRIES_NS[retry_index])
 
     def _commit(self, batch: Batch) -> Process[Ending | None]:
-        reply = yield from self._until_known(batch)
+        """Try to append a batch. A failure needs no handling, since the loop rereads and decides again."""
+        reply = yield from self._commit_with_retries(batch)
         if isinstance(reply, Committed):
             self._local_view.facts = [fact for fact in self._local_view.facts if fact not in batch]
         return Ending.TOMBSTONED if isinstance(reply, Tombstoned) else None
 
-    def _until_known(self, batch: Batch) -> Process[CommitReply]:
-        """Commit; if the reply is lost, again under the same mutation id, so that it is in the record at most once."""
+    def _commit_with_retries(self, batch: Batch) -> Process[CommitReply]:
+        """Commit, retrying a few times if the result is unknown. The mutation id makes this idempotent."""
         self._commits += 1
         mutation_id = f"{self._ctx.incarnation}#{self._commits}"
         reply = yield from self._store.commit(self._state.version, batch, mutation_id)

@@ -1,7 +1,13 @@
-"""The fold of a record: which event is legal where, and what it changes (§4.2 of the design, one function a row).
+"""The state machine of a job's record: when each event is legal, and how it changes the state.
 
-`apply` gives the state after one event or raises `Illegal`; the state it was given is untouched either way. With a bug on,
-the row that enforces the broken rule is relaxed too. Then the world's invariants must find the bug, not the fold.
+The record is the job's append-only log of event batches. Supervisors replay it with `extend` to get
+a `JobState`, and operator commands are validated with `apply`. Each event type has one function,
+registered in `TRANSITIONS`, which checks the preconditions and returns a new state. The strings passed to
+`_require` state what must be true, and appear in error messages. `events.py` explains the events,
+and `state.py` the terms.
+
+A planted bug also relaxes the matching precondition here. Otherwise this module would reject the
+bad event, and we would not learn whether the simulation's invariants can detect the damage.
 """
 
 from collections.abc import Callable, Iterable, Mapping
@@ -22,7 +28,7 @@ from simharness.systems.supervisor.state import (
     KnownObject,
     Outcome,
     Submission,
-    barring_calls,
+    blocking_calls,
     is_clean,
     is_condemned,
     requeue_in_flight,
@@ -30,7 +36,7 @@ from simharness.systems.supervisor.state import (
 
 
 class Illegal(Exception):  # noqa: N818 - the design's word: a verdict on an event, not an error of ours
-    """An event that the record must never hold at this place. `kind`: the event's; `rule`: the one it breaks."""
+    """An event of type `kind` is not allowed in the current state, because `rule` does not hold."""
 
     def __init__(self, kind: str, rule: str) -> None:
         super().__init__(f"event: {kind}\nrule: {rule}")
@@ -69,19 +75,16 @@ def _known_object(state: JobState, event: JobEvent, obj: str) -> KnownObject:
 
 
 def _with_submission(state: JobState, submission: Submission, **changes: Any) -> JobState:
+    """Return a state in which `submission` replaces its old version, with other `changes` applied."""
     submissions = (*state.submissions[: submission.number - 1], submission, *state.submissions[submission.number :])
     return replace(state, submissions=submissions, **changes)
 
 
-def _with_attempt(
+def _resolve_attempt(
     state: JobState, event: JobEvent, submission_number: int, attempt_number: int, status: AttemptStatus, **changes: Any
 ) -> JobState:
-    """Resolve an attempt, which must be authorised."""
-    if not (
-        1 <= submission_number <= len(state.submissions)
-        and 1 <= attempt_number <= len(state.submission(submission_number).attempts)
-    ):
-        _refuse(event, "the attempt exists")
+    """Return a state in which an attempt has its final `status`. The attempt must still be unresolved."""
+    _require(event, "the attempt exists", holds=state.has_attempt(submission_number, attempt_number))
     submission = state.submission(submission_number)
     attempt = submission.attempts[attempt_number - 1]
     _require(event, "the attempt is authorised and unresolved", holds=attempt.status == "authorised")
@@ -114,9 +117,9 @@ def _submission_authorised(state: JobState, event: ev.SubmissionAuthorised, _bug
     _require_launching(state, event)
     _require(event, "submissions are numbered in order", holds=event.submission == len(state.submissions) + 1)
     _require(event, "no more than MAX from one checkpoint", holds=state.has_retries(event.resume))
-    last = state.current
-    _require(event, "the previous submission is over", holds=last is None or last.over)
-    _require(event, "the resume point never drops", holds=event.resume >= (0 if last is None else last.resume))
+    previous = state.current
+    _require(event, "the previous submission is over", holds=previous is None or previous.over)
+    _require(event, "the resume point never drops", holds=event.resume >= (0 if previous is None else previous.resume))
     submission = Submission(number=event.submission, resume=event.resume, why=event.why, at=event.at)
     return replace(state, submissions=(*state.submissions, submission), requeue_requested=False, resubmit=False)
 
@@ -126,11 +129,11 @@ def _attempt_authorised(state: JobState, event: ev.AttemptAuthorised, bugs: Bugs
     submission = _running_submission(state, event, event.submission)
     _require(event, "the submission has no canonical", holds=submission.canonical is None)
     _require(event, "attempts are numbered in order", holds=event.attempt == len(submission.attempts) + 1)
-    bound = state.declared.timing.retry_bound
+    max_attempts = state.declared.timing.retry_bound
     _require(
         event,
         "no more attempts than the bound",
-        holds=SupervisorBug.UNBOUNDED_ATTEMPTS in bugs or event.attempt <= bound,
+        holds=SupervisorBug.UNBOUNDED_ATTEMPTS in bugs or event.attempt <= max_attempts,
     )
     _require(event, "no attempt of the submission is unresolved", holds=submission.unresolved is None)
     attempt = Attempt(submission=event.submission, number=event.attempt, by=event.by, deadline=event.deadline)
@@ -138,28 +141,23 @@ def _attempt_authorised(state: JobState, event: ev.AttemptAuthorised, bugs: Bugs
 
 
 def _object_seen(state: JobState, event: ev.ObjectSeen, _bugs: Bugs) -> JobState:
-    _require(
-        event,
-        "the attempt exists",
-        holds=1 <= event.submission <= len(state.submissions)
-        and 1 <= event.attempt <= len(state.submission(event.submission).attempts),
-    )
+    _require(event, "the attempt exists", holds=state.has_attempt(event.submission, event.attempt))
     _require(event, "the object is new", holds=event.obj not in state.objects)
-    labelled = event.job == state.declared.job and event.obj.startswith(f"{event.submission}/{event.attempt}/")
-    _require(event, "its labels are this job, n, a", holds=labelled)
+    labels_match = event.job == state.declared.job and event.obj.startswith(f"{event.submission}/{event.attempt}/")
+    _require(event, "its labels are this job, n, a", holds=labels_match)
+    # A delayed Start can create its object after the attempt was abandoned. The status then stays.
     if state.submission(event.submission).attempts[event.attempt - 1].status == "authorised":
-        state = _with_attempt(state, event, event.submission, event.attempt, "seen")
-    return _with_object(
-        state, KnownObject(obj=event.obj, submission=event.submission, attempt=event.attempt), clean_since=None
-    )
+        state = _resolve_attempt(state, event, event.submission, event.attempt, "seen")
+    known = KnownObject(obj=event.obj, submission=event.submission, attempt=event.attempt)
+    return _with_object(state, known, clean_since=None)
 
 
 def _attempt_failed(state: JobState, event: ev.AttemptFailed, _bugs: Bugs) -> JobState:
-    return _with_attempt(state, event, event.submission, event.attempt, "failed")
+    return _resolve_attempt(state, event, event.submission, event.attempt, "failed")
 
 
 def _attempt_abandoned(state: JobState, event: ev.AttemptAbandoned, _bugs: Bugs) -> JobState:
-    return _with_attempt(state, event, event.submission, event.attempt, "abandoned", any_abandon=True)
+    return _resolve_attempt(state, event, event.submission, event.attempt, "abandoned", any_abandon=True)
 
 
 def _launch_exhausted(state: JobState, event: ev.LaunchExhausted, _bugs: Bugs) -> JobState:
@@ -178,19 +176,18 @@ def _launch_exhausted(state: JobState, event: ev.LaunchExhausted, _bugs: Bugs) -
 def _object_chosen(state: JobState, event: ev.ObjectChosen, bugs: Bugs) -> JobState:
     _require_undecided(state, event)
     submission = _running_submission(state, event, event.submission)
-    again = SupervisorBug.RECHOOSE_CANONICAL in bugs and not submission.open_authorised
-    _require(event, "the submission has no canonical", holds=submission.canonical is None or again)
+    bug_allows_rechoice = SupervisorBug.RECHOOSE_CANONICAL in bugs and not submission.open_authorised
+    _require(event, "the submission has no canonical", holds=submission.canonical is None or bug_allows_rechoice)
     known = _known_object(state, event, event.obj)
     _require(
         event,
         "an object of the submission that was only seen",
         holds=known.submission == event.submission and known.role == "seen",
     )
-    if submission.canonical is not None:  # only with RECHOOSE_CANONICAL
+    if submission.canonical is not None:  # Only with the bug RECHOOSE_CANONICAL.
         state = _with_object(state, replace(state.objects[submission.canonical], role="seen"))
-    return _with_object(
-        _with_submission(state, replace(submission, canonical=event.obj)), replace(known, role="canonical")
-    )
+    state = _with_submission(state, replace(submission, canonical=event.obj))
+    return _with_object(state, replace(known, role="canonical"))
 
 
 def _object_retired(state: JobState, event: ev.ObjectRetired, bugs: Bugs) -> JobState:
@@ -202,20 +199,25 @@ def _object_retired(state: JobState, event: ev.ObjectRetired, bugs: Bugs) -> Job
         or submission.over
         or state.outcome is not None
     )
-    canonical = SupervisorBug.RETIRE_CANONICAL in bugs and known.role == "canonical"
-    _require(event, "the object was only seen", holds=known.role == "seen" or canonical)
+    bug_allows_retiring = SupervisorBug.RETIRE_CANONICAL in bugs and known.role == "canonical"
+    _require(event, "the object was only seen", holds=known.role == "seen" or bug_allows_retiring)
     _require(event, "another is canonical, or nothing of it runs", holds=unwanted)
     return _with_object(state, replace(known, role="retired", retired_at=event.at))
 
 
 def _open_authorised(state: JobState, event: ev.OpenAuthorised, bugs: Bugs) -> JobState:
-    require_open = _require_undecided if SupervisorBug.OPEN_WHILE_HELD in bugs else _require_launching
-    require_open(state, event)
+    if SupervisorBug.OPEN_WHILE_HELD in bugs:
+        _require_undecided(state, event)
+    else:
+        _require_launching(state, event)
     submission = _running_submission(state, event, event.submission)
     _require(event, "the submission is not fenced", holds=not submission.fenced)
     _require(event, "the object is its canonical", holds=submission.canonical == event.obj)
-    earlier = [state.objects[before.canonical] for before in state.submissions[:-1] if before.canonical is not None]
-    _require(event, "every earlier canonical is verified", holds=all(known.verified for known in earlier))
+    # This is what keeps two copies of the job from running at once.
+    earlier_canonicals = [
+        state.objects[previous.canonical] for previous in state.submissions[:-1] if previous.canonical is not None
+    ]
+    _require(event, "every earlier canonical is verified", holds=all(known.verified for known in earlier_canonicals))
     return _with_submission(state, replace(submission, open_authorised=True))
 
 
@@ -249,7 +251,7 @@ def _call_authorised(state: JobState, event: ev.CallAuthorised, bugs: Bugs) -> J
         holds=submission is not None and submission.canonical == event.obj and not submission.over,
     )
     assert submission is not None
-    _require(event, "no other open call on the object", holds=not barring_calls(state, bugs, obj=event.obj))
+    _require(event, "no other open call on the object", holds=not blocking_calls(state, bugs, obj=event.obj))
     _require(
         event,
         "hold while held, release and requeue while not",
@@ -259,8 +261,8 @@ def _call_authorised(state: JobState, event: ev.CallAuthorised, bugs: Bugs) -> J
     call = Call(
         call_id=event.call_id, kind=event.kind, obj=event.obj, by=event.by, deadline=event.deadline, runs=event.runs
     )
-    pending = state.requeue_requested and event.kind != "requeue"
-    return replace(state, calls={**state.calls, event.call_id: call}, requeue_requested=pending)
+    still_requested = state.requeue_requested and event.kind != "requeue"
+    return replace(state, calls={**state.calls, event.call_id: call}, requeue_requested=still_requested)
 
 
 def _call_closed(state: JobState, event: ev.CallClosed, _bugs: Bugs) -> JobState:
@@ -322,11 +324,13 @@ def _object_gone(state: JobState, event: ev.ObjectGone, bugs: Bugs) -> JobState:
 def _hold(state: JobState, event: ev.Hold, bugs: Bugs) -> JobState:
     _require(event, "not held", holds=state.hold is None)
     _require_undecided(state, event)
-    _require(event, "no open release call", holds=not barring_calls(state, bugs, kind="release"))
+    # A Release that is still in flight could undo the new hold.
+    _require(event, "no open release call", holds=not blocking_calls(state, bugs, kind="release"))
     if event.by == "policy" and state.submissions:
         state = _with_submission(state, replace(state.submissions[-1], hold_served=True))
-    pending = state.requeue_requested and SupervisorBug.HOLD_ENDS_REQUEUE not in bugs
-    return replace(state, hold=HoldState(by=event.by, why=event.why, at=event.at), requeue_requested=pending)
+    # A hold only postpones a requested requeue.
+    still_requested = state.requeue_requested and SupervisorBug.HOLD_ENDS_REQUEUE not in bugs
+    return replace(state, hold=HoldState(by=event.by, why=event.why, at=event.at), requeue_requested=still_requested)
 
 
 def _release(state: JobState, event: ev.Release, _bugs: Bugs) -> JobState:
@@ -354,6 +358,7 @@ def _resubmit_requested(state: JobState, event: ev.ResubmitRequested, _bugs: Bug
         _refuse(event, "the current submission is over")
     _require_undecided(state, event)
     _require(event, "a further submission is left", holds=state.has_retries(submission.resume))
+    # An explicit resubmit ends the current hold, and waives any hold that the policy would add.
     return _with_submission(state, replace(submission, hold_served=True), resubmit=True, hold=None)
 
 
@@ -414,7 +419,7 @@ def _escalation_answered(state: JobState, event: ev.EscalationAnswered, _bugs: B
     return replace(state, escalations={**state.escalations, event.id: answered})
 
 
-ROWS: Final[Mapping[type[Any], Callable[[JobState, Any, Bugs], JobState]]] = {
+TRANSITIONS: Final[Mapping[type[Any], Callable[[JobState, Any, Bugs], JobState]]] = {
     ev.JobDeclared: _job_declared,
     ev.SubmissionAuthorised: _submission_authorised,
     ev.AttemptAuthorised: _attempt_authorised,
@@ -452,16 +457,16 @@ ROWS: Final[Mapping[type[Any], Callable[[JobState, Any, Bugs], JobState]]] = {
 
 
 def apply(state: JobState, event: JobEvent, bugs: Bugs = NO_BUGS) -> JobState:
-    """Return the state after `event`. Raises: Illegal."""
+    """Return the state after `event`, without changing the version. Raises `Illegal`."""
     if state.settled:
         _refuse(event, "nothing follows the settlement")
     if state.spec is None and not isinstance(event, ev.JobDeclared):
         _refuse(event, "the job is declared first")
-    return ROWS[type(event)](state, event, bugs)
+    return TRANSITIONS[type(event)](state, event, bugs)
 
 
 def extend(state: JobState, batches: Iterable[Batch], bugs: Bugs = NO_BUGS) -> JobState:
-    """Return the state after further batches, one version each. Raises: Illegal."""
+    """Apply further batches, each of which adds one to the version. Raises `Illegal`."""
     for batch in batches:
         version = state.version + 1
         for event in batch:
@@ -471,5 +476,5 @@ def extend(state: JobState, batches: Iterable[Batch], bugs: Bugs = NO_BUGS) -> J
 
 
 def fold(batches: Iterable[Batch], bugs: Bugs = NO_BUGS) -> JobState:
-    """Return what a record says. Raises: Illegal."""
+    """Replay a whole record, and return its state. Raises `Illegal`."""
     return extend(JobState(), batches, bugs)

@@ -1,7 +1,12 @@
-"""One rule for the calls that are repeated until they have their effect: Find, Open, ClearBit, Hold, Release and Requeue.
+"""Retry scheduler calls until they take effect, and ask the operator if they never do.
 
-A reply proves nothing: a Find shows the effect. The first repetition records the call as stalled. When the stall has lasted
-`esc_age_ns`, the operator is asked. So a refusal, a lost call and an `Ok` without effect all lead to the same question.
+These rules of `decide.py` cover Find (which lists the job's scheduler objects), Open, ClearBit, and
+the *bounded* calls with a deadline: Hold, Release and Requeue. A rule returns None if it has
+nothing to do.
+
+We do not trust replies, and retry until a Find shows the effect. The first retry marks the call as
+*stalled* in the job's record, so the timer survives a restart. After `esc_age_ns`, the operator is
+asked. A refusal, a lost call and an `Ok` without effect thus all lead to the same question.
 """
 
 from typing import Final, Literal
@@ -10,7 +15,7 @@ from simharness.systems.supervisor import events as ev
 from simharness.systems.supervisor.config import SupervisorBug
 from simharness.systems.supervisor.effects import ClearBit, Open, View
 from simharness.systems.supervisor.events import Batch, CallKind
-from simharness.systems.supervisor.state import JobState, barring_calls
+from simharness.systems.supervisor.state import JobState, blocking_calls
 from simharness.systems.supervisor.steps import (
     CommitBatch,
     Decision,
@@ -22,38 +27,44 @@ from simharness.systems.supervisor.steps import (
 
 FIND: Final = "find"
 """The name of a stalled Find. Other calls are named with their object: `release:1/1/7`."""
+# Record a stall at the second failed Find in a row, and then at every eighth. Another supervisor
+# may be getting answers and ending the stall, so recording each failure would churn the record.
+_FIRST_REPORTED_FAILURE: Final = 2
 _FINDS_PER_REPORT: Final = 8
-"""Another supervisor may get answers and end the stall. Reporting each failure would then keep changing the record."""
 
 
 def review_stalls(context: DecisionContext) -> Decision | None:
     """Record that Finds fail, end the stalls that are over, and ask about those that have lasted."""
     state = context.state
-    unanswered = context.local_view.unanswered
+    failed_finds = context.local_view.failed_finds
     if context.evidence is not None:
-        over = tuple(ev.StallEnded(call=name) for name in state.stalled if _is_over(context, name))
-        if over:
-            return CommitBatch(over)
-    if unanswered % _FINDS_PER_REPORT == 2 and FIND not in state.stalled:  # noqa: PLR2004  # the first repetition failed
+        ended_stalls = tuple(
+            ev.StallEnded(call=stall_name) for stall_name in state.stalled if _stall_is_over(context, stall_name)
+        )
+        if ended_stalls:
+            return CommitBatch(ended_stalls)
+    if failed_finds % _FINDS_PER_REPORT == _FIRST_REPORTED_FAILURE and FIND not in state.stalled:
         return CommitBatch((ev.CallStalled(call=FIND, at=context.now),))
-    for name, since in state.stalled.items():
+    for stall_name, since in state.stalled.items():
         # The stall may have ended while no supervisor ran, so the question needs a new observation.
-        if name == FIND:
-            is_observed = unanswered > 0 and SupervisorBug.SILENT_WITHOUT_LISTING not in context.bugs
+        if stall_name == FIND:
+            is_observed = failed_finds > 0 and SupervisorBug.SILENT_WITHOUT_LISTING not in context.bugs
         else:
             is_observed = not context.is_stale and SupervisorBug.REPEATS_IN_SILENCE not in context.bugs
-        if is_observed and (question := escalate(context, "call_stuck", name, since)):
-            return question
+        if is_observed:
+            question = escalate(context, "call_stuck", stall_name, since)
+            if question:
+                return question
     return None
 
 
-def _is_over(context: DecisionContext, name: str) -> bool:
+def _stall_is_over(context: DecisionContext, stall_name: str) -> bool:
     """Return whether the evidence shows that a stalled call is no longer needed."""
-    if name == FIND:
-        return not context.local_view.unanswered
-    operation, _, obj = name.partition(":")
+    if stall_name == FIND:
+        return not context.local_view.failed_finds
+    operation, _, obj = stall_name.partition(":")
     view = context.view(obj)
-    if view is None:  # absence proves nothing
+    if view is None:  # An unlisted object may still exist, unless its end is on record.
         return context.state.objects[obj].verified
     if operation == "clearbit":
         return not view.bit
@@ -71,55 +82,77 @@ def _missing_effect(context: DecisionContext, view: View) -> CallKind | None:
         return "hold" if view.state == "pending" and not view.held else None
     if view.held:
         return "release"
-    # The first call for a request names the execution that is to end.
-    named = any((call.kind, call.obj, call.runs) == ("requeue", view.obj, view.runs) for call in state.calls.values())
-    return "requeue" if named and SupervisorBug.REQUEUE_FORGOTTEN not in context.bugs else None
+    # A requeue is outstanding until the execution that its call targeted has been replaced.
+    is_targeted = any(
+        (call.kind, call.obj, call.runs) == ("requeue", view.obj, view.runs) for call in state.calls.values()
+    )
+    return "requeue" if is_targeted and SupervisorBug.REQUEUE_FORGOTTEN not in context.bugs else None
 
 
 def reconcile(context: DecisionContext, view: View) -> Decision | None:
-    """Bring the opened object in line with the record: its gate, its hold, a requeue, its requeue bit."""
+    """Return the next action that brings the job's running or queued object in line with the record."""
     state = context.state
     obj = view.obj
-    if view.gated and not state.hold and (step := _send(context, "open", obj)):
-        return step
-    if state.declared.shape != "slurm" or barring_calls(state, context.bugs, obj=obj):
+    if view.gated and not state.hold:
+        decision = _send_if_due(context, "open", obj)
+        if decision:
+            return decision
+    # The remaining calls exist only on Slurm, and must wait for any bounded call in flight.
+    if state.declared.shape != "slurm" or blocking_calls(state, context.bugs, obj=obj):
         return None
-    kind = _missing_effect(context, view) or ("requeue" if state.requeue_requested and not state.hold else None)
+    kind = _missing_effect(context, view)
+    if kind is None and state.requeue_requested and not state.hold:
+        kind = "requeue"
     if kind is not None:
         return _authorise(context, kind, view)
     return clear_bit(context, view) if context.has_requeue_bit(view) else None
 
 
 def clear_bit(context: DecisionContext, view: View) -> Decision | None:
-    """Clear the requeue bit of an object, and retry until a Find shows it clear."""
-    return _send(context, "clearbit", view.obj)
+    """Revoke an object's requeue permission (its "bit"), which could restart it after it has ended."""
+    return _send_if_due(context, "clearbit", view.obj)
 
 
-def _send(context: DecisionContext, operation: Literal["open", "clearbit"], obj: str) -> Decision | None:
-    """Send a call that needs no deadline, unless it was sent lately."""
+def _send_if_due(context: DecisionContext, operation: Literal["open", "clearbit"], obj: str) -> Decision | None:
+    """Send an Open or ClearBit once its retry interval has passed. Record the stall before a retry."""
     timing = context.timing
     version = context.state.version
-    if not context.is_due(operation, obj, timing.open_retry_ns if operation == "open" else timing.bit_retry_ns):
+    retry_ns = timing.open_retry_ns if operation == "open" else timing.bit_retry_ns
+    if not context.is_due(operation, obj, retry_ns):
         return None
-    if context.since(operation, obj) is not None and (stall := _stall(context, f"{operation}:{obj}")):
-        return CommitBatch(stall)
+    is_retry = context.time_since_sent(operation, obj) is not None
+    if is_retry:
+        stall_events = _stall_events(context, f"{operation}:{obj}")
+        if stall_events:
+            return CommitBatch(stall_events)
     return SendCall(Open(obj=obj, version=version) if operation == "open" else ClearBit(obj=obj, version=version))
 
 
 def _authorise(context: DecisionContext, kind: CallKind, view: View) -> Decision | None:
-    """Put a bounded call and its deadline in the record, before it is sent."""
+    """Record a bounded call and its deadline. `send_or_fence_calls` sends it in a later decision.
+
+    Recording it first tells all supervisors how long the call can take effect, even if this one
+    crashes.
+    """
     state = context.state
     obj = view.obj
     timing = context.timing
-    name = f"{kind}:{obj}"
-    stall = Batch()
-    last = next((call for call in reversed([*state.calls.values()]) if call.obj == obj), None)
-    if last is not None and last.kind == kind and (kind != "requeue" or last.runs == view.runs):
-        # Each try adds two batches to the record, so tries are rare while the operator is asked.
-        paused_until = last.deadline + (timing.esc_age_ns if _is_asked(state, name) else 0)
+    stall_name = f"{kind}:{obj}"
+    stall_events: Batch = ()
+    previous_call = next((call for call in reversed([*state.calls.values()]) if call.obj == obj), None)
+    if (
+        previous_call is not None
+        and previous_call.kind == kind
+        and (kind != "requeue" or previous_call.runs == view.runs)
+    ):
+        # This is a retry, which must wait for the previous call's deadline.
+        paused_until = previous_call.deadline
+        if _has_open_question(state, stall_name):
+            # Each retry adds two batches to the record, so slow down while the question is open.
+            paused_until += timing.esc_age_ns
         if context.now <= paused_until:
             return None
-        stall = _stall(context, name)
+        stall_events = _stall_events(context, stall_name)
     call = ev.CallAuthorised(
         call_id=f"c{len(state.calls) + 1}",
         kind=kind,
@@ -129,16 +162,16 @@ def _authorise(context: DecisionContext, kind: CallKind, view: View) -> Decision
         runs=view.runs if view.state == "running" else None,
     )
     if SupervisorBug.DEADLINE_AFTER_SEND in context.bugs:
-        return SendCall(bounded_call(state, call), (call, *stall))
-    return CommitBatch((call, *stall))
+        return SendCall(bounded_call(state, call), (call, *stall_events))
+    return CommitBatch((call, *stall_events))
 
 
-def _stall(context: DecisionContext, name: str) -> Batch:
+def _stall_events(context: DecisionContext, stall_name: str) -> Batch:
     """Return the event that records a call as stalled, unless the record has it."""
-    return () if name in context.state.stalled else (ev.CallStalled(call=name, at=context.now),)
+    return () if stall_name in context.state.stalled else (ev.CallStalled(call=stall_name, at=context.now),)
 
 
-def _is_asked(state: JobState, name: str) -> bool:
-    return name in state.stalled and any(
-        asked.subject == name and asked.answered_at is None for asked in state.escalations.values()
+def _has_open_question(state: JobState, stall_name: str) -> bool:
+    return stall_name in state.stalled and any(
+        asked.subject == stall_name and asked.answered_at is None for asked in state.escalations.values()
     )

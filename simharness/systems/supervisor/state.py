@@ -1,4 +1,12 @@
-"""The state of a job's record as immutable data, and queries on it. `fold` builds it, event by event."""
+"""The immutable state of a job, as derived from its record (its append-only event log).
+
+`record_transitions.py` builds a `JobState` event by event, and `decide.py` queries it.
+
+A job runs as a series of *submissions*. Each submission makes Start *attempts* until the scheduler
+has an *object* for it. Delayed Starts can create duplicates, so one object is chosen as *canonical*
+and the others are *retired*. An object is *condemned* once it may be stopped, and *verified* once
+it is known to have ended for good. All times are in nanoseconds.
+"""
 
 from collections.abc import Mapping
 from typing import Final, Literal
@@ -19,17 +27,18 @@ class _Part(msgspec.Struct, frozen=True, kw_only=True, rename=_SNAPSHOT_KEYS):
 
 
 class Attempt(_Part, frozen=True, kw_only=True):
-    """One try to create the object of a submission. Unresolved while `authorised`."""
+    """One Start call for a submission. Its result is unknown while its status is "authorised"."""
 
     submission: int
     number: int = msgspec.field(name="a")
     by: str
+    """The incarnation (one start of a supervisor) that may send the call."""
     deadline: int
     status: AttemptStatus = "authorised"
 
 
 class KnownObject(_Part, frozen=True, kw_only=True):
-    """A known object. `gone`: verified by the operator, who found that it no longer exists."""
+    """A scheduler object that a supervisor has seen. Its role is "seen" until it is chosen or retired."""
 
     obj: str
     submission: int
@@ -38,6 +47,7 @@ class KnownObject(_Part, frozen=True, kw_only=True):
     retired_at: int | None = None
     verified: bool = False
     gone: bool = False
+    """Whether the operator verified the object, by confirming that it no longer exists."""
     absent_since: int | None = None
     """Since when no Find has listed it; None while it is listed."""
     stopping_since: int | None = None
@@ -45,7 +55,7 @@ class KnownObject(_Part, frozen=True, kw_only=True):
 
 
 class Call(_Part, frozen=True, kw_only=True):
-    """A bounded call. It is open until its result is known."""
+    """A Hold, Release or Requeue call. It is *open*, and may still take effect, until `closed` is set."""
 
     call_id: str
     kind: CallKind
@@ -53,7 +63,7 @@ class Call(_Part, frozen=True, kw_only=True):
     by: str
     deadline: int
     runs: int | None = None
-    """How often its object had been requeued when it was authorised; None if it did not run."""
+    """The object's requeue count when the call was authorised, or None if it was not running."""
     closed: CallEnd | None = None
 
 
@@ -62,22 +72,26 @@ class Submission(_Part, frozen=True, kw_only=True):
 
     number: int = msgspec.field(name="n")
     resume: int
+    """The checkpoint step from which the job resumes."""
     why: str
+    """"first", "resubmit", or the cause of the previous submission's end."""
     at: int
     attempts: tuple[Attempt, ...] = ()
     canonical: str | None = None
     open_authorised: bool = False
+    """Whether the canonical object is allowed to run."""
     fenced_at: int | None = None
     ended: str | None = None
-    """Cause of the canonical's end."""
+    """Why the canonical object ended, or None if its end is not recorded."""
     ended_at: int | None = None
     exhausted_at: int | None = None
+    """When the submission ran out of attempts without getting an object."""
     hold_served: bool = False
     """The hold that the policy asks for after this end has been recorded, or the operator waived it."""
 
     @property
     def over(self) -> bool:
-        """Whether its canonical's end is recorded or its attempts are exhausted."""
+        """Whether the submission has ended or run out of attempts."""
         return self.ended is not None or self.exhausted_at is not None
 
     @property
@@ -92,7 +106,7 @@ class Submission(_Part, frozen=True, kw_only=True):
 
 
 class HoldState(_Part, frozen=True, kw_only=True):
-    """The hold in force."""
+    """An active hold, during which nothing is launched. "person" is the operator."""
 
     by: Literal["person", "policy"]
     why: str
@@ -111,15 +125,20 @@ class Escalation(_Part, frozen=True, kw_only=True):
     """A question to the operator, and its answer."""
 
     id: str
+    """`<kind>/<subject>/<n>`, for the nth time that this question is asked."""
     kind: EscalationKind
     subject: str
+    """Depending on the kind: an attempt, a submission, an object, a stalled call, or a hold's time."""
     at: int
     answer: Answer | None = None
     answered_at: int | None = None
 
 
 class JobState(_Part, frozen=True, kw_only=True):
-    """A record of `version` batches. Mappings are in record order and never changed in place."""
+    """The state after the first `version` batches of the record.
+
+    Every submission but the last is over. Mappings are in record order and never changed in place.
+    """
 
     version: int = 0
     spec: JobSpec | None = None
@@ -127,18 +146,21 @@ class JobState(_Part, frozen=True, kw_only=True):
     objects: Mapping[str, KnownObject] = {}
     calls: Mapping[str, Call] = {}
     stalled: Mapping[str, int] = {}
-    """Since when each call is repeated without effect."""
+    """For each call that is being retried without effect, when the retries began."""
     hold: HoldState | None = None
     cancelled_at: int | None = None
     outcome: Outcome | None = None
     clean_since: int | None = None
-    """When nothing of the job was seen alive for the first time after a cancel, and no new object since."""
+    """After a cancel, when a Find first showed nothing alive. Reset when a new object appears."""
     cleanup_completed: bool = False
     settled: bool = False
+    """Whether the record is closed."""
     requeue_requested: bool = False
     """A requeue was requested, and no call has been authorised for it yet."""
     resubmit: bool = False
+    """Whether the operator has requested a submission that is not yet authorised."""
     any_abandon: bool = False
+    """Whether any attempt was abandoned."""
     escalations: Mapping[str, Escalation] = {}
 
     @property
@@ -158,8 +180,9 @@ class JobState(_Part, frozen=True, kw_only=True):
         return self.cancelled_at is None and self.outcome is None and self.hold is None
 
     def keeps(self, obj: str) -> bool:
-        """Return whether an object is to run: the canonical one of a submission that is not over, without cancel, outcome or hold."""
-        return self.launching and self.current is not None and self.current.canonical == obj and not self.current.over
+        """Return whether this object is supposed to be running or queued to run."""
+        submission = self.current
+        return self.launching and submission is not None and submission.canonical == obj and not submission.over
 
     def has_retries(self, resume: int) -> bool:
         """Return whether a further submission may resume from this checkpoint step. Progress renews the retries."""
@@ -168,6 +191,10 @@ class JobState(_Part, frozen=True, kw_only=True):
     def submission(self, number: int) -> Submission:
         """Return an existing submission by its number, from 1."""
         return self.submissions[number - 1]
+
+    def has_attempt(self, submission: int, attempt: int) -> bool:
+        """Return whether the record contains an attempt with these numbers."""
+        return 1 <= submission <= len(self.submissions) and 1 <= attempt <= len(self.submission(submission).attempts)
 
     def open_calls(self, *, obj: str | None = None, kind: CallKind | None = None) -> list[Call]:
         """Return the calls still open, in record order, of one object or kind if given."""
@@ -189,18 +216,21 @@ class JobState(_Part, frozen=True, kw_only=True):
 
 def is_clean(state: JobState, bugs: Bugs = NO_BUGS) -> bool:
     """Return whether every attempt is resolved, every call closed and every known object verified."""
-    resolved = SupervisorBug.SETTLE_UNRESOLVED in bugs or not state.unresolved()
-    fenced = SupervisorBug.SETTLE_BEFORE_FENCE in bugs or not state.open_calls()
-    return resolved and fenced and all(known.verified for known in state.objects.values())
+    attempts_resolved = SupervisorBug.SETTLE_UNRESOLVED in bugs or not state.unresolved()
+    calls_closed = SupervisorBug.SETTLE_BEFORE_FENCE in bugs or not state.open_calls()
+    return attempts_resolved and calls_closed and all(known.verified for known in state.objects.values())
 
 
 def condemned_at(state: JobState, known: KnownObject) -> int | None:
     """Return since when an object may be stopped, or None if it may not."""
     submission = state.submission(known.submission)
-    since = [known.retired_at, submission.fenced_at, submission.ended_at, submission.exhausted_at]
-    since.append(state.submission(known.submission + 1).at if known.submission < len(state.submissions) else None)
-    since.append(None if state.outcome is None else state.outcome.at)
-    return min((at for at in since if at is not None), default=None)
+    condemning_times = [known.retired_at, submission.fenced_at, submission.ended_at, submission.exhausted_at]
+    if known.submission < len(state.submissions):
+        next_submission = state.submission(known.submission + 1)
+        condemning_times.append(next_submission.at)
+    if state.outcome is not None:
+        condemning_times.append(state.outcome.at)
+    return min((at for at in condemning_times if at is not None), default=None)
 
 
 def is_condemned(state: JobState, known: KnownObject, bugs: Bugs) -> bool:
@@ -213,7 +243,7 @@ def is_condemned(state: JobState, known: KnownObject, bugs: Bugs) -> bool:
     return condemned_at(state, known) is not None
 
 
-def barring_calls(state: JobState, bugs: Bugs, *, obj: str | None = None, kind: CallKind | None = None) -> list[Call]:
+def blocking_calls(state: JobState, bugs: Bugs, *, obj: str | None = None, kind: CallKind | None = None) -> list[Call]:
     """Return the open calls that block another call on the object, or a hold."""
     pending = state.open_calls(obj=obj, kind=kind)
     if SupervisorBug.HOLD_DURING_RELEASE in bugs:

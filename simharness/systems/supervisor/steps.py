@@ -1,4 +1,12 @@
-"""The input and the result of a decision, and the steps that running and cleaning up share (§5.3 of the design)."""
+"""The inputs and results of a supervisor's decision, and the rules that several stages share.
+
+`decide.next_step` builds a `DecisionContext` and tries rules until one returns a `Decision`, which
+`process.py` then carries out. A rule returns None if it does not apply, and never changes anything.
+
+The *record* is the job's shared event log, and an *incarnation* is one start of a supervisor. A
+Find lists the job's objects in the scheduler. A *bounded call* (Hold, Release or Requeue) cannot
+take effect after a known time, its *fence*. To *escalate* is to record a question for the operator.
+"""
 
 from typing import Final
 
@@ -47,7 +55,11 @@ STALE_POLLS: Final = 4
 
 
 class DecisionContext:
-    """The inputs of one decision. `evidence` is the last Find, or None if the record has changed since it was sent."""
+    """The read-only inputs of one decision.
+
+    `evidence` is the result of the latest Find, or None if there is none for the current record
+    version. `view` requires evidence, so rules that use it must come after `find_if_stale`.
+    """
 
     def __init__(
         self,
@@ -76,46 +88,49 @@ class DecisionContext:
             return by.partition(".")[0] == self.incarnation.partition(".")[0]
         return by == self.incarnation
 
-    def since(self, op: str, obj: str) -> int | None:
+    def time_since_sent(self, operation: str, obj: str) -> int | None:
         """Return how long ago an operation on an object was sent, or None if it never was."""
-        at = self.local_view.last.get((op, obj))
+        at = self.local_view.last_sent_at.get((operation, obj))
         return None if at is None else self.now - at
 
-    def is_due(self, op: str, obj: str, retry_ns: int) -> bool:
+    def is_due(self, operation: str, obj: str, retry_ns: int) -> bool:
         """Return whether an operation on an object may be sent (again)."""
-        ago = self.since(op, obj)
-        return ago is None or ago >= retry_ns
+        elapsed_ns = self.time_since_sent(operation, obj)
+        return elapsed_ns is None or elapsed_ns >= retry_ns
 
     def waiting_since(self, recorded: int | None) -> int | None:
-        """Return the start of a wait that the record holds, or None if it has not begun."""
+        """Return the recorded start of a wait, unchanged unless the bug WAITS_START_ANEW is enabled."""
         if recorded is not None and SupervisorBug.WAITS_START_ANEW in self.bugs:
             return max(recorded, self.local_view.first_find_at or 0)
         return recorded
 
     def view(self, obj: str) -> View | None:
-        """Return what the evidence shows of an object; absence is not evidence."""
+        """Return the object as the latest Find listed it, or None. An unlisted object may still exist."""
         assert self.evidence is not None
         view = self.evidence.views.get(obj)
         return GONE if view is None and SupervisorBug.ABSENT_MEANS_ENDED in self.bugs else view
 
     def has_ended(self, view: View) -> bool:
-        """Return whether an object is shown ended."""
-        unseen = SupervisorBug.FENCE_WITHOUT_VERIFY in self.bugs and view.lost
-        return not view.alive or (unseen and self.since("stop", view.obj) is not None)
+        """Return whether the listing shows that the object has ended."""
+        if not view.alive:
+            return True
+        if SupervisorBug.FENCE_WITHOUT_VERIFY in self.bugs and view.lost:
+            return self.time_since_sent("stop", view.obj) is not None
+        return False
 
     @property
     def is_stale(self) -> bool:
-        """Whether the backend should be asked again.
-
-        Each answer is used at least once, however late it came. Otherwise a slow backend would never be read.
-        """
+        """Whether a new Find is needed."""
+        if self.evidence is None:
+            return True
+        if self.local_view.find_is_unused:
+            # Use each reply once, however late. With a slow scheduler we would otherwise only poll.
+            return False
         polls = STALE_POLLS if SupervisorBug.STALE_FIND_EVIDENCE in self.bugs else 1
-        return self.evidence is None or (
-            not self.local_view.unread and self.now - self.evidence.start >= polls * self.timing.poll_ns
-        )
+        return self.now - self.evidence.start >= polls * self.timing.poll_ns
 
     def has_requeue_bit(self, view: View) -> bool:
-        """Return whether an object is shown with its requeue bit set."""
+        """Return whether the scheduler has permission to requeue the object, even after its end."""
         return view.bit and SupervisorBug.IGNORE_REQUEUE_BIT not in self.bugs
 
 
@@ -129,19 +144,18 @@ def find_if_stale(context: DecisionContext) -> Decision | None:
 
 
 def escalate_from_record(context: DecisionContext) -> Decision | None:
-    """Ask about a cause that the record shows by itself, also while the backend does not answer.
-
-    An answer may end two of these causes, so they wait for one. Restarts may cut off every Find, so after twice the
-    time the question comes without an answer.
-    """
+    """Escalate the problems that the record alone shows, even while the scheduler is unreachable."""
     state = context.state
     submission = context.state.current
-    if SupervisorBug.SILENT_IN_OUTAGE in context.bugs and (context.evidence is None or context.local_view.unanswered):
+    if SupervisorBug.SILENT_IN_OUTAGE in context.bugs and (context.evidence is None or context.local_view.failed_finds):
         return None
-    patience = 0 if context.local_view.unanswered else context.timing.esc_age_ns
+
+    # A reply from the scheduler could still resolve a Start or end a hold, so give it extra time
+    # unless Finds are failing. The time is limited, because restarts might interrupt every call.
+    grace_ns = 0 if context.local_view.failed_finds else context.timing.esc_age_ns
     if state.declared.abandon == "manual":
         for attempt in state.unresolved():
-            since = attempt.deadline + (patience if context.is_stale else 0)
+            since = attempt.deadline + (grace_ns if context.is_stale else 0)
             question = escalate(context, "start_unresolved", f"{attempt.submission}/{attempt.number}", since)
             if question is not None:
                 return question
@@ -151,15 +165,18 @@ def escalate_from_record(context: DecisionContext) -> Decision | None:
         return escalate(context, "launch_exhausted", str(submission.number), submission.exhausted_at)
     if state.hold is None:
         return None
-    return escalate(context, "held", str(state.hold.at), state.hold.at + (patience if _awaited_cessation(state) else 0))
+    held_since = state.hold.at
+    if _awaited_cessation(state):
+        held_since += grace_ns
+    return escalate(context, "held", str(state.hold.at), held_since)
 
 
-def wait_for_poll(context: DecisionContext, *wakes: int) -> Wait:
-    """Wait for the next poll, or for the earliest instant at which something falls due."""
+def wait_for_poll(context: DecisionContext, *wake_times: int) -> Wait:
+    """Wait until the next poll, one of `wake_times`, or just after a fence, whichever comes first."""
     state = context.state
     timing = context.timing
-    fences = [_fence(context, call) + 1 for call in state.open_calls()]
-    return Wait(min(at for at in (context.now + timing.poll_ns, *wakes, *fences) if at > context.now))
+    fences = [_fence_time(context, call) + 1 for call in state.open_calls()]
+    return Wait(min(at for at in (context.now + timing.poll_ns, *wake_times, *fences) if at > context.now))
 
 
 def bounded_call(state: JobState, call: Call | ev.CallAuthorised) -> BoundedCall:
@@ -172,66 +189,89 @@ def bounded_call(state: JobState, call: Call | ev.CallAuthorised) -> BoundedCall
 def send_or_fence_calls(context: DecisionContext) -> Decision | None:
     """Send this incarnation's authorised call, once. Close the calls that are past their fence."""
     state = context.state
-    pending = state.open_calls()
+    open_calls = state.open_calls()
     if state.cancelled_at is None and state.outcome is None:
-        for call in pending:
+        for call in open_calls:
             if context.is_own(call.by) and call.call_id not in context.local_view.sent:
                 return SendCall(bounded_call(state, call))
-    past = [call for call in pending if context.now > _fence(context, call)]
-    closed = tuple(ev.CallClosed(call_id=call.call_id, how="fenced") for call in past)
+    expired = [call for call in open_calls if context.now > _fence_time(context, call)]
+    closed = tuple(ev.CallClosed(call_id=call.call_id, how="fenced") for call in expired)
     return CommitBatch(closed) if closed else None
 
 
-def _fence(context: DecisionContext, call: Call) -> int:
-    """Return when a call can still have an effect for the last time."""
+def _fence_time(context: DecisionContext, call: Call) -> int:
+    """Return the last time at which a bounded call can take effect."""
     return call.deadline + context.timing.call_bound_ns
 
 
 def _awaited_cessation(state: JobState) -> str | None:
-    """Return the object of the old run if the hold ends by itself when no process of that run is left, else None."""
+    """Return the ended object whose processes must exit for the hold to end, if it is such a hold."""
+    if state.hold is None or state.hold.why != "shared" or state.declared.shape != "slurm":
+        return None
     submission = state.current
-    shared = state.hold is not None and state.hold.why == "shared" and state.declared.shape == "slurm"
-    return submission.canonical if shared and submission is not None and submission.ended is not None else None
+    if submission is None or submission.ended is None:
+        return None
+    return submission.canonical
 
 
 def wait_while_held(context: DecisionContext) -> Decision:
-    """Wait for the end of the hold; a hold for shared checkpoints ends when the old run's processes are gone."""
-    state = context.state
+    """Wait for the job's hold to end, and escalate if it lasts too long."""
     hold = context.state.hold
-    obj = _awaited_cessation(context.state)
     assert hold is not None
+    question = escalate(context, "held", str(hold.at), hold.at)
+    obj = _awaited_cessation(context.state)
     if obj is not None:
-        skips_fence = SupervisorBug.CESSATION_BEFORE_FENCE in context.bugs
-        if skips_fence or state.objects[obj].verified:
-            answer = context.local_view.cessation
-            if answer and answer.ceased and answer.obj == obj and (skips_fence or answer.version == state.version):
-                return CommitBatch((ev.Release(by="cessation", at=context.now),))
-            if context.since("cessation", obj) is None:
-                return SendCall(Cessation(obj=obj, version=state.version))
-            question = escalate(context, "held", str(hold.at), hold.at)
-            if question is None and context.is_due("cessation", obj, context.timing.poll_ns):
-                return SendCall(Cessation(obj=obj, version=state.version))
-    return escalate(context, "held", str(hold.at), hold.at) or Wait(context.now + context.timing.poll_ns)
+        decision = _poll_cessation(context, obj, question_is_due=question is not None)
+        if decision:
+            return decision
+    return question or Wait(context.now + context.timing.poll_ns)
+
+
+def _poll_cessation(context: DecisionContext, obj: str, *, question_is_due: bool) -> Decision | None:
+    """Release a hold for shared checkpoints once no old process is left that could write to them."""
+    state = context.state
+    skips_checks = SupervisorBug.CESSATION_BEFORE_FENCE in context.bugs
+    if not (state.objects[obj].verified or skips_checks):
+        # Until its end is verified, a requeue could still restart the object.
+        return None
+
+    answer = context.local_view.cessation
+    if answer and answer.ceased and answer.obj == obj and (answer.version == state.version or skips_checks):
+        return CommitBatch((ev.Release(by="cessation", at=context.now),))
+
+    # Ask the scheduler once before the operator, but do not let retries delay the question.
+    is_first_poll = context.time_since_sent("cessation", obj) is None
+    if is_first_poll or (not question_is_due and context.is_due("cessation", obj, context.timing.poll_ns)):
+        return SendCall(Cessation(obj=obj, version=state.version))
+    return None
 
 
 def escalation_events(context: DecisionContext, kind: EscalationKind, subject: str) -> tuple[JobEvent, ...]:
-    """Return the question as an event, whatever was asked before."""
+    """Return the event that raises a question now, without checking whether it is due."""
     if SupervisorBug.SILENT_WAIT in context.bugs:
         return ()
     number = 1 + sum(
-        1 for asked in context.state.escalations.values() if (asked.kind, asked.subject) == (kind, subject)
+        1
+        for escalation in context.state.escalations.values()
+        if (escalation.kind, escalation.subject) == (kind, subject)
     )
     return (ev.EscalationRaised(id=f"{kind}/{subject}/{number}", kind=kind, subject=subject, at=context.now),)
 
 
 def escalate(context: DecisionContext, kind: EscalationKind, subject: str, since: int | None) -> Decision | None:
-    """Ask the operator about a condition that has lasted, unless the question is open or was answered lately."""
+    """Ask the operator about a problem that began at `since`, once it has lasted for `esc_age_ns`.
+
+    An open question is not repeated, and an answer restarts the wait. `since` is None if the wait
+    has not begun.
+    """
     if since is None:
         return None
-    for asked in context.state.escalations.values():
-        if (asked.kind, asked.subject) == (kind, subject):
-            if asked.answered_at is None:
+    for escalation in context.state.escalations.values():
+        if (escalation.kind, escalation.subject) == (kind, subject):
+            if escalation.answered_at is None:
                 return None
-            since = max(since, asked.answered_at)
-    question = escalation_events(context, kind, subject) if context.now - since >= context.timing.esc_age_ns else ()
-    return CommitBatch(question) if question else None
+            since = max(since, escalation.answered_at)
+    if context.now - since < context.timing.esc_age_ns:
+        return None
+    events = escalation_events(context, kind, subject)
+    return CommitBatch(events) if events else None

@@ -1,4 +1,9 @@
-"""`simharness sweep supervisor`: each seed draws a world, and runs it in both shapes."""
+"""The target behind `simharness sweep supervisor`.
+
+Each seed determines a simulated *world*: one job with its supervisors, configuration and faults.
+The sweep runs it once per *shape*, that is, on Slurm and on Kubeflow. A result row keeps only a
+summary, so tracing, saving and shrinking rerun the row's seed.
+"""
 
 from collections.abc import Callable, Iterable
 from shlex import join
@@ -51,7 +56,7 @@ class Worlds(SweepTarget):
     def run_world(
         self, seed: int, case: Case, *, keep: bool = False, causes: CauseLog | None = None
     ) -> runner.WorldRun:
-        """Return the run of a seed."""
+        """Run one seed. `keep` retains its schedule, and `causes` collects a readable log."""
         is_large = self.settings["size"] == "mixed" and seed % 2 == 1
         shape = cast("Shape", case["shape"])
         return runner.run(seed, shape, is_large=is_large, bugs=self._bug_set, skip=self.skip, keep=keep, causes=causes)
@@ -91,9 +96,12 @@ class Worlds(SweepTarget):
 
     def shrink(self, row: SweepRow, progress: Callable[[int], None], check: str | None = None) -> RunFile:
         """Return the smallest schedule that breaks the same invariant, as a regression scenario without the bugs."""
-        del progress, check  # it takes seconds, and a run ends at its first violation
-        small = minimise(self.run_world(row["seed"], row["case"], keep=True), bugs=self._bug_set, skip=self.skip)
-        return RunFile(regression(small, found_with=self.bugs)[1], small.size)
+        # Shrinking takes only seconds, and a run has at most one violation to choose from.
+        del progress, check
+        failure = self.run_world(row["seed"], row["case"], keep=True)
+        minimised = minimise(failure, bugs=self._bug_set, skip=self.skip)
+        _file_name, text = regression(minimised, found_with=self.bugs)
+        return RunFile(text, minimised.size)
 
     def replay_command(self, row: SweepRow, file: str) -> str | None:
         """Return the command that runs the file with the bugs."""

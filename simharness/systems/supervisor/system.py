@@ -1,4 +1,7 @@
-"""The entry point of the job supervisor."""
+"""Register the job supervisor with simharness: its host kind, assertions, sweep, bugs and command.
+
+The parts are named by import path, so they are only loaded when they are used.
+"""
 
 from typing import Final
 

@@ -120,7 +120,7 @@ def decide(
     ob = LocalView()
     if age is not None:
         ob.find = FindEvidence(now - age, s.version - behind, {seen.obj: seen for seen in views})
-    ob.last = {key: now - ago for key, ago in (last or {}).items()}
+    ob.last_sent_at = {key: now - ago for key, ago in (last or {}).items()}
     for name, value in memory.items():
         setattr(ob, name, value)
     before = {name: getattr(ob, name) for name in LocalView.__slots__}
@@ -249,7 +249,7 @@ def test_questions_that_an_answer_may_end_wait_for_one() -> None:
     unseen: dict[str, Any] = {"age": None, "sent": {(1, 1)}}
     assert kinds(decide(manual, now=due, sent={(1, 1)})) == ["escalation_raised"]
     assert kinds(decide(manual, now=due, **unseen)) == ["Find"]
-    assert kinds(decide(manual, now=due, unanswered=1, **unseen)) == ["escalation_raised"]
+    assert kinds(decide(manual, now=due, failed_finds=1, **unseen)) == ["escalation_raised"]
     assert kinds(decide(manual, now=due + 180 * SECOND, **unseen)) == ["escalation_raised"]
     assert kinds(decide((*A1, HOLD), now=180 * SECOND, **unseen)) == ["escalation_raised"]
 

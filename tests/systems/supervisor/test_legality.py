@@ -7,7 +7,7 @@ import pytest
 from simharness.systems.supervisor import events as ev
 from simharness.systems.supervisor.config import NO_BUGS, SupervisorBug
 from simharness.systems.supervisor.events import JobEvent
-from simharness.systems.supervisor.record_transitions import ROWS, Illegal, apply
+from simharness.systems.supervisor.record_transitions import TRANSITIONS, Illegal, apply
 from simharness.systems.supervisor.state import JobState, condemned_at, is_clean
 from tests.systems.supervisor.histories import (
     A1,
@@ -280,7 +280,7 @@ ILLEGAL: list[tuple[History, JobEvent, str]] = [
 
 
 def _name(value: Any) -> str | None:
-    return ev.kind_of(value) if type(value) in ROWS else None
+    return ev.kind_of(value) if type(value) in TRANSITIONS else None
 
 
 @pytest.mark.parametrize(("history", "event"), LEGAL, ids=_name)
@@ -302,7 +302,7 @@ def test_illegal(history: History, event: JobEvent, rule: str) -> None:
 
 def test_the_table_is_complete() -> None:
     """Every kind of event has a row, a legal case and two illegal ones; every row is of a kind."""
-    kinds = set(ROWS)
+    kinds = set(TRANSITIONS)
     assert kinds == set(ev.JobEvent.__args__)
     assert {type(event) for _, event in LEGAL} == kinds
     refused = [type(event) for _, event, _ in ILLEGAL]

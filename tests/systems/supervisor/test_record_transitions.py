@@ -10,7 +10,7 @@ from simharness.systems.supervisor import events as ev
 from simharness.systems.supervisor.config import JobSpec
 from simharness.systems.supervisor.events import Batch, JobEvent, decode_batch, encode_batch, kind_of, raw
 from simharness.systems.supervisor.operator_commands import declare
-from simharness.systems.supervisor.record_transitions import ROWS, Illegal, apply, extend, fold
+from simharness.systems.supervisor.record_transitions import TRANSITIONS, Illegal, apply, extend, fold
 from simharness.systems.supervisor.state import JobState
 from tests.systems.supervisor.histories import P1, call, state
 
@@ -122,7 +122,7 @@ def test_one_canonical_encoding(record: tuple[Batch, ...]) -> None:
 
 def test_kinds_are_spelled_as_in_the_table() -> None:
     """Kinds are snake case, each its own."""
-    kinds = [kind.__struct_config__.tag for kind in ROWS]
+    kinds = [kind.__struct_config__.tag for kind in TRANSITIONS]
     assert len(set(kinds)) == 33
     assert {"job_declared", "call_authorised", "give_up", "hold"} <= set(kinds)
 

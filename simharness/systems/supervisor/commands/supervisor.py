@@ -1,4 +1,9 @@
-"""`simharness supervisor replay`: checks that a seed, or the schedule of a file, gives the same run again."""
+"""The command `simharness supervisor replay`, which reruns a simulation and compares trace hashes.
+
+With `--seed`, it only checks determinism. With `--from`, it replays a scenario file that a sweep
+has written, and also fails if the run violates an invariant. A *schedule* is the list of steps that
+a run took, and a *shape* is the simulated batch scheduler.
+"""
 
 import argparse
 from typing import Any
@@ -39,12 +44,12 @@ def run(args: argparse.Namespace) -> int:
     return _replay_seed(args, bugs) if args.source is None else _replay_file(args, bugs)
 
 
-def _replay_seed(args: argparse.Namespace, names: tuple[str, ...]) -> int:
+def _replay_seed(args: argparse.Namespace, bug_names: tuple[str, ...]) -> int:
     """Run a seed twice, and its recorded schedule once. Fail if the traces differ."""
     refuse_with(args, "--seed", "trace")
     if args.shape is None:
         raise UsageError("--shape", "is required: --shape slurm or --shape kubeflow")
-    bugs = frozenset(map(SupervisorBug, names))
+    bugs = frozenset(map(SupervisorBug, bug_names))
     first = runner.run(args.seed, args.shape, bugs=bugs, keep=True)
     second = runner.run(args.seed, args.shape, bugs=bugs)
     replayed = runner.run(args.seed, args.shape, given=table(first.profile), schedule=first.schedule, bugs=bugs)
@@ -53,36 +58,49 @@ def _replay_seed(args: argparse.Namespace, names: tuple[str, ...]) -> int:
     if args.json:
         formatting.print_json({"equal": is_equal, "hashes": hashes, "violated": first.violated})
     else:
-        formatting.print_bugs(names)
+        formatting.print_bugs(bug_names)
         print(f"{'equal' if is_equal else 'differs':<12} {first.trace_hash}")
     return PASSED if is_equal else FAILED
 
 
-def _replay_file(args: argparse.Namespace, names: tuple[str, ...]) -> int:
+def _replay_file(args: argparse.Namespace, bug_names: tuple[str, ...]) -> int:
     """Run the schedule of a file twice, with its own bugs and those of the command line. Fail if it breaks an invariant."""
     refuse_with(args, "--from", "shape")
     config, seed = _read_config(args.source)
-    names = tuple(dict.fromkeys([*config.get("bugs", ()), *names]))
-    world: dict[str, Any] = {
+    bug_names = tuple(dict.fromkeys([*config.get("bugs", ()), *bug_names]))
+    run_options: dict[str, Any] = {
         "given": {name: value for name, value in config.items() if name in FIELDS},
         "schedule": None if config.get("schedule") is None else read(config["schedule"]),
-        "bugs": frozenset(map(SupervisorBug, names)),
+        "bugs": frozenset(map(SupervisorBug, bug_names)),
     }
     causes = CauseLog()
-    first = runner.run(seed, config["shape"], causes=causes, **world)
-    hashes = [first.trace_hash, runner.run(seed, config["shape"], **world).trace_hash]
-    is_equal = hashes[0] == hashes[1]
+    first = runner.run(seed, config["shape"], causes=causes, **run_options)
+    second = runner.run(seed, config["shape"], **run_options)
+    hashes = [first.trace_hash, second.trace_hash]
+    is_equal = first.trace_hash == second.trace_hash
     if args.json:
         formatting.print_json({"equal": is_equal, "hashes": hashes, "violated": first.violated})
     else:
-        formatting.print_bugs(names)
-        print(f"{'differs' if not is_equal else 'violation' if first.violated else 'clean':<12} {first.trace_hash}")
-        if first.violated is not None:
-            print(f"invariant {first.violated}: {first.message}")
-            print(f"    seed {seed}, {config['shape']}, step {first.steps}, {first.now_ns // NS_PER_S} s")
-        if args.trace or first.violated is not None:
-            print(*(causes.lines if args.trace else last_lines(causes.lines)), sep="\n")
+        formatting.print_bugs(bug_names)
+        _print_verdict(first, is_equal=is_equal)
+        if args.trace:
+            print("\n".join(causes.lines))
+        elif first.violated is not None:
+            print("\n".join(last_lines(causes.lines)))
     return PASSED if is_equal and first.violated is None else FAILED
+
+
+def _print_verdict(result: runner.WorldRun, *, is_equal: bool) -> None:
+    if not is_equal:
+        verdict = "differs"
+    elif result.violated is not None:
+        verdict = "violation"
+    else:
+        verdict = "clean"
+    print(f"{verdict:<12} {result.trace_hash}")
+    if result.violated is not None:
+        print(f"invariant {result.violated}: {result.message}")
+        print(f"    seed {result.seed}, {result.profile.shape}, step {result.steps}, {result.now_ns // NS_PER_S} s")
 
 
 def _read_config(file: str) -> tuple[dict[str, Any], int]:

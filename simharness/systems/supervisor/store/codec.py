@@ -1,4 +1,10 @@
-"""The form of a record on disk: one file a batch, each chained to the one before (§8.2 of the design), and the tombstone."""
+"""The on-disk format of a job's record (its append-only event log), as used by `store/files.py`.
+
+Each batch of events is one JSON file, named after its version: `r000001`, `r000002`, and so on. A
+file includes the digest of its predecessor, so the files form a hash chain that exposes corruption.
+It also holds the commit's *mutation id*, by which a retried commit recognises its own batch. When a
+finished record is pruned, a *tombstone* file replaces the batches.
+"""
 
 import hashlib
 from functools import lru_cache
@@ -10,17 +16,17 @@ from simharness.systems.supervisor.events import Batch, JobDeclared, OutcomeStat
 
 TOMBSTONE: Final = "TOMB"
 RECORD: Final = "r"
-"""First letter of a batch's file; its version in six digits or more follows."""
+"""The name prefix of a committed batch."""
 
 TEMPORARY: Final = "t"
-"""First letter of a file that is not a record yet."""
+"""The name prefix under which a batch is written before it is committed."""
 
 GENESIS: Final = ""
-"""The previous digest that the first batch names."""
+"""The value of `previous` in the first batch."""
 
 
 class RecordCorrupt(Exception):  # noqa: N818 - the design's word: a verdict on a record, not an error of ours
-    """A record that must not be acted upon: where, and which rule it breaks."""
+    """The record cannot be trusted, because `file` violates `rule`."""
 
     def __init__(self, *, file: str, rule: str) -> None:
         super().__init__(f"file: {file}\nrule: {rule}")
@@ -29,7 +35,7 @@ class RecordCorrupt(Exception):  # noqa: N818 - the design's word: a verdict on 
 
 
 class RecordForeign(RecordCorrupt):
-    """A record in order, but another job's."""
+    """The record is intact, but belongs to another job."""
 
 
 class StoredBatch(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
@@ -42,7 +48,7 @@ class StoredBatch(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fiel
 
 
 class Tombstone(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """The remains of a pruned record. `head`: digest of its last batch."""
+    """The summary of a pruned record. `head` is the digest of its last batch."""
 
     job: str
     version: int
@@ -51,8 +57,8 @@ class Tombstone(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields
 
 
 _ENCODER: Final = msgspec.json.Encoder(order="sorted")
-_ENTRIES: Final = msgspec.json.Decoder(StoredBatch)
-_TOMBSTONES: Final = msgspec.json.Decoder(Tombstone)
+_ENTRY_DECODER: Final = msgspec.json.Decoder(StoredBatch)
+_TOMBSTONE_DECODER: Final = msgspec.json.Decoder(Tombstone)
 
 
 def record_name(version: int) -> str:
@@ -70,12 +76,16 @@ def version_of(name: str) -> int | None:
 
 
 def temporary_name(mutation_id: str) -> str:
-    """Return the name under which a batch is written: a mutation's own, so that nothing is ever written into a linked file."""
+    """Return the name of a commit's temporary file.
+
+    Each commit needs its own name: the file stays hard-linked to the committed batch, so reusing it
+    would overwrite that batch.
+    """
     return f"{TEMPORARY}-{mutation_id.replace('#', '-')}"
 
 
 def chain(previous: str, batch: Batch, mutation_id: str) -> StoredBatch:
-    """Return the entry of a batch that follows the one of digest `previous`."""
+    """Build the stored form of a batch, given the digest of the previous batch."""
     digest = hashlib.blake2b(previous.encode(), digest_size=16)
     digest.update(encode_batch(batch))
     digest.update(mutation_id.encode())
@@ -88,22 +98,22 @@ def encode_entry(entry: StoredBatch) -> bytes:
 
 
 def decode_entry(name: str, data: bytes) -> StoredBatch:
-    """Return an entry as its file says it.
+    """Parse a batch file without verifying its digest.
 
     Raises:
         RecordCorrupt: If the file is not JSON of the schema.
     """
     try:
-        return _ENTRIES.decode(data)
+        return _ENTRY_DECODER.decode(data)
     except (msgspec.DecodeError, UnicodeDecodeError):
         raise RecordCorrupt(file=name, rule="a batch is one JSON object of the record's schema") from None
 
 
 def verify_entry(name: str, data: bytes, entry: StoredBatch, previous: str) -> None:
-    """Check that a file is, to the byte, the one that followed `previous` when it was written.
+    """Check that a file follows the batch with digest `previous`, and that no byte has changed.
 
     Raises:
-        RecordCorrupt: If it is not.
+        RecordCorrupt: If either check fails.
     """
     if entry.previous != previous:
         raise RecordCorrupt(file=name, rule="a batch names the digest of the batch before it")
@@ -130,11 +140,11 @@ def check_owner(name: str, entry: StoredBatch, job: str) -> None:
         RecordForeign: If it declares another.
         RecordCorrupt: If it declares none.
     """
-    first = entry.batch[0] if entry.batch else None
-    if not isinstance(first, JobDeclared):
+    first_event = entry.batch[0] if entry.batch else None
+    if not isinstance(first_event, JobDeclared):
         raise RecordCorrupt(file=name, rule="a record begins with its job's declaration")
-    if first.job != job:
-        raise RecordForeign(file=name, rule=f"the directory holds the record of job {first.job}, not of {job}")
+    if first_event.job != job:
+        raise RecordForeign(file=name, rule=f"the directory holds the record of job {first_event.job}, not of {job}")
 
 
 def encode_tombstone(tombstone: Tombstone) -> bytes:
@@ -146,11 +156,11 @@ def check_tombstone(data: bytes, job: str) -> Tombstone:
     """Return the tombstone of a record.
 
     Raises:
-        RecordCorrupt: If the file is none.
+        RecordCorrupt: If the file is not a valid tombstone.
         RecordForeign: If it is another job's.
     """
     try:
-        tombstone = _TOMBSTONES.decode(data)
+        tombstone = _TOMBSTONE_DECODER.decode(data)
     except (msgspec.DecodeError, UnicodeDecodeError):
         raise RecordCorrupt(file=TOMBSTONE, rule="a tombstone is one JSON object of its schema") from None
     if tombstone.job != job:

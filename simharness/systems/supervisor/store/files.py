@@ -1,12 +1,17 @@
-"""A record as files of one flat directory, over the operations of the Disk port (§8.2, §8.3 of the design).
+"""Store a job's record (its append-only event log) as one file per batch of events.
 
-Every operation is a call of the seam, so the same text runs on a simulated disk and on a real one, and a crash can fall between
-any two. The exclusive link is the compare-and-append: no lock is needed. The temporary name of a commit stays in the directory,
-after pruning too, since a commit that was frozen may still be going on: no reader takes it for a batch's.
+A commit writes and syncs a temporary file, hard-links it to the name of the next version, and syncs
+the directory. The link fails if the name exists, so it acts as a compare-and-append and no lock is
+needed. Temporary files are never removed, because a suspended commit may still need its file.
+`prune` replaces a finished record with a *tombstone*. `codec.py` defines the file format.
+
+All I/O is yielded as calls (see `effects.py`), so this code runs on both simulated and real disks.
+An *epoch* is the period between two power cuts. Passing it to each call makes the call fail if a
+power cut may have undone the earlier ones.
 """
 
 from collections.abc import Iterator, Mapping
-from typing import Final
+from typing import Final, NamedTuple
 
 from simharness.systems.supervisor.config import NO_BUGS, Bugs, SupervisorBug
 from simharness.systems.supervisor.effects import (
@@ -58,8 +63,16 @@ FS: Final[FileSystem] = "record"
 _TOMB_TEMPORARY: Final = "t-TOMB"
 
 
+class _VerifiedFile(NamedTuple):
+    """A batch file whose place in the hash chain has been checked."""
+
+    name: str
+    data: bytes
+    entry: StoredBatch
+
+
 class FileStore:
-    """A `Store`. One incarnation's: it remembers which files it has verified.
+    """A `Store` on a directory. Each process has its own instance, which caches the verified files.
 
     Args:
         job: The job whose record it is; a directory that holds another job's is refused.
@@ -69,36 +82,38 @@ class FileStore:
     def __init__(self, job: str, bugs: Bugs = NO_BUGS) -> None:
         self._job = job
         self._bugs = bugs
-        self._known: list[tuple[str, bytes, StoredBatch]] = []
-        """Name, content and entry of the first files, verified. The same bytes are not verified twice."""
-        self._durable = 0
-        """How many of them a barrier has made durable: these may never change."""
-        self._entries_known: list[StoredBatch] = []
-        self._verified: Mapping[str, bytes] | None = None
-        """The listing that was verified last: the very same one is not looked through again."""
+        self._verified_files: list[_VerifiedFile] = []
+        """The files verified so far, in version order and without gaps."""
+        self._durable_count = 0
+        """How many of those are known to be durable. A power cut may still remove the later ones."""
+        self._verified_entries: list[StoredBatch] = []
+        """The entries of `_verified_files`, ready to be returned."""
+        self._verified_listing: Mapping[str, bytes] | None = None
+        """The listing that was verified last. A simulated disk returns the same object until it changes."""
 
     @property
     def head(self) -> str:
         """Digest of the last batch that was verified."""
-        return self._known[-1][2].digest if self._known else GENESIS
+        return self._verified_files[-1].entry.digest if self._verified_files else GENESIS
 
     def read(self, have: int) -> Process[ReadReply]:
-        """Read the batches after the first `have`: list, verify, and make durable what was listed.
+        """Verify the record, and return the batches after the first `have`.
 
         Raises:
             RecordCorrupt: If the record cannot be trusted.
         """
         listing = yield FsList(fs=FS)
-        entries = self._entries(listing)
+        entries = self._read_entries(listing)
         if entries is None:
             return Tombstoned()
         if len(entries) < have:
             raise RecordCorrupt(file=record_name(have), rule="a batch that was read once stays")
         if SupervisorBug.READ_WITHOUT_BARRIER not in self._bugs:
+            # A writer may not have synced its batch yet, and we must not act on one that can be lost.
             barrier = yield FsSyncDir(fs=FS, epoch=_epoch(listing))
             if not isinstance(barrier, FsDone):
                 return Down()
-            self._durable = len(entries)
+            self._durable_count = len(entries)
         return Batches(version=len(entries), batches=tuple([entry.batch for entry in entries[have:]]))
 
     def commit(self, expected: int, batch: Batch, mutation_id: str) -> Process[CommitReply]:
@@ -108,13 +123,14 @@ class FileStore:
             RecordCorrupt: If the record cannot be trusted.
         """
         listing = yield FsList(fs=FS)
-        entries = self._entries(listing)
+        entries = self._read_entries(listing)
         if entries is None:
             return Tombstoned()
         epoch = _epoch(listing)
         for version, entry in enumerate(entries, start=1):
             if entry.mutation_id == mutation_id:
-                return (yield from self._barrier(version, epoch))
+                # An earlier try of this commit succeeded, but may not be durable yet.
+                return (yield from self._sync_commit(version, epoch))
         if len(entries) < expected:
             raise RecordCorrupt(file=record_name(expected), rule="a batch that was read once stays")
         if len(entries) > expected:
@@ -132,7 +148,7 @@ class FileStore:
         return (yield from self._link(temporary, expected + 1, epoch))
 
     def _link(self, temporary: str, version: int, epoch: int) -> Process[CommitReply]:
-        """Give a whole batch its name, unless the name is taken or the record is closed."""
+        """Publish a synced temporary file as `version`, unless that version exists or was pruned."""
         name = record_name(version)
         linked = yield FsLink(fs=FS, old=temporary, new=name, epoch=epoch)
         if isinstance(linked, FsExists):
@@ -140,6 +156,7 @@ class FileStore:
         if not isinstance(linked, FsDone):
             return Unknown()
         if SupervisorBug.TOMBSTONE_IGNORED not in self._bugs:
+            # Pruning frees the names of old versions, so a suspended commit can link one by mistake.
             tomb = yield FsRead(fs=FS, name=TOMBSTONE, epoch=epoch)
             if isinstance(tomb, FsData):
                 yield FsUnlink(fs=FS, name=name, epoch=epoch)
@@ -148,14 +165,14 @@ class FileStore:
                 return Unknown()
         if SupervisorBug.COMMIT_WITHOUT_DIR_SYNC in self._bugs:
             return Committed(version=version)
-        return (yield from self._barrier(version, epoch))
+        return (yield from self._sync_commit(version, epoch))
 
-    def _barrier(self, version: int, epoch: int) -> Process[CommitReply]:
+    def _sync_commit(self, version: int, epoch: int) -> Process[CommitReply]:
         reply = yield FsSyncDir(fs=FS, epoch=epoch)
         return Committed(version=version) if isinstance(reply, FsDone) else Unknown()
 
-    def _entries(self, listing: object) -> list[StoredBatch] | None:
-        """Return the record as a listing shows it, verified; None if it was closed: a tombstone outranks every file."""
+    def _read_entries(self, listing: object) -> list[StoredBatch] | None:
+        """Return the verified batches in a listing, or None if it has a tombstone."""
         assert isinstance(listing, FsListing), "a reply of another call"
         files = listing.files
         tomb = files.get(TOMBSTONE)
@@ -163,36 +180,39 @@ class FileStore:
             check_tombstone(tomb, self._job)
             return None
         if SupervisorBug.SKIP_CHAIN_CHECK in self._bugs:
-            return [decode_entry(name, files[name]) for name in _names(files)]
+            return [decode_entry(name, files[name]) for name in _batch_names(files)]
         self._verify(files)
-        return self._entries_known
+        return self._verified_entries
 
     def _verify(self, files: Mapping[str, bytes]) -> None:
-        """Verify what is not verified yet, up to the first version that has no file, and refuse a file beyond it."""
-        if files is self._verified:
+        """Bring the cache up to date with a listing, verifying only the files that are new or changed."""
+        if files is self._verified_listing:
             return
-        known = self._known
-        same = 0
-        for name, data, _ in known:
+        verified_files = self._verified_files
+        unchanged_count = 0
+        for name, data, _ in verified_files:
             if files.get(name) != data:
                 break
-            same += 1
-        if same < self._durable:
-            raise RecordCorrupt(file=record_name(same + 1), rule="a batch that was read once stays as it was")
-        del known[same:]
-        for name in _names(files, same):
+            unchanged_count += 1
+        if unchanged_count < self._durable_count:
+            raise RecordCorrupt(
+                file=record_name(unchanged_count + 1), rule="a batch that was read once stays as it was"
+            )
+        del verified_files[unchanged_count:]
+        for name in _batch_names(files, unchanged_count):
             data = files[name]
             entry = verified_entry(name, data, self.head)
-            if not known:
+            if not verified_files:
                 check_owner(name, entry, self._job)
-            known.append((name, data, entry))
-        if sum([name[0] == RECORD for name in files]) != len(known):
-            _refuse_gap(files, len(known))
-        self._entries_known = [entry for _, _, entry in known]
-        self._verified = files
+            verified_files.append(_VerifiedFile(name, data, entry))
+        batch_file_count = sum([name[0] == RECORD for name in files])
+        if batch_file_count != len(verified_files):
+            _refuse_gap(files, len(verified_files))
+        self._verified_entries = [entry for _, _, entry in verified_files]
+        self._verified_listing = files
 
 
-def _names(files: Mapping[str, bytes], after: int = 0) -> Iterator[str]:
+def _batch_names(files: Mapping[str, bytes], after: int = 0) -> Iterator[str]:
     """Yield the names of the batches after the first `after`, until one is missing."""
     version = after + 1
     while (name := record_name(version)) in files:
@@ -201,8 +221,8 @@ def _names(files: Mapping[str, bytes], after: int = 0) -> Iterator[str]:
 
 
 def _refuse_gap(files: Mapping[str, bytes], count: int) -> None:
-    beyond = [version for name in files if (version := version_of(name)) is not None and version > count]
-    if beyond:
+    later_versions = [version for name in files if (version := version_of(name)) is not None and version > count]
+    if later_versions:
         raise RecordCorrupt(file=record_name(count + 1), rule="no batch is missing before the last")
 
 
@@ -212,7 +232,7 @@ def _epoch(listing: object) -> int:
 
 
 def prune(job: str, bugs: Bugs = NO_BUGS) -> Process[bool]:
-    """Replace a settled record by its tombstone; may be begun again after it was cut off anywhere (§8.3 of the design).
+    """Replace a closed (settled) record with its tombstone. Safe to repeat after any interruption.
 
     Returns:
         Whether the tombstone is durable and every batch gone; False if the record is not settled or power was cut.
@@ -223,8 +243,8 @@ def prune(job: str, bugs: Bugs = NO_BUGS) -> Process[bool]:
     store = FileStore(job, bugs)
     reply = yield from store.read(0)
     if isinstance(reply, Batches):
-        buried = yield from _bury(store, job, reply, bugs)
-        if not buried:
+        has_tombstone = yield from _write_tombstone(store, job, reply, bugs)
+        if not has_tombstone:
             return False
     elif not isinstance(reply, Tombstoned):
         return False
@@ -233,7 +253,8 @@ def prune(job: str, bugs: Bugs = NO_BUGS) -> Process[bool]:
     assert isinstance(listing, FsListing)
     if TOMBSTONE not in listing.files:
         return False
-    durable = yield FsSyncDir(fs=FS, epoch=epoch)  # before the first removal: R18 rests on it
+    # Sync the tombstone first. Otherwise a power cut could leave a partial record without one.
+    durable = yield FsSyncDir(fs=FS, epoch=epoch)
     if not isinstance(durable, FsDone):
         return False
     for name in sorted(listing.files):
@@ -245,8 +266,8 @@ def prune(job: str, bugs: Bugs = NO_BUGS) -> Process[bool]:
     return isinstance(done, FsDone)
 
 
-def _bury(store: FileStore, job: str, record: Batches, bugs: Bugs) -> Process[bool]:
-    """Write the tombstone of a settled record."""
+def _write_tombstone(store: FileStore, job: str, record: Batches, bugs: Bugs) -> Process[bool]:
+    """Write the tombstone if the record is settled, and return whether it now exists."""
     state = fold(record.batches, bugs)
     if not state.settled:
         return False

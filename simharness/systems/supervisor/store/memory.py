@@ -1,4 +1,9 @@
-"""A record in memory: the record itself, and the store that reaches it through the seam (§8.1 of the design)."""
+"""Keep a job's record (its append-only log of event batches) in memory.
+
+A simulation has one shared `MemoryRecord`, which acts as the server. Each process uses a
+`MemoryStore` as its client. The store yields its requests as calls, so the simulation can delay or
+fail them before they reach the record.
+"""
 
 from simharness.systems.supervisor.config import NO_BUGS, Bugs, SupervisorBug
 from simharness.systems.supervisor.effects import (
@@ -18,11 +23,11 @@ from simharness.systems.supervisor.events import Batch
 
 
 class MemoryRecord:
-    """A list of batches. Compare and append is one step."""
+    """A list of batches with an atomic compare-and-append. Its version is the number of batches."""
 
     def __init__(self, bugs: Bugs = NO_BUGS) -> None:
         self.batches: list[Batch] = []
-        self._at: dict[str, int] = {}
+        self._version_by_mutation_id: dict[str, int] = {}
         self._bugs = bugs
 
     def read(self, call: MemRead) -> Batches:
@@ -30,14 +35,14 @@ class MemoryRecord:
         return Batches(version=len(self.batches), batches=tuple(self.batches[call.have :]))
 
     def commit(self, call: MemCommit) -> Committed | Conflict:
-        """Append at the expected version, once for each mutation id."""
-        done = self._at.get(call.mutation_id)
-        if done is not None:
-            return Committed(version=done)
+        """Append a batch at the expected version. A retry of a successful commit gets the same reply."""
+        committed_version = self._version_by_mutation_id.get(call.mutation_id)
+        if committed_version is not None:
+            return Committed(version=committed_version)
         if call.expected != len(self.batches) and SupervisorBug.BLIND_APPEND not in self._bugs:
             return Conflict()
         self.batches.append(call.batch)
-        self._at[call.mutation_id] = len(self.batches)
+        self._version_by_mutation_id[call.mutation_id] = len(self.batches)
         return Committed(version=len(self.batches))
 
 

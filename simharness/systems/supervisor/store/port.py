@@ -1,4 +1,8 @@
-"""Answers file calls from a disk: the simulated one and a real directory alike, whatever has the operations of the Disk port."""
+"""Execute the supervisor's file calls on a directory, either simulated or real.
+
+The file store and the checkpoint code yield calls such as `FsWrite` instead of performing I/O.
+Their driver passes each call to `perform`, and sends the reply back.
+"""
 
 from typing import Protocol
 
@@ -23,7 +27,7 @@ from simharness.systems.supervisor.effects import (
 
 
 class Directory(Protocol):
-    """The part of the Disk port that the stores use."""
+    """A flat directory with POSIX-like operations, which raise the usual `OSError` subclasses."""
 
     @property
     def epoch(self) -> int:
@@ -45,34 +49,34 @@ class Directory(Protocol):
         """Make every name durable."""
 
     def link(self, name: str, new: str) -> None:
-        """Give a file a second name, unless it is taken."""
+        """Create a hard link, or raise `FileExistsError` if `new` exists."""
 
     def rename(self, name: str, new: str) -> None:
-        """Rename a file, in place of one that has the new name."""
+        """Rename a file, replacing any existing file called `new`."""
 
     def unlink(self, name: str) -> None:
-        """Take a name away."""
+        """Remove a directory entry."""
 
 
 def perform(disk: Directory, call: FsCall, *, shared: bool = False) -> FsReply:
-    """Do one file call.
+    """Execute one file call. A call whose `epoch` predates the last power cut is rejected as stale.
 
     Args:
         disk: The directory.
         call: The call.
-        shared: Whether other processes may change the directory meanwhile, as they may a real one.
+        shared: Whether other processes may change the directory concurrently, as on a real disk.
 
     Raises:
         OSError: For all errors of the disk except missing and taken names, which are replies.
     """
     if isinstance(call, FsList):
-        return _listing(disk, shared=shared)
+        return _take_snapshot(disk, shared=shared)
     if call.epoch not in (None, disk.epoch):
         return FsStale()
     try:
         if isinstance(call, FsRead):
             return FsData(epoch=disk.epoch, data=disk.read(call.name))
-        _change(disk, call)
+        _apply_change(disk, call)
     except FileNotFoundError:
         return FsMissing()
     except FileExistsError:
@@ -80,9 +84,9 @@ def perform(disk: Directory, call: FsCall, *, shared: bool = False) -> FsReply:
     return FsDone(epoch=disk.epoch)
 
 
-def _change(disk: Directory, call: FsWrite | FsSync | FsLink | FsRename | FsUnlink | FsSyncDir) -> None:
+def _apply_change(disk: Directory, call: FsWrite | FsSync | FsLink | FsRename | FsUnlink | FsSyncDir) -> None:
     match call:
-        case FsSyncDir():  # every read of a record asks for it
+        case FsSyncDir():  # The most frequent call: every read of a record makes one.
             disk.sync_dir()
         case FsWrite(name=name, data=data):
             disk.write(name, data)
@@ -96,11 +100,12 @@ def _change(disk: Directory, call: FsWrite | FsSync | FsLink | FsRename | FsUnli
             disk.unlink(name)
 
 
-def _listing(disk: Directory, *, shared: bool) -> FsListing:
-    """List a directory with its contents at one instant.
+def _take_snapshot(disk: Directory, *, shared: bool) -> FsListing:
+    """Return a consistent snapshot of the directory's names and contents.
 
-    While others add and remove names a real listing may show a later name and miss an earlier one: it is taken again until
-    nothing has changed. A file that has its final name never changes.
+    During concurrent changes, a real listing can include a newer file but miss an older one, so we
+    retry until two listings agree. Comparing names is enough, because a committed file never
+    changes.
     """
     while True:
         names = disk.list()

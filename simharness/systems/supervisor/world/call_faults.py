@@ -1,4 +1,11 @@
-"""Targeted faults: what may happen to a process just as it parks, where a call is decided and not yet sent."""
+"""Inject faults at critical moments, between a process's decision and the resulting call.
+
+Randomly timed faults rarely hit these short windows. `ProcessTable` therefore calls
+`TargetedFaults.park` whenever a process yields a call other than a sleep. Depending on the call, we
+may freeze the process so that its decision goes stale, crash it, or cut the power to the checkpoint
+disk. Each fault is drawn only if the seed enables its kind. Probabilities are in parts per million
+(ppm).
+"""
 
 from typing import Final
 
@@ -9,11 +16,13 @@ from simharness.systems.supervisor.world.process_faults import ProcessFaults
 from simharness.systems.supervisor.world.processes import SimProcess
 from simharness.systems.supervisor.world.world_state import WorldState
 
-_SHORT: Final = (5 * NS_PER_S, 60 * NS_PER_S)
-_SETTLE: Final = (10 * NS_PER_S, 120 * NS_PER_S)
-_COMMIT: Final = (60 * NS_PER_S, 700 * NS_PER_S)
-_SETTLING: Final = (ev.StopVerified, ev.OpenAuthorised, ev.CleanupCompleted, ev.Settled)
-_DISTURBED: Final = (
+# The minimum and maximum durations of freezes.
+_SHORT_FREEZE_NS: Final = (5 * NS_PER_S, 60 * NS_PER_S)
+_SETTLE_FREEZE_NS: Final = (10 * NS_PER_S, 120 * NS_PER_S)
+_COMMIT_FREEZE_NS: Final = (60 * NS_PER_S, 700 * NS_PER_S)
+_SETTLING_EVENTS: Final = (ev.StopVerified, ev.OpenAuthorised, ev.CleanupCompleted, ev.Settled)
+"""The events that rely on an earlier observation that objects have ended."""
+_STALLABLE_CALLS: Final = (
     effects.Start,
     effects.Open,
     effects.Stop,
@@ -21,6 +30,7 @@ _DISTURBED: Final = (
     effects.ClearBit,
     effects.Cessation,
 )
+"""All scheduler calls except Find."""
 _FIRST_OF_COMMIT: Final = (effects.MemCommit, effects.FsWrite)
 _DURING_COMMIT: Final = (effects.MemCommit, effects.FsSync, effects.FsLink, effects.FsSyncDir)
 
@@ -32,11 +42,10 @@ CALL_COMMIT_PPM: Final = 300_000
 MID_COMMIT_PPM: Final = 60_000
 PUBLISH_PPM: Final = 400_000
 RESOLVE_PPM: Final = 400_000
-_HALF: Final = 2
 
 
 class TargetedFaults:
-    """Draws the targeted faults of a seed. `on` is false in the quiet phase."""
+    """Draws and injects the targeted faults of one run, until `on` is set to False."""
 
     def __init__(self, state: WorldState, faults: ProcessFaults) -> None:
         self._state = state
@@ -47,59 +56,62 @@ class TargetedFaults:
         self.on = True
 
     def park(self, process: SimProcess) -> None:
-        """A supervisor or a trainer waits at a call."""
+        """Possibly inject a fault before the call that `process` has just yielded is executed."""
         if not self.on:
             return
         call = process.call
-        kind = type(call)
-        if not process.supervises:
+        call_type = type(call)
+        if not process.is_supervisor:
             if isinstance(call, effects.FsSyncDir) and call.fs == "checkpoint":
-                self._maybe_freeze(process, "slow_publish", PUBLISH_PPM, _SHORT)
+                # A trainer's new checkpoint is visible at this point, but not yet durable.
+                self._maybe_freeze(process, "slow_publish", PUBLISH_PPM, _SHORT_FREEZE_NS)
             return
-        if kind in _DISTURBED:
-            if kind is effects.BoundedCall:
-                self._maybe_freeze(process, "call_past_deadline", PAST_DEADLINE_PPM, _SHORT, counter="stall_call")
-            storm = self._launch_storm and kind is effects.Stop
-            self._maybe_freeze(process, "stall_call", STORM_STOP_PPM if storm else STALL_PPM, _SHORT)
+        if call_type in _STALLABLE_CALLS:
+            if call_type is effects.BoundedCall:
+                self._maybe_freeze(
+                    process, "call_past_deadline", PAST_DEADLINE_PPM, _SHORT_FREEZE_NS, counter="stall_call"
+                )
+            is_storm_stop = self._launch_storm and call_type is effects.Stop
+            self._maybe_freeze(process, "stall_call", STORM_STOP_PPM if is_storm_stop else STALL_PPM, _SHORT_FREEZE_NS)
             return
         batch = process.watch.batch
         if batch is None:
             return
-        if kind in _FIRST_OF_COMMIT:
+        if call_type in _FIRST_OF_COMMIT:
             self._before_commit(process, batch)
-        if "freeze_mid_commit" in self._kinds and process.body is not None and kind in _DURING_COMMIT:
-            self._maybe_freeze(process, "freeze_mid_commit", MID_COMMIT_PPM, _COMMIT)
+        # The process has no body if `_before_commit` has just crashed it.
+        if "freeze_mid_commit" in self._kinds and process.body is not None and call_type in _DURING_COMMIT:
+            self._maybe_freeze(process, "freeze_mid_commit", MID_COMMIT_PPM, _COMMIT_FREEZE_NS)
 
     def _before_commit(self, process: SimProcess, batch: ev.Batch) -> None:
-        kinds = self._kinds
-        draws = self._draws
-        address = f"{process.name}/{process.calls}"
+        address = f"{process.name}/{process.call_count}"
         for event in batch:
-            if isinstance(event, _SETTLING):
-                self._maybe_freeze(process, "freeze_before_settle", SETTLE_PPM, _SETTLE)
-            elif isinstance(event, ev.SubmissionAuthorised):
-                if (
-                    event.submission > 1
-                    and "ckpt_cut_at_resolve" in kinds
-                    and draws.ppm(RESOLVE_PPM, f"resolve/{address}")
-                ):
+            if isinstance(event, _SETTLING_EVENTS):
+                self._maybe_freeze(process, "freeze_before_settle", SETTLE_PPM, _SETTLE_FREEZE_NS)
+            elif isinstance(event, ev.SubmissionAuthorised) and event.submission > 1:
+                # The supervisor has just chosen a checkpoint to resume from, which must survive.
+                if "ckpt_cut_at_resolve" in self._kinds and self._draws.ppm(RESOLVE_PPM, f"resolve/{address}"):
                     self._faults.cut("checkpoint")
-            elif (
-                isinstance(event, ev.CallAuthorised)
-                and "crash_at_call_commit" in kinds
-                and draws.ppm(CALL_COMMIT_PPM, f"call_commit/{address}")
-            ):
-                if draws.below(_HALF, f"call_commit_after/{address}"):
-                    process.crash_after = True
-                else:
-                    self._faults.crash(process.pid, "crash_at_call_commit")
+            elif isinstance(event, ev.CallAuthorised):
+                self._maybe_crash(process, address)
+
+    def _maybe_crash(self, process: SimProcess, address: str) -> None:
+        """Possibly crash a supervisor just before or just after it records a call's authorisation."""
+        if "crash_at_call_commit" not in self._kinds or not self._draws.ppm(CALL_COMMIT_PPM, f"call_commit/{address}"):
+            return
+        after_commit = self._draws.below(2, f"call_commit_after/{address}") == 1
+        if after_commit:
+            process.crash_after = True
+        else:
+            self._faults.crash(process.pid, "crash_at_call_commit")
 
     def _maybe_freeze(
-        self, process: SimProcess, kind: str, ppm: int, span: tuple[int, int], *, counter: str | None = None
+        self, process: SimProcess, kind: str, ppm: int, range_ns: tuple[int, int], *, counter: str | None = None
     ) -> None:
-        address = f"{process.name}/{process.calls}"
+        """Freeze a process with probability `ppm`. The coverage `counter` defaults to the fault kind."""
+        address = f"{process.name}/{process.call_count}"
         if kind in self._kinds and self._draws.ppm(ppm, f"{kind}/{address}"):
-            for_ns = self._draws.span_ns(*span, f"{kind}_ns/{address}")
-            if process.supervises:
-                self._state.note("freeze", process.pid, str(for_ns))
+            for_ns = self._draws.span_ns(*range_ns, f"{kind}_ns/{address}")
+            if process.is_supervisor:
+                self._state.log_decision("freeze", process.pid, str(for_ns))
             process.freeze(self._state.now + for_ns, counter or kind)

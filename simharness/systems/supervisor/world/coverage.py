@@ -1,16 +1,20 @@
-"""The counters that a batch of seeds must have seen. A counter counts the seeds that saw it at least once (ruling K8).
+"""The hard cases that a sweep of the job supervisor must reach.
 
-A clean run only means something if the faults fired. A counter is raised where the effect shows in ground truth or in the record,
-never where the fault is drawn.
+A clean sweep means little if its faults had no effect. Each run therefore adds the names of the
+cases that it reaches to `WorldState.coverage`, and the sweep counts the seeds per name. With
+`--fail-unreached`, the sweep fails if a counter listed here is zero.
+
+When you add a counter, hit it where the effect becomes visible in the scheduler or the record, not
+where the fault is drawn. The prefix `esc_` stands for an escalation to the operator.
 """
 
 from collections.abc import Mapping
-from typing import Final
+from typing import Final, Literal
 
 from simharness.systems.supervisor.world.params import Shape
 
-_COMMON: Final[Mapping[Shape | None, str]] = {
-    None: """
+_COMMON: Final[Mapping[Shape | Literal["both"], str]] = {
+    "both": """
         start_refused start_dropped start_reply_lost late_start late_open late_stop create_after_cancel
         create_after_settlement find_omitted find_reply_late find_failed outage attempt_abandoned object_retired
         swept_after_settlement hold_by_person hold_by_policy resubmitted gave_up outcome_completed outcome_failed
@@ -25,24 +29,28 @@ _COMMON: Final[Mapping[Shape | None, str]] = {
     """,
     "kubeflow": "node_lost stop_on_lost_node node_fenced node_confirmed_dead",
 }
-"""Counters that at least one seed of fifty sees, by the shape that has them; None: both shapes."""
+"""The counters that at least one seed in fifty hits, by batch scheduler and separated by whitespace."""
 
-_RARE: Final[Mapping[Shape | None, str]] = {
-    None: """
+_RARE: Final[Mapping[Shape | Literal["both"], str]] = {
+    "both": """
         open_after_cancel manual_settled_without_abandon object_purged settled_after_purge id_reused outcome_lost
         esc_launch_exhausted esc_object_missing tombstone_refused_commit
     """,
     "slurm": "requeue_after_outcome bit_restored requeue_crashed auto_revived call_refused late_release",
 }
-"""The others. Only a large batch must see them."""
+"""The counters that only a large sweep can be expected to hit."""
 
 
 def required(shape: Shape, *, common_only: bool = False) -> tuple[str, ...]:
-    """Return the counters that a batch in this shape must have seen; `common_only` as for a merge request."""
+    """Return the counters required for a batch scheduler. Use `common_only` for small sweeps."""
     groups = [_COMMON] if common_only else [_COMMON, _RARE]
-    return tuple([name for group in groups for of in (None, shape) for name in group.get(of, "").split()])
+    names: list[str] = []
+    for group in groups:
+        names.extend(group["both"].split())
+        names.extend(group.get(shape, "").split())
+    return tuple(names)
 
 
 def missing(counts: Mapping[str, int], shape: Shape, *, common_only: bool = False) -> tuple[str, ...]:
-    """Return the required counters that no seed of the batch saw."""
+    """Return the required counters that no seed hit."""
     return tuple([name for name in required(shape, common_only=common_only) if not counts.get(name)])

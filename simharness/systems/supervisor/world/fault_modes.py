@@ -1,6 +1,13 @@
-"""Fault kinds, seed classes, and which fault modes a call may meet.
+"""The tables of faults that a simulated supervisor run can contain.
 
-Each seed includes a random subset of the kinds: turning everything on at once drowns each fault in the others.
+- A fault *kind*, such as `start_late`, is what a seed enables. Each seed enables only a random
+  subset, because with every kind enabled the faults would mask each other.
+- A fault *mode*, such as `late`, is what happens to an individual call.
+- A *seed class* biases a run towards one hard situation, such as a storm of requeues.
+
+`params.py` draws the kinds and the class, and `calls.py` draws each call's mode. Draws select by
+position, so reordering these tables changes existing runs. Rates are in parts per million (ppm).
+*Bounded* calls are the scheduler calls with a deadline: Hold, Release and Requeue.
 """
 
 from collections.abc import Mapping
@@ -16,10 +23,12 @@ BACKEND: Final = (
 )
 RECORD: Final = ("commit_fails", "commit_reply_lost")
 PROCESS: Final = ("sup_crash", "sup_drain", "sup_freeze", "revoke", "ckpt_power_cut", "machine_crash")
+"""The kinds that `actors.chaos` injects at random times."""
 TARGETED: Final = (
     *("freeze_before_settle", "crash_at_call_commit", "freeze_mid_commit", "stall_call", "slow_publish"),
     "ckpt_cut_at_resolve",
 )
+"""The kinds that `call_faults.py` injects at critical moments."""
 KINDS: Final = (*BACKEND, *RECORD, *PROCESS, *TARGETED)
 
 _MODES: Final[Mapping[str, Mapping[str, str]]] = {
@@ -43,8 +52,10 @@ _MODES: Final[Mapping[str, Mapping[str, str]]] = {
     "MemCommit": {"commit_fails": "fails", "commit_reply_lost": "reply_lost"},
     "FileCommit": {"commit_reply_lost": "reply_lost"},
 }
-"""Call -> fault kind -> mode. `FileCommit` is the last file operation of a commit."""
+"""For each call, the mode that each fault kind enables. `FileCommit` stands for the link and the directory
+sync that end a commit to the file store."""
 
+_BOUNDED_CALLS: Final = ("Hold", "Release", "Requeue")
 OUTAGE_NS: Final = 600 * SECOND
 """The length of an outage of the scheduler, in which no Find is answered."""
 OUTAGE_PPM: Final = 300_000
@@ -54,15 +65,15 @@ LASTING: Final[Mapping[str, tuple[str, ...]]] = {
     "Find": ("fails",),
     "Start": ("refused", "dropped"),
     **dict.fromkeys(("Open", "Stop", "ClearBit"), ("dropped", "ignored")),
-    **dict.fromkeys(("Hold", "Release", "Requeue"), ("refused", "dropped", "ignored")),
+    **dict.fromkeys(_BOUNDED_CALLS, ("refused", "dropped", "ignored")),
     "Cessation": ("dropped",),
 }
 """Backend call -> the modes in which it can fail forever."""
 
-POSSIBLE: Final[Mapping[str, frozenset[str]]] = {
+POSSIBLE_MODES: Final[Mapping[str, frozenset[str]]] = {
     call: frozenset((*_MODES.get(call, {}).values(), *LASTING.get(call, ()))) for call in (*_MODES, *LASTING)
 }
-"""Call -> the modes it has a use for."""
+"""All fault modes that apply to each call."""
 
 
 class SeedClass(NamedTuple):
@@ -71,19 +82,21 @@ class SeedClass(NamedTuple):
     forced: tuple[str, ...] = ()
     """Kinds that every seed of the class has."""
     start_ppm: int | None = None
-    """Rate of faults at a Start, if it is the class's own."""
+    """The fault rate of Start calls, or None for the seed's general rate."""
     call_ppm: int | None = None
-    """Rate of faults at a bounded call."""
+    """The fault rate of bounded calls, or None for the seed's general rate."""
     late_weight: int = 1
-    """How much likelier a bounded call's lateness is than another fault of it."""
+    """The weight of the `late` mode for bounded calls. Other modes have weight 1."""
     start_modes: tuple[str, ...] = ()
-    """The only modes of a Start, if the class narrows them."""
+    """If not empty, the only fault modes that a Start can have."""
     weights: tuple[tuple[str, int], ...] = ()
-    """The operator's commands; doing nothing weighs 120."""
+    """The weights with which the operator picks commands. Doing nothing has weight 120."""
     give_up: int = 6
+    """The weight of the `give_up` command."""
     resubmit: int = 30
+    """The weight of the `resubmit` command."""
     short_waits: bool = False
-    """START_WAIT is 10 s as often as 45 s."""
+    """Whether half of the seeds wait only 10 s for a Start's result, instead of 45 s."""
     first_answer_moot: bool = False
     """The operator answers each question once without doing anything about its cause."""
     storm: bool = False
@@ -97,12 +110,12 @@ def _command_weights(cancel: int, hold: int, release: int, requeue: int) -> tupl
 
 
 CLASSES: Final[Mapping[str, SeedClass]] = {
-    "plain": SeedClass(weights=_command_weights(8, 25, 65, 40)),
+    "plain": SeedClass(weights=_command_weights(cancel=8, hold=25, release=65, requeue=40)),
     "requeue_storm": SeedClass(
         forced=("call_late", "call_reply_lost", "call_past_deadline", "crash_at_call_commit", "requeue_crash"),
         call_ppm=650_000,
         late_weight=4,
-        weights=_command_weights(4, 8, 48, 300),
+        weights=_command_weights(cancel=4, hold=8, release=48, requeue=300),
         give_up=1,
         storm=True,
     ),
@@ -110,20 +123,20 @@ CLASSES: Final[Mapping[str, SeedClass]] = {
         forced=("call_late", "call_past_deadline"),
         call_ppm=650_000,
         late_weight=4,
-        weights=_command_weights(4, 200, 240, 40),
+        weights=_command_weights(cancel=4, hold=200, release=240, requeue=40),
         storm=True,
     ),
     "early_cancel": SeedClass(
         forced=("start_late", "start_reply_lost", "open_late"),
         start_ppm=650_000,
-        weights=_command_weights(400, 25, 65, 40),
+        weights=_command_weights(cancel=400, hold=25, release=65, requeue=40),
         short_waits=True,
     ),
     "launch_storm": SeedClass(
         forced=("start_late", "start_reply_lost", "find_omits", "stall_call"),
         start_ppm=850_000,
         start_modes=("late", "reply_lost"),
-        weights=_command_weights(4, 25, 65, 40),
+        weights=_command_weights(cancel=4, hold=25, release=65, requeue=40),
         short_waits=True,
         storm=True,
     ),
@@ -131,27 +144,30 @@ CLASSES: Final[Mapping[str, SeedClass]] = {
         forced=("start_refused", "sup_crash"),
         start_ppm=650_000,
         start_modes=("refused",),
-        weights=_command_weights(4, 25, 0, 0),
+        weights=_command_weights(cancel=4, hold=25, release=0, requeue=0),
         give_up=0,
         resubmit=0,
         first_answer_moot=True,
     ),
-    "lasting_fault": SeedClass(weights=_command_weights(6, 40, 240, 25), give_up=0, lasting=True),
+    "lasting_fault": SeedClass(
+        weights=_command_weights(cancel=6, hold=40, release=240, requeue=25), give_up=0, lasting=True
+    ),
 }
 
-CLASS_SHARES: Final = (
-    ("plain", 1),
-    ("long_waits", 1),
-    ("requeue_storm", 1),
-    ("hold_storm", 1),
-    ("early_cancel", 1),
-    ("launch_storm", 1),
-    ("lasting_fault", 1),
+CLASS_NAMES: Final = (
+    "plain",
+    "long_waits",
+    "requeue_storm",
+    "hold_storm",
+    "early_cancel",
+    "launch_storm",
+    "lasting_fault",
 )
+"""The classes that a seed draws from, with equal probability."""
 
 
 class CallFaults(NamedTuple):
-    """The faults of one kind of call: how often one fires, and which."""
+    """The fault rate of one type of call, and its modes. A mode is repeated to make it more likely."""
 
     ppm: int
     modes: tuple[str, ...]
@@ -166,23 +182,48 @@ class LastingFault(NamedTuple):
 
 
 def call_faults(kinds: frozenset[str], seed_class: SeedClass, rate_ppm: int) -> dict[str, CallFaults]:
-    """Return the faults of each call under a seed's parameters; a call that meets none is left out."""
+    """Return the enabled faults by call name, omitting calls that have none.
+
+    The extra key "outage" holds the probability of a scheduler outage.
+    """
     table: dict[str, CallFaults] = {}
-    for call, modes in _MODES.items():
-        bounded = call in ("Hold", "Release", "Requeue")
-        active: list[str] = []
-        for kind, mode in modes.items():
-            allowed = call != "Start" or not seed_class.start_modes or mode in seed_class.start_modes
-            if kind in kinds and allowed:
-                active += [mode] * (seed_class.late_weight if bounded and mode == "late" else 1)
-        own = seed_class.start_ppm if call == "Start" else seed_class.call_ppm if bounded else None
-        if active:
-            table[call] = CallFaults(rate_ppm if own is None else own, tuple(active))
+    for call in _MODES:
+        modes = _enabled_modes(call, kinds, seed_class)
+        if modes:
+            table[call] = CallFaults(_fault_rate_ppm(call, seed_class, rate_ppm), modes)
     if "outage" in kinds:
         table["outage"] = CallFaults(OUTAGE_PPM, ("fails",))
     return table
 
 
+def _enabled_modes(call: str, kinds: frozenset[str], seed_class: SeedClass) -> tuple[str, ...]:
+    modes: list[str] = []
+    for kind, mode in _MODES[call].items():
+        if kind not in kinds:
+            continue
+        if call == "Start" and seed_class.start_modes and mode not in seed_class.start_modes:
+            continue
+        weight = seed_class.late_weight if call in _BOUNDED_CALLS and mode == "late" else 1
+        modes.extend([mode] * weight)
+    return tuple(modes)
+
+
+def _fault_rate_ppm(call: str, seed_class: SeedClass, default_ppm: int) -> int:
+    if call == "Start" and seed_class.start_ppm is not None:
+        return seed_class.start_ppm
+    if call in _BOUNDED_CALLS and seed_class.call_ppm is not None:
+        return seed_class.call_ppm
+    return default_ppm
+
+
+# A late call would normally take effect within seconds and miss the interesting moments, so it
+# draws a *style* that says what to wait for:
+#   any      nothing
+#   window   the call's deadline
+#   edge     the last two seconds in which the call can take effect
+#   end      the end of its submission, or of any object that was allowed to run
+#   slow     90 seconds
+#   outcome  the job's outcome
+#   settled  the closing of the job's record
 STYLES_BOUNDED: Final = ("any", "window", "window", "edge", "edge", "end")
 STYLES_UNBOUNDED: Final = ("any", "any", "slow", "outcome", "settled")
-"""Hold-back styles of a late call: without them a late call lands within seconds, and the interesting moments are missed."""

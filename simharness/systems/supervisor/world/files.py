@@ -1,4 +1,8 @@
-"""Answers file calls over a crash disk, and knows what of it would outlive a power cut."""
+"""A simulated disk for the supervisor's file calls, which tracks what would survive a power cut.
+
+A world has two of these disks, one for the job's record and one for its checkpoints. As on a POSIX
+file system, a file is durable only once both its content and its directory have been synced.
+"""
 
 from collections.abc import Callable, Mapping
 from typing import Final
@@ -14,17 +18,20 @@ SURVIVE_PPM: Final = 300_000
 
 
 class Files:
-    """One simulated file system. Directory listings are cached: they are asked for more often than the disk changes."""
+    """One flat directory on a `CrashDisk`."""
 
     __slots__ = ("_data_durable", "_disk", "_listing", "_names_changed", "_names_durable")
 
     def __init__(self) -> None:
         self._disk = CrashDisk()
         self._listing: effects.FsListing | None = None
+        """The cached listing, or None after a change. Listings are far more frequent than changes."""
         self._data_durable: set[str] = set()
+        """The files whose content has been synced since it was last written."""
         self._names_durable: set[str] = set()
+        """The names that the last directory sync covered, unless they were replaced since."""
         self._names_changed = False
-        """Whether there was anything for a sync of the directory to do."""
+        """False if the directory has not changed since its last sync."""
 
     @property
     def epoch(self) -> int:
@@ -33,28 +40,28 @@ class Files:
 
     def listing(self) -> effects.FsListing:
         """Return every file with its content."""
-        names = self._listing
-        if names is None:
-            names = self._listing = effects.FsListing(epoch=self._disk.epoch, files=self._disk.contents())
-        return names
+        if self._listing is None:
+            self._listing = effects.FsListing(epoch=self._disk.epoch, files=self._disk.contents())
+        return self._listing
 
     def durable(self) -> list[str]:
         """Return the names whose entry and content would outlive a power cut now, sorted."""
         return sorted(self._names_durable & self._data_durable)
 
     def execute(self, call: effects.FsCall) -> effects.FsReply:
-        """Do what a file call asks for, at this instant."""
+        """Execute a file call and return its reply."""
         if isinstance(call, effects.FsList):
             return self.listing()
         if isinstance(call, effects.FsSyncDir) and not self._names_changed and call.epoch in (None, self._disk.epoch):
-            return effects.FsDone(epoch=self._disk.epoch)  # nothing to do, as after most reads
+            # Fast path: every read of the record syncs the directory, which is usually unchanged.
+            return effects.FsDone(epoch=self._disk.epoch)
         reply = perform(self._disk, call)
         if isinstance(reply, effects.FsDone):
-            self._follow(call)
+            self._track_durability(call)
         return reply
 
-    def _follow(self, call: effects.FsCall) -> None:
-        """Keep track of what is durable."""
+    def _track_durability(self, call: effects.FsCall) -> None:
+        """Update the durability sets and the cache after a successful call."""
         match call:
             case effects.FsSync(name=name):
                 self._data_durable.add(name)
@@ -73,14 +80,14 @@ class Files:
                 self._names_durable.discard(new)
             case _:
                 pass
-        self._changed()
+        self._mark_changed()
 
-    def _changed(self) -> None:
+    def _mark_changed(self) -> None:
         self._listing = None
         self._names_changed = True
 
     def cut(self, draw: Callable[[str], int]) -> bool:
-        """Lose power; return whether anything was lost with it."""
+        """Cut the power, and return whether any data was lost. `draw` decides what survives."""
         before = dict(self.listing().files)
         self._disk.power_cut(SURVIVE_PPM, draw)
         self._listing = None
@@ -90,9 +97,9 @@ class Files:
         return before != after
 
     def change(self, name: str, data: bytes | None) -> None:
-        """Change a file durably without a call, or remove it if `data` is None.
+        """Tamper with a file: replace it durably, or remove it if `data` is None.
 
-        The new content does not overwrite the old one, which may have other names.
+        The file is unlinked first, so other hard links keep the old content.
         """
         disk = self._disk
         disk.unlink(name)
@@ -100,7 +107,7 @@ class Files:
             disk.write(name, data)
             disk.sync(name)
         disk.sync_dir()
-        self._changed()
+        self._mark_changed()
 
 
 def batches_of(files: Mapping[str, bytes]) -> list[Batch]:

@@ -1,8 +1,15 @@
-"""The invariants, judged from acknowledged record events and ground truth alone.
+"""Check the supervisor's safety invariants during a simulated run.
 
-Nothing here comes from the system under test (ruling K7): the sets below are kept from raw event fields, so that a hole in the
-record's own legality cannot blind a check. Each invariant is checked at the transition that can break it; `everything` looks at
-what must hold at any time.
+The world notifies `InvariantChecker` of acknowledged events in the job's record (its event log), of
+changes in the scheduler, and of the supervisors' calls. Each invariant is checked at the transition
+that can break it. §12 of the design lists the invariants by number.
+
+This module deliberately imports nothing from the supervisor. It derives its own state from raw JSON
+events, so a bug in the supervisor's transition rules cannot hide a violation. In those events, "n"
+is the number of a *submission* (one try at running the job), and "a" the number of an *attempt*
+(one Start call for it). A Start creates a *gated* scheduler object, which cannot run until it is
+opened. Only a submission's *canonical* object may be opened, and the others are *retired*. An
+*incarnation* is one start of a process.
 """
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
@@ -10,7 +17,7 @@ from typing import Any, Final, NamedTuple
 
 PlainEvent = Mapping[str, Any]
 Batch = Any
-"""A batch as the record keeps it: compared, never looked into."""
+"""A batch of events. The checker only compares batches, or converts them with a `Plain` function."""
 
 Plain = Callable[[Batch], Sequence[PlainEvent]]
 
@@ -30,18 +37,19 @@ _AFTER_CANCEL: Final = frozenset(
         "resubmit_requested",
     }
 )
+"""The events that are illegal once the job is cancelled."""
 
 
-class _Basis(NamedTuple):
-    """The facts on which a proposed batch rests."""
+class _Proposal(NamedTuple):
+    """What a process could have known when it proposed a batch."""
 
     batch: Batch
     listed: tuple[str, ...]
-    """By the proposer's newest Find."""
-    resolving: int
-    """The greatest durable publication when the proposer's newest resolve began."""
-    proposing: int
-    """The greatest durable publication when the batch was proposed."""
+    """The objects listed by the proposer's latest Find."""
+    durable_at_lookup: int
+    """The newest durable checkpoint step when the proposer last listed the checkpoints."""
+    durable_at_proposal: int
+    """The newest durable checkpoint step when the batch was proposed."""
 
 
 class Violation(Exception):  # noqa: N818  # what the design calls it
@@ -53,8 +61,8 @@ class Violation(Exception):  # noqa: N818  # what the design calls it
         self.message = message
 
 
-class Watched:
-    """The state of one object of the job."""
+class ObjectMirror:
+    """The checker's copy of a scheduler object. `BackendObject` explains the fields."""
 
     __slots__ = ("alive", "bit", "gated", "held", "name", "opened", "revived", "running", "submission")
 
@@ -70,17 +78,20 @@ class Watched:
         self.running = False
 
     @property
-    def loose(self) -> bool:
+    def can_run(self) -> bool:
         """Whether the object can run, or could if the scheduler wanted."""
         return self.alive and (self.opened or not self.gated)
 
 
 class InvariantChecker:
-    """Keeps the shadow of the acknowledged record and a mirror of ground truth; raises `Violation`.
+    """Mirrors the acknowledged record and the scheduler, and raises `Violation` on a broken invariant.
+
+    Notifications must arrive in the order in which things happen: `proposed` before `acknowledge`,
+    `created` before `changed`, and `read_begins` before `read_ends`.
 
     Args:
         plain: Gives a batch as plain JSON values.
-        skip: The invariants to ignore (the second pass of the kill test leaves out X1).
+        skip: The invariants to ignore, to test whether another invariant catches the same bug.
     """
 
     def __init__(self, plain: Plain, skip: Iterable[str] = ()) -> None:
@@ -89,40 +100,54 @@ class InvariantChecker:
         self.acknowledged: list[Batch] = []
         self.violated: str | None = None
         """The invariant that was found broken."""
-        # --- the shadow
+
+        # What the acknowledged record says.
         self.outcome: str | None = None
         self.settled = False
         self.cleaned = False
         self.held = False
         self.manual = False
+        """Whether only the operator may abandon an attempt."""
         self.any_abandon = False
         self._cancel_version: int | None = None
         self._retry_bound = 3
-        self._current = 0
+        self._current_submission = 0
         self._attempts: set[tuple[int, int]] = set()
-        self._canonical: dict[int, str] = {}
+        """The authorised attempts, as (submission, attempt)."""
+        self._canonical_by_submission: dict[int, str] = {}
         self._retired: set[str] = set()
         self._verified: set[str] = set()
-        self._known: set[str] = set()
+        """The objects recorded as having ended for good."""
+        self._known_objects: set[str] = set()
         self._fenced: set[int] = set()
+        """The submissions that were given up because their node was lost."""
         self.over: set[int] = set()
+        """The submissions that have ended or used up their attempts."""
         self._ceased: set[int] = set()
-        # --- ground truth
-        self.objects: dict[str, Watched] = {}
-        self._loose: set[str] = set()
+        """The submissions whose hold ended because none of their processes was left ("cessation")."""
+
+        # The true state of the scheduler and of the checkpoint disk.
+        self.objects: dict[str, ObjectMirror] = {}
+        self._runnable_objects: set[str] = set()
         self._trainers: set[str] = set()
-        self._durable: set[int] = {0}
+        self._durable_steps: set[int] = {0}
+        """Step 0 stands for starting without a checkpoint."""
         self.greatest_durable = 0
-        # --- calls
-        self._started: set[tuple[int, int]] = set()
+
+        # What the processes have sent and seen.
+        self._started_attempts: set[tuple[int, int]] = set()
         self._opens_sent: set[str] = set()
-        self._found: dict[str, tuple[str, ...]] = {}
-        self._resolving: dict[str, int] = {}
-        self._rests_on: dict[int, list[_Basis]] = {}
+        self._last_listing: dict[str, tuple[str, ...]] = {}
+        """The objects that each incarnation's latest Find listed."""
+        self._durable_at_lookup: dict[str, int] = {}
+        """The value of `greatest_durable` when each incarnation last listed the checkpoints."""
+        self._proposals_by_version: dict[int, list[_Proposal]] = {}
         self._refused: set[str] = set()
+        """The incarnations that have rejected the record as corrupt."""
         self._tampered = False
-        self._late_reads: set[str] = set()
-        self._apply: dict[str, Callable[[PlainEvent, int], None]] = {
+        self._reads_after_tampering: set[str] = set()
+        """The incarnations whose current read began after the tampering, and so must fail."""
+        self._event_handlers: dict[str, Callable[[PlainEvent, int], None]] = {
             "job_declared": self._on_declared,
             "submission_authorised": self._on_submission,
             "attempt_authorised": self._on_attempt,
@@ -151,29 +176,29 @@ class InvariantChecker:
         return self._cancel_version is not None
 
     def fail(self, invariant: str, message: str) -> None:
-        """Raise, unless the invariant is left out.
+        """Report a violation, or return normally if the invariant is skipped.
 
         Raises:
-            Violation: If it is not.
+            Violation: Unless the invariant is skipped.
         """
         if invariant not in self._skip:
             raise self.broken(invariant, message)
 
     def broken(self, invariant: str, message: str) -> Violation:
-        """Take note of a broken invariant; return what is to be raised."""
+        """Mark an invariant as violated, even a skipped one, and return the exception to raise."""
         self.violated = invariant
         return Violation(invariant, message)
 
     # --- the record ----------------------------------------------------------------------------------------------
 
     def proposed(self, incarnation: str, version: int, batch: Batch) -> None:
-        """A batch may become version `version`: note what its decision rests on."""
-        resolving = self._resolving.get(incarnation, 0)
-        basis = _Basis(batch, self._found.get(incarnation, ()), resolving, self.greatest_durable)
-        self._rests_on.setdefault(version, []).append(basis)
+        """Remember what a process could have known when it tried to commit `batch` as `version`."""
+        durable_at_lookup = self._durable_at_lookup.get(incarnation, 0)
+        proposal = _Proposal(batch, self._last_listing.get(incarnation, ()), durable_at_lookup, self.greatest_durable)
+        self._proposals_by_version.setdefault(version, []).append(proposal)
 
     def acknowledge(self, version: int, batch: Batch) -> None:
-        """A commit has said `ok`, or a read has returned the batch: it must stay in the record (invariant 3)."""
+        """Check and apply a batch that a commit has confirmed or a read has returned."""
         known = self.acknowledged
         if version <= len(known):
             if known[version - 1] is not batch and known[version - 1] != batch:
@@ -182,29 +207,32 @@ class InvariantChecker:
         if version != len(known) + 1:
             self.fail("3", f"version {version} is acknowledged, but {len(known) + 1} never was")
         known.append(batch)
-        apply = self._apply
+        handlers = self._event_handlers
         for event in self._plain(batch):
             kind = event[KIND]
             if self._cancel_version is not None and kind in _AFTER_CANCEL:
                 self.fail("2", f"{kind} at version {version}, after the cancel at {self._cancel_version}")
             if self.held and kind in _LAUNCHES:
                 self.fail("X3", f"{kind} at version {version}, while the record says held")
-            handler = apply.get(kind)
+            handler = handlers.get(kind)
             if handler is not None:
                 handler(event, version)
 
     def survived(self, batches: Sequence[Batch]) -> None:
-        """The record's machine is back after a power cut: what was acknowledged must still be there (invariant 3)."""
+        """Check that the batches left after a power cut include all acknowledged ones."""
         if self._tampered:
             return
         for index, batch in enumerate(self.acknowledged):
             if index >= len(batches) or batches[index] != batch:
                 self.fail("3", f"version {index + 1} was acknowledged and is lost after a power cut")
 
-    def _bases(self, version: int) -> list[_Basis]:
-        """Return what the acknowledged batch rests on. Two may propose the same at one instant: then either may be it."""
+    def _matching_proposals(self, version: int) -> list[_Proposal]:
+        """Return the proposals that match an acknowledged batch.
+
+        There can be several, because two processes may propose identical batches at the same time.
+        """
         batch = self.acknowledged[version - 1]
-        return [basis for basis in self._rests_on.get(version, ()) if basis.batch == batch]
+        return [proposal for proposal in self._proposals_by_version.get(version, ()) if proposal.batch == batch]
 
     def _on_declared(self, event: PlainEvent, _version: int) -> None:
         self.manual = event["abandon"] == "manual"
@@ -213,18 +241,26 @@ class InvariantChecker:
     def _on_submission(self, event: PlainEvent, version: int) -> None:
         submission = event["n"]
         resume = event["resume"]
-        self._current = submission
+        self._current_submission = submission
         if submission > 1:
-            least = min([basis.resolving for basis in self._bases(version)], default=0)
-            if resume < least:
-                self.fail("10", f"submission {submission} resumes at {resume}, below the durable publication {least}")
-            before = min([basis.proposing for basis in self._bases(version - 1)], default=0)
-            if resume < before:
+            durable_at_lookup = min(
+                [proposal.durable_at_lookup for proposal in self._matching_proposals(version)], default=0
+            )
+            if resume < durable_at_lookup:
                 self.fail(
                     "10",
-                    f"submission {submission} resumes at {resume}, {before} was durable before version {version - 1}",
+                    f"submission {submission} resumes at {resume}, below the durable publication {durable_at_lookup}",
                 )
-            if resume not in self._durable:
+            # This catches a supervisor that reuses an old lookup, which the check above would accept.
+            durable_earlier = min(
+                [proposal.durable_at_proposal for proposal in self._matching_proposals(version - 1)], default=0
+            )
+            if resume < durable_earlier:
+                self.fail(
+                    "10",
+                    f"submission {submission} resumes at {resume}, {durable_earlier} was durable before version {version - 1}",
+                )
+            if resume not in self._durable_steps:
                 self.fail("10", f"submission {submission} resumes at {resume}, which is not durable")
 
     def _on_attempt(self, event: PlainEvent, _version: int) -> None:
@@ -234,20 +270,20 @@ class InvariantChecker:
         self.any_abandon = True
 
     def _on_seen(self, event: PlainEvent, _version: int) -> None:
-        self._known.add(event["obj"])
+        self._known_objects.add(event["obj"])
 
     def _on_chosen(self, event: PlainEvent, _version: int) -> None:
         submission = event["n"]
         obj = event["obj"]
-        if self._canonical.setdefault(submission, obj) != obj:
+        if self._canonical_by_submission.setdefault(submission, obj) != obj:
             self.fail(
                 "12",
-                f"submission {submission} had the canonical object {self._canonical[submission]} and now has {obj}",
+                f"submission {submission} had the canonical object {self._canonical_by_submission[submission]} and now has {obj}",
             )
 
     def _on_retired(self, event: PlainEvent, _version: int) -> None:
         self._retired.add(event["obj"])
-        self._look_at(event["obj"])
+        self._check_object(event["obj"])
 
     def _on_fence(self, event: PlainEvent, _version: int) -> None:
         self._fenced.add(event["n"])
@@ -258,10 +294,10 @@ class InvariantChecker:
     def _on_verified(self, event: PlainEvent, _version: int) -> None:
         obj = event["obj"]
         self._verified.add(obj)
-        seen = self.objects.get(obj)
-        if seen is not None and seen.bit and event[KIND] == "stop_verified":
+        job_object = self.objects.get(obj)
+        if job_object is not None and job_object.bit and event[KIND] == "stop_verified":
             self.fail("X1", f"{obj} is recorded as stopped while its requeue bit is set")
-        self._look_at(obj)
+        self._check_object(obj)
 
     def _on_hold(self, _event: PlainEvent, _version: int) -> None:
         self.held = True
@@ -271,7 +307,7 @@ class InvariantChecker:
         if event["by"] == "cessation":
             if self._trainers:
                 self.fail("X2", f"released by cessation while {', '.join(sorted(self._trainers))} is alive")
-            self._ceased.add(self._current)
+            self._ceased.add(self._current_submission)
 
     def _on_resubmit(self, _event: PlainEvent, _version: int) -> None:
         self.held = False
@@ -288,48 +324,52 @@ class InvariantChecker:
 
     def _on_cleanup(self, _event: PlainEvent, version: int) -> None:
         self.cleaned = True
-        for obj in sorted(self._known.union(*[basis.listed for basis in self._bases(version)])):
-            seen = self.objects.get(obj)
-            if seen is not None and seen.alive:
+        for obj in sorted(
+            self._known_objects.union(*[proposal.listed for proposal in self._matching_proposals(version)])
+        ):
+            job_object = self.objects.get(obj)
+            if job_object is not None and job_object.alive:
                 self.fail("16", f"clean-up is complete while {obj} is alive")
-        self._look_at_loose()
+        self._check_runnable_objects()
 
     def _on_settled(self, _event: PlainEvent, _version: int) -> None:
         self.settled = True
-        self._look_at_loose()
-        self._look_at_alive()
+        self._check_runnable_objects()
+        self._check_nothing_alive()
 
     # --- ground truth --------------------------------------------------------------------------------------------
 
     def created(self, obj: str, *, gated: bool) -> None:
         """A Start has created an object of the job."""
-        seen = self.objects[obj] = Watched(obj)
+        job_object = self.objects[obj] = ObjectMirror(obj)
         if not gated:
-            seen.gated = False
-            seen.opened = True
-            self._look_at(obj)
+            job_object.gated = False
+            job_object.opened = True
+            self._check_object(obj)
         if self.settled:
-            self._look_at_alive()
+            self._check_nothing_alive()
 
     def changed(self, obj: str, field: str, old: Any, new: Any) -> None:
-        """A field of an object has changed: `state`, `gated`, `opened`, `held`, `bit` or `revived`."""
-        seen = self.objects[obj]
+        """Mirror and check a change to `state`, `gated`, `opened`, `held`, `bit` or `revived`."""
+        job_object = self.objects[obj]
         if field == "state":
-            seen.running = new == "running"
+            job_object.running = new == "running"
             alive = new != "ended"
-            if seen.submission in self._ceased and (alive and (not seen.alive or seen.running)) and old != "stopping":
+            revives_or_runs = alive and (not job_object.alive or job_object.running)
+            if job_object.submission in self._ceased and revives_or_runs and old != "stopping":
                 self.fail("X2", f"{obj} lives on after its submission was released by cessation")
-            seen.alive = alive
+            job_object.alive = alive
         elif field == "held":
-            if seen.alive and old and self.held and self._cancel_version is None and self.outcome is None:
+            must_stay_held = self.held and self._cancel_version is None and self.outcome is None
+            if job_object.alive and old and must_stay_held:
                 self.fail("15", f"the hold of {obj} is undone while the record says held")
-            seen.held = new
+            job_object.held = new
             return
         else:
-            setattr(seen, field, new)
+            setattr(job_object, field, new)
             if field == "bit":
                 return
-        self._look_at(obj)
+        self._check_object(obj)
 
     def trainer(self, key: str, *, alive: bool) -> None:
         """A trainer has started or ended."""
@@ -340,23 +380,23 @@ class InvariantChecker:
 
     def durable(self, steps: Iterable[int]) -> None:
         """Checkpoints of these steps are durable from now on."""
-        self._durable.update(steps)
-        self.greatest_durable = max(self._durable)
+        self._durable_steps.update(steps)
+        self.greatest_durable = max(self._durable_steps)
 
     def listed(self, steps: Iterable[int]) -> None:
-        """The checkpoint disk is back after a power cut: its greatest durable publication must be listed (invariant 10)."""
+        """Check that the checkpoints left after a power cut include the newest durable one."""
         if self.greatest_durable and self.greatest_durable not in steps:
             self.fail("10", f"the durable publication {self.greatest_durable} is lost after a power cut")
 
     def stop_landed(self, obj: str) -> None:
-        """A Stop lands on an object (invariant 5)."""
-        seen = self.objects.get(obj)
-        if seen is not None and seen.alive and self.running_canonical() == obj:
+        """Check that a Stop does not hit the object that is supposed to be running."""
+        job_object = self.objects.get(obj)
+        if job_object is not None and job_object.alive and self.running_canonical() == obj:
             self.fail("5", f"a Stop lands on {obj}, the canonical object of the running submission")
 
     def running_canonical(self) -> str | None:
         """Return the canonical object of the running submission, if there is one."""
-        submission = self._current
+        submission = self._current_submission
         if (
             self._cancel_version is not None
             or self.outcome is not None
@@ -364,12 +404,12 @@ class InvariantChecker:
             or submission in self.over
         ):
             return None
-        return self._canonical.get(submission)
+        return self._canonical_by_submission.get(submission)
 
     # --- calls and reads -----------------------------------------------------------------------------------------
 
     def issued(self, incarnation: str, version: int, call: str, subject: str) -> None:
-        """An incarnation decides on a backend call, from the record as it stood at `version`."""
+        """Check a scheduler call that a supervisor decided on after reading the record at `version`."""
         if incarnation in self._refused:
             self.fail("8", f"{incarnation} sends {call} after it refused the record")
         if call == "Open":
@@ -378,30 +418,30 @@ class InvariantChecker:
                 self.fail("13", f"Open of {subject} from version {version}, the cancel is at {self._cancel_version}")
         elif call == "Start":
             submission, attempt = map(int, subject.split("/"))
-            if (submission, attempt) in self._started:
+            if (submission, attempt) in self._started_attempts:
                 self.fail("14", f"a second Start of attempt {subject}")
             if (submission, attempt) not in self._attempts:
                 self.fail("14", f"Start of attempt {subject}, which is not authorised")
             if attempt > self._retry_bound:
                 self.fail("14", f"Start of attempt {subject}, beyond the bound of {self._retry_bound}")
-            self._started.add((submission, attempt))
+            self._started_attempts.add((submission, attempt))
 
     def found(self, incarnation: str, objs: Sequence[str]) -> None:
         """A Find of the incarnation has listed these objects."""
-        self._found[incarnation] = tuple(objs)
+        self._last_listing[incarnation] = tuple(objs)
 
     def resolves(self, incarnation: str) -> None:
-        """The incarnation lists the checkpoints: what is durable now must not be missed (invariant 10)."""
-        self._resolving[incarnation] = self.greatest_durable
+        """Note that a supervisor lists the checkpoints. It must find those that are durable now."""
+        self._durable_at_lookup[incarnation] = self.greatest_durable
 
     def tampered(self) -> None:
-        """The record was tampered with. Checks that read it end."""
+        """Note that a fault has corrupted the record, so every read that begins later must fail."""
         self._tampered = True
 
     def read_begins(self, incarnation: str) -> None:
         """A read of the record begins."""
         if self._tampered:
-            self._late_reads.add(incarnation)
+            self._reads_after_tampering.add(incarnation)
 
     def read_ends(self, incarnation: str, *, refused: bool) -> None:
         """A read of the record has succeeded, or has been refused as corrupt (invariant 8)."""
@@ -409,61 +449,64 @@ class InvariantChecker:
             self._refused.add(incarnation)
             if not self._tampered:
                 self.fail("3", f"{incarnation} refuses a record that nobody has touched")
-        elif incarnation in self._late_reads:
+        elif incarnation in self._reads_after_tampering:
             self.fail("8", f"{incarnation} accepts a record that was tampered with")
-        self._late_reads.discard(incarnation)
+        self._reads_after_tampering.discard(incarnation)
 
     # --- what must hold at any time ------------------------------------------------------------------------------
 
-    def _look_at(self, obj: str) -> None:
-        """Check everything that one object can break."""
-        seen = self.objects.get(obj)
-        if seen is None:
+    def _check_object(self, obj: str) -> None:
+        """Update `_runnable_objects` for an object, and check the invariants that the object can break."""
+        job_object = self.objects.get(obj)
+        if job_object is None:
             return
-        if not seen.loose:
-            self._loose.discard(obj)
-            if seen.opened:
-                self._look_at_opened(seen)
-            if seen.alive:
+        if not job_object.can_run:
+            self._runnable_objects.discard(obj)
+            if job_object.opened:
+                self._check_opened(job_object)
+            if job_object.alive:
                 if obj in self._verified:
                     self.fail("X1", f"{obj} is alive, but is recorded as stopped")
                 if self.settled:
-                    self._look_at_alive()
+                    self._check_nothing_alive()
             return
         if obj in self._verified:
             self.fail("X1", f"{obj} is alive, but is recorded as stopped")
-        self._look_at_opened(seen)
-        self._loose.add(obj)
-        self._look_at_loose()
+        self._check_opened(job_object)
+        self._runnable_objects.add(obj)
+        self._check_runnable_objects()
 
-    def _look_at_opened(self, seen: Watched) -> None:
-        if seen.name not in self._opens_sent and not seen.revived:
-            self.fail("4", f"{seen.name} is open, but no Open was ever sent for it")
-        if seen.name in self._retired:
-            self.fail("6", f"{seen.name} is retired and opened")
+    def _check_opened(self, job_object: ObjectMirror) -> None:
+        if job_object.name not in self._opens_sent and not job_object.revived:
+            self.fail("4", f"{job_object.name} is open, but no Open was ever sent for it")
+        if job_object.name in self._retired:
+            self.fail("6", f"{job_object.name} is retired and opened")
 
-    def _look_at_loose(self) -> None:
-        """Check what is opened and alive: at most one (11), none after settlement (7) or after clean-up (16)."""
-        loose = self._loose
-        if not loose:
+    def _check_runnable_objects(self) -> None:
+        """Check that at most one object can run, and none after settlement or clean-up."""
+        runnable = self._runnable_objects
+        if not runnable:
             return
-        if len(loose) > 1:
-            self.fail("11", f"{' and '.join(sorted(loose))} are opened and alive at once")
+        if len(runnable) > 1:
+            self.fail("11", f"{' and '.join(sorted(runnable))} are opened and alive at once")
         if self.settled:
-            self.fail("7", f"{min(loose)} is alive and not gated after settlement")
+            self.fail("7", f"{min(runnable)} is alive and not gated after settlement")
         if self.cleaned:
-            self.fail("16", f"{min(loose)} is opened and alive after clean-up was complete")
+            self.fail("16", f"{min(runnable)} is opened and alive after clean-up was complete")
 
-    def _look_at_alive(self) -> None:
-        """Check the second half of 7: under the manual policy without an Abandon nothing is alive after settlement."""
+    def _check_nothing_alive(self) -> None:
+        """Check that not even a gated object outlives the settlement, under the manual policy.
+
+        An abandoned Start may still create an object at any time, so runs with one are exempt.
+        """
         if self.settled and self.manual and not self.any_abandon:
-            for seen in self.objects.values():
-                if seen.alive:
-                    self.fail("7", f"{seen.name} is alive after settlement, manual and without an Abandon")
+            for job_object in self.objects.values():
+                if job_object.alive:
+                    self.fail("7", f"{job_object.name} is alive after settlement, manual and without an Abandon")
 
     def everything(self) -> None:
-        """Look at every object again."""
+        """Recheck all objects."""
         for obj in self.objects:
-            self._look_at(obj)
-        self._look_at_loose()
-        self._look_at_alive()
+            self._check_object(obj)
+        self._check_runnable_objects()
+        self._check_nothing_alive()

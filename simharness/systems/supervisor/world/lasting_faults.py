@@ -1,6 +1,9 @@
-"""A world that is driven by hand while one kind of backend call fails forever, and the bound of its liveness in seconds.
+"""A scripted supervisor run that checks liveness while one type of scheduler call keeps failing.
 
-Supervisors take each step as soon as they can, so a late question is their fault and not the schedule's.
+The liveness property and the tests use `DrivenJob` to play both the scheduler and the operator.
+Within a time limit, the job must then be queued or running, be finished, or have an open question
+to the operator. Supervisors run as soon as they are ready, so a missed limit cannot be blamed on an
+unfair schedule.
 """
 
 from collections.abc import Iterable, Mapping
@@ -13,14 +16,14 @@ from simharness.systems.supervisor.state import JobState
 from simharness.systems.supervisor.world.fault_modes import LastingFault
 from simharness.systems.supervisor.world.params import Shape, draw
 from simharness.systems.supervisor.world.schedule import ENV, parse
-from simharness.systems.supervisor.world.schedule_source import Draws, HypothesisSchedule
+from simharness.systems.supervisor.world.schedule_source import JOB, Draws, HypothesisSchedule
 from simharness.systems.supervisor.world.world import World
 
 BOUND_S: Final = 360
-"""Three Starts of 45 s each, 180 s until a question, and some polls."""
+"""The time limit: three Start attempts of 45 s each, 180 s until a question is due, and some polls."""
 BOUND_WITH_RESTARTS_S: Final = 720
 """The bound if supervisors crash again and again. Each runs for at least 20 s and is then down for up to 60 s."""
-_LOOK_S: Final = 20
+_CHECK_INTERVAL_S: Final = 20
 
 Action = tuple[str, int]
 """A command of the operator or an act of the scheduler, and the seconds that pass after it."""
@@ -36,9 +39,9 @@ NEEDS: Final[Mapping[str, tuple[Action, ...]]] = {
     "ClearBit": (("place", 10), ("crashed_requeue", 0), ("complete", 0)),
     "Cessation": (("place", 10), ("preempt", 0)),
 }
-"""Backend call -> the actions after which a launched job needs it. A Cessation also needs a shared checkpoint."""
+"""For each call, the actions that make a supervisor send it. Cessation also needs `shared` checkpoints."""
 
-_PLAIN: Final[Mapping[str, Any]] = {
+_FAULT_FREE_PROFILE: Final[Mapping[str, Any]] = {
     "class": "plain",
     "store": "memory",
     "supervisors": 1,
@@ -52,7 +55,9 @@ _PLAIN: Final[Mapping[str, Any]] = {
 
 
 class DrivenJob:
-    """One job without random faults. The caller acts as the scheduler and as the operator.
+    """One job without random faults, driven by the caller.
+
+    A typical test calls `wait` to let the job launch, then `fail`, `act` and `check_liveness`.
 
     Args:
         shape: The scheduler.
@@ -66,13 +71,14 @@ class DrivenJob:
     ) -> None:
         draws = Draws.of_seed(seed)
         self._schedule = HypothesisSchedule()
-        profile = draw(draws, shape, {**_PLAIN, **(given or {})})
+        profile = draw(draws, shape, {**_FAULT_FREE_PROFILE, **(given or {})})
         self.world = World(draws, profile, schedule=self._schedule, bugs=bugs)
         self.lifetime_s: int | None = None
         """If set, each supervisor crashes after so many seconds."""
-        self._born: dict[str, int] = {}
+        self._started_ns: dict[str, int] = {}
+        """When `wait` first saw each incarnation (one start of a process) running."""
         self._requeue: tuple[str, int] | None = None
-        """The execution that the operator wants requeued."""
+        """The execution that the operator wants requeued, as its object and requeue count."""
 
     @property
     def record(self) -> JobState:
@@ -81,9 +87,11 @@ class DrivenJob:
 
     @property
     def canonical(self) -> BackendObject | None:
-        """The canonical object of the last submission, as the scheduler has it."""
-        current = self.record.current
-        return next((one for one in self.world.scheduler.objects() if current and one.obj == current.canonical), None)
+        """The scheduler object that was chosen to run the latest submission, if it exists."""
+        submission = self.record.current
+        if submission is None or submission.canonical is None:
+            return None
+        return self.world.scheduler.backend.get(JOB, submission.canonical)
 
     def play(self, *entries: str) -> None:
         """Perform entries of a schedule, such as `0 person cancel`.
@@ -97,15 +105,20 @@ class DrivenJob:
                 self.world.step()
 
     def wait(self, seconds: int) -> None:
-        """Let each process go on whenever it is ready."""
+        """Let time pass, running each process as soon as it is ready."""
         world = self.world
         end_ns = self.world.now + seconds * NS_PER_S
-        while (first := min((at_ns, pid) for pid, at_ns in world.ready.items()))[0] <= end_ns:
-            at_ns, pid = first
+        while True:
+            at_ns, pid = min((ready_ns, pid) for pid, ready_ns in world.ready.items())
+            if at_ns > end_ns:
+                break
             process = world.by_pid[pid]
-            age_ns = 0 if process.body is None else at_ns - self._born.setdefault(process.name, at_ns)
-            dies = process.supervises and self.lifetime_s is not None and age_ns >= self.lifetime_s * NS_PER_S
-            self.play(f"{max(0, at_ns - world.now)} {'crash' if dies else 'run'} {pid}")
+            age_ns = 0
+            if process.body is not None:
+                age_ns = at_ns - self._started_ns.setdefault(process.name, at_ns)
+            is_too_old = self.lifetime_s is not None and age_ns >= self.lifetime_s * NS_PER_S
+            verb = "crash" if process.is_supervisor and is_too_old else "run"
+            self.play(f"{max(0, at_ns - world.now)} {verb} {pid}")
         self.play(f"{end_ns - world.now} idle")
 
     def fail(self, call: str, mode: str) -> None:
@@ -117,60 +130,74 @@ class DrivenJob:
         self.world.calls.lasting = None
 
     def act(self, actions: Iterable[Action]) -> None:
-        """Perform the actions that are possible. `crashed_requeue` is a requeue that leaves its bit set."""
+        """Perform the actions in order, skipping any that are impossible.
+
+        `crashed_requeue` is a requeue during which the scheduler crashes, leaving the object's
+        requeue permission set.
+        """
         for name, seconds in actions:
-            one = self.canonical
+            job_object = self.canonical
             calls = self.world.calls
             if name == "crashed_requeue":
-                before = calls.lasting
+                previous_fault = calls.lasting
                 calls.lasting = LastingFault("Requeue", "crash")
                 self.act([("requeue", 10)])
-                calls.lasting = before
+                calls.lasting = previous_fault
             elif name not in ENV:
                 self.play(f"0 person {name}")
-            elif one is not None:
-                self.play(f"0 env {one.obj} {name}")
-            if name == "requeue" and self.record.requeue_requested and one is not None and one.state == "running":
-                self._requeue = one.obj, one.runs
+            elif job_object is not None:
+                self.play(f"0 env {job_object.obj} {name}")
+            if (
+                name == "requeue"
+                and self.record.requeue_requested
+                and job_object is not None
+                and job_object.state == "running"
+            ):
+                self._requeue = job_object.obj, job_object.runs
             self.wait(seconds)
 
     def unfinished(self) -> str | None:
-        """Return what the supervisors still have to bring about, by ground truth; None if the job is settled, queued or running."""
+        """Describe what supervisors still have to do, or return None if the job is as its record demands."""
         record = self.record
-        one = self.canonical
+        job_object = self.canonical
         fault = self.world.calls.lasting
         if record.settled:
             return None
-        if one is None or not record.keeps(one.obj) or not one.alive or one.lost:
+        if job_object is None or not record.keeps(job_object.obj) or not job_object.alive or job_object.lost:
             return "a running job or the settlement"
-        lacks = {
+        outstanding = {
             "a listing": fault is not None and fault.call == "Find",
-            "the Open": one.gated,
-            "the Release": one.held,
-            "the Requeue": self._requeue == (one.obj, one.runs),
-            "the ClearBit": one.bit,
+            "the Open": job_object.gated,
+            "the Release": job_object.held,
+            "the Requeue": self._requeue == (job_object.obj, job_object.runs),
+            "the ClearBit": job_object.bit,
         }
-        return next((what for what, is_missing in lacks.items() if is_missing), None)
+        return next((description for description, is_missing in outstanding.items() if is_missing), None)
 
     def check_liveness(self) -> None:
-        """Wait for progress or a question, but not beyond the bound.
+        """Run until the supervisors have done their work or asked the operator, up to the time limit.
 
         Raises:
             AssertionError: If neither comes, or if a job that is over runs on although Stops work.
         """
         bound_s = BOUND_S if self.lifetime_s is None else BOUND_WITH_RESTARTS_S
         fault = self.world.calls.lasting
-        for _ in range(bound_s // _LOOK_S):
-            self.wait(_LOOK_S)
+        for _ in range(bound_s // _CHECK_INTERVAL_S):
+            self.wait(_CHECK_INTERVAL_S)
             missing = None if self.questions() else self.unfinished()
-            for one in self.world.scheduler.objects():
-                can_stop = one.obj in self.record.objects and not one.lost and (fault is None or fault.call != "Stop")
-                if self.record.outcome is not None and one.alive and can_stop:
-                    missing = f"the Stop of {one.obj}"
+            # An open question is no excuse for letting a finished job run on.
+            for job_object in self.world.scheduler.objects():
+                can_stop = (
+                    job_object.obj in self.record.objects
+                    and not job_object.lost
+                    and (fault is None or fault.call != "Stop")
+                )
+                if self.record.outcome is not None and job_object.alive and can_stop:
+                    missing = f"the Stop of {job_object.obj}"
             if missing is None:
                 return
         raise AssertionError(f"after {bound_s} s the job still waits for {missing}; questions: {self.questions()}")
 
     def questions(self) -> list[str]:
         """Return the ids of the open questions."""
-        return [asked.id for asked in self.record.escalations.values() if asked.answered_at is None]
+        return [question.id for question in self.record.escalations.values() if question.answered_at is None]

@@ -1,4 +1,9 @@
-"""The operator: commands at random moments, and answers to what the supervisors ask."""
+"""The simulated human operator, who issues random commands and answers supervisors' questions.
+
+The operator communicates with the supervisors by committing events to the job's record (its shared
+event log). `ProcessTable` either runs `Operator.live` as the process `person`, or calls
+`Operator.act_now` for each operator entry of a written schedule.
+"""
 
 from typing import TYPE_CHECKING, Final, cast
 
@@ -17,10 +22,12 @@ if TYPE_CHECKING:
     from simharness.systems.supervisor.world.processes import Body, SimProcess
     from simharness.systems.supervisor.world.record import WatchedStore
 
-_NOTHING: Final = ("none", 120)
+_NO_COMMAND: Final = ("none", 120)
+"""The choice of issuing no command, and its weight."""
 _RELEASE_WHILE_CEASING: Final = 4
+"""The low weight of `release` during a hold that ends by itself once the old processes exit."""
 _ANSWER_PPM: Final = 700_000
-_NAMES: Final = {
+_COMMAND_BY_EVENT: Final = {
     ev.CancelRequested: "cancel",
     ev.Hold: "hold",
     ev.Release: "release",
@@ -31,70 +38,76 @@ _NAMES: Final = {
 
 
 class Operator:
-    """Reads the record and commits requests; on a conflict it just tries again later."""
+    """Chooses and commits the operator's actions. An action whose commit conflicts is dropped."""
 
     def __init__(self, world: WorldState) -> None:
         self._world = world
-        self._class = CLASSES[world.profile.seed_class]
-        self._judged: JobState | None = None
-        self._possible: list[Command] = []
-        """The commands that the record takes as it was judged last."""
+        self._seed_class = CLASSES[world.profile.seed_class]
+        self._cached_state: JobState | None = None
+        self._cached_commands: list[Command] = []
+        """The commands that are legal in `_cached_state`."""
 
     def live(self, process: "SimProcess") -> "Body":
-        """Act every 5 to 60 s, every 2 to 15 s in the storms; in the quiet phase answer within seconds and do nothing else."""
+        """Act at random intervals until the record is pruned or corrupt.
+
+        In the final, fault-free (quiet) phase, only answer questions, and do so within seconds.
+        """
         world = self._world
         stream = process.stream
         store = world.store_of(process)
         quiet = world.quiet
-        low, high = (2, 15) if self._class.storm else (5, 60)
-        if self._class.short_waits and not self._class.storm:
+        min_wait_s, max_wait_s = (2, 15) if self._seed_class.storm else (5, 60)
+        if self._seed_class.short_waits and not self._seed_class.storm:
+            # Only the `early_cancel` class has these settings.
             wait_ns = span_ns(stream, 2 * NS_PER_S, 90 * NS_PER_S)
         else:
-            wait_ns = span_ns(stream, low * NS_PER_S, high * NS_PER_S)
-        number = 0
-        have = 0
+            wait_ns = span_ns(stream, min_wait_s * NS_PER_S, max_wait_s * NS_PER_S)
+        commit_count = 0
+        known_version = 0
         while True:
-            yield effects.Sleep(until_ns=world.now + (span_ns(stream, NS_PER_S, 4 * NS_PER_S) if quiet else wait_ns))
-            wait_ns = span_ns(stream, low * NS_PER_S, high * NS_PER_S)
-            state = yield from self._look(store, have)
+            if quiet:
+                wait_ns = span_ns(stream, NS_PER_S, 4 * NS_PER_S)
+            yield effects.Sleep(until_ns=world.now + wait_ns)
+            wait_ns = span_ns(stream, min_wait_s * NS_PER_S, max_wait_s * NS_PER_S)
+            state = yield from self._read_state(store, known_version)
             if state is None:
                 return
-            have = state.version
-            batch = self._wish(state, stream, quiet=quiet)
+            known_version = state.version
+            batch = self._draw_action(state, stream, quiet=quiet)
             if batch:
-                number += 1
+                commit_count += 1
                 try:
-                    reply = yield from store.commit(state.version, batch, f"{process.name}#{number}")
+                    reply = yield from store.commit(state.version, batch, f"{process.name}#{commit_count}")
                 except RecordCorrupt:
                     return
                 if isinstance(reply, effects.Committed):
-                    world.note("person", *_entry_of(batch))
+                    world.log_decision("person", *_schedule_words(batch))
 
-    def at_once(self, process: "SimProcess", what: str, escalation: str) -> "Body":
-        """Read, then commit one command, or the answer to one question: what an entry of a schedule asks for."""
+    def act_now(self, process: "SimProcess", action: str, question_id: str) -> "Body":
+        """Commit one command, or answer `question_id` if `action` is "answer". Return whether it worked."""
         store = self._world.store_of(process)
-        state = yield from self._look(store, 0)
+        state = yield from self._read_state(store, 0)
         if state is None or state.settled:
             return False
-        if what == "answer":
-            question = state.escalations.get(escalation)
+        if action == "answer":
+            question = state.escalations.get(question_id)
             if question is None or question.answered_at is not None:
                 return False
             batch = self._answer(state, question, resubmit=True)
         else:
-            wish = command(state, cast("Command", what), self._world.now, self._world.bugs)
-            batch = () if isinstance(wish, Refusal) else wish
+            result = command(state, cast("Command", action), self._world.now, self._world.bugs)
+            batch = () if isinstance(result, Refusal) else result
         if not batch:
             return False
         reply = yield from store.commit(state.version, batch, f"{process.name}#1")
         return isinstance(reply, effects.Committed)
 
-    def _look(self, store: "WatchedStore", have: int) -> "effects.Process[JobState | None]":
-        """Read the record; None if it cannot be read any more."""
+    def _read_state(self, store: "WatchedStore", known_version: int) -> "effects.Process[JobState | None]":
+        """Return the job's current state, or None if the record is pruned or corrupt."""
         ledger = self._world.ledger
         while True:
             try:
-                reply = yield from store.read(have)
+                reply = yield from store.read(known_version)
             except RecordCorrupt:
                 return None
             if isinstance(reply, effects.Batches):
@@ -103,66 +116,80 @@ class Operator:
                 return None
             yield effects.Sleep(until_ns=self._world.now + NS_PER_S)
 
-    def _wish(self, state: JobState, stream: Stream, *, quiet: bool) -> ev.Batch:
-        """Return what the operator commits now; empty for nothing."""
+    def _draw_action(self, state: JobState, stream: Stream, *, quiet: bool) -> ev.Batch:
+        """Draw an answer or a command, and return its events. An empty batch means no action."""
         if state.settled:
             return ()
         question = next(
             (escalation for escalation in state.escalations.values() if escalation.answered_at is None), None
         )
         if question is not None and (quiet or happens(stream, _ANSWER_PPM)):
-            if self._class.first_answer_moot and not quiet and question.id.endswith("/1"):
+            is_first_asking = question.id.endswith("/1")
+            if self._seed_class.first_answer_moot and not quiet and is_first_asking:
                 return (ev.EscalationAnswered(id=question.id, answer="moot", at=self._world.now),)
             return self._answer(state, question, resubmit=pick(stream, (False, True)))
         if quiet:
             return ()
-        weights = dict(self._class.weights) | {"resubmit": self._class.resubmit, "give_up": self._class.give_up}
+        weights = dict(self._seed_class.weights) | {
+            "resubmit": self._seed_class.resubmit,
+            "give_up": self._seed_class.give_up,
+        }
         if state.hold is not None and state.hold.why == "shared" and self._world.profile.shape == "slurm":
             weights["release"] = _RELEASE_WHILE_CEASING
-        possible = self._commands(state)
-        chosen = weighted(stream, [_NOTHING, *[(name, weights[name]) for name in possible]])
-        wish = command(state, chosen, self._world.now, self._world.bugs) if chosen in possible else ()
-        return () if isinstance(wish, Refusal) else wish
+        legal_commands = self._legal_commands(state)
+        chosen = weighted(stream, [_NO_COMMAND, *[(name, weights[name]) for name in legal_commands]])
+        if chosen not in legal_commands:
+            return ()
+        result = command(state, chosen, self._world.now, self._world.bugs)
+        return () if isinstance(result, Refusal) else result
 
-    def _commands(self, state: JobState) -> list[Command]:
-        """Return the commands that are legal; the same record is not judged twice, for no rule of theirs asks the time."""
-        if state is not self._judged:
+    def _legal_commands(self, state: JobState) -> list[Command]:
+        """Return the legal commands. The result is cached, since legality does not depend on the time."""
+        if state is not self._cached_state:
             now = self._world.now
             bugs = self._world.bugs
-            self._possible = [name for name in COMMANDS if not isinstance(command(state, name, now, bugs), Refusal)]
-            self._judged = state
-        return self._possible
+            self._cached_commands = [
+                name for name in COMMANDS if not isinstance(command(state, name, now, bugs), Refusal)
+            ]
+            self._cached_state = state
+        return self._cached_commands
 
     def _answer(self, state: JobState, question: Escalation, *, resubmit: bool) -> ev.Batch:
-        """Answer a question as an operator would who looks at what it is about."""
+        """Return the events that answer a question, falling back to `moot` if the answer is refused."""
         world = self._world
+        preferred = self._investigate(state, question, resubmit=resubmit)
+        result = answer(state, question.id, preferred, world.now, world.bugs)
+        # `confirmed_gone` is refused while a requeue call is open, so leave that question for later.
+        if isinstance(result, Refusal) and preferred != "confirmed_gone":
+            result = answer(state, question.id, "moot", world.now, world.bugs)
+        return () if isinstance(result, Refusal) else result
+
+    def _investigate(self, state: JobState, question: Escalation, *, resubmit: bool) -> ev.Answer:
+        """Choose a truthful answer. For a stuck Stop, this also powers off the object's lost node."""
+        scheduler = self._world.scheduler
         subject = question.subject
-        wanted: ev.Answer
         match question.kind:
             case "start_unresolved":
-                wanted = "abandon"
+                return "abandon"
             case "held":
-                wanted = "release" if state.hold is not None and str(state.hold.at) == subject else "moot"
+                is_current_hold = state.hold is not None and str(state.hold.at) == subject
+                return "release" if is_current_hold else "moot"
             case "launch_exhausted":
-                wanted = "resubmit" if resubmit and state.has_retries(state.submissions[-1].resume) else "give_up"
+                return "resubmit" if resubmit and state.has_retries(state.submissions[-1].resume) else "give_up"
             case "call_stuck":
-                wanted = "checked" if subject in state.stalled else "moot"
+                return "checked" if subject in state.stalled else "moot"
             case "stop_stuck":
-                wanted = "node_confirmed_dead" if world.scheduler.act(subject, "power_off") else "checked"
+                powered_off = scheduler.act(subject, "power_off")
+                return "node_confirmed_dead" if powered_off else "checked"
             case "object_missing":
-                gone = world.scheduler.backend.get(JOB, subject) is None
-                wanted = "moot" if state.objects[subject].verified else "confirmed_gone" if gone else "checked"
-        choices: tuple[ev.Answer, ...] = (wanted, "moot")
-        for attempt in choices:
-            given = answer(state, question.id, attempt, world.now, world.bugs)
-            if not isinstance(given, Refusal):
-                return given
-            if wanted == "confirmed_gone":
-                return ()  # a requeue call is still open: the question is answered once it is closed
-        return ()
+                if state.objects[subject].verified:
+                    return "moot"
+                return "confirmed_gone" if scheduler.backend.get(JOB, subject) is None else "checked"
 
 
-def _entry_of(batch: ev.Batch) -> tuple[str, ...]:
-    """Return what a schedule calls a command or an answer."""
-    first = batch[0]
-    return ("answer", first.id) if isinstance(first, ev.EscalationAnswered) else (_NAMES[type(batch[-1])],)
+def _schedule_words(batch: ev.Batch) -> tuple[str, ...]:
+    """Return the words after `person` in the schedule entry that would commit this batch."""
+    if isinstance(batch[0], ev.EscalationAnswered):
+        return ("answer", batch[0].id)
+    # The last event identifies the command, because `give_up` first abandons any open attempts.
+    return (_COMMAND_BY_EVENT[type(batch[-1])],)

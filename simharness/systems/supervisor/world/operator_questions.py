@@ -1,8 +1,12 @@
-"""When the operator is asked: each question must come once its cause has lasted long enough, neither earlier nor much later (L).
+"""Check that supervisors ask the operator neither too early nor too late (invariant "L").
 
-The causes are read from the acknowledged record, except for absent objects: there the Finds that were answered decide. Lateness is
-counted in rounds, not in time, so frozen supervisors are not late. A round is a Find whose answer can still be used, or that
-gets no answer.
+A supervisor must raise a question (an *escalation*) once a problem that it cannot solve has lasted
+for `esc_age_ns`. This module works out independently when each question is due, from the job's
+acknowledged record and from the calls that supervisors make.
+
+Lateness is counted in *rounds* instead of seconds, so a frozen supervisor is not considered late. A
+round is a Find (a scheduler listing) that succeeds or fails while the record is unchanged, which
+gives the supervisor a chance to ask. An *incarnation* is one start of a supervisor.
 """
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
@@ -17,11 +21,12 @@ from simharness.systems.supervisor.state import JobState, KnownObject, is_clean
 from simharness.systems.supervisor.world.invariants import InvariantChecker
 
 MAX_ROUNDS: Final = 20
-"""How many rounds may pass while a question is due. Commits that fail or collide and other work to do take some."""
-_LISTINGS: Final = 2
-"""How many Finds must list an object again before the supervisors have to know of it: one of them may crash."""
+"""How many rounds a question may be overdue. Failed commits and more urgent work use up some."""
+_LISTINGS_TO_END_ABSENCE: Final = 2
+"""How many Finds must list an absent object before it counts as present again. One is not enough, because
+that supervisor may crash before recording it."""
 
-_KNOWN: Final = ("start_unresolved", "launch_exhausted", "held")
+_KINDS_WITHOUT_FIND: Final = ("start_unresolved", "launch_exhausted", "held")
 """Questions whose cause is in the record. They do not need the scheduler."""
 
 Subject = tuple[str, str]
@@ -31,7 +36,7 @@ CLEANUP: Final = ("cleanup_completed", "job")
 
 
 class Asked(NamedTuple):
-    """A question or the report of a clean-up: when its cause had lasted long enough, and when it was asked."""
+    """When a question or clean-up report became due, and when it was actually recorded."""
 
     kind: str
     due_ns: int
@@ -42,13 +47,17 @@ class _Absence(msgspec.Struct):
     """An object that Finds do not list."""
 
     since_ns: int
-    """When the first such answer came."""
+    """When a Find reply first omitted the object."""
     listed: int = 0
-    """Answers since then that list it."""
+    """How many later replies have listed it."""
 
 
-class Waits:
-    """Judges the questions of one run.
+class QuestionChecker:
+    """Checks the timing of the questions in one run.
+
+    `World` calls `executed` when a call takes effect. For a round, `answered` or `unanswered`
+    follows, and these detect late questions. `recorded` receives each acknowledged event and
+    detects early questions.
 
     Args:
         checker: Raises the violations found here.
@@ -59,34 +68,37 @@ class Waits:
         self._checker = checker
         self._objects = objects
         self.asked: list[Asked] = []
+        """The timing of all questions so far, for tests and benchmarks."""
         self._absent: dict[str, _Absence] = {}
         self._clean_ns: int | None = None
         """When the first Find after a cancel was answered while the record was clean."""
-        self._looked_ns: dict[str, int] = {}
+        self._last_call_ns: dict[str, int] = {}
+        """When each incarnation's latest call was executed. A delayed reply describes that moment."""
         self._listed_ns: dict[str, int] = {}
         """The newest instant at which a Find listed an object."""
         self._stopped_ns: dict[str, int] = {}
         """When the first Stop of each object was sent."""
         self._rounds: dict[Subject, int] = {}
+        """For each question that is due now, how many rounds it has been due."""
         self.most_rounds: dict[str, int] = {}
         """The most rounds in which a question of a kind was due."""
 
     # --- what the supervisors see ------------------------------------------------------------------------------------
 
     def executed(self, incarnation: str, call: object, now: int) -> None:
-        """A call of the incarnation takes effect; the answer of a Find may come later."""
-        self._looked_ns[incarnation] = now
+        """Note that a call takes effect now. Its reply may arrive later."""
+        self._last_call_ns[incarnation] = now
         if isinstance(call, Stop):
             self._stopped_ns.setdefault(call.obj, now)
 
     def answered(self, incarnation: str, listed: Sequence[str], state: JobState, now: int) -> None:
-        """An incarnation learns what its Find has listed, while the record is as it was before the Find."""
-        looked_ns = self._looked_ns[incarnation]
+        """Count a round in which a Find returned the objects in `listed`."""
+        executed_ns = self._last_call_ns[incarnation]
         for known in state.objects.values():
             if known.verified:
                 self._absent.pop(known.obj, None)
             else:
-                self._note(known.obj, looked_ns, now, listed=known.obj in listed)
+                self._track_absence(known.obj, executed_ns, now, listed=known.obj in listed)
         if state.cancelled_at is None or not is_clean(state):
             self._clean_ns = None
         elif self._clean_ns is None:
@@ -94,57 +106,62 @@ class Waits:
         self._count_rounds(state, now, answered=True)
 
     def unanswered(self, state: JobState, now: int) -> None:
-        """The Find of an incarnation gets no answer, or the incarnation ends before. The record still shows some causes."""
+        """Count a round in which the Find failed, or the supervisor crashed before the reply."""
         self._count_rounds(state, now, answered=False)
 
     def _count_rounds(self, state: JobState, now: int, *, answered: bool) -> None:
-        """Count a Find for each question that is due, and that can be asked after it."""
-        before = self._rounds
-        due = [*self._due(state, now)]
-        self._rounds = {subject: before.get(subject, 0) + (answered or subject[0] in _KNOWN) for subject in due}
-        for (kind, subject), rounds in self._rounds.items():
+        """Add a round to each due question that could have been asked, and forget those no longer due."""
+        previous_rounds = self._rounds
+        self._rounds = {}
+        for kind, subject in self._due_questions(state, now):
+            rounds = previous_rounds.get((kind, subject), 0)
+            if answered or kind in _KINDS_WITHOUT_FIND:
+                rounds += 1
+            self._rounds[kind, subject] = rounds
             self.most_rounds[kind] = max(rounds, self.most_rounds.get(kind, 0))
             if rounds > MAX_ROUNDS:
                 self._checker.fail("L", f"{kind} {subject} is due, and {rounds} Finds later it has not come")
 
-    def _note(self, obj: str, looked_ns: int, now: int, *, listed: bool) -> None:
+    def _track_absence(self, obj: str, executed_ns: int, now: int, *, listed: bool) -> None:
         absence = self._absent.get(obj)
         if listed:
-            self._listed_ns[obj] = max(looked_ns, self._listed_ns.get(obj, 0))
+            self._listed_ns[obj] = max(executed_ns, self._listed_ns.get(obj, 0))
             if absence is not None:
                 absence.listed += 1
-                if absence.listed >= _LISTINGS:
+                if absence.listed >= _LISTINGS_TO_END_ABSENCE:
                     del self._absent[obj]
-        elif absence is None and looked_ns >= self._listed_ns.get(obj, 0):
+        elif absence is None and executed_ns >= self._listed_ns.get(obj, 0):
+            # The time check ignores a delayed reply that a newer listing has contradicted.
             self._absent[obj] = _Absence(now)
 
     # --- what the record says ----------------------------------------------------------------------------------------
 
     def recorded(self, state: JobState, event: JobEvent) -> None:
-        """Judge an event of the record. `state` is the record with the event.
+        """Check an acknowledged event. `state` already includes the event.
 
         Raises:
             Violation: If a question or the report of a clean-up comes early or without a cause.
         """
         if isinstance(event, EscalationRaised):
-            self._raised(state, event)
+            self._check_question(state, event)
         elif isinstance(event, CleanupCompleted):
-            self._cleaned(state, event.at)
+            self._check_cleanup_report(state, event.at)
 
-    def _cleaned(self, state: JobState, at: int) -> None:
-        """Judge the report of a clean-up: two Finds, far enough apart, found nothing left."""
+    def _check_cleanup_report(self, state: JobState, at: int) -> None:
+        """Check that a clean-up report comes at least `settle_gap_ns` after the first clean Find."""
         since = at if self._clean_ns is None else self._clean_ns
-        early = since + state.declared.timing.settle_gap_ns - at
-        if early > 0 and is_clean(state):  # invariants 7, 9 and 16 judge what a report leaves out
-            self._checker.fail("L", f"the clean-up is reported {early} ns early")
-        self.asked.append(Asked(CLEANUP[0], at + early, at))
+        early_ns = since + state.declared.timing.settle_gap_ns - at
+        # Reporting an unfinished clean-up is a safety bug, which invariants 7, 9 and 16 catch.
+        if early_ns > 0 and is_clean(state):
+            self._checker.fail("L", f"the clean-up is reported {early_ns} ns early")
+        self.asked.append(Asked(CLEANUP[0], at + early_ns, at))
 
-    def _raised(self, state: JobState, question: EscalationRaised) -> None:
-        """Judge a question: its cause is true, and has lasted long enough."""
+    def _check_question(self, state: JobState, question: EscalationRaised) -> None:
+        """Check that a question's cause exists and has lasted long enough."""
         kind = question.kind
         subject = question.subject
         at = question.at
-        since = self._since(state, kind, subject)
+        since = self._wait_start(state, kind, subject)
         if since is None:
             self._checker.fail("L", f"escalation {question.id} is raised, but its cause is not true")
             return
@@ -154,8 +171,12 @@ class Waits:
             self._checker.fail("L", f"escalation {question.id} is raised {due - at} ns early")
         self.asked.append(Asked(kind, due, at))
 
-    def _since(self, state: JobState, kind: str, subject: str) -> int | None:
-        """Return since when the operator could be asked, but for the age that a cause must have; None without a cause."""
+    def _wait_start(self, state: JobState, kind: str, subject: str) -> int | None:
+        """Return when the wait for a question began, or None if the question has no cause.
+
+        The wait begins with the cause, and restarts whenever the operator answers the same
+        question.
+        """
         since: int | None = None
         match kind:
             case "start_unresolved":
@@ -171,51 +192,54 @@ class Waits:
                 since = current.exhausted_at if current is not None and str(current.number) == subject else None
             case "call_stuck":
                 since = state.stalled.get(subject)
-            case _:
-                since = self._unseen_since(state.objects[subject], kind)
+            case _:  # "stop_stuck" or "object_missing"
+                since = self._object_wait_start(state.objects[subject], kind)
         if since is None:
             return None
-        answers = [
+        answer_times = [
             asked.answered_at or 0
             for asked in state.escalations.values()
             if (asked.kind, asked.subject) == (kind, subject)
         ]
-        return max([since, *answers])
+        return max([since, *answer_times])
 
-    def _unseen_since(self, known: KnownObject, kind: str) -> int | None:
-        """Return since when an object has not stopped, or is not listed. A crash may hide the first sign of it from the record."""
+    def _object_wait_start(self, known: KnownObject, kind: str) -> int | None:
+        """Return when an object got its first Stop or went missing, or None if that does not apply."""
         if kind == "stop_stuck":
-            first = self._stopped_ns.get(known.obj)
-            recorded = known.stopping_since
+            observed_ns = self._stopped_ns.get(known.obj)
+            recorded_ns = known.stopping_since
         else:
             absence = self._absent.get(known.obj)
-            recorded = known.absent_since
-            first = None if absence is None else absence.since_ns
-        return None if known.verified or first is None else max(first, recorded or 0)
+            recorded_ns = known.absent_since
+            observed_ns = None if absence is None else absence.since_ns
+        if known.verified or observed_ns is None:
+            return None
+        # A crash can delay the recording, and supervisors count from the recorded time.
+        return max(observed_ns, recorded_ns or 0)
 
-    def _due(self, state: JobState, now: int) -> Iterator[Subject]:
-        """Yield what should be in the record by now and is not."""
+    def _due_questions(self, state: JobState, now: int) -> Iterator[Subject]:
+        """Yield the questions, and the clean-up report, that are due but not yet recorded."""
         timing = state.declared.timing
         open_questions = {
             (asked.kind, asked.subject) for asked in state.escalations.values() if asked.answered_at is None
         }
-        for kind, subject in self._causes(state):
-            since = self._since(state, kind, subject)
+        for kind, subject in self._candidate_questions(state):
+            since = self._wait_start(state, kind, subject)
             if since is not None and since + timing.esc_age_ns <= now and (kind, subject) not in open_questions:
                 yield kind, subject
         if self._clean_ns is not None and not state.cleanup_completed and self._clean_ns + timing.settle_gap_ns <= now:
             yield CLEANUP
 
-    def _causes(self, state: JobState) -> Iterable[Subject]:
-        """Yield what a question may be about now."""
+    def _candidate_questions(self, state: JobState) -> Iterable[Subject]:
+        """Yield the candidates for a question, regardless of how long their cause has lasted."""
         current = state.current
         for attempt in state.unresolved():
             yield "start_unresolved", f"{attempt.submission}/{attempt.number}"
         for obj in self._absent:
             yield "object_missing", obj
-        for known in self._objects():
-            if known.alive and known.obj in state.objects and known.obj not in self._absent:
-                yield "stop_stuck", known.obj
+        for job_object in self._objects():
+            if job_object.alive and job_object.obj in state.objects and job_object.obj not in self._absent:
+                yield "stop_stuck", job_object.obj
         if state.outcome is not None or state.cancelled_at is not None:
             return
         if current is not None and current.exhausted_at is not None and not state.resubmit:

@@ -1,4 +1,12 @@
-"""The processes of a run: how they are spawned, go on and end."""
+"""Spawn, resume and end the processes of a simulated supervisor run.
+
+A process is a generator that yields calls, and each start of it is an *incarnation*. `World`
+decides which process runs next. It calls `start` if the process has no incarnation. Otherwise it
+executes the pending call and passes the reply to `resume`.
+
+The processes are the supervisors (`sup0`, ...), the operator (`person`), and those in `actors.py`.
+Their spawn order matters, because the random schedule picks a process by index.
+"""
 
 from collections.abc import Callable, Sequence
 from typing import Any, Final
@@ -13,21 +21,24 @@ from simharness.systems.supervisor.world.call_faults import TargetedFaults
 from simharness.systems.supervisor.world.calls import Calls, UnknownCallError
 from simharness.systems.supervisor.world.operator import Operator
 from simharness.systems.supervisor.world.process_faults import ProcessFaults
-from simharness.systems.supervisor.world.processes import Body, SimProcess, Surroundings
+from simharness.systems.supervisor.world.processes import Body, SimContext, SimProcess
 from simharness.systems.supervisor.world.world_state import BACKEND_CALLS, WorldState
 
-_BACK: Final = (5 * NS_PER_S, 60 * NS_PER_S)
+_RESTART_DELAY_RANGE_NS: Final = (5 * NS_PER_S, 60 * NS_PER_S)
 
 
 class ProcessTable:
-    """Spawns, resumes and ends processes.
+    """Manages the processes in `WorldState.by_pid`.
+
+    The constructor declares the job in its record and spawns all processes except the trainers,
+    which start whenever the scheduler runs the job.
 
     Args:
         state: The state of the run.
         faults: Faults that can occur at any time.
         targeted: Faults that occur when a process waits at a call.
         calls: Executes the calls.
-        own_forms: Processes that the schedule replaces by entries. They are not started.
+        replaced_processes: Processes that the schedule replaces by entries. They are not started.
     """
 
     def __init__(
@@ -36,19 +47,21 @@ class ProcessTable:
         faults: ProcessFaults,
         targeted: TargetedFaults,
         calls: Calls,
-        own_forms: Sequence[str] = (),
+        replaced_processes: Sequence[str] = (),
     ) -> None:
         self._state = state
         self._faults = faults
         self._targeted = targeted
         self._calls = calls
         self._operator = Operator(state)
-        state.scheduler.execution = self._execution
-        self._declare()
+        state.scheduler.execution = self._on_execution_changed
+        self._inline_process = SimProcess("visitor", lambda _process: _empty_body(), state.draws.process, {})
+        """The identity under which `inline` commits. It is never scheduled."""
+        self._declare_job()
         for number in range(state.profile.supervisors):
-            self._spawn(f"sup{number}", self._supervisor)
-        for pid, body in (("env", self._env), ("person", self._live), ("chaos", self._chaos)):
-            if pid not in own_forms:
+            self._spawn(f"sup{number}", self._supervisor_body)
+        for pid, body in (("env", self._env_body), ("person", self._operator_body), ("chaos", self._chaos_body)):
+            if pid not in replaced_processes:
                 self._spawn(pid, body)
         self._spawn("sweeper", lambda _process: sweeper(state))
         if state.profile.store == "file":
@@ -61,10 +74,10 @@ class ProcessTable:
         self._state.by_pid[pid] = SimProcess(pid, body, self._state.draws.process, self._state.ready)
 
     def respawn(self, pid: str) -> None:
-        """Start the next incarnation of a process, as the last in spawn order, even if the process did not exist."""
+        """Restart `env` or `person`, or spawn it if it is missing. It becomes the last in spawn order."""
         process = self._state.by_pid.pop(pid, None)
         if process is None:
-            self._spawn(pid, self._env if pid == "env" else self._live)
+            self._spawn(pid, self._env_body if pid == "env" else self._operator_body)
         else:
             del self._state.ready[pid]
             process.stop(self._state.now)
@@ -78,35 +91,35 @@ class ProcessTable:
             process.finish("over")
             del self._state.ready[pid]
 
-    def _supervisor(self, process: SimProcess) -> Body:
-        context = Surroundings(process, self._state.clock, self._state.lock)
+    def _supervisor_body(self, process: SimProcess) -> Body:
+        context = SimContext(process, self._state.clock, self._state.lock)
         return supervisor(context, self._state.store_of(process), self._state.bugs)
 
-    def _env(self, process: SimProcess) -> Body:
+    def _env_body(self, process: SimProcess) -> Body:
         return env(self._state, process.stream, quiet=self._state.quiet)
 
-    def _live(self, process: SimProcess) -> Body:
+    def _operator_body(self, process: SimProcess) -> Body:
         return self._operator.live(process)
 
-    def _chaos(self, process: SimProcess) -> Body:
+    def _chaos_body(self, process: SimProcess) -> Body:
         return chaos(self._state, self._faults, process.stream)
 
-    def _declare(self) -> None:
+    def _declare_job(self) -> None:
         """Write the record's first batch, before any process starts."""
-        process = self._visitor = SimProcess("visitor", lambda _process: _nobody(), self._state.draws.process, {})
+        process = self._inline_process
         process.begin()
         store = self._state.store_of(process)
         reply = self.inline(process, store.commit(0, declare(self._state.spec), f"{process.name}#1"))
         assert isinstance(reply, effects.Committed)
 
-    def at_once(self, what: str, escalation: str) -> bool:
-        """Let the operator act now, as an entry of a schedule asks."""
-        process = self._visitor
+    def act_now(self, action: str, question_id: str) -> bool:
+        """Perform a schedule's `person` entry within this step, and return whether it was committed."""
+        process = self._inline_process
         process.begin()
-        return bool(self.inline(process, self._operator.at_once(process, what, escalation)))
+        return bool(self.inline(process, self._operator.act_now(process, action, question_id)))
 
     def inline(self, process: SimProcess, body: Body) -> Any:
-        """Run a process to its end at this instant, undisturbed; return its result, or None if it wants to wait."""
+        """Run `body` to completion without faults. Return its result, or None if it tries to sleep."""
         reply: Any = None
         while True:
             try:
@@ -121,28 +134,27 @@ class ProcessTable:
 
     # --- trainers ----------------------------------------------------------------------------------------------------
 
-    def _execution(self, obj: str, runs: int, begins: bool) -> None:  # noqa: FBT001  # a callback has no keywords
-        """An execution begins: its trainer is there at once. One ends: its trainer lingers for a drawn while."""
+    def _on_execution_changed(self, obj: str, runs: int, begins: bool) -> None:  # noqa: FBT001  # a callback has no keywords
+        """Spawn a trainer when an execution begins, and schedule its exit when the execution ends."""
         pid = f"trainer:{obj}:{runs}"
         if begins:
             self._spawn(pid, lambda process: trainer(self._state, process))
             self._state.scheduler.living_trainers.add(pid)
             self._state.checker.trainer(pid, alive=True)
         elif pid in self._state.scheduler.living_trainers:
-            self._state.exits[pid] = self._state.now + self._state.draws.span_ns(
-                0, self._state.profile.linger_ns, f"linger/{pid}"
-            )
-            if self._state.exits[pid] <= self._state.now:
+            linger_ns = self._state.draws.span_ns(0, self._state.profile.linger_ns, f"linger/{pid}")
+            self._state.trainer_exits[pid] = self._state.now + linger_ns
+            if linger_ns == 0:
                 self.exit(pid)
 
     def exit(self, pid: str) -> None:
-        """A trainer exits."""
-        del self._state.exits[pid]
+        """End a trainer whose exit time has come."""
+        del self._state.trainer_exits[pid]
         self.finish(pid)
         self._state.scheduler.living_trainers.discard(pid)
         self._state.checker.trainer(pid, alive=False)
 
-    # --- going on ----------------------------------------------------------------------------------------------------
+    # --- running -----------------------------------------------------------------------------------------------------
 
     def start(self, process: SimProcess) -> None:
         """Begin the next incarnation of a process."""
@@ -151,46 +163,47 @@ class ProcessTable:
         self.resume(process, None)
 
     def resume(self, process: SimProcess, reply: Any) -> None:
-        """Give a process the reply to its parked call; it runs to its next call or to its end."""
+        """Send a process its reply, and run it until it yields the next call or returns."""
         body = process.body
         assert body is not None
         try:
             call = body.send(reply)
         except StopIteration as stop:
-            self._ended(process, stop.value)
+            self._on_return(process, stop.value)
             return
         except Illegal as illegal:
             message = f"{process.name} reads a record that does not fold: {illegal.rule}"
             raise self._state.checker.broken("9", message) from None
         process.call = call
-        process.calls += 1
+        process.call_count += 1
         if type(call) is effects.Sleep:
             process.sleep_until(call.until_ns)
             return
         if type(call) not in self._calls.kinds:
             raise UnknownCallError(f"{process.name} yields {call!r}, which is not a seam call")
         process.sleep_until(self._state.now)
-        if process.supervises and isinstance(call, BACKEND_CALLS):
+        if process.is_supervisor and isinstance(call, BACKEND_CALLS):
             self._state.checker.issued(process.name, call.version, type(call).__name__, subject_of(call))
         self._targeted.park(process)
 
-    def _ended(self, process: SimProcess, ending: object) -> None:
-        """A process has returned: a drained supervisor starts again, any other process has finished."""
+    def _on_return(self, process: SimProcess, ending: object) -> None:
+        """Handle a process that returned. Only a gracefully stopped (drained) supervisor restarts."""
         self._state.lock.release(process.name)
         if ending is Ending.DRAINED:
-            self._state.seen.add("drain")
-            process.stop(self._state.now + self._state.draws.span_ns(*_BACK, f"back/{process.name}"))
+            self._state.coverage.add("drain")
+            process.stop(self._state.now + self._state.draws.span_ns(*_RESTART_DELAY_RANGE_NS, f"back/{process.name}"))
         else:
             process.finish(str(ending))
 
 
 def subject_of(call: effects.BackendCall) -> str:
-    """Return what a backend call is about: attempt or object; empty for a Find."""
+    """Return the attempt or object that a scheduler call refers to, or "" for a Find."""
     if isinstance(call, effects.Start):
         return f"{call.submission}/{call.attempt}"
     return "" if isinstance(call, effects.Find) else call.obj
 
 
-def _nobody() -> Body:
+def _empty_body() -> Body:
+    """Return a generator that finishes immediately."""
     return
     yield

@@ -1,4 +1,10 @@
-"""One simulated process: its generator, the call it is parked at, and when it may go on."""
+"""Simulated processes, and the lock that supervisors compete for.
+
+A process is a generator that yields calls (see `effects.py`) and is sent their replies. It takes no
+simulated time to run, and is *parked* at its latest call in between. Each start of a process is a
+new *incarnation*: the process `sup0` runs as `sup0.0`, and after a crash as `sup0.1`. This module
+only holds the state. `ProcessTable` drives the generators.
+"""
 
 from collections.abc import Callable, Generator
 from typing import Any, Final
@@ -9,7 +15,11 @@ from simharness.systems.supervisor.world.record import CommitWatch
 
 
 class LockTable:
-    """The owners of the job's lock. `everyone`: every acquire succeeds."""
+    """The job's lock, owned by incarnation name.
+
+    The lock has at most one owner unless `everyone` is set. That option grants every request, to
+    test that safety does not depend on the lock.
+    """
 
     __slots__ = ("_everyone", "_owners")
 
@@ -22,7 +32,7 @@ class LockTable:
         return self._everyone or not self._owners or self._owners == [owner]
 
     def acquire(self, owner: str) -> bool:
-        """Take the lock if it can be had."""
+        """Try to take the lock, and return whether that succeeded."""
         if not self.free(owner):
             return False
         if owner not in self._owners:
@@ -38,7 +48,7 @@ class LockTable:
         return tuple(self._owners)
 
     def release(self, owner: str) -> None:
-        """Give the lock back: by the owner, by its crash, or by a table that forgets a live owner."""
+        """Release the lock if `owner` holds it."""
         if owner in self._owners:
             self._owners.remove(owner)
 
@@ -52,13 +62,16 @@ Body = Generator[effects.SeamCall, Any, Any]
 
 
 class SimProcess:
-    """A process of the world. It runs from one yield to the next, at one instant, and is parked in between.
+    """A process, across all its incarnations.
+
+    `begin` starts an incarnation and `stop` ends it. The two alternate until `finish` ends the
+    process for good. `ready[pid]` always holds the later of `wake_ns` and `frozen_until_ns`.
 
     Args:
-        pid: Its name; it outlives incarnations.
+        pid: The name of the process, such as `sup0`.
         spawn: Builds the generator of an incarnation.
-        stream: Gives the process draws of an incarnation.
-        ready: Name -> when its process may go on: a process keeps its own entry, whose place says when it was spawned.
+        stream_of: Returns the random stream for a pid and an incarnation number.
+        ready: The shared table of when each process can run next. A process updates its own entry.
     """
 
     __slots__ = (
@@ -67,19 +80,18 @@ class SimProcess:
         "_stream_of",
         "body",
         "call",
-        "calls",
+        "call_count",
         "crash_after",
         "draining",
         "ending",
-        "frozen_ns",
+        "frozen_until_ns",
         "incarnation",
+        "is_supervisor",
         "name",
-        "number",
         "pid",
         "ready",
         "reply",
         "stalled",
-        "supervises",
         "wake_ns",
         "watch",
     )
@@ -94,43 +106,49 @@ class SimProcess:
         self.pid = pid
         self._spawn = spawn
         self._stream_of = stream_of
-        self.supervises = pid.startswith("sup")
+        self.is_supervisor = pid.startswith("sup")
         self.incarnation = -1
+        """The number of the latest incarnation, or -1 before the first."""
         self.name = ""
         """The incarnation's name, never used twice."""
-        self.number = 0
+
         self.ending: str | None = None
-        """Why the process will not come back; None while it may."""
+        """Why the process finished for good, or None if it has not."""
         self.body: Body | None = None
+        """The running generator, or None between incarnations."""
         self.call: effects.SeamCall | None = None
+        """The call at which the process is parked."""
         self.reply: Any = None
-        """A reply that is on its way."""
-        self.calls = 0
+        """The delayed reply to `call`, if the call has already been executed."""
+        self.call_count = 0
+        """How many calls this incarnation has yielded. Identifies the parked call in keyed draws."""
         self.wake_ns = 0
-        self.frozen_ns = 0
+        self.frozen_until_ns = 0
+        """When the latest freeze ends, or 0."""
         self.ready = ready
         ready[pid] = 0
         self.draining = False
+        """Whether the process was asked to shut down gracefully."""
         self.crash_after = False
-        """Whether the process crashes as soon as its parked call has taken effect."""
+        """Whether to crash the process right after the call that appends its batch to the record."""
         self.stalled: str | None = None
-        """The counter of the stall that the process is in."""
+        """The coverage counter to hit when the process resumes after a freeze."""
         self.watch = CommitWatch()
         self._stream: Stream | None = None
 
     @property
     def stream(self) -> Stream:
-        """The process draws of this incarnation, made when it draws first: most never do."""
+        """This incarnation's random stream. Created lazily, because most incarnations never draw."""
         if self._stream is None:
             self._stream = self._stream_of(self.pid, self.incarnation)
         return self._stream
 
     def begin(self) -> None:
-        """Start the next incarnation, up to its first yield."""
+        """Create the next incarnation's generator, without running it yet."""
         self.incarnation += 1
         self.name = f"{self.pid}.{self.incarnation}"
         self._stream = None
-        self.calls = 0
+        self.call_count = 0
         self.draining = False
         self.crash_after = False
         self.stalled = None
@@ -140,20 +158,20 @@ class SimProcess:
         self.body = self._spawn(self)
 
     def sleep_until(self, at_ns: int) -> None:
-        """Let the process go on at `at_ns`, or when it thaws if that is later."""
+        """Make the process runnable at `at_ns`, or when its freeze ends if that is later."""
         self.wake_ns = at_ns
-        self.ready[self.pid] = max(at_ns, self.frozen_ns) if self.frozen_ns else at_ns
+        self.ready[self.pid] = max(at_ns, self.frozen_until_ns) if self.frozen_until_ns else at_ns
 
     def freeze(self, until_ns: int, counter: str) -> None:
-        """Stop the process until a time, with its call parked. A longer freeze is not cut short by a shorter one."""
-        if until_ns > self.frozen_ns:
-            self.frozen_ns = until_ns
+        """Suspend the process until `until_ns`, unless it is already frozen for longer."""
+        if until_ns > self.frozen_until_ns:
+            self.frozen_until_ns = until_ns
             self.ready[self.pid] = max(self.wake_ns, until_ns)
             self.stalled = counter
 
     def thaw(self) -> None:
-        """Let a frozen process go on."""
-        self.frozen_ns = 0
+        """End a freeze early."""
+        self.frozen_until_ns = 0
         self.ready[self.pid] = self.wake_ns
 
     def stop(self, restart_ns: int) -> None:
@@ -163,7 +181,7 @@ class SimProcess:
         self.body = None
         self.call = None
         self.reply = None
-        self.frozen_ns = 0
+        self.frozen_until_ns = 0
         self.sleep_until(restart_ns)
 
     def finish(self, ending: str) -> None:
@@ -172,8 +190,8 @@ class SimProcess:
         self.ending = ending
 
 
-class Surroundings:
-    """The `Context` of a process: the facts that it can read without a call."""
+class SimContext:
+    """The simulated `effects.Context` of one supervisor incarnation."""
 
     __slots__ = ("_clock", "_lock", "_name", "_process")
 
@@ -202,5 +220,5 @@ class Surroundings:
         return self._lock.owns(self._name)
 
     def may_acquire(self) -> bool:
-        """Return whether the lock could be had."""
+        """Return whether an attempt to take the lock would succeed now."""
         return self._lock.free(self._name)

@@ -1,7 +1,15 @@
-"""Liveness while a fault lasts (L): the job gets on, or the operator is asked.
+"""Check that supervisors make progress or ask the operator while a scheduler call keeps failing.
 
-The checks compare the calls that supervisors send with ground truth. They count calls, not seconds, so frozen supervisors are
-not late. `lasting_faults.py` states the bound in seconds for supervisors that run.
+The liveness invariant "L" is violated if:
+
+- a call is repeated without effect for too long, and no `call_stuck` question is raised;
+- a finished job's live object gets no Stop while Finds (scheduler listings) fail;
+- the operator's requeue request is forgotten;
+- a job runs out of retries although it has been writing new checkpoints.
+
+The checks compare the supervisors' calls with the scheduler's true state. They count calls instead
+of seconds, so a frozen supervisor is not considered late. `lasting_faults.py` checks a bound in
+seconds. An *incarnation* is one start of a supervisor process.
 """
 
 from collections.abc import Callable, Iterable
@@ -18,35 +26,51 @@ from simharness.systems.supervisor.world.operator_questions import MAX_ROUNDS
 from simharness.systems.supervisor.world.scheduler_model import late_name
 
 MAX_REPEATS: Final = 8
-"""How often a call on an object may be sent without effect while its question is due. Each new incarnation may try once."""
+"""How often a call may be repeated once its question is due. Each new incarnation may try once."""
 _MAX_IDLE_FINDS: Final = 4
-"""How many Finds an incarnation may send at one version instead of authorising a call. Its commits may fail."""
-_ON_OBJECTS: Final = frozenset({effects.Open, effects.ClearBit, effects.BoundedCall})
+"""How many Finds an incarnation may send at one record version instead of authorising a requeue. It needs a
+few, because its commits can fail."""
+_REPEATED_CALLS: Final = frozenset({effects.Open, effects.ClearBit, effects.BoundedCall})
 _FIND: Final = "find"
 
 
 class _Streak(msgspec.Struct):
-    """Calls of one name in a row that changed nothing."""
+    """Consecutive identical calls that had no effect."""
 
     name: str
+    """`find`, or the operation and its object. This is also the subject of the expected question."""
     since_ns: int
     fields: tuple[object, ...] = ()
-    """The object as the first call met it."""
+    """The object's state at the first call. Any change starts a new streak."""
     overdue: int = 0
     """How many of the calls were sent while the question was due."""
 
 
-class _Request(msgspec.Struct):
+class _RequeueRequest(msgspec.Struct):
     """A request to requeue one execution."""
 
     obj: str
     runs: int
+    """The object's requeue count, which identifies the execution."""
     finds: dict[tuple[str, int], int] = {}
-    """By incarnation and version: answered Finds after which a call could be authorised."""
+    """The missed chances to authorise the requeue, by incarnation and record version."""
+
+
+def _has_other_work(state: JobState, obj: str, now: int) -> bool:
+    """Return whether supervisors have a valid reason to postpone the requeue of `obj`."""
+    if any(call.closed is None or now <= call.deadline for call in state.calls.values()):
+        return True
+    if any(question.kind == "call_stuck" and question.answered_at is None for question in state.escalations.values()):
+        return True
+    # Another object that does not stop gets a separate question.
+    return any(not known.verified for known in state.objects.values() if known.obj != obj)
 
 
 class Progress:
-    """Judges one run.
+    """The progress checks of one run.
+
+    `World` calls `on_call` before executing a supervisor's call, and `on_find` after executing a Find.
+    Each acknowledged event is passed to `recorded`. All three can raise a `Violation`.
 
     Args:
         checker: Raises the violations found here.
@@ -57,51 +81,66 @@ class Progress:
         self._checker = checker
         self._objects = objects
         self._streaks: dict[str, _Streak] = {}
-        """By object; the streak of failed Finds is under `find`."""
-        self._unstopped: dict[str, int] = {}
+        """The current streak of each object. Failed Finds use the key `_FIND`."""
+        self._failed_finds_since_stop: dict[str, int] = {}
         """For each live object of a job that is over: the failed Finds since its last Stop."""
-        self._request: _Request | None = None
+        self._requeue_request: _RequeueRequest | None = None
+        """The operator's latest requeue request, until its execution is seen to have ended."""
 
-    def _object(self, obj: str | None) -> BackendObject | None:
-        return next((one for one in self._objects() if one.obj == obj), None)
+    def _find_object(self, obj: str | None) -> BackendObject | None:
+        return next((job_object for job_object in self._objects() if job_object.obj == obj), None)
 
-    def sent(self, call: object, state: JobState, now: int) -> None:
-        """A call of a supervisor is about to be executed."""
+    def on_call(self, call: object, state: JobState, now: int) -> None:
+        """Extend or restart an object's streak for a call that is about to be executed."""
         if isinstance(call, effects.Stop):
-            self._unstopped.pop(call.obj, None)
-        if type(call) not in _ON_OBJECTS:
+            self._failed_finds_since_stop.pop(call.obj, None)
+        if type(call) not in _REPEATED_CALLS:
             return
         assert isinstance(call, effects.Open | effects.ClearBit | effects.BoundedCall)
         name = late_name(call)
-        one = self._object(call.obj)
-        if one is None or (name.startswith("requeue") and one.state != "running"):  # there is nothing to change
+        job_object = self._find_object(call.obj)
+        if job_object is None or (
+            name.startswith("requeue") and job_object.state != "running"
+        ):  # there is nothing to change
             self._streaks.pop(call.obj, None)
             return
-        fields = (one.state, one.gated, one.held, one.bit, one.runs)
+        fields = (job_object.state, job_object.gated, job_object.held, job_object.bit, job_object.runs)
         streak = self._streaks.get(call.obj)
         if streak is None or (streak.name, streak.fields) != (name, fields):
             streak = self._streaks[call.obj] = _Streak(name, now, fields)
-        self._count(streak, state, now, MAX_REPEATS)
+        self._extend_streak(streak, state, now, MAX_REPEATS)
 
-    def looked(self, incarnation: str, state: JobState, now: int, *, answered: bool) -> None:
-        """The Find of a supervisor was executed."""
+    def on_find(self, incarnation: str, state: JobState, now: int, *, answered: bool) -> None:
+        """Update the checks after a supervisor's Find has succeeded or failed."""
         if answered:
             self._streaks.pop(_FIND, None)
-            self._unstopped.clear()
+            self._failed_finds_since_stop.clear()
             self._check_request(incarnation, state, now)
             return
-        self._count(self._streaks.setdefault(_FIND, _Streak(_FIND, now)), state, now, MAX_ROUNDS)
-        for one in self._objects():
-            if state.outcome is not None and one.alive and one.obj in state.objects:
-                finds = self._unstopped[one.obj] = self._unstopped.get(one.obj, 0) + 1
+        self._extend_streak(self._streaks.setdefault(_FIND, _Streak(_FIND, now)), state, now, MAX_ROUNDS)
+        for job_object in self._objects():
+            if state.outcome is not None and job_object.alive and job_object.obj in state.objects:
+                finds = self._failed_finds_since_stop[job_object.obj] = (
+                    self._failed_finds_since_stop.get(job_object.obj, 0) + 1
+                )
                 if finds > MAX_ROUNDS:
-                    self._checker.fail("L", f"the job is over, but {one.obj} gets no Stop while {finds} Finds fail")
+                    self._checker.fail(
+                        "L", f"the job is over, but {job_object.obj} gets no Stop while {finds} Finds fail"
+                    )
 
-    def _count(self, streak: _Streak, state: JobState, now: int, limit: int) -> None:
-        """Count a call without effect. A crash may hide the start of the streak from the record."""
-        answers = [asked.answered_at for asked in state.escalations.values() if asked.subject == streak.name]
-        since = max([streak.since_ns, state.stalled.get(streak.name, 0), *[at or now for at in answers]])
-        streak.overdue = streak.overdue + 1 if now - since >= state.declared.timing.esc_age_ns else 0
+    def _extend_streak(self, streak: _Streak, state: JobState, now: int, limit: int) -> None:
+        """Count a call without effect, and fail once more than `limit` such calls are overdue."""
+        # A crash can delay the recording of a stall, and supervisors count from the recorded time.
+        since = max(streak.since_ns, state.stalled.get(streak.name, 0))
+        for question in state.escalations.values():
+            if question.subject == streak.name:
+                # An answer restarts the wait, and nothing is due while the question is open.
+                since = max(since, question.answered_at or now)
+
+        if now - since >= state.declared.timing.esc_age_ns:
+            streak.overdue += 1
+        else:
+            streak.overdue = 0
         if streak.overdue > limit:
             self._checker.fail(
                 "L", f"call_stuck {streak.name} is due, and {streak.overdue} calls later it has not come"
@@ -109,33 +148,34 @@ class Progress:
 
     def _check_request(self, incarnation: str, state: JobState, now: int) -> None:
         """Fail if the execution runs on, and no call is authorised for the request."""
-        request = self._request
-        one = None if request is None else self._object(request.obj)
-        if request is None or one is None or (one.state, one.runs) != ("running", request.runs):
-            self._request = None
+        request = self._requeue_request
+        if request is None:
             return
-        # Another object that does not stop gets a separate question.
-        is_busy = (
-            not state.keeps(one.obj)
-            or now < one.visible_at
-            or any(call.closed is None or now <= call.deadline for call in state.calls.values())
-            or any(asked.kind == "call_stuck" and asked.answered_at is None for asked in state.escalations.values())
-            or any(not known.verified for known in state.objects.values() if known.obj != one.obj)
-        )
-        if is_busy:
+        job_object = self._find_object(request.obj)
+        if job_object is None or job_object.state != "running" or job_object.runs != request.runs:
+            self._requeue_request = None
+            return
+        if (
+            not state.keeps(job_object.obj)
+            or now < job_object.visible_at
+            or _has_other_work(state, job_object.obj, now)
+        ):
             return
         key = incarnation, state.version
         finds = request.finds[key] = request.finds.get(key, 0) + 1
         if finds > _MAX_IDLE_FINDS:
-            self._checker.fail("L", f"the requeue of {one.obj} is forgotten: {finds} Finds and no call")
+            self._checker.fail("L", f"the requeue of {job_object.obj} is forgotten: {finds} Finds and no call")
 
     def recorded(self, state: JobState, event: ev.JobEvent) -> None:
-        """Judge an event of the record. `state` is the record with the event."""
+        """Check an acknowledged event. `state` already includes the event."""
         match event:
             case ev.RequeueRequested():
-                one = self._object(state.submissions[-1].canonical)
-                self._request = _Request(one.obj, one.runs) if one is not None and one.state == "running" else None
+                job_object = self._find_object(state.submissions[-1].canonical)
+                self._requeue_request = None
+                if job_object is not None and job_object.state == "running":
+                    self._requeue_request = _RequeueRequest(job_object.obj, job_object.runs)
             case ev.OutcomeDecided(cause="recovery_exhausted"):
                 recent = state.submissions[-state.declared.timing.max_submissions :]
+                # A new checkpoint should have reset the retry count.
                 if recent[0].resume < recent[-1].resume:
                     self._checker.fail("L", f"the retries are used up, but the job got to step {recent[-1].resume}")

@@ -1,7 +1,15 @@
-"""The record as the world sees it: what was acknowledged, folded; and a store that tells what its user is told."""
+"""Track what simulated processes have been told about the job's record.
+
+The record is an append-only log of event batches, and its *version* is the number of batches. A
+batch is *acknowledged* once a commit has succeeded or a read has returned it. The checks judge only
+acknowledged batches, because a power cut may still lose the others.
+
+Supervisors and the operator access the record through a `WatchedStore`, which reports to the run's
+single `Ledger`.
+"""
 
 from collections.abc import Callable, Mapping
-from typing import Final
+from typing import Final, NamedTuple
 
 from simharness.systems.supervisor import effects
 from simharness.systems.supervisor import events as ev
@@ -11,7 +19,7 @@ from simharness.systems.supervisor.state import JobState
 from simharness.systems.supervisor.store.codec import RecordCorrupt
 from simharness.systems.supervisor.world.invariants import InvariantChecker
 
-_PLAIN_COUNTERS: Final[Mapping[type, str]] = {
+_COUNTER_BY_EVENT: Final[Mapping[type, str]] = {
     ev.AttemptAbandoned: "attempt_abandoned",
     ev.ObjectRetired: "object_retired",
     ev.ResubmitRequested: "resubmitted",
@@ -20,33 +28,48 @@ _PLAIN_COUNTERS: Final[Mapping[type, str]] = {
 }
 
 
+class _Proposal(NamedTuple):
+    """A batch that is being committed, with the version and state that would result."""
+
+    version: int
+    batch: ev.Batch
+    state: JobState
+
+
 class Ledger:
-    """The acknowledged record, folded version by version with the system's own fold: invariant 9, and nothing but it.
+    """The job's state at every acknowledged version.
+
+    States are computed with the supervisor's own transition rules, which also checks that every
+    batch is legal (invariant 9). Versions are first acknowledged in order, and may then be
+    acknowledged again by each reader.
 
     Args:
-        checker: Is told every proposal and every acknowledged batch.
-        seen: Counters of this run.
+        checker: Is notified of every proposed and acknowledged batch.
+        coverage: The run's coverage counters, which this class adds to.
         bugs: The enabled planted bugs.
-        judge: Judges each acknowledged event by the record that holds it.
-        purged: Tells whether anything was ever purged.
+        judge: Checks each newly acknowledged event, given the state after its batch.
+        purged: Returns whether the scheduler has deleted any of the job's objects.
     """
 
     def __init__(
         self,
         checker: InvariantChecker,
-        seen: set[str],
+        coverage: set[str],
         bugs: Bugs,
         judge: Callable[[JobState, ev.JobEvent], None],
         purged: Callable[[], bool],
     ) -> None:
         self._checker = checker
-        self._seen = seen
+        self._coverage = coverage
         self._bugs = bugs
         self._judge = judge
         self._purged = purged
         self._states = [JobState()]
-        self._proposal: tuple[int, ev.Batch, JobState] | None = None
+        """Indexed by version, starting with the empty record."""
+        self._proposal: _Proposal | None = None
+        """The latest proposal, cached so that `acknowledge` rarely has to apply a batch again."""
         self.tampered = False
+        """Whether a fault has corrupted the record's files. The ledger stops advancing from then on."""
 
     @property
     def state(self) -> JobState:
@@ -65,7 +88,7 @@ class Ledger:
         """
         self._checker.proposed(incarnation, expected + 1, batch)
         if not self.tampered:
-            self._proposal = expected + 1, batch, self._after(expected, batch)
+            self._proposal = _Proposal(expected + 1, batch, self._state_after(expected, batch))
 
     def acknowledge(self, version: int, batch: ev.Batch) -> None:
         """Mark a batch as part of the record once a process was told of it."""
@@ -76,15 +99,15 @@ class Ledger:
         if version < len(states):
             return
         proposal = self._proposal
-        if proposal is not None and proposal[0] == version and proposal[1] is batch:
-            states.append(proposal[2])
+        if proposal is not None and proposal.version == version and proposal.batch is batch:
+            states.append(proposal.state)
         else:
-            states.append(self._after(version - 1, batch))
+            states.append(self._state_after(version - 1, batch))
         for event in batch:
             self._count(event)
             self._judge(states[-1], event)
 
-    def _after(self, version: int, batch: ev.Batch) -> JobState:
+    def _state_after(self, version: int, batch: ev.Batch) -> JobState:
         try:
             return extend(self._states[version], (batch,), self._bugs)
         except Illegal as illegal:
@@ -92,45 +115,46 @@ class Ledger:
             raise self._checker.broken("9", message) from None
 
     def _count(self, event: ev.JobEvent) -> None:
-        seen = self._seen
-        if (name := _PLAIN_COUNTERS.get(type(event))) is not None:
-            seen.add(name)
+        coverage = self._coverage
+        if (name := _COUNTER_BY_EVENT.get(type(event))) is not None:
+            coverage.add(name)
         match event:
             case ev.Settled():
                 self._count_settlement()
             case ev.Hold(by=by):
-                seen.add(f"hold_by_{by}")
+                coverage.add(f"hold_by_{by}")
             case ev.Release(by="cessation"):
-                seen.add("cessation_resume")
+                coverage.add("cessation_resume")
             case ev.OutcomeDecided(state=state, cause=cause):
-                seen.update((f"outcome_{state}", f"outcome_{cause}"))
+                coverage.update((f"outcome_{state}", f"outcome_{cause}"))
             case ev.EscalationRaised(kind=kind):
-                seen.add(f"esc_{kind}")
+                coverage.add(f"esc_{kind}")
             case ev.EscalationAnswered(answer="node_confirmed_dead"):
-                seen.add("node_confirmed_dead")
+                coverage.add("node_confirmed_dead")
 
     def _count_settlement(self) -> None:
         if self._checker.manual and not self._checker.any_abandon:
-            self._seen.add("manual_settled_without_abandon")
+            self._coverage.add("manual_settled_without_abandon")
         if self._purged():
-            self._seen.add("settled_after_purge")
+            self._coverage.add("settled_after_purge")
 
 
 class CommitWatch:
-    """The commit that a process is performing."""
+    """The progress of a process's current commit, used to aim faults at it."""
 
     __slots__ = ("batch", "linked", "lost_id")
 
     def __init__(self) -> None:
         self.batch: ev.Batch | None = None
+        """The batch being committed, or None between commits."""
         self.linked = False
-        """Whether this commit's file has got its name."""
+        """Whether the batch's file has been linked to its final name. Set by `Calls`."""
         self.lost_id: str | None = None
         """The mutation id of a commit that took effect and whose reply was lost."""
 
 
 class WatchedStore:
-    """A store that passes everything on and tells the ledger what the caller learns."""
+    """Wraps a `Store` for one incarnation (one start of a process), and reports its results."""
 
     def __init__(
         self,
@@ -138,7 +162,7 @@ class WatchedStore:
         incarnation: str,
         ledger: Ledger,
         checker: InvariantChecker,
-        seen: set[str],
+        coverage: set[str],
         watch: CommitWatch,
         owns_lock: Callable[[], bool],
     ) -> None:
@@ -146,16 +170,16 @@ class WatchedStore:
         self._incarnation = incarnation
         self._ledger = ledger
         self._checker = checker
-        self._seen = seen
+        self._coverage = coverage
         self._watch = watch
         self._owns_lock = owns_lock
 
     def read(self, have: int) -> effects.Process[effects.ReadReply]:
-        """Read; what is returned is acknowledged from now on."""
+        """Read the batches after the first `have`, and mark them as acknowledged."""
         try:
             reply = yield from self._inner.read(have)
         except RecordCorrupt:
-            self._refused()
+            self._report_refusal()
             raise
         if isinstance(reply, effects.Batches):
             self._checker.read_ends(self._incarnation, refused=False)
@@ -165,7 +189,7 @@ class WatchedStore:
         return reply
 
     def commit(self, expected: int, batch: ev.Batch, mutation_id: str) -> effects.Process[effects.CommitReply]:
-        """Commit; a batch that is reported as committed is acknowledged."""
+        """Commit a batch, and mark it as acknowledged if that succeeds."""
         watch = self._watch
         self._ledger.propose(self._incarnation, expected, batch)
         watch.batch = batch
@@ -173,22 +197,23 @@ class WatchedStore:
         try:
             reply = yield from self._inner.commit(expected, batch, mutation_id)
         except RecordCorrupt:
-            self._refused()
+            self._report_refusal()
             raise
         watch.batch = None
         if isinstance(reply, effects.Committed):
             self._ledger.acknowledge(reply.version, batch)
             if not self._owns_lock():
-                self._seen.add("revoked_owner_commit")
+                self._coverage.add("revoked_owner_commit")
             if mutation_id == watch.lost_id and not watch.linked:
-                self._seen.add("lost_commit_retried")
+                # The retry found its batch already in the record.
+                self._coverage.add("lost_commit_retried")
         elif isinstance(reply, effects.Unknown):
             if watch.linked:
                 watch.lost_id = mutation_id
         elif isinstance(reply, effects.Tombstoned):
-            self._seen.add("tombstone_refused_commit")
+            self._coverage.add("tombstone_refused_commit")
         return reply
 
-    def _refused(self) -> None:
+    def _report_refusal(self) -> None:
         self._checker.read_ends(self._incarnation, refused=True)
-        self._seen.add("corrupt_refused")
+        self._coverage.add("corrupt_refused")

@@ -1,4 +1,9 @@
-"""The direct driver: a plain loop over the steps of one world, without a bundle."""
+"""Run one simulated supervisor world in a plain loop, without the simulation engine.
+
+Sweeps, properties and the minimiser use this driver. `host.py` runs the same world inside the
+engine and produces the same trace. A run consists of a main phase with faults, followed by a *quiet
+phase* without faults in which the job must finish.
+"""
 
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any
@@ -16,24 +21,29 @@ from simharness.systems.supervisor.world.world import World
 
 
 class WorldRun(msgspec.Struct, frozen=True, kw_only=True):
-    """The result of one run. `violated`: the invariant that was broken, if one was."""
+    """The result of one run."""
 
     seed: int
     profile: WorldProfile
     trace_hash: str
     steps: int
+    """The total number of steps, including `quiet_steps`."""
     quiet_steps: int
     now_ns: int
     seen: frozenset[str]
+    """The coverage counters that the run hit."""
     record: tuple[Batch, ...] = ()
     """The acknowledged batches of the job's record."""
     violated: str | None = None
+    """The id of the violated invariant, which `message` explains, or None if the run passed."""
     message: str = ""
     refused: bool = False
-    """Whether the record was tampered with, and therefore refused: a pass."""
+    """Whether the record was tampered with. Supervisors must then refuse it instead of finishing the
+    job."""
     schedule: tuple[ScheduleEntry, ...] = ()
+    """The steps of the main phase. Empty without `keep`."""
     lines: tuple[str, ...] = ()
-    """One line for each step."""
+    """A readable line for each step. Empty without `keep`."""
 
 
 def run(
@@ -53,7 +63,7 @@ def run(
 
     Args:
         seed: The scenario seed.
-        shape: The scheduler's shape; None to draw it.
+        shape: The batch scheduler to simulate, or None to draw one.
         given: Profile fields, under their scenario names, that are not drawn.
         is_large: Give the world its maximum size; see `params.draw`.
         schedule: Replayed in place of the drawn schedule.
@@ -61,7 +71,7 @@ def run(
         skip: The invariants to ignore.
         keep: Keep the schedule and a line for each step.
         causes: Collects a readable log of the run.
-        quiet: Go through the quiet phase; else the run ends before it.
+        quiet: Whether to run the quiet phase too.
 
     Raises:
         msgspec.ValidationError: If a given field is not one that a profile can have.
@@ -79,6 +89,7 @@ def run(
         violated = violation.invariant
         message = violation.message
         if causes is not None and isinstance(world.checker, RecordingChecker):
+            # The violation interrupted the last step before the world could log it.
             causes.add(world.steps, world.now, world.last_target, world.checker.take())
             causes.violation(world.steps, world.now, violated, message)
         if world.lines is not None:
@@ -90,7 +101,7 @@ def run(
         steps=world.steps,
         quiet_steps=world.quiet_steps,
         now_ns=world.now,
-        seen=frozenset(world.seen),
+        seen=frozenset(world.coverage),
         record=tuple(world.checker.acknowledged),
         violated=violated,
         message=message,

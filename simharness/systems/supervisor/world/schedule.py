@@ -1,4 +1,14 @@
-"""The written form of a schedule: "<dt_ns> <actor>[ <op>]" for an entry, with " *7" at the end for seven equal ones."""
+"""Parse and format schedules, the step lists from which a supervisor run can be replayed.
+
+Scenario files store one string per entry, in the form `<dt_ns> <verb> [<target> [<arg>]]`:
+
+- `0 run sup0 reply_lost` executes the next call of supervisor 0 and loses the reply.
+- `5000 env 1/1/7 preempt` waits 5000 ns and then preempts the scheduler object `1/1/7`.
+- `0 late start:1/1 land` lets a delayed Start call take effect.
+- `0 run sup1 *7` stands for seven identical entries.
+
+This module only checks the syntax. `World` performs the entries.
+"""
 
 import re
 from collections.abc import Iterable, Mapping
@@ -7,7 +17,7 @@ from typing import Final, NamedTuple
 
 
 class ScheduleEntry(NamedTuple):
-    """One step: move the clock by `dt_ns`, then let `verb` happen to `target`."""
+    """One step: move the clock by `dt_ns`, then apply `verb` to `target`."""
 
     dt_ns: int
     verb: str
@@ -20,13 +30,14 @@ class ScheduleEntry(NamedTuple):
 
 
 MODES: Final = ("ok", "refused", "dropped", "ignored", "reply_lost", "late", "crash", "fails", "reply_late")
-"""Fault modes of a call; what a call has no use for counts as `ok`. `ignored`: the reply is `Ok`, but nothing happens."""
+"""The fault modes of a call. A mode that does not apply to the call counts as `ok`. With `ignored`, the
+reply is `Ok` but nothing happens."""
 
 ENV: Final = ("place", "complete", "fail", "preempt", "lose", "revive", "purge")
 """Actions of the environment on an object."""
 
-OPERATOR_COMMANDS: Final = ("cancel", "hold", "release", "requeue", "resubmit", "give_up", "answer")
-"""The operator's commands; `answer` takes the id of an escalation.
+OPERATOR_COMMANDS: Final = ("cancel", "hold", "release", "requeue", "resubmit", "give_up")
+"""The operator's commands without an argument. There is also `answer <question id>`.
 
 Schedules and records call the operator `person`, as the specification does. The word is part of their digests.
 """
@@ -40,66 +51,69 @@ _PROCESS: Final = rf"({_SUPERVISOR}|env|person|chaos|sweeper|pruner|trainer:{_OB
 _NUMBER: Final = r"(0|[1-9][0-9]{0,18})"
 
 
-def _any(words: Iterable[str]) -> str:
+def _any_of(words: Iterable[str]) -> str:
     return f"({'|'.join(words)})"
 
 
-_FORMS: Final[Mapping[str, str]] = {
-    "run": rf"{_PROCESS}( {_any(MODES)})?",
+_ARGUMENT_PATTERNS: Final[Mapping[str, str]] = {
+    "run": rf"{_PROCESS}( {_any_of(MODES)})?",
     "late": r"[^ ]+ (land|lose)",
     "reply": _SUPERVISOR,
-    "env": rf"{_OBJECT} {_any(ENV)}",
-    "person": rf"({_any(OPERATOR_COMMANDS[:-1])}|answer [^ ]+)",
+    "env": rf"{_OBJECT} {_any_of(ENV)}",
+    "person": rf"({_any_of(OPERATOR_COMMANDS)}|answer [^ ]+)",
     "crash": _SUPERVISOR,
     "drain": _SUPERVISOR,
     "revoke": _SUPERVISOR,
     "thaw": _SUPERVISOR,
     "freeze": rf"{_SUPERVISOR} {_NUMBER}",
-    "cut": _any(DISKS),
+    "cut": _any_of(DISKS),
     "idle": "",
 }
-_ONE: Final = "sup0, sup1 or sup2"
-_SAID: Final[Mapping[str, str]] = {
+"""For each verb, a regular expression for the rest of the entry."""
+_SUPERVISOR_HELP: Final = "sup0, sup1 or sup2"
+_ARGUMENT_HELP: Final[Mapping[str, str]] = {
     "run": "a process (sup0 to sup2, env, person, chaos, sweeper, pruner, trainer:OBJECT:NUMBER), if need be how its call ends "
     f"({', '.join(MODES)})",
     "late": "the name of a call and land or lose",
-    "reply": _ONE,
+    "reply": _SUPERVISOR_HELP,
     "env": f"an object, such as 1/1/101, and one of {', '.join(ENV)}",
-    "person": f"one of {', '.join(OPERATOR_COMMANDS[:-1])}, or answer and a question",
-    "crash": _ONE,
-    "drain": _ONE,
-    "revoke": _ONE,
-    "thaw": _ONE,
-    "freeze": f"{_ONE} and nanoseconds",
+    "person": f"one of {', '.join(OPERATOR_COMMANDS)}, or answer and a question",
+    "crash": _SUPERVISOR_HELP,
+    "drain": _SUPERVISOR_HELP,
+    "revoke": _SUPERVISOR_HELP,
+    "thaw": _SUPERVISOR_HELP,
+    "freeze": f"{_SUPERVISOR_HELP} and nanoseconds",
     "cut": " or ".join(DISKS),
     "idle": "nothing",
 }
-_GRAMMAR: Final = {verb: re.compile(rest) for verb, rest in _FORMS.items()}
-_LINE: Final = re.compile(rf"{_NUMBER} ([a-z]+)( (.+))?")
-_REPEATED: Final = re.compile(r"(.+) \*([1-9][0-9]{0,4})")
-OWN_FORMS: Final[Mapping[str, tuple[str, ...]]] = {
+"""The same syntax in words, for error messages."""
+_GRAMMAR: Final = {verb: re.compile(arguments) for verb, arguments in _ARGUMENT_PATTERNS.items()}
+_LINE: Final = re.compile(rf"(?P<dt_ns>{_NUMBER}) (?P<verb>[a-z]+)( (?P<arguments>.+))?")
+_REPEATED: Final = re.compile(r"(?P<entry>.+) \*(?P<count>[1-9][0-9]{0,4})")
+REPLACING_VERBS: Final[Mapping[str, tuple[str, ...]]] = {
     "env": ("env",),
     "person": ("person",),
     "chaos": ("crash", "drain", "revoke", "thaw", "freeze", "cut"),
 }
-"""Process -> the verbs that stand in for it: a schedule that uses one of them has no such process."""
+"""The verbs that replace each randomly acting process. If a schedule uses any of them, the world does not
+start that process."""
 
 
 def parse(text: str) -> ScheduleEntry:
     """Read one entry.
 
     Raises:
-        ValueError: If it names nothing known; the message says what was expected.
+        ValueError: If the syntax is wrong. The message says what was expected.
     """
     line = _LINE.fullmatch(text)
-    if line is None or line[2] not in _GRAMMAR:
-        raise ValueError(f"must be '<dt_ns> <actor>[ <op>]' with an actor of {', '.join(_FORMS)}")
-    verb = line[2]
-    rest = line[4] or ""
-    if _GRAMMAR[verb].fullmatch(rest) is None:
-        raise ValueError(f"'{verb}' is followed by {_SAID[verb]}")
-    target, _, arg = rest.partition(" ")
-    return ScheduleEntry(int(line[1]), verb, target, arg)
+    if line is None or line["verb"] not in _GRAMMAR:
+        raise ValueError(f"must be '<dt_ns> <actor>[ <op>]' with an actor of {', '.join(_ARGUMENT_PATTERNS)}")
+    verb = line["verb"]
+    arguments = line["arguments"] or ""
+    if _GRAMMAR[verb].fullmatch(arguments) is None:
+        raise ValueError(f"'{verb}' is followed by {_ARGUMENT_HELP[verb]}")
+    target, _, arg = arguments.partition(" ")
+    return ScheduleEntry(int(line["dt_ns"]), verb, target, arg)
 
 
 def read(lines: Iterable[str]) -> list[ScheduleEntry]:
@@ -111,17 +125,22 @@ def read(lines: Iterable[str]) -> list[ScheduleEntry]:
     entries: list[ScheduleEntry] = []
     for line in lines:
         repeated = _REPEATED.fullmatch(line)
-        entries += [parse(line)] if repeated is None else [parse(repeated[1])] * int(repeated[2])
+        if repeated is None:
+            entries.append(parse(line))
+        else:
+            entries.extend([parse(repeated["entry"])] * int(repeated["count"]))
     return entries
 
 
 def written(entries: Iterable[ScheduleEntry]) -> list[str]:
-    """Return the written form of a schedule."""
+    """Format a schedule, merging consecutive identical entries into one line."""
     counts = ((str(entry), len(list(equal))) for entry, equal in groupby(entries))
     return [line if count == 1 else f"{line} *{count}" for line, count in counts]
 
 
-def stands_in_for(entries: Iterable[ScheduleEntry]) -> tuple[str, ...]:
+def replaced_processes(entries: Iterable[ScheduleEntry]) -> tuple[str, ...]:
     """Return the processes that the schedule replaces by entries."""
     verbs = {entry.verb for entry in entries}
-    return tuple([process for process, forms in OWN_FORMS.items() if not verbs.isdisjoint(forms)])
+    return tuple(
+        [process for process, replacing_verbs in REPLACING_VERBS.items() if not verbs.isdisjoint(replacing_verbs)]
+    )

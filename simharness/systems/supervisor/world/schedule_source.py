@@ -1,8 +1,17 @@
-"""Every draw of a world: schedule draws, process draws and keyed draws, never mixed.
+"""All randomness of a simulated supervisor run, and the sources of its schedule.
 
-All of them are streams of the host `job` (§7.2). Schedule draws decide the interleaving, in sequence. Each process has a sequence
-of process draws. A keyed draw depends only on its key, so it stays the same if a step is removed from the schedule. Probabilities
-are integers in ppm. The low end of every choice is the harmless one.
+There are three independent kinds of draw, so that shrinking a schedule disturbs the rest of the run
+as little as possible:
+
+- *Schedule draws* come from one stream, and decide how far the clock moves and what runs next.
+- *Process draws* come from a separate stream for each start of a process.
+- *Keyed draws* hash an *address*, a string that names the decision. They do not depend on order.
+
+Probabilities are integers in parts per million (ppm). By convention, a low draw selects the
+harmless outcome. `(bits * n) >> width` scales `width` random bits to the range [0, n).
+
+`World` takes its steps from a `ScheduleSource`, which either draws or replays them. A step can also
+*land* a late call, that is, let a delayed scheduler call take effect.
 """
 
 from collections.abc import Iterable, Sequence
@@ -10,13 +19,13 @@ from typing import Final, Protocol, TypeVar
 
 from simharness.simulator.rng.streams import HostRng, Root, Stream, siphash
 from simharness.support.units import NS_PER_MS, PPM
-from simharness.systems.supervisor.world.schedule import OWN_FORMS, ScheduleEntry, stands_in_for
+from simharness.systems.supervisor.world.schedule import REPLACING_VERBS, ScheduleEntry, replaced_processes
 
 JOB: Final = "job"
-"""The peer id of every supervisor scenario; draws use it in every driver."""
+"""The job's name and peer id. Every driver derives its random streams from it, so their runs agree."""
 
-MAX_NS: Final = 2_000_000_000
-"""A drawn clock move stays below this."""
+MAX_MOVE_NS: Final = 2_000_000_000
+"""The exclusive upper limit of a drawn clock move."""
 
 _MOVE_PPM: Final = 450_000
 _LATE_PPM: Final = 60_000
@@ -30,16 +39,16 @@ def happens(stream: Stream, ppm: int) -> bool:
 
 
 def pick(stream: Stream, choices: Sequence[_T]) -> _T:
-    """Draw one of `choices`, each as likely."""
+    """Draw uniformly from `choices`."""
     return choices[stream.below(len(choices))]
 
 
 def weighted(stream: Stream, choices: Sequence[tuple[_T, int]]) -> _T:
     """Draw one of `choices` in proportion to its weight; the first is the benign one."""
-    left = stream.below(sum([weight for _, weight in choices]))
+    remaining_weight = stream.below(sum([weight for _, weight in choices]))
     for choice, weight in choices:
-        left -= weight
-        if left < 0:
+        remaining_weight -= weight
+        if remaining_weight < 0:
             return choice
     raise AssertionError("the weights add up")
 
@@ -50,17 +59,17 @@ def span_ns(stream: Stream, low_ns: int, high_ns: int) -> int:
 
 
 def _threshold(ppm: int) -> int:
-    """Return what the upper half of a word reaches with this probability."""
+    """Return the value that 32 random bits reach or exceed with probability `ppm`."""
     return ((PPM - ppm) << 32) // PPM
 
 
-_STILL: Final = _threshold(_MOVE_PPM)
+_MOVE_THRESHOLD: Final = _threshold(_MOVE_PPM)
 
 
 class Draws:
-    """Process draws and keyed draws of one run.
+    """The random streams and keyed draws of one run.
 
-    The stream ("host", "job", "key") gives the key of the keyed draws: each is SipHash-2-4, under that key, of what it decides.
+    A keyed draw is the SipHash-2-4 of its address, under a key derived from the seed.
     """
 
     __slots__ = ("_key", "_rng")
@@ -76,7 +85,11 @@ class Draws:
         return cls(Root(seed).host_rng(JOB))
 
     def schedule(self, *, quiet: bool = False) -> Stream:
-        """Return a new stream of schedule draws. The quiet phase has its own, so that a replayed schedule meets the same one."""
+        """Return a new stream of schedule draws.
+
+        The final, fault-free (quiet) phase has its own stream, so it gets the same draws whether
+        the main phase was drawn or replayed.
+        """
         return self._rng.substream("quiet" if quiet else "sched")
 
     def process(self, pid: str, incarnation: int) -> Stream:
@@ -84,7 +97,7 @@ class Draws:
         return self._rng.substream(f"proc/{pid}/{incarnation}")
 
     def key(self, address: str) -> int:
-        """Return the 64 bits at one address, "<what>/<identity>"."""
+        """Return 64 random bits for an address of the form "<decision>/<subject>"."""
         return siphash(address.encode(), self._key)
 
     def below(self, bound: int, address: str) -> int:
@@ -101,19 +114,25 @@ class Draws:
 
 
 class ScheduleSource(Protocol):
-    """Decides clock moves and actors. The world says what is possible and cuts a move at the next bound."""
+    """Decides how far the clock moves and what happens in each step.
+
+    For each step, the world calls `move_ns` and moves the clock. It stops early at a late call's
+    *bound*, the last time at which that call can land. Unless the source is `drawn`, the world
+    reports the actual move to `moved`. It then calls `bound` if it has reached one, and `entry`
+    otherwise.
+    """
 
     def move_ns(self) -> int:
         """Return how far the clock should move before the next step."""
 
     def moved(self, by_ns: int) -> None:
-        """Learn how far the clock has moved really."""
+        """Note how far the clock actually moved."""
 
     def bound(self, late_id: str) -> str | None:
-        """Return "land" or "lose" if the schedule itself says what becomes of a call at its bound, else None."""
+        """Return "land" or "lose" for a late call at its bound, or None to let the world draw."""
 
     def entry(self, landing: Sequence[str], runnable: Sequence[str]) -> ScheduleEntry | None:
-        """Return what happens now; None if nothing can.
+        """Return the entry to perform now, or None for an idle step.
 
         Args:
             landing: Ids of late calls whose style lets them land.
@@ -122,36 +141,36 @@ class ScheduleSource(Protocol):
 
     @property
     def ended(self) -> bool:
-        """Whether there is nothing left to choose, and never will be."""
+        """Whether the source has run out of entries for good."""
 
     @property
     def drawn(self) -> bool:
-        """Whether the clock jumps to the next due time when no process can continue."""
+        """Whether the schedule is random, in which case the world skips time in which nothing can run."""
 
 
 class SeededSchedule:
     """Draws the schedule."""
 
-    __slots__ = ("_on_time", "_runs", "_stream")
+    __slots__ = ("_landing_threshold", "_run_entries", "_stream")
     ended = False
     drawn = True
 
     def __init__(self, stream: Stream, *, quiet: bool = False) -> None:
         self._stream = stream
-        self._runs: dict[str, ScheduleEntry] = {}
-        """The one entry of each process: nearly every step needs one."""
-        self._on_time = _threshold(_LATE_QUIET_PPM if quiet else _LATE_PPM)
+        self._run_entries: dict[str, ScheduleEntry] = {}
+        """A cached `run` entry for each pid, to avoid an allocation in nearly every step."""
+        self._landing_threshold = _threshold(_LATE_QUIET_PPM if quiet else _LATE_PPM)
 
     def move_ns(self) -> int:
         """Draw a clock move: mostly none, else anything below two seconds."""
-        high, low = self._stream.halves()  # one draw decides whether and, by its other half, how far
-        return (low * MAX_NS) >> 32 if high >= _STILL else 0
+        chance_bits, distance_bits = self._stream.halves()  # The two 32-bit halves of a single draw.
+        return (distance_bits * MAX_MOVE_NS) >> 32 if chance_bits >= _MOVE_THRESHOLD else 0
 
     def moved(self, by_ns: int) -> None:
-        """Draws do not depend on it."""
+        """Do nothing, since each move is drawn independently."""
 
     def bound(self, late_id: str) -> str | None:
-        """Leave it to the keyed draw."""
+        """Let the world draw the call's fate."""
         del late_id
         return None
 
@@ -159,55 +178,56 @@ class SeededSchedule:
         """Draw a late landing, or one of the processes that can go on."""
         if not (landing or runnable):
             return None
-        high, low = self._stream.halves()
-        if landing and high >= self._on_time:
-            return ScheduleEntry(0, "late", landing[(low * len(landing)) >> 32], "land")
+        chance_bits, index_bits = self._stream.halves()
+        if landing and chance_bits >= self._landing_threshold:
+            return ScheduleEntry(0, "late", landing[(index_bits * len(landing)) >> 32], "land")
         if not runnable:
             return None
-        pid = runnable[(low * len(runnable)) >> 32]
-        entry = self._runs.get(pid)
+        pid = runnable[(index_bits * len(runnable)) >> 32]
+        entry = self._run_entries.get(pid)
         if entry is None:
-            entry = self._runs[pid] = ScheduleEntry(0, "run", pid)
+            entry = self._run_entries[pid] = ScheduleEntry(0, "run", pid)
         return entry
 
 
 class ReplayedSchedule:
     """Replays a written schedule. A clock move that is cut at a bound continues after it."""
 
-    __slots__ = ("_left_ns", "_place", "entries")
+    __slots__ = ("_next_index", "_remaining_move_ns", "entries")
     drawn = False
 
     def __init__(self, entries: Iterable[ScheduleEntry] = ()) -> None:
         self.entries = list(entries)
-        self._place = 0
-        self._left_ns = self.entries[0].dt_ns if self.entries else 0
+        self._next_index = 0
+        self._remaining_move_ns = self.entries[0].dt_ns if self.entries else 0
+        """How far the clock must still move before the next entry is due."""
 
     @property
     def over(self) -> bool:
         """Whether every entry was played."""
-        return self._place >= len(self.entries)
+        return self._next_index >= len(self.entries)
 
     @property
     def ended(self) -> bool:
         """Whether the schedule is used up."""
         return self.over
 
-    def stands_in_for(self) -> tuple[str, ...]:
+    def replaced_processes(self) -> tuple[str, ...]:
         """Return the processes that the schedule replaces by entries. The world does not start them."""
-        return stands_in_for(self.entries)
+        return replaced_processes(self.entries)
 
     def move_ns(self) -> int:
         """Return what is left of the entry's clock move."""
-        return self._left_ns
+        return self._remaining_move_ns
 
     def moved(self, by_ns: int) -> None:
-        """Take the move off."""
-        self._left_ns = max(0, self._left_ns - by_ns)
+        """Subtract the actual move from the remaining one."""
+        self._remaining_move_ns = max(0, self._remaining_move_ns - by_ns)
 
     def bound(self, late_id: str) -> str | None:
-        """Use the entry up if it is this very landing."""
-        if not self.over and not self._left_ns:
-            entry = self.entries[self._place]
+        """Consume the next entry and return its fate, if the entry is due and names this call."""
+        if not self.over and not self._remaining_move_ns:
+            entry = self.entries[self._next_index]
             if entry.verb == "late" and entry.target == late_id:
                 self._advance()
                 return entry.arg
@@ -216,19 +236,23 @@ class ReplayedSchedule:
     def entry(self, landing: Sequence[str], runnable: Sequence[str]) -> ScheduleEntry | None:
         """Return the next entry, possible or not, unless part of its clock move is still to come."""
         del landing, runnable
-        if self.over or self._left_ns:
+        if self.over or self._remaining_move_ns:
             return None
-        entry = self.entries[self._place]
+        entry = self.entries[self._next_index]
         self._advance()
         return entry
 
     def _advance(self) -> None:
-        self._place += 1
-        self._left_ns = 0 if self.over else self.entries[self._place].dt_ns
+        self._next_index += 1
+        self._remaining_move_ns = 0 if self.over else self.entries[self._next_index].dt_ns
 
 
 class HypothesisSchedule(ReplayedSchedule):
-    """A schedule that grows while it is played: the rules of a state machine append to it."""
+    """A schedule that the caller, such as a Hypothesis state machine, extends during the run.
+
+    Call `choose`, step the world until `over` is true, and repeat. Call `close` after the last
+    entry.
+    """
 
     __slots__ = ("_closed",)
 
@@ -241,9 +265,9 @@ class HypothesisSchedule(ReplayedSchedule):
         """Whether the schedule was closed."""
         return self._closed
 
-    def stands_in_for(self) -> tuple[str, ...]:
-        """Return all three: environment, operator and chaos are rules of the machine."""
-        return tuple(OWN_FORMS)
+    def replaced_processes(self) -> tuple[str, ...]:
+        """Return all replaceable processes, since the caller acts in their place."""
+        return tuple(REPLACING_VERBS)
 
     def close(self) -> None:
         """Say that there will be no further entry."""
@@ -253,4 +277,4 @@ class HypothesisSchedule(ReplayedSchedule):
         """Append an entry; everything before it must have been played."""
         assert self.over, "one entry at a time"
         self.entries.append(entry)
-        self._left_ns = entry.dt_ns
+        self._remaining_move_ns = entry.dt_ns

@@ -1,13 +1,19 @@
-"""Ground truth: the scheduler in memory under fault modes, late landings, lag, purges and reused ids; every transition is told.
+"""The simulated batch scheduler: `backend.py` with faults added.
 
-Random decisions are keyed draws with the object as the key. Counters are raised where an effect becomes visible.
+`Calls` passes each scheduler call here together with a fault mode, such as `refused` or `late`. A
+call *lands* when it takes effect. A late call is answered with `Unknown` and stays pending until
+the world lands or loses it. Hold, Release and Requeue calls have a *bound*, the last time at which
+they can land.
+
+The model also makes the backend's random decisions, using draws that are keyed by the object, and
+reports changes to the job's objects to the invariant checker.
 """
 
 from typing import TYPE_CHECKING, Final
 
 from simharness.support.units import NS_PER_S
 from simharness.systems.supervisor import effects
-from simharness.systems.supervisor.backend import Act, Adapter, BackendObject, Env, MemoryBackend
+from simharness.systems.supervisor.backend import REQUEUE_STEPS, Act, Adapter, BackendObject, Env, MemoryBackend
 from simharness.systems.supervisor.config import Bugs, Timing
 from simharness.systems.supervisor.world.fault_modes import STYLES_BOUNDED, STYLES_UNBOUNDED
 from simharness.systems.supervisor.world.invariants import InvariantChecker
@@ -18,38 +24,45 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
 OTHER_JOB: Final = "yesterday"
-"""The job whose ended objects have ids that come again."""
+"""A finished job, which provides an object id for the scheduler to reuse."""
 
 _SLOW_NS: Final = 90 * NS_PER_S
 _EDGE_NS: Final = 2 * NS_PER_S
-_KILL: Final = (1 * NS_PER_S, 20 * NS_PER_S)
-_AWAY: Final = (20 * NS_PER_S, 300 * NS_PER_S)
-_PURGE: Final = (5 * NS_PER_S, 300 * NS_PER_S)
-_TOLD: Final = frozenset({"state", "gated", "opened", "held", "bit", "revived"})
+_KILL_DELAY_RANGE_NS: Final = (1 * NS_PER_S, 20 * NS_PER_S)
+_NODE_OUTAGE_RANGE_NS: Final = (20 * NS_PER_S, 300 * NS_PER_S)
+_PURGE_DELAY_RANGE_NS: Final = (5 * NS_PER_S, 300 * NS_PER_S)
+_CHECKED_FIELDS: Final = frozenset({"state", "gated", "opened", "held", "bit", "revived"})
+"""The object fields that the invariant checker mirrors."""
 
 
 class LateCall:
-    """A call that has been sent and will land later, or never. `bound_ns`: the last instant for a bounded one, else None."""
+    """A call that has been sent but has not taken effect yet."""
 
     __slots__ = ("bound_ns", "call", "late_id", "sent_ns", "style")
 
     def __init__(self, late_id: str, call: effects.BackendCall, style: str, sent_ns: int, bound_ns: int | None) -> None:
         self.late_id = late_id
+        """Identifies the call in schedules: its `late_name`, with `+2`, `+3` and so on for repeats."""
         self.call = call
         self.style = style
+        """The condition that the call waits for (see `fault_modes.STYLES_BOUNDED`)."""
         self.sent_ns = sent_ns
         self.bound_ns = bound_ns
+        """The last time at which the call can land, or None if there is no limit."""
 
 
 class SchedulerModel:
-    """The true state of the scheduler.
+    """The true state of the scheduler, and the calls that are still on their way to it.
+
+    The world calls `advance` whenever the clock moves. It must not move past `earliest_bound_ns`
+    without first passing the call from `at_bound` to `settle_late`.
 
     Args:
         profile: The seed's parameters.
         draws: Where keyed draws come from.
         timing: The job's declared timing.
-        checker: Is told every transition.
-        seen: Counters that this run has raised.
+        checker: Is notified when one of the job's objects changes.
+        coverage: The run's coverage counters, which this class adds to.
         bugs: The enabled planted bugs.
     """
 
@@ -59,65 +72,76 @@ class SchedulerModel:
         draws: Draws,
         timing: Timing,
         checker: InvariantChecker,
-        seen: set[str],
+        coverage: set[str],
         bugs: Bugs,
     ) -> None:
         self._profile = profile
         self._draws = draws
         self._timing = timing
         self._checker = checker
-        self._seen = seen
-        self.execution: Callable[[str, int, bool], None] = _ignored
-        """Told that an execution (object, run) began or ended."""
+        self._coverage = coverage
+        self.execution: Callable[[str, int, bool], None] = _ignore_execution
+        """Called with (object, run number, whether it begins) when an execution begins or ends.
+        `ProcessTable` sets this to start and stop trainers."""
         self.now = 0
         self.quiet = False
-        self.backend = MemoryBackend(shape=profile.shape, nature=self, watch=self._told)
+        """Whether the final, fault-free phase has begun."""
+        self.backend = MemoryBackend(shape=profile.shape, nature=self, watch=self._on_object_changed)
         self.adapter = Adapter(self.backend, job=JOB, timing=timing, bugs=bugs)
         self.env = Env(self.backend)
         self.late: list[LateCall] = []
+        """The pending late calls, oldest first."""
         self.living_trainers: set[str] = set()
+        """The pids of the job's own processes, maintained by `ProcessTable`."""
         self.purged_at: dict[str, int] = {}
-        self._late_ids: dict[str, int] = {}
+        self._late_call_counts: dict[str, int] = {}
+        """How many late calls have had each `late_name`."""
         self._kinds = frozenset(profile.kinds)
         if "id_reused" in self._kinds:
             old = BackendObject(job=OTHER_JOB, submission=1, attempt=1, id=1, created_at=0, visible_at=0, state="ended")
             old.cause = "completed"
             self.backend.plant(old)
 
-    # --- Nature ------------------------------------------------------------------------------------------------------
+    # Random decisions: the `backend.Nature` protocol
 
     def id_for(self, submission: int, attempt: int) -> int | None:
-        """Return the id of an ended object with other labels, if the fault says so."""
+        """Return the id of an ended object if the `id_reused` fault strikes, or None for a fresh id."""
         if self.quiet or "id_reused" not in self._kinds:
             return None
         if not self._draws.ppm(self._profile.rate_ppm, f"id_reused/{submission}/{attempt}"):
             return None
-        taken = [
+        taken_ids = [
             job_object.id
             for job_object in self.backend.objects
             if job_object.alive
             or (job_object.job, job_object.submission, job_object.attempt) == (JOB, submission, attempt)
         ]
-        usable = [
-            job_object.id for job_object in self.backend.objects if not job_object.purged and job_object.id not in taken
+        reusable_ids = [
+            job_object.id
+            for job_object in self.backend.objects
+            if not job_object.purged and job_object.id not in taken_ids
         ]
-        return usable[self._draws.below(len(usable), f"reused/{submission}/{attempt}")] if usable else None
+        return (
+            reusable_ids[self._draws.below(len(reusable_ids), f"reused/{submission}/{attempt}")]
+            if reusable_ids
+            else None
+        )
 
     def visible_lag_ns(self, obj: str) -> int:
-        """Return how long the object is hidden: up to VISIBLE_LAG under either fault, else not at all."""
+        """Return how long Finds omit a new object."""
         if self.quiet or not ("find_omits" in self._kinds or "id_reused" in self._kinds):
             return 0
         return self._draws.span_ns(0, self._timing.visible_lag_ns, f"lag/{obj}")
 
     def kill_after_ns(self, obj: str, runs: int) -> int:
         """Return how long a stopped execution takes to end."""
-        return self._draws.span_ns(*_KILL, f"kill/{obj}/{runs}")
+        return self._draws.span_ns(*_KILL_DELAY_RANGE_NS, f"kill/{obj}/{runs}")
 
     def lost_for_ns(self, obj: str, runs: int) -> int | None:
         """Return how long a lost node stays away; half of them never return."""
         if self._draws.below(2, f"lost/{obj}/{runs}"):
             return None
-        return self._draws.span_ns(*_AWAY, f"away/{obj}/{runs}")
+        return self._draws.span_ns(*_NODE_OUTAGE_RANGE_NS, f"away/{obj}/{runs}")
 
     def purge_after_ns(self, obj: str, runs: int) -> int | None:
         """Return how long an ended object stays listed, or None if it is never removed."""
@@ -125,7 +149,7 @@ class SchedulerModel:
             return None
         if not self._draws.ppm(self._profile.rate_ppm, f"purged/{obj}/{runs}"):
             return None
-        return self._draws.span_ns(*_PURGE, f"purge/{obj}/{runs}")
+        return self._draws.span_ns(*_PURGE_DELAY_RANGE_NS, f"purge/{obj}/{runs}")
 
     def processes_left(self, job: str) -> bool:
         """Return whether a trainer of the job is alive."""
@@ -140,7 +164,7 @@ class SchedulerModel:
             self.backend.advance(now)
 
     def earliest_bound_ns(self) -> int | None:
-        """Return the next instant that the clock may not pass while the call that ends there is out."""
+        """Return the earliest bound among the pending late calls, if any has a bound."""
         return min([late.bound_ns for late in self.late if late.bound_ns is not None], default=None)
 
     def at_bound(self) -> LateCall | None:
@@ -157,12 +181,12 @@ class SchedulerModel:
         """Execute a call in a fault mode; `address` names the call in keyed draws."""
         refused = self.adapter.admit(call, self.now)
         if refused is not None:
-            self._seen.add("call_past_deadline")
+            self._coverage.add("call_past_deadline")
             return refused
         if mode == "ok":
             return self._land(call)
         if mode == "refused":
-            self._seen.add("start_refused" if isinstance(call, effects.Start) else "call_refused")
+            self._coverage.add("start_refused" if isinstance(call, effects.Start) else "call_refused")
             return effects.Refused()
         if mode == "ignored":
             return effects.Ok()
@@ -171,11 +195,14 @@ class SchedulerModel:
         elif mode == "crash":
             self._crash_in(call)
         else:
-            reply = self._land(call) if mode == "reply_lost" else None
+            # The remaining modes are "reply_lost", "dropped" and "fails".
+            takes_effect = mode == "reply_lost"
+            if takes_effect:
+                self._land(call)
             if isinstance(call, effects.Find):
-                self._seen.add("find_failed")
+                self._coverage.add("find_failed")
             elif isinstance(call, effects.Start):
-                self._seen.add("start_dropped" if reply is None else "start_reply_lost")
+                self._coverage.add("start_reply_lost" if takes_effect else "start_dropped")
         return effects.Unknown()
 
     def _crash_in(self, call: effects.BackendCall) -> None:
@@ -184,15 +211,19 @@ class SchedulerModel:
         self._land(call, steps=1)
         job_object = self.backend.get(JOB, call.obj)
         if job_object is not None and job_object.bit:
-            self._seen.add("requeue_crashed")
+            self._coverage.add("requeue_crashed")
 
     def _send_late(self, call: effects.BackendCall, address: str) -> None:
-        bounded = isinstance(call, effects.BoundedCall)
-        styles = STYLES_BOUNDED if bounded else STYLES_UNBOUNDED
+        styles: tuple[str, ...] = STYLES_UNBOUNDED
+        bound = None
+        if isinstance(call, effects.BoundedCall):
+            styles = STYLES_BOUNDED
+            bound = self.adapter.bound_ns(call, self.now)
         style = styles[self._draws.below(len(styles), f"style/{address}")]
-        bound = self.adapter.bound_ns(call, self.now) if isinstance(call, effects.BoundedCall) else None
+
         name = late_name(call)
-        number = self._late_ids[name] = self._late_ids.get(name, 0) + 1
+        number = self._late_call_counts.get(name, 0) + 1
+        self._late_call_counts[name] = number
         late_id = name if number == 1 else f"{name}+{number}"
         self.late.append(LateCall(late_id, call, style, self.now, bound))
 
@@ -217,13 +248,14 @@ class SchedulerModel:
             return self.now > call.deadline_ns
         if late.style == "edge":
             return self.now >= late.bound_ns - _EDGE_NS
+        assert late.style == "end"
         submission = int(call.obj.split("/", 1)[0])
         return submission in self._checker.over or any(
-            job_object.opened and not job_object.alive for job_object in self.backend.of(JOB)
+            job_object.opened and not job_object.alive for job_object in self.backend.objects_of(JOB)
         )
 
     def find_late(self, late_id: str) -> LateCall | None:
-        """Return the late call of that id, if it is still out."""
+        """Return the pending late call with this id, if there is one."""
         return next((late for late in self.late if late.late_id == late_id), None)
 
     def settle_late(self, late: LateCall, *, land: bool) -> None:
@@ -234,47 +266,51 @@ class SchedulerModel:
 
     # --- effects -----------------------------------------------------------------------------------------------------
 
-    def _land(self, call: effects.BackendCall, *, late: bool = False, steps: int = 3) -> effects.BackendReply:
-        """Let a call take effect, and see what it has changed."""
+    def _land(
+        self, call: effects.BackendCall, *, late: bool = False, steps: int = REQUEUE_STEPS
+    ) -> effects.BackendReply:
+        """Apply a call and update the coverage counters. `steps` limits how far a requeue gets."""
         if isinstance(call, effects.Find):
-            if any(job_object.visible_at > self.now for job_object in self.backend.of(JOB)):
-                self._seen.add("find_omitted")
+            if any(job_object.visible_at > self.now for job_object in self.backend.objects_of(JOB)):
+                self._coverage.add("find_omitted")
             return self.adapter.found(self.now)
         if isinstance(call, effects.Start):
             if late:
-                self._seen.add("late_start")
+                self._coverage.add("late_start")
             return self.adapter.land(call, self.now)
         job_object = self.backend.get(JOB, call.obj)
         if job_object is None or isinstance(call, effects.Cessation):
             return self.adapter.land(call, self.now)
         if isinstance(call, effects.Stop):
             self._checker.stop_landed(job_object.obj)
-        before = job_object.state
-        bit = job_object.bit
+        state_before = job_object.state
+        had_requeue_bit = job_object.bit
         reply = self.adapter.land(call, self.now, steps=steps)
-        self._landed(call, job_object, before, late=late)
-        if isinstance(call, effects.ClearBit) and bit and not job_object.bit:
-            self._seen.add("bit_restored")
+        self._count_landing(call, job_object, state_before, late=late)
+        if isinstance(call, effects.ClearBit) and had_requeue_bit and not job_object.bit:
+            self._coverage.add("bit_restored")
         return reply
 
-    def _landed(self, call: effects.BackendCall, job_object: BackendObject, state: str, *, late: bool) -> None:
-        """Raise the counters of a call that has landed on an object, which was in `state` before."""
-        seen = self._seen
+    def _count_landing(
+        self, call: effects.BackendCall, job_object: BackendObject, state_before: str, *, late: bool
+    ) -> None:
+        """Update the coverage counters after a call has landed on an object."""
+        coverage = self._coverage
         if late:
-            seen.add(f"late_{late_name(call).partition(':')[0]}")
+            coverage.add(f"late_{late_name(call).partition(':')[0]}")
         if isinstance(call, effects.Open):
             if self._checker.cancelled:
-                seen.add("open_after_cancel")
+                coverage.add("open_after_cancel")
         elif isinstance(call, effects.Stop):
             if job_object.lost:
-                seen.add("stop_on_lost_node")
+                coverage.add("stop_on_lost_node")
         elif isinstance(call, effects.BoundedCall):
             if self.now > call.deadline_ns:
-                seen.add("call_in_deadline_window")
-            if call.kind == "requeue" and state != job_object.state:
-                seen.add("requeue_running" if state == "running" else "requeue_revived")
+                coverage.add("call_in_deadline_window")
+            if call.kind == "requeue" and state_before != job_object.state:
+                coverage.add("requeue_running" if state_before == "running" else "requeue_revived")
                 if self._checker.outcome is not None:
-                    seen.add("requeue_after_outcome")
+                    coverage.add("requeue_after_outcome")
 
     def act(self, obj: str, act: Act) -> bool:
         """Let the environment act on an object, and return whether it could."""
@@ -282,20 +318,20 @@ class SchedulerModel:
         if job_object is None or not self.env.do(job_object, act, self.now):
             return False
         if act == "revive":
-            self._seen.add("auto_revived")
+            self._coverage.add("auto_revived")
         elif act == "lose" and job_object.lost:
-            self._seen.add("node_lost")
+            self._coverage.add("node_lost")
         return True
 
     def objects(self) -> list[BackendObject]:
         """Return the job's objects that are not purged."""
-        return self.backend.of(JOB)
+        return self.backend.objects_of(JOB)
 
-    def _told(self, job_object: BackendObject, field: str, old: object, new: object) -> None:
-        """Pass a transition of the job's objects on."""
+    def _on_object_changed(self, job_object: BackendObject, field: str, old: object, new: object) -> None:
+        """Forward a change in the backend to the checker and to the execution callback."""
         if job_object.job != JOB:
             return
-        if field in _TOLD:
+        if field in _CHECKED_FIELDS:
             self._checker.changed(job_object.obj, field, old, new)
             if field == "state":
                 if new == "running":
@@ -303,25 +339,25 @@ class SchedulerModel:
                 elif old in ("running", "stopping") and new != "stopping":
                     self.execution(job_object.obj, job_object.runs, False)  # noqa: FBT003  # a callable without keywords
         elif field == "created":
-            self._created(job_object)
+            self._on_object_created(job_object)
         elif field == "purged":
-            self._seen.add("object_purged")
+            self._coverage.add("object_purged")
             self.purged_at[job_object.obj] = self.now
 
-    def _created(self, job_object: BackendObject) -> None:
+    def _on_object_created(self, job_object: BackendObject) -> None:
         checker = self._checker
-        seen = self._seen
+        coverage = self._coverage
         if checker.cancelled:
-            seen.add("create_after_cancel")
+            coverage.add("create_after_cancel")
         if checker.settled:
-            seen.add("create_after_settlement")
+            coverage.add("create_after_settlement")
         if any(other.id == job_object.id for other in self.backend.objects if other is not job_object):
-            seen.add("id_reused")
+            coverage.add("id_reused")
         checker.created(job_object.obj, gated=job_object.gated)
 
 
 def late_name(call: effects.BackendCall) -> str:
-    """Return what a schedule calls a late call: `start:1/1`, `open:1/1/7`, `requeue:1/1/7`."""
+    """Return a call's name in schedules, such as `start:1/1` or `requeue:1/1/7`."""
     if isinstance(call, effects.Start):
         return f"start:{call.submission}/{call.attempt}"
     if isinstance(call, effects.BoundedCall):
@@ -330,5 +366,5 @@ def late_name(call: effects.BackendCall) -> str:
     return f"{type(call).__name__.lower()}:{call.obj}"
 
 
-def _ignored(_obj: str, _run: int, _begins: bool) -> None:  # noqa: FBT001  # a callback has no keywords
+def _ignore_execution(_obj: str, _run: int, _begins: bool) -> None:  # noqa: FBT001  # a callback has no keywords
     return

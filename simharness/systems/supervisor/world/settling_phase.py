@@ -1,4 +1,9 @@
-"""The quiet phase: faults stop, half an hour passes, and within a bound of steps the job must come to its end."""
+"""The quiet phase, which ends a simulated run and checks that the job can still finish.
+
+`World` calls `begin` after the main phase. All faults stop, and the clock jumps ahead by half an
+hour. After each further step, `World` asks what is still `missing`. Taking more steps than `bound`
+allows is a liveness violation.
+"""
 
 from typing import Final, Protocol
 
@@ -10,12 +15,13 @@ from simharness.systems.supervisor.world.schedule_source import ScheduleSource, 
 from simharness.systems.supervisor.world.world_state import WorldState
 
 JUMP_NS: Final = 1_800 * NS_PER_S
+# Step limits. The file store needs several steps for each read or commit, the memory store only one.
 MEMORY_BOUND: Final = 2_000
 FILE_BOUND: Final = 8_000
 
 
 class WorldParts(Protocol):
-    """The parts of a run that the quiet phase changes."""
+    """The fields of `World` that this module uses. Importing `World` itself would be circular."""
 
     state: WorldState
     calls: Calls
@@ -26,7 +32,7 @@ class WorldParts(Protocol):
 
 
 def begin(world: WorldParts) -> None:
-    """Turn every fault off, bring back who can come back, and set the clock's jump."""
+    """Turn off all faults, wake frozen and crashed supervisors, and request the clock jump."""
     state = world.state
     processes = world.processes
     state.quiet = True
@@ -36,9 +42,10 @@ def begin(world: WorldParts) -> None:
     state.scheduler.quiet = True
     for process in list(state.by_pid.values()):
         process.thaw()
-        if process.supervises and process.ending is None and process.body is None:
+        if process.is_supervisor and process.ending is None and process.body is None:
             process.sleep_until(state.now)
     processes.finish("chaos")
+    # These actors read `state.quiet` only when they start, and a replay may not have started them.
     processes.respawn("env")
     processes.respawn("person")
     world.jump_ns = JUMP_NS
@@ -51,9 +58,10 @@ def bound(state: WorldState) -> int:
 
 
 def missing(state: WorldState) -> str | None:
-    """Return what is still to come after the clock's jump, or None if the job has come to its end."""
+    """Describe the first thing that the run is still waiting for, or return None if it is complete."""
     if state.ledger.tampered:
-        return _waiting(state)
+        # A corrupt record cannot be closed. The supervisors only have to refuse it and exit.
+        return _awaited_supervisor_exits(state)
     if not state.checker.settled:
         return "the settlement"
     if state.scheduler.late:
@@ -61,12 +69,15 @@ def missing(state: WorldState) -> str | None:
     alive = [job_object.obj for job_object in state.scheduler.objects() if job_object.alive]
     if alive:
         return f"the end of {', '.join(alive)}"
-    if waiting := _waiting(state):
-        return waiting
-    return None if state.profile.store == "memory" or state.tombstone() else "the tombstone"
+    awaited_exits = _awaited_supervisor_exits(state)
+    if awaited_exits is not None:
+        return awaited_exits
+    if state.profile.store == "file" and not state.has_tombstone():
+        return "the tombstone"
+    return None
 
 
-def _waiting(state: WorldState) -> str | None:
-    """Return which supervisors are still there, if any is."""
-    waiting = [process.pid for process in state.by_pid.values() if process.supervises and process.ending is None]
-    return f"the end of {', '.join(waiting)}" if waiting else None
+def _awaited_supervisor_exits(state: WorldState) -> str | None:
+    """Describe the supervisors that have yet to finish, or return None if all have."""
+    pids = [process.pid for process in state.by_pid.values() if process.is_supervisor and process.ending is None]
+    return f"the end of {', '.join(pids)}" if pids else None

@@ -1,4 +1,9 @@
-"""The trace of a run: its hash, its records, and readable lines."""
+"""The three forms in which a simulated supervisor run is traced.
+
+`World` always hashes its steps with `TraceHash`, so that two runs can be compared. On request it
+also formats each step with `readable`, and collects structured records with `RecordingChecker`.
+Those records go into the engine's output bundle and into the log that `--trace` prints.
+"""
 
 from collections.abc import Iterable, Sequence
 from hashlib import blake2b
@@ -30,7 +35,11 @@ class TraceHash:
 
 
 class RecordingChecker(InvariantChecker):
-    """A checker that also keeps its input, as the records of a bundle."""
+    """An invariant checker that also turns each notification into a trace record.
+
+    Every override records first and checks second, so the trace includes the notification that
+    raises a violation. Records accumulate until `take` is called.
+    """
 
     def __init__(self, plain: Plain, skip: Iterable[str] = ()) -> None:
         super().__init__(plain, skip)
@@ -43,95 +52,100 @@ class RecordingChecker(InvariantChecker):
         return records
 
     def note(self, kind: str, **fields: Any) -> None:
-        """Keep one record."""
+        """Append a trace record."""
         self._records.append({"kind": kind, **fields})
 
     def proposed(self, incarnation: str, version: int, batch: Batch) -> None:
-        """Keep a proposal."""
+        """Record a proposal."""
         self.note("Proposed", incarnation=incarnation, version=version, batch=list(self._plain(batch)))
         super().proposed(incarnation, version, batch)
 
     def acknowledge(self, version: int, batch: Batch) -> None:
-        """Keep a batch the first time; later ones only if they differ."""
+        """Record an acknowledged batch, unless it repeats an earlier acknowledgement."""
         known = self.acknowledged
         if version > len(known) or (known[version - 1] is not batch and known[version - 1] != batch):
             self.note("Acknowledged", version=version, batch=list(self._plain(batch)))
         super().acknowledge(version, batch)
 
     def survived(self, batches: Sequence[Batch]) -> None:
-        """Keep what a power cut has left of the record."""
+        """Record what a power cut has left of the record."""
         self.note("RecordSurvived", batches=[list(self._plain(batch)) for batch in batches])
         super().survived(batches)
 
     def created(self, obj: str, *, gated: bool) -> None:
-        """Keep a creation."""
+        """Record the creation of a scheduler object."""
         self.note("Created", obj=obj, gated=gated)
         super().created(obj, gated=gated)
 
     def changed(self, obj: str, field: str, old: Any, new: Any) -> None:
-        """Keep a transition."""
+        """Record a change to a scheduler object."""
         self.note("Changed", obj=obj, field=field, old=old, new=new)
         super().changed(obj, field, old, new)
 
     def trainer(self, key: str, *, alive: bool) -> None:
-        """Keep a trainer's start or end."""
+        """Record a trainer's start or end."""
         self.note("Trainer", key=key, alive=alive)
         super().trainer(key, alive=alive)
 
     def durable(self, steps: Iterable[int]) -> None:
-        """Keep a publication."""
+        """Record which checkpoints are durable."""
         ordered = sorted(steps)
         self.note("CheckpointsDurable", steps=ordered)
         super().durable(ordered)
 
     def listed(self, steps: Iterable[int]) -> None:
-        """Keep what a power cut has left of the checkpoints."""
+        """Record what a power cut has left of the checkpoints."""
         ordered = sorted(steps)
         self.note("CheckpointsSurvived", steps=ordered)
         super().listed(ordered)
 
     def stop_landed(self, obj: str) -> None:
-        """Keep the landing of a Stop."""
+        """Record the landing of a Stop."""
         self.note("StopLanded", obj=obj)
         super().stop_landed(obj)
 
     def issued(self, incarnation: str, version: int, call: str, subject: str) -> None:
-        """Keep a call."""
+        """Record a call."""
         self.note("CallIssued", incarnation=incarnation, version=version, call=call, subject=subject)
         super().issued(incarnation, version, call, subject)
 
     def found(self, incarnation: str, objs: Sequence[str]) -> None:
-        """Keep the reply of a Find."""
+        """Record the reply of a Find."""
         self.note("Found", incarnation=incarnation, objs=list(objs))
         super().found(incarnation, objs)
 
     def resolves(self, incarnation: str) -> None:
-        """Keep the start of a resolve."""
+        """Record that a supervisor starts looking for the newest checkpoint."""
         self.note("Resolves", incarnation=incarnation)
         super().resolves(incarnation)
 
     def tampered(self) -> None:
-        """Keep the tampering."""
+        """Record the tampering."""
         self.note("Tampered")
         super().tampered()
 
     def read_begins(self, incarnation: str) -> None:
-        """Keep the start of a read."""
+        """Record the start of a read."""
         self.note("ReadBegins", incarnation=incarnation)
         super().read_begins(incarnation)
 
     def read_ends(self, incarnation: str, *, refused: bool) -> None:
-        """Keep the result of a read."""
+        """Record the result of a read."""
         self.note("ReadEnds", incarnation=incarnation, refused=refused)
         super().read_ends(incarnation, refused=refused)
 
 
+def step_prefix(step: int, now_ns: int) -> str:
+    """Format the first two columns of a trace line: the step number and the time."""
+    seconds, fraction_ns = divmod(now_ns, NS_PER_S)
+    return f"{step:5} {seconds:6}.{fraction_ns // NS_PER_MS:03} s"
+
+
 def readable(step: int, now_ns: int, actor: str, op: str, reply: str) -> str:
     """Return a step as a readable line."""
-    seconds, rest = divmod(now_ns, NS_PER_S)
-    return f"{step:5} {seconds:6}.{rest // NS_PER_MS:03} s  {actor:<14} {op:<44} {reply}"
+    return f"{step_prefix(step, now_ns)}  {actor:<14} {op:<44} {reply}"
 
 
 def last_lines(lines: Sequence[str]) -> list[str]:
-    """Return the lines that a violation prints."""
+    """Return the end of a trace, which is shown with a violation."""
     return list(lines[-_LAST_LINES:])

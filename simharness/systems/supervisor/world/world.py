@@ -1,4 +1,15 @@
-"""The world of one job: each step moves the clock and lets one actor continue."""
+"""The step loop that simulates one supervised job and its environment.
+
+Every simulated process is a generator that is *parked* at the call it last yielded. A step moves
+the clock and performs one schedule entry. Usually the entry executes a parked call and resumes its
+process. An entry can also inject a fault, or let a *late call* (a scheduler call that a fault has
+delayed) take effect, which we call *landing*. Some late calls have a *bound*, a time by which they
+must either land or be lost.
+
+A run has two phases. Faults occur in the main phase. In the *quiet phase* they stop, and the job
+must finish (see `settling_phase.py`). `runner.py` drives a world directly, and `host.py` drives it
+from the simulation engine.
+"""
 
 from collections.abc import Callable, Iterable
 from typing import TYPE_CHECKING, Any, Final, cast
@@ -32,18 +43,29 @@ from simharness.systems.supervisor.world.world_state import WorldState
 if TYPE_CHECKING:
     from simharness.systems.supervisor.backend import Act
 
-_AFTER_SETTLEMENT: Final = 150
+_STEPS_AFTER_SETTLEMENT: Final = 150
+"""A drawn main phase may end early, this many steps after the job's record is closed."""
 _LAND_AT_BOUND_PPM: Final = 700_000
-_TAKES_EFFECT: Final = (effects.MemCommit, effects.FsLink)
+_APPENDING_CALLS: Final = (effects.MemCommit, effects.FsLink)
+"""The calls that append a batch to the memory store and the file store, respectively."""
 _IDLE: Final = ScheduleEntry(0, "idle")
 _OK: Final = effects.Ok()
-_SPELT_BARE: Final = frozenset({effects.Sleep, effects.AcquireLock, effects.FsList})
-_SPELT_BY_NAME: Final = frozenset({effects.FsRead, effects.FsWrite, effects.FsSync, effects.FsUnlink})
-_SPELT_BY_NEW_NAME: Final = frozenset({effects.FsLink, effects.FsRename})
+
+_StepTrace = tuple[str, str, str]
+"""A step's actor, operation and reply. A plain tuple, because every step builds one."""
+
+# Calls, grouped by the arguments that `describe` shows.
+_SHOW_NO_ARGUMENTS: Final = frozenset({effects.Sleep, effects.AcquireLock, effects.FsList})
+_SHOW_FILE_NAME: Final = frozenset({effects.FsRead, effects.FsWrite, effects.FsSync, effects.FsUnlink})
+_SHOW_NEW_FILE_NAME: Final = frozenset({effects.FsLink, effects.FsRename})
 
 
 class World:
-    """One run, step by step.
+    """One simulated run of a job.
+
+    Call `step` until `done` is true. A driver with its own clock calls `next_dt`, `advance` and
+    `act` instead, once each per step, because `next_dt` consumes a random draw. A `Violation` ends
+    the run.
 
     Args:
         draws: Process draws, keyed draws and the schedule of the seed.
@@ -68,14 +90,17 @@ class World:
         causes: CauseLog | None = None,
         skip: Iterable[str] = (),
     ) -> None:
-        own_forms = () if schedule is None else schedule.stands_in_for()
+        replaced_processes = () if schedule is None else schedule.replaced_processes()
         state = self.state = WorldState(draws, profile, bugs=bugs, record=record, causes=causes, skip=skip)
+
+        # Shortcuts to parts of `state`, which never replaces these objects.
         self.checker = state.checker
         self.scheduler = state.scheduler
         self.ledger = state.ledger
-        self.seen = state.seen
+        self.coverage = state.coverage
         self.by_pid = state.by_pid
         self.ready = state.ready
+
         self.calls = Calls(
             draws=draws,
             scheduler=state.scheduler,
@@ -85,31 +110,36 @@ class World:
             record=state.record,
             checkpoints=state.checkpoints,
             lock=state.lock,
-            seen=state.seen,
+            coverage=state.coverage,
             faults=call_faults(frozenset(profile.kinds), CLASSES[profile.seed_class], profile.rate_ppm),
             lasting=lasting_fault(draws, profile),
-            note=state.note,
+            log_decision=state.log_decision,
         )
         faults = self.faults = ProcessFaults(state)
         self.targeted = TargetedFaults(state, faults)
-        self.processes = ProcessTable(state, faults, self.targeted, self.calls, own_forms)
+        self.processes = ProcessTable(state, faults, self.targeted, self.calls, replaced_processes)
         self.schedule_source: ScheduleSource = SeededSchedule(draws.schedule()) if schedule is None else schedule
         self.steps = 0
+        """The number of steps so far, in both phases."""
         self.quiet_steps = 0
         self.done = False
         self.jump_ns = 0
+        """What remains of the clock jump that opens the quiet phase. No process runs until it is 0."""
         self.schedule: list[ScheduleEntry] | None = [] if keep else None
+        """With `keep`, one entry per step of the main phase. Replaying them repeats the run."""
         self.lines: list[str] | None = [] if keep else None
         self._hash = TraceHash()
-        self._recorded = self.checker if isinstance(self.checker, RecordingChecker) else None
+        self._recorder = self.checker if isinstance(self.checker, RecordingChecker) else None
         self._moved_ns = 0
+        """How far the clock moved before the current step."""
         self.last_target = ""
         """The target of the last step."""
         self._tamper_step = profile.tamper_step if profile.tamper != "none" else None
         self._settled_step: int | None = None
-        self._verbs: dict[str, Callable[[str, str], bool]] = {
+        """The step of the main phase in which the job's record was closed."""
+        self._handlers: dict[str, Callable[[str, str], bool]] = {
             "env": lambda obj, act: self.scheduler.act(obj, cast("Act", act)),
-            "person": self.processes.at_once,
+            "person": self.processes.act_now,
             "crash": lambda pid, _: faults.crash(pid),
             "drain": lambda pid, _: faults.drain(pid),
             "revoke": lambda pid, _: faults.revoke(pid),
@@ -117,6 +147,7 @@ class World:
             "freeze": lambda pid, for_ns: faults.freeze(pid, int(for_ns)),
             "cut": lambda which, _: faults.cut(which),
         }
+        """By schedule verb. Each takes the target and argument, and returns whether it could act."""
         if self.schedule_source.ended:  # an empty schedule has no step that could end it
             settling_phase.begin(self)
 
@@ -133,37 +164,37 @@ class World:
     # --- the clock ---------------------------------------------------------------------------------------------------
 
     def next_dt(self) -> int:
-        """Return how far the clock moves before the next step: never past the bound of a call that is still out."""
-        move = self.jump_ns
-        if not move:
-            move = self.schedule_source.move_ns()
+        """Return how far to move the clock before the next step, stopping at any late call's bound."""
+        move_ns = self.jump_ns
+        if not move_ns:
+            move_ns = self.schedule_source.move_ns()
             if self.schedule_source.drawn:  # if no process can continue then, jump to the next due time
-                at_ns = self.state.now + move
-                # The process of the last step is often still ready: a short cut.
+                at_ns = self.state.now + move_ns
+                # The process that ran last is often still ready, which saves scanning the others.
                 if self.ready.get(self.last_target, NEVER) > at_ns:
                     earliest = min(self.ready.values(), default=NEVER)
                     if at_ns < earliest < NEVER:
-                        move = earliest - self.state.now
+                        move_ns = earliest - self.state.now
         if self.scheduler.late:
             bound = self.scheduler.earliest_bound_ns()
-            if bound is not None and self.state.now + move > bound:
-                move = bound - self.state.now
-        return move
+            if bound is not None and self.state.now + move_ns > bound:
+                move_ns = bound - self.state.now
+        return move_ns
 
     def advance(self, at_ns: int) -> None:
-        """Set the clock and let timed ground truth happen."""
-        move = at_ns - self.state.now
-        self._moved_ns = move
-        if not move:
+        """Set the clock, and apply the scheduler transitions and trainer exits that are now due."""
+        move_ns = at_ns - self.state.now
+        self._moved_ns = move_ns
+        if not move_ns:
             return
-        assert move > 0, "time never goes back"
+        assert move_ns > 0, "time never goes back"
         self.state.now = at_ns
         if self.jump_ns:
-            self.jump_ns = max(0, self.jump_ns - move)
+            self.jump_ns = max(0, self.jump_ns - move_ns)
         elif not self.schedule_source.drawn:
-            self.schedule_source.moved(move)
+            self.schedule_source.moved(move_ns)
         self.scheduler.advance(at_ns)
-        exits = self.state.exits
+        exits = self.state.trainer_exits
         if exits:
             for pid, exit_ns in list(exits.items()):
                 if exit_ns <= at_ns:
@@ -175,7 +206,7 @@ class World:
         self.act()
 
     def act(self) -> list[dict[str, Any]]:
-        """Perform one step at the present instant; return its trace records if they are kept.
+        """Perform one step at the current time, and return its trace records if they are kept.
 
         Raises:
             Violation: If an invariant is broken.
@@ -186,7 +217,7 @@ class World:
             self.faults.tamper()
         late = self.scheduler.at_bound() if self.scheduler.late else None
         if late is not None:
-            entry = self._at_bound(late)
+            entry = self._choose_fate(late)
         elif self.jump_ns:
             entry = _IDLE
         else:
@@ -194,26 +225,28 @@ class World:
             landing = self.scheduler.landing() if self.scheduler.late else []
             runnable = [pid for pid, ready_ns in self.ready.items() if ready_ns <= now]
             entry = self.schedule_source.entry(landing, runnable) or _IDLE
-        if (
-            self.schedule is not None and not self.state.quiet
-        ):  # first, so that a step that breaks an invariant is there too
+
+        # Save the entry before performing it, so that the schedule includes a step that raises.
+        if self.schedule is not None and not self.state.quiet:
             self.schedule.append(entry._replace(dt_ns=self._moved_ns))
         self.last_target = entry.target
         if late is not None:
             actor, op, reply = self._settle_late(late, entry.arg)
         elif entry.verb == "run":
-            actor, op, reply = self._run(entry.target, entry.arg or None)
+            actor, op, reply = self._run_process(entry.target, entry.arg or None)
         else:
-            actor, op, reply = self._perform(entry)
+            actor, op, reply = self._perform_entry(entry)
+
         self._hash.add(f"{self.steps} {self.state.now} {actor} {op} {reply}")
         if self.lines is not None:
             self.lines.append(readable(self.steps, self.state.now, actor, op, reply))
         self._after_step()
-        recorded = self._recorded
-        if recorded is None:
+
+        recorder = self._recorder
+        if recorder is None:
             return []
-        recorded.note("Step", step=self.steps, actor=actor, op=op, reply=reply)
-        records = recorded.take()
+        recorder.note("Step", step=self.steps, actor=actor, op=op, reply=reply)
+        records = recorder.take()
         if self.state.causes is not None:
             self.state.causes.add(self.steps, self.state.now, actor, records)
         return records
@@ -223,7 +256,7 @@ class World:
         return self._hash.hexdigest()
 
     def snapshot(self) -> dict[str, Any]:
-        """Return the fold of the record, the object table, the parked calls and the counters as plain JSON values."""
+        """Return the job's state, scheduler objects, parked calls and coverage counters as JSON values."""
         objects = [
             msgspec.to_builtins(job_object) for job_object in self.scheduler.backend.objects if job_object.job == JOB
         ]
@@ -236,61 +269,67 @@ class World:
             "objects": objects,
             "parked": parked,
             "late": [late.late_id for late in self.scheduler.late],
-            "counters": sorted(self.seen),
+            "counters": sorted(self.coverage),
         }
 
-    def _at_bound(self, late: LateCall) -> ScheduleEntry:
+    def _choose_fate(self, late: LateCall) -> ScheduleEntry:
+        """Decide whether a late call that has reached its bound lands or is lost."""
         fate = None if self.jump_ns else self.schedule_source.bound(late.late_id)
         if fate is None:
             fate = "land" if self.state.draws.ppm(_LAND_AT_BOUND_PPM, f"bound/{late.late_id}") else "lose"
         return ScheduleEntry(0, "late", late.late_id, fate)
 
     def _after_step(self) -> None:
-        """Go over to the quiet phase, or end."""
+        """Begin the quiet phase or end the run, if the current phase is over."""
         if self.state.quiet:
             self.quiet_steps += 1
-            lacking = "the clock's jump" if self.jump_ns else settling_phase.missing(self.state)
-            if lacking is None:
+            awaited = "the clock's jump" if self.jump_ns else settling_phase.missing(self.state)
+            if awaited is None:
                 self.done = True
             elif self.quiet_steps >= settling_phase.bound(self.state):
-                self.checker.fail("L", f"after {self.quiet_steps} quiet steps the run still waits for {lacking}")
+                self.checker.fail("L", f"after {self.quiet_steps} quiet steps the run still waits for {awaited}")
                 self.done = True
             return
-        settled = self._settled_step
-        if settled is None and self.checker.settled:
-            settled = self._settled_step = self.steps
+
+        if self._settled_step is None and self.checker.settled:
+            self._settled_step = self.steps
         if not self.schedule_source.drawn:
-            over = self.schedule_source.ended
+            main_phase_is_over = self.schedule_source.ended
+        elif self.steps >= self.state.profile.steps:
+            main_phase_is_over = True
+        elif self._settled_step is None or self.scheduler.late:
+            main_phase_is_over = False
         else:
-            over = self.steps >= self.state.profile.steps or (
-                settled is not None and self.steps - settled >= _AFTER_SETTLEMENT and not self.scheduler.late
-            )
-        if over:
+            main_phase_is_over = self.steps - self._settled_step >= _STEPS_AFTER_SETTLEMENT
+        if main_phase_is_over:
             settling_phase.begin(self)
 
     # --- one step ----------------------------------------------------------------------------------------------------
 
-    def _perform(self, entry: ScheduleEntry) -> tuple[str, str, str]:
-        """Let an entry happen; return actor, operation and reply for the trace."""
+    def _perform_entry(self, entry: ScheduleEntry) -> _StepTrace:
+        """Perform an entry with any verb but `run`, or skip it if it is not possible right now."""
         verb = entry.verb
         target = entry.target
         arg = entry.arg
         if verb == "reply":
-            return self._run(target, None)
+            return self._run_process(target, None)
         if verb == "late":
             late = self.scheduler.find_late(target)
             if late is not None:
                 return self._settle_late(late, arg)
-        do = self._verbs.get(verb)
-        done = do is not None and do(target, arg)
+        handler = self._handlers.get(verb)
+        done = handler is not None and handler(target, arg)
         return verb, f"{target} {arg}".strip(), "done" if done else "skipped"
 
-    def _settle_late(self, late: LateCall, fate: str) -> tuple[str, str, str]:
+    def _settle_late(self, late: LateCall, fate: str) -> _StepTrace:
         self.scheduler.settle_late(late, land=fate == "land")
         return "late", late.late_id, fate
 
-    def _run(self, pid: str, mode: str | None) -> tuple[str, str, str]:
-        """Let a process execute its parked call and go on to its next yield."""
+    def _run_process(self, pid: str, mode: str | None) -> _StepTrace:
+        """Execute a process's parked call, and resume the process until it yields again.
+
+        `mode` is the fault mode that the schedule prescribes for the call, or None to draw one.
+        """
         process = self.by_pid.get(pid)
         if process is None or self.ready[pid] > self.state.now or process.ending is not None:
             return pid, "", "skipped"
@@ -298,66 +337,67 @@ class World:
             self.processes.start(process)
             return pid, "begins", process.name
         if process.stalled is not None:
-            self.seen.add(process.stalled)
+            self.coverage.add(process.stalled)
             process.stalled = None
         call = process.call
-        if type(call) is effects.Sleep:  # half of all steps: nothing can befall it
+        if type(call) is effects.Sleep:  # Fast path: half of all steps are sleeps, which cannot fail.
             self.processes.resume(process, _OK)
             return pid, "Sleep", "Ok"
         if process.reply is not None:
+            # An earlier step executed this Find, and its delayed reply arrives now.
             reply = process.reply
             process.reply = None
-            self.seen.add("find_reply_late")
+            self.coverage.add("find_reply_late")
         else:
             reply = self._execute(process, mode)
             if type(call) is effects.Find and (delay_ns := self.calls.delay_ns(process, reply, mode)):
                 process.reply = reply
                 process.sleep_until(self.state.now + delay_ns)
                 return pid, describe(call), "late reply"
-            if process.crash_after and isinstance(call, _TAKES_EFFECT):
+            if process.crash_after and isinstance(call, _APPENDING_CALLS):
                 self.faults.crash(pid, "crash_at_call_commit")
                 return pid, describe(call), "crash"
         if type(call) is effects.Find and type(reply) is effects.Found:
-            self._found(process, call, reply)
-        elif type(call) is effects.Find and self.state.may_use(process, call):
-            self.state.waits.unanswered(self.ledger.state, self.state.now)
+            self._report_listing(process, call, reply)
+        elif type(call) is effects.Find and self.state.is_current_find(process, call):
+            self.state.questions.unanswered(self.ledger.state, self.state.now)
         self.processes.resume(process, reply)
         return pid, describe(call), type(reply).__name__
 
     def _execute(self, process: SimProcess, mode: str | None) -> Any:
-        """Execute the parked call, and tell the checks of liveness."""
+        """Execute the parked call, and report it to the liveness checks."""
         state = self.state
         call = process.call
-        state.waits.executed(process.name, call, state.now)
-        is_judged = process.supervises and not self.ledger.tampered
+        state.questions.executed(process.name, call, state.now)
+        is_judged = process.is_supervisor and not self.ledger.tampered
         if is_judged:
-            state.progress.sent(call, self.ledger.state, state.now)
+            state.progress.on_call(call, self.ledger.state, state.now)
         reply = self.calls.execute(process, mode)
         if is_judged and type(call) is effects.Find:
-            state.progress.looked(process.name, self.ledger.state, state.now, answered=type(reply) is effects.Found)
+            state.progress.on_find(process.name, self.ledger.state, state.now, answered=type(reply) is effects.Found)
         return reply
 
-    def _found(self, process: SimProcess, call: effects.Find, reply: effects.Found) -> None:
+    def _report_listing(self, process: SimProcess, call: effects.Find, reply: effects.Found) -> None:
         """Tell the checks what a Find has listed."""
         listed = [view.obj for view in reply.views]
         self.checker.found(process.name, listed)
-        if self.state.may_use(process, call):
-            self.state.waits.answered(process.name, listed, self.ledger.state, self.state.now)
+        if self.state.is_current_find(process, call):
+            self.state.questions.answered(process.name, listed, self.ledger.state, self.state.now)
 
 
 def describe(call: Any) -> str:
-    """Return a call as the trace spells it."""
+    """Format a call for the trace. The text is hashed, so even its trailing spaces matter."""
     kind = type(call)
     name = kind.__name__
-    if kind in _SPELT_BARE:
+    if kind in _SHOW_NO_ARGUMENTS:
         return name
     if kind is effects.FsSyncDir:
         return f"FsSyncDir {call.fs} "
     if kind is effects.MemRead:
         return f"MemRead {call.have}"
-    if kind in _SPELT_BY_NAME:
+    if kind in _SHOW_FILE_NAME:
         return f"{name} {call.fs} {call.name}"
-    if kind in _SPELT_BY_NEW_NAME:
+    if kind in _SHOW_NEW_FILE_NAME:
         return f"{name} {call.fs} {call.new}"
     if kind is effects.MemCommit:
         return f"MemCommit {call.expected} {' '.join([ev.kind_of(event) for event in call.batch])}"

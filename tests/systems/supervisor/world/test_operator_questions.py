@@ -9,19 +9,19 @@ from simharness.systems.supervisor.backend import BackendObject
 from simharness.systems.supervisor.config import SECOND
 from simharness.systems.supervisor.state import JobState
 from simharness.systems.supervisor.world.invariants import InvariantChecker, Violation
-from simharness.systems.supervisor.world.operator_questions import MAX_ROUNDS, Waits
+from simharness.systems.supervisor.world.operator_questions import MAX_ROUNDS, QuestionChecker
 from tests.systems.supervisor.histories import CANCEL, E1, OBJ, P1, V1, outcome, state
 
 RUNNING = state(*P1)
 DUE = 180 * SECOND
 
 
-def waits(*objects: BackendObject) -> Waits:
+def waits(*objects: BackendObject) -> QuestionChecker:
     """Return the judge of a run in which the scheduler has these objects."""
-    return Waits(InvariantChecker(lambda batch: batch), lambda: objects)
+    return QuestionChecker(InvariantChecker(lambda batch: batch), lambda: objects)
 
 
-def look(judge: Waits, at_s: int, *listed: str, answer_s: int | None = None, of: JobState = RUNNING) -> None:
+def look(judge: QuestionChecker, at_s: int, *listed: str, answer_s: int | None = None, of: JobState = RUNNING) -> None:
     """Let a supervisor look, and learn of it at once or later."""
     judge.executed("sup0.0", effects.Find(version=of.version), at_s * SECOND)
     judge.answered("sup0.0", listed, of, (answer_s or at_s) * SECOND)

@@ -5,7 +5,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from simharness.systems.supervisor.world.processes import LockTable
-from simharness.systems.supervisor.world.schedule import ScheduleEntry, parse, read, stands_in_for, written
+from simharness.systems.supervisor.world.schedule import ScheduleEntry, parse, read, replaced_processes, written
 from simharness.systems.supervisor.world.schedule_source import (
     Draws,
     HypothesisSchedule,
@@ -70,9 +70,9 @@ def test_an_unknown_entry_is_refused(line: str) -> None:
 
 def test_own_forms_stand_in_for_their_process() -> None:
     """A schedule with an actor's own form has no such process; one that only runs it keeps it."""
-    assert stands_in_for([parse("0 run env"), parse("0 run person")]) == ()
-    assert stands_in_for([parse("0 env 1/1/1 place"), parse("0 crash sup0")]) == ("env", "chaos")
-    assert stands_in_for([parse("0 person cancel")]) == ("person",)
+    assert replaced_processes([parse("0 run env"), parse("0 run person")]) == ()
+    assert replaced_processes([parse("0 env 1/1/1 place"), parse("0 crash sup0")]) == ("env", "chaos")
+    assert replaced_processes([parse("0 person cancel")]) == ("person",)
 
 
 def test_a_cut_move_goes_on_after_the_bound() -> None:
