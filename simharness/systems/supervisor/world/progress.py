@@ -99,9 +99,8 @@ class Progress:
         assert isinstance(call, effects.Open | effects.ClearBit | effects.BoundedCall)
         name = late_name(call)
         job_object = self._find_object(call.obj)
-        if job_object is None or (
-            name.startswith("requeue") and job_object.state != "running"
-        ):  # there is nothing to change
+        if job_object is None or (name.startswith("requeue") and job_object.state != "running"):
+            # The call has nothing to change, so its lack of effect is not a stall.
             self._streaks.pop(call.obj, None)
             return
         fields = (job_object.state, job_object.gated, job_object.held, job_object.bit, job_object.runs)
@@ -120,9 +119,8 @@ class Progress:
         self._extend_streak(self._streaks.setdefault(_FIND, _Streak(_FIND, now)), state, now, MAX_ROUNDS)
         for job_object in self._objects():
             if state.outcome is not None and job_object.alive and job_object.obj in state.objects:
-                finds = self._failed_finds_since_stop[job_object.obj] = (
-                    self._failed_finds_since_stop.get(job_object.obj, 0) + 1
-                )
+                finds = self._failed_finds_since_stop.get(job_object.obj, 0) + 1
+                self._failed_finds_since_stop[job_object.obj] = finds
                 if finds > MAX_ROUNDS:
                     self._checker.fail(
                         "L", f"the job is over, but {job_object.obj} gets no Stop while {finds} Finds fail"
@@ -162,7 +160,8 @@ class Progress:
         ):
             return
         key = incarnation, state.version
-        finds = request.finds[key] = request.finds.get(key, 0) + 1
+        finds = request.finds.get(key, 0) + 1
+        request.finds[key] = finds
         if finds > _MAX_IDLE_FINDS:
             self._checker.fail("L", f"the requeue of {job_object.obj} is forgotten: {finds} Finds and no call")
 
