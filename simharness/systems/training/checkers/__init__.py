@@ -1,1 +1,1 @@
-"""The invariants of data-parallel training, judged from the records of a run."""
+"""Checkers for the invariants of data-parallel training. They see only the trace records of a run."""

@@ -1,7 +1,8 @@
-"""The base of the six invariants of training (training design, section 13).
+"""The base class of the checkers for the six training invariants.
 
-These assertions judge a whole run. A Fail is final at the record that shows it; a Pass is given only at the end. A run that
-committed nothing, or that was cut short, is Inconclusive (rulings V3, J7).
+A checker follows the trace records of a job (see `training/events.py`). It fails at the first record
+that violates its invariant, but can pass only at the end of the run. A run that committed no step or
+was cut short has shown too little, and is Inconclusive.
 """
 
 from collections.abc import Callable
@@ -12,7 +13,7 @@ import msgspec
 from simharness import Scenario
 from simharness.extension import Checker, EvidenceRef, Handler, Payload, Subscription
 from simharness.systems.training.checkers.job_facts import TrainingFacts, job_of
-from simharness.systems.training.checkers.record_fields import Place, place
+from simharness.systems.training.checkers.record_fields import Place, read_place
 
 _METHODS: Final = {
     "TrainView": "_on_view",
@@ -29,31 +30,37 @@ _METHODS: Final = {
     "Mutation": "_on_mutation",
     "Delivered": "_on_delivered",
 }
-"""Kind of record to the method that handles it."""
+"""A checker subscribes to a record kind by defining the method that is named here."""
 
 
 class JobRecord(msgspec.Struct, gc=False):
-    """A record of the job."""
+    """A trace record, with the fields that most handlers need already parsed (0 if they are missing)."""
 
     host: str
     event: Payload
     generation: int
     step: int
-    mark: EvidenceRef
+    evidence: EvidenceRef
+    """Points to this record in a failure report."""
 
     @property
-    def at(self) -> Place:
-        """The state or step that the record names."""
+    def place(self) -> Place:
+        """The record's generation and step."""
         return self.generation, self.step
 
     @property
-    def before(self) -> Place:
-        """The step that made the state which the record names."""
+    def producing_step(self) -> Place:
+        """For a record about state n, the generation and number (n - 1) of the step that produced it."""
         return self.generation, self.step - 1
 
 
 class TrainingChecker(Checker):
-    """An invariant over the records of the one training job of a scenario."""
+    """Checks one invariant of the scenario's training job.
+
+    A subclass sets up its state in `_start`, defines handlers from `_METHODS`, and calls `fail` on a
+    violation. Its `_on_commit` must increment `_commits`, or it can never pass. If the scenario has no
+    job, neither `_start` nor any handler is called.
+    """
 
     def __init__(self, scenario: Scenario) -> None:
         super().__init__()
@@ -68,17 +75,17 @@ class TrainingChecker(Checker):
         self._facts = facts
 
     def summary(self) -> tuple[bool, str]:
-        """Return whether enough was seen for a Pass, and a summary in words. Called only if nothing is wrong."""
+        """Return whether the run showed enough to pass, and a note for the verdict. Not called after a failure."""
         return True, f"{self._commits} steps"
 
     def subscriptions(self) -> tuple[Subscription, ...]:
-        """Want the records of the job, if there is one."""
+        """Subscribe to every record kind for which this checker has a handler."""
         if not self._has_job:
             return ()
         return tuple([Subscription(kind, "", "", handler) for kind, handler in handlers_of(self).items()])
 
     def on_end(self, end_ns: int, *, cut: bool) -> None:
-        """Conclude."""
+        """Give the verdict for a run without a violation."""
         del end_ns
         if not self._has_job:
             self._settle(enough=False, note="no training job: it has one train_hub and at least one train_worker")
@@ -88,8 +95,8 @@ class TrainingChecker(Checker):
             enough, note = self.summary()
             self._settle(enough=enough and not cut, note=note)
 
-    def broken(self, note: str, *evidence: EvidenceRef) -> None:
-        """Fail, unless it has failed before."""
+    def fail(self, note: str, *evidence: EvidenceRef) -> None:
+        """Report a violation. Only the first is kept, and the caller continues to run."""
         if self.outcome is None:
             self.note = note
             self.conclude("Fail", *evidence)
@@ -100,15 +107,15 @@ class TrainingChecker(Checker):
 
 
 def handlers_of(reader: object) -> dict[str, Handler]:
-    """Return what handles each kind of record for which a reader has a method."""
+    """Return an event handler for each method of `_METHODS` that `reader` defines, by record kind."""
     return {kind: _handler(getattr(reader, name)) for kind, name in _METHODS.items() if hasattr(reader, name)}
 
 
 def _handler(method: Callable[[JobRecord], None]) -> Handler:
-    """Return the form of a method that the event router calls."""
+    """Adapt a method that takes a `JobRecord` to the signature that the event router calls."""
 
     def handle(at_ns: int, host: str | None, event: Payload, key: int) -> None:
-        generation, step = place(event)
+        generation, step = read_place(event)
         method(JobRecord(str(host), event, generation, step, EvidenceRef(at_ns, "", key)))
 
     return handle

@@ -1,4 +1,8 @@
-"""The facts of a job that the checks know in advance: its `kind_config` and the links to the hub."""
+"""What the checkers know about a training job from its scenario alone, before any trace record.
+
+Derived values, such as the shards and the initial state, come from the reference implementation in
+`reference/` and not from the code under test.
+"""
 
 from typing import Any, Final
 
@@ -14,11 +18,11 @@ from simharness.systems.training.kind import resolve
 from simharness.systems.training.reference.problem import TrainingProblem, problem_of, shards
 from simharness.systems.training.reference.update import Oracle
 
-_CHECKED: Final = ("linear", "sqhinge", "mlp")
+_MODELS_WITH_REFERENCE: Final = ("linear", "sqhinge", "mlp")
 
 
 class TrainingFacts(msgspec.Struct, frozen=True, kw_only=True):
-    """One training job."""
+    """The peers and settings of a job. `hub` is the id of its coordinator."""
 
     seed: int
     hub: str
@@ -34,7 +38,7 @@ class TrainingFacts(msgspec.Struct, frozen=True, kw_only=True):
     @property
     def checked(self) -> bool:
         """Whether the model has a reference implementation."""
-        return self.config["model"] in _CHECKED
+        return self.config["model"] in _MODELS_WITH_REFERENCE
 
     @property
     def ring(self) -> bool:
@@ -49,14 +53,14 @@ class TrainingFacts(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def shards(self) -> dict[str, int]:
-        """The samples that each worker owns, as sets of bits. Empty if the remaining samples are divided in each step."""
+        """Each worker's samples as a bit mask. Empty with the policy `reshard`, where no worker owns any."""
         if self.config["data_policy"] == "reshard":
             return {}
         return dict(zip(self.workers, map(mask, shards(self.config["shard_sizes"])), strict=True))
 
     @property
     def batch_sizes(self) -> dict[str, int]:
-        """Most samples that each worker takes in one step."""
+        """The maximum number of samples per step, by worker id."""
         return dict(zip(self.workers, per_worker(self.config["batch_size"], len(self.workers)), strict=False))
 
     @property
@@ -70,14 +74,16 @@ class TrainingFacts(msgspec.Struct, frozen=True, kw_only=True):
         if not self.checked:
             return None
         weights, momentum = Oracle(self.problem).start()
-        return RecordedState(digest(weights), digest(momentum), cursor_digest(0, 0, bytes((self.samples + 7) // 8)))
+        nothing_consumed = bytes((self.samples + 7) // 8)
+        return RecordedState(digest(weights), digest(momentum), cursor_digest(step=0, epoch=0, bitmap=nothing_consumed))
 
 
 def job_of(scenario: Scenario) -> TrainingFacts | None:
-    """Return the training job of a scenario; None if it has no hub or no worker.
+    """Return the scenario's training job, or None unless it has exactly one hub and some workers.
 
     Raises:
-        InputError: If a field of its `kind_config` breaks a rule. The scenario of a bundle has not been checked before.
+        InputError: If a field that the hub's `kind_config` sets is invalid. A scenario that comes from
+            a bundle has not been validated before.
     """
     ticks_ns = {peer.id: scenario.tick_period_ns(peer) for peer in scenario.peers}
     workers = sorted(peer.id for peer in scenario.peers if peer.kind == WORKER_KIND)
@@ -85,9 +91,10 @@ def job_of(scenario: Scenario) -> TrainingFacts | None:
     if not workers or len(hubs) != 1:
         return None
     (hub,) = hubs
-    config, broken = resolve(hub.kind_config, tick_period_ns=ticks_ns[hub.id], workers=len(workers))
-    for field, rule in broken:
-        if field.removeprefix("kind_config.").partition("[")[0] in hub.kind_config:
+    config, errors = resolve(hub.kind_config, tick_period_ns=ticks_ns[hub.id], workers=len(workers))
+    for field, rule in errors:
+        table_key, _, _ = field.removeprefix("kind_config.").partition("[")
+        if table_key in hub.kind_config:
             raise InputError(file="scenario.toml", field=f"{hub.id}: {field}", rule=rule)
     topology = Topology(scenario)
     routes = {worker: topology.legs(worker, hub.id) for worker in workers}

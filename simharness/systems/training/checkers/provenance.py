@@ -1,7 +1,10 @@
-"""`train_provenance`, invariant 6: each contribution comes from a live member and was computed for this step (training design, 13).
+"""The checker of `train_provenance`: a committed step contains no stale or foreign gradients.
 
-Work of a dead, disconnected, evicted or stale worker violates one of these rules. The delivery rule uses the engine's records, not
-a host's own report.
+The coordinator (the hub) lists the contributions of each step that it commits. This checker traces each
+contribution back to the worker's record of the gradient, and to the engine's record of its delivery.
+
+A view is the hub's numbered list of member processes, an incarnation is a worker's start count, and the
+generation counts rollbacks. A base is the digest of the state from which a step starts.
 """
 
 import struct
@@ -11,16 +14,17 @@ from simharness.extension import EvidenceRef, Subscription, int_field
 from simharness.systems.training.checkers.common import JobRecord, TrainingChecker
 from simharness.systems.training.checkers.job_facts import TrainingFacts
 from simharness.systems.training.checkers.record_fields import (
+    GradientId,
     Gradients,
     RecordedContribution,
-    contributions,
-    data_of,
-    members,
-    parts,
-    word,
+    read_contributions,
+    read_digests,
+    read_hex,
+    read_members,
+    read_string,
 )
 
-_HEAD: Final = struct.Struct("<IIIIHH")
+_HEADER: Final = struct.Struct("<IIIIHH")
 """The header of a training message: generation, view, step, incarnation, sender, flags."""
 
 _Arrival = tuple[str, int, int, int, int]
@@ -28,103 +32,129 @@ _Arrival = tuple[str, int, int, int, int]
 
 
 class TrainProvenanceChecker(TrainingChecker):
-    """Each contribution resolves to one gradient of that incarnation, computed for the commit's generation, view, step and base.
+    """Checks that each commit is made in the newest view, and that each of its contributions is valid.
 
-    The worker's incarnation must be in the view, and the view must be the newest. Before the commit, the hub must have received a
-    message from the worker about this step: READY in a ring, PUSH with a server. A base that equals the worker's own reported state
-    of that step is accepted here. `train_replicas_identical` checks whether replicas differ.
+    A contribution is valid if:
+
+    - it names exactly one recorded gradient;
+    - that gradient was computed for the commit's generation, view, step and base;
+    - the worker's incarnation is a member of the view;
+    - the hub has received the worker's READY (ring) or PUSH (parameter server) for this step.
     """
 
     def _start(self, facts: TrainingFacts) -> None:
         super()._start(facts)
         self._gradients = Gradients(facts.samples)
-        self._ambiguous: dict[tuple[str, int, int], EvidenceRef] = {}
-        self._view: tuple[int, int] = (-1, -1)
+        self._reused_ids: dict[GradientId, EvidenceRef] = {}
+        """Gradient ids that were used twice, each with its earlier record."""
+        self._view: tuple[int, int] | None = None
+        """The generation and number of the newest view."""
         self._members: dict[str, int] = {}
-        self._recent: dict[_Arrival, EvidenceRef] = {}
-        self._older: dict[_Arrival, EvidenceRef] = {}
+        """The incarnation of each member of that view."""
+        self._recent_arrivals: dict[_Arrival, EvidenceRef] = {}
+        """Deliveries to the hub since the last commit."""
+        self._older_arrivals: dict[_Arrival, EvidenceRef] = {}
+        """Deliveries between the last two commits."""
         self._tag = "READY" if facts.ring else "PUSH"
-        self._senders = {worker: index for index, worker in enumerate(facts.workers)}
-        self._arrived = self._contributions = 0
-        self._held: dict[tuple[str, int], tuple[int, int, str]] = {}
-        """By process: generation, step and digest of the last state that it reported."""
+        self._worker_indices = {worker: index for index, worker in enumerate(facts.workers)}
+        self._arrival_count = self._contribution_count = 0
+        self._worker_states: dict[tuple[str, int], tuple[int, int, str]] = {}
+        """By worker and incarnation: the generation, step and digest of its last reported state."""
 
     def subscriptions(self) -> tuple[Subscription, ...]:
-        """Want deliveries of the one tag that matters only: most deliveries have other tags."""
-        inherited = super().subscriptions()
-        return tuple(
-            [
-                subscription._replace(field="type_tag", value=self._tag)
-                if subscription.kind == "Delivered"
-                else subscription
-                for subscription in inherited
-            ]
-        )
+        """Narrow the subscription to deliveries, most of which are of irrelevant message types."""
+        subscriptions = []
+        for subscription in super().subscriptions():
+            if subscription.kind == "Delivered":
+                subscriptions.append(subscription._replace(field="type_tag", value=self._tag))
+            else:
+                subscriptions.append(subscription)
+        return tuple(subscriptions)
 
-    def _on_view(self, entry: JobRecord) -> None:
-        self._view = entry.generation, int_field(entry.event, "view")
-        self._members = members(entry.event)
+    def _on_view(self, record: JobRecord) -> None:
+        self._view = record.generation, int_field(record.event, "view")
+        self._members = read_members(record.event)
 
-    def _on_gradient(self, entry: JobRecord) -> None:
-        """Record a gradient, and report a sequence number that is used twice."""
-        former = self._gradients.add(entry.host, entry.event, entry.mark)
+    def _on_gradient(self, record: JobRecord) -> None:
+        """Store a gradient. A reused id is a violation only if a commit refers to it."""
+        former = self._gradients.add(record.host, record.event, record.evidence)
         if former is not None:
-            name = entry.host, int_field(entry.event, "incarnation"), int_field(entry.event, "seq")
-            self._ambiguous[name] = former.mark
+            gradient_id = record.host, int_field(record.event, "incarnation"), int_field(record.event, "seq")
+            self._reused_ids[gradient_id] = former.evidence
 
-    def _on_apply(self, entry: JobRecord) -> None:
-        self._hold(entry, "post")
+    def _on_apply(self, record: JobRecord) -> None:
+        self._remember_state(record, "post")
 
-    def _on_install(self, entry: JobRecord) -> None:
-        self._hold(entry, "digests")
+    def _on_install(self, record: JobRecord) -> None:
+        self._remember_state(record, "digests")
 
-    def _hold(self, entry: JobRecord, field: str) -> None:
-        digests = parts(entry.event, field)
+    def _remember_state(self, record: JobRecord, field: str) -> None:
+        digests = read_digests(record.event, field)
         if digests is not None:
-            self._held[entry.host, int_field(entry.event, "incarnation")] = (*entry.at, digests.whole)
+            self._worker_states[record.host, int_field(record.event, "incarnation")] = (*record.place, digests.whole)
 
-    def _on_delivered(self, entry: JobRecord) -> None:
-        if entry.host != self._facts.hub:
+    def _on_delivered(self, record: JobRecord) -> None:
+        if record.host != self._facts.hub:
             return
-        sender, data = word(entry.event, "from"), data_of(entry.event, "head")
-        if data is None or len(data) != _HEAD.size:
+        sender = read_string(record.event, "from")
+        data = read_hex(record.event, "head")
+        if data is None or len(data) != _HEADER.size:
             return
-        generation, view, step, incarnation, index, _ = _HEAD.unpack(data)
-        if self._senders.get(sender) == index:
-            self._arrived += 1
-            self._recent[sender, generation, view, step, incarnation] = entry.mark
+        generation, view, step, incarnation, index, _ = _HEADER.unpack(data)
+        if self._worker_indices.get(sender) == index:
+            self._arrival_count += 1
+            self._recent_arrivals[sender, generation, view, step, incarnation] = record.evidence
 
-    def _on_commit(self, entry: JobRecord) -> None:
+    def _on_commit(self, record: JobRecord) -> None:
         self._commits += 1
-        generation, step, view = entry.generation, entry.step, int_field(entry.event, "view")
+        generation = record.generation
+        step = record.step
+        view = int_field(record.event, "view")
         if (generation, view) != self._view:
             note = f"step {step} is committed in view {view} of generation {generation}, not in the newest"
-            self.broken(note, entry.mark)
-        for each in contributions(entry.event):
-            self._contributions += 1
-            self._judge(each, (generation, view, step), word(entry.event, "base"), entry.mark)
-        # Messages that arrived before the previous commit belong to a step that is already decided. Dropping them bounds the
-        # memory.
-        self._older, self._recent = self._recent, {}
+            self.fail(note, record.evidence)
+        for contribution in read_contributions(record.event):
+            self._contribution_count += 1
+            self._check_contribution(
+                contribution, (generation, view, step), read_string(record.event, "base"), record.evidence
+            )
+        # Deliveries from before the previous commit belong to decided steps. Drop them to bound memory.
+        self._older_arrivals = self._recent_arrivals
+        self._recent_arrivals = {}
 
     def summary(self) -> tuple[bool, str]:
         """Summarise what was seen."""
-        return True, f"{self._contributions} contributions, {self._arrived} messages of {self._tag} delivered"
+        return (
+            True,
+            f"{self._contribution_count} contributions, {self._arrival_count} messages of {self._tag} delivered",
+        )
 
-    def _judge(self, each: RecordedContribution, at: tuple[int, int, int], base: str, mark: EvidenceRef) -> None:
-        who = f"step {at[2]}, {each.worker} (incarnation {each.incarnation}, gradient {each.seq})"
-        gradient = self._gradients.of(each)
-        again = self._ambiguous.get(each.name)
-        arrival = each.worker, *at, each.incarnation
+    def _check_contribution(
+        self, contribution: RecordedContribution, attempt: tuple[int, int, int], base: str, evidence: EvidenceRef
+    ) -> None:
+        generation, _, step = attempt
+        subject = (
+            f"step {step}, {contribution.worker} (incarnation {contribution.incarnation}, gradient {contribution.seq})"
+        )
+        gradient = self._gradients.find(contribution)
+        earlier_use = self._reused_ids.get(contribution.gradient_id)
+        arrival = contribution.worker, *attempt, contribution.incarnation
+        worker_state = self._worker_states.get((contribution.worker, contribution.incarnation))
         if gradient is None:
-            self.broken(f"{who}: no such gradient", mark)
-        elif again is not None:
-            self.broken(f"{who}: two gradients of that name", again, gradient.mark, mark)
-        elif gradient.at != at:
-            self.broken(f"{who}: computed for generation, view, step {gradient.at}, used for {at}", gradient.mark, mark)
-        elif gradient.base != base and self._held.get(each.name[:2]) != (at[0], at[2], gradient.base):
-            self.broken(f"{who}: computed on another state", gradient.mark, mark)
-        elif self._members.get(each.worker) != each.incarnation:
-            self.broken(f"{who}: not a member of the view", mark)
-        elif arrival not in self._recent and arrival not in self._older:
-            self.broken(f"{who}: no {self._tag} of it had reached the hub", mark)
+            self.fail(f"{subject}: no such gradient", evidence)
+        elif earlier_use is not None:
+            self.fail(f"{subject}: two gradients of that name", earlier_use, gradient.evidence, evidence)
+        elif gradient.attempt != attempt:
+            self.fail(
+                f"{subject}: computed for generation, view, step {gradient.attempt}, used for {attempt}",
+                gradient.evidence,
+                evidence,
+            )
+        elif gradient.base != base and worker_state != (generation, step, gradient.base):
+            # The worker's own state of this step is accepted too. If that differs from the commit's
+            # base, the replicas have diverged, which `train_replicas_identical` reports.
+            self.fail(f"{subject}: computed on another state", gradient.evidence, evidence)
+        elif self._members.get(contribution.worker) != contribution.incarnation:
+            self.fail(f"{subject}: not a member of the view", evidence)
+        elif arrival not in self._recent_arrivals and arrival not in self._older_arrivals:
+            self.fail(f"{subject}: no {self._tag} of it had reached the hub", evidence)

@@ -1,6 +1,10 @@
-"""Reads record fields by name from plain JSON, without trusting their form (ruling K7).
+"""Parse and index the trace records of a training job, for the checkers.
 
-A malformed field is read as a value that matches nothing. So an invariant reports the fault, and this module never raises.
+The records (see `training/events.py`) come from the code under test, so their form is not trusted. A
+malformed field is read as a placeholder instead of raising, and the checker judges the result. Digests
+and bit masks are implemented again here, so that a checker shares no bug with the code that it checks.
+
+State n is the result of n steps, so step n produces state n + 1. Each rollback begins a new generation.
 """
 
 from collections.abc import Sequence
@@ -13,10 +17,13 @@ import msgspec
 from simharness.extension import EvidenceRef, Payload, int_field
 
 DIGEST_BYTES: Final = 16
-_U32: Final = 2**32 - 1
+_U32_MASK: Final = 2**32 - 1
 
 Place = tuple[int, int]
-"""Generation and step."""
+"""Generation and step number. The number alone is ambiguous, because steps repeat after a rollback."""
+
+GradientId = tuple[str, int, int]
+"""Worker id, incarnation (its start count), and the gradient's sequence number in that incarnation."""
 
 
 class RecordedContribution(msgspec.Struct, gc=False):
@@ -28,8 +35,8 @@ class RecordedContribution(msgspec.Struct, gc=False):
     samples: int
 
     @property
-    def name(self) -> tuple[str, int, int]:
-        """The name of its gradient."""
+    def gradient_id(self) -> GradientId:
+        """The id of the gradient that this contribution refers to."""
         return self.worker, self.incarnation, self.seq
 
 
@@ -40,12 +47,14 @@ class Gradient(msgspec.Struct, gc=False):
     view: int
     step: int
     base: str
+    """The digest of the state at which the gradient was computed."""
     ids: tuple[int, ...]
-    mark: EvidenceRef
+    """The ids of its samples."""
+    evidence: EvidenceRef
 
     @property
-    def at(self) -> tuple[int, int, int]:
-        """The step for which it was computed."""
+    def attempt(self) -> tuple[int, int, int]:
+        """The generation, view and step for which the gradient was computed."""
         return self.generation, self.view, self.step
 
 
@@ -59,67 +68,68 @@ class RecordedState(msgspec.Struct, gc=False):
     @property
     def whole(self) -> str:
         """The digest that names the state, computed over the three digests in order."""
-        return _whole(self.weights, self.momentum, self.cursor)
+        return _combine_digests(self.weights, self.momentum, self.cursor)
 
-    def other_than(self, other: "RecordedState") -> str:
-        """Return which parts differ, in words."""
+    def describe_difference(self, other: "RecordedState") -> str:
+        """Name the parts that differ, such as `weights and cursor`."""
         names = [name for name in ("weights", "momentum", "cursor") if getattr(self, name) != getattr(other, name)]
         return " and ".join(names)
 
 
 @lru_cache(maxsize=16)  # each check reads each state, as reported by each worker
-def _whole(weights: str, momentum: str, cursor: str) -> str:
-    return digest(_bytes(weights) + _bytes(momentum) + _bytes(cursor))
+def _combine_digests(weights: str, momentum: str, cursor: str) -> str:
+    return digest(_decode_hex(weights) + _decode_hex(momentum) + _decode_hex(cursor))
 
 
 @lru_cache(maxsize=4)
 def digest(data: bytes) -> str:
-    """Return BLAKE2b with 128 bits, in hex."""
+    """Return the 128-bit BLAKE2b digest, in hex."""
     return blake2b(data, digest_size=DIGEST_BYTES).hexdigest()
 
 
 def cursor_digest(step: int, epoch: int, bitmap: bytes) -> str:
-    """Return the digest of a state's cursor: step and epoch as u32, little-endian, then the bitmap of the consumed samples."""
-    return digest((step & _U32).to_bytes(4, "little") + (epoch & _U32).to_bytes(4, "little") + bitmap)
+    """Hash a state's data cursor: step and epoch as little-endian u32, then the consumed samples."""
+    return digest((step & _U32_MASK).to_bytes(4, "little") + (epoch & _U32_MASK).to_bytes(4, "little") + bitmap)
 
 
-def _bytes(text: str) -> bytes:
+def _decode_hex(text: str) -> bytes:
     try:
         return bytes.fromhex(text)
     except ValueError:
         return b""
 
 
-def data_of(event: Payload, field: str) -> bytes | None:
-    """Return the bytes of a hex field; None if the field is missing or is not hex."""
+def read_hex(event: Payload, field: str) -> bytes | None:
+    """Decode a hex field. Return None if it is not a string, and empty bytes if it is invalid hex."""
     text = event.get(field)
-    return _bytes(text) if type(text) is str else None
+    return _decode_hex(text) if type(text) is str else None
 
 
-def word(event: Payload, field: str) -> str:
-    """Return a field of text; empty if it is not there."""
+def read_string(event: Payload, field: str) -> str:
+    """Return a string field, or an empty string if it is missing."""
     value = event.get(field)
     return value if type(value) is str else ""
 
 
-def place(event: Payload) -> Place:
-    """Return generation and step of a record."""
-    generation, step = event.get("generation"), event.get("step")
+def read_place(event: Payload) -> Place:
+    """Return a record's generation and step, with 0 for a missing number."""
+    generation = event.get("generation")
+    step = event.get("step")
     return generation if type(generation) is int else 0, step if type(step) is int else 0
 
 
-def parts(event: Payload, field: str) -> RecordedState | None:
-    """Return three digests; None if there are not three."""
+def read_digests(event: Payload, field: str) -> RecordedState | None:
+    """Parse a `[weights, momentum, cursor]` field, or return None if it is malformed."""
     value = event.get(field)
     if type(value) is list and [type(item) for item in value] == [str, str, str]:
         return RecordedState(value[0], value[1], value[2])
     return None
 
 
-def contributions(event: Payload) -> tuple[RecordedContribution, ...]:
-    """Return the contributions of a commit. A malformed one has no worker."""
+def read_contributions(event: Payload) -> tuple[RecordedContribution, ...]:
+    """Return a commit's contributions. A malformed entry becomes a placeholder that matches no gradient."""
     parsed = []
-    for item in _list(event.get("contributions")):
+    for item in _as_list(event.get("contributions")):
         match item:
             case [str(), int(), int(), int()]:
                 parsed.append(RecordedContribution(*item))
@@ -128,17 +138,17 @@ def contributions(event: Payload) -> tuple[RecordedContribution, ...]:
     return tuple(parsed)
 
 
-def members(event: Payload) -> dict[str, int]:
+def read_members(event: Payload) -> dict[str, int]:
     """Return the incarnations of a view's members."""
     incarnations: dict[str, int] = {}
-    for item in _list(event.get("members")):
+    for item in _as_list(event.get("members")):
         match item:
             case [str(worker), int(incarnation)]:
                 incarnations[worker] = incarnation
     return incarnations
 
 
-def _list(value: Any) -> list[Any]:
+def _as_list(value: Any) -> list[Any]:
     return value if type(value) is list else []
 
 
@@ -150,69 +160,76 @@ def mask(ids: Sequence[int]) -> int:
     return bits
 
 
-def consumed(event: Payload) -> int | None:
-    """Return the consumed samples of a record as a set of bits (bit i of byte i // 8); None if they are missing."""
-    data = data_of(event, "consumed")
+def read_consumed(event: Payload) -> int | None:
+    """Return a record's consumed samples as a bit mask, or None if they were not recorded."""
+    data = read_hex(event, "consumed")
     return None if data is None else int.from_bytes(data, "little")
 
 
-def listed(bits: int) -> tuple[int, ...]:
-    """Return the samples of a set as a list."""
-    return tuple([at for at in range(bits.bit_length()) if bits >> at & 1])
+def ids_in_mask(bits: int) -> tuple[int, ...]:
+    """Return the sample ids in a bit mask, in ascending order."""
+    return tuple([sample for sample in range(bits.bit_length()) if bits >> sample & 1])
 
 
 class Gradients:
-    """Every gradient of a run by (worker, incarnation, seq). It maps a contribution to its samples."""
+    """An index of a run's gradients, for a job with `samples` samples.
+
+    A commit lists only gradient ids and counts, so checkers look up the sample ids here.
+    """
 
     def __init__(self, samples: int) -> None:
         self._samples = samples
-        self._found: dict[tuple[str, int, int], Gradient] = {}
+        self._by_id: dict[GradientId, Gradient] = {}
 
-    def add(self, worker: str | None, event: Payload, mark: EvidenceRef) -> Gradient | None:
-        """Add a `TrainGradient`. Return the gradient of the same name that it replaces, if there is one."""
-        ids = tuple([item if type(item) is int else -1 for item in _list(event.get("ids"))])
-        generation, step = place(event)
-        gradient = Gradient(generation, int_field(event, "view"), step, word(event, "base"), ids, mark)
+    def add(self, worker: str | None, event: Payload, evidence: EvidenceRef) -> Gradient | None:
+        """Index a `TrainGradient` record. Return the earlier gradient with the same id, if any."""
+        ids = tuple([item if type(item) is int else -1 for item in _as_list(event.get("ids"))])
+        generation, step = read_place(event)
+        gradient = Gradient(generation, int_field(event, "view"), step, read_string(event, "base"), ids, evidence)
         name = worker or "", int_field(event, "incarnation"), int_field(event, "seq")
-        former = self._found.get(name)
-        self._found[name] = gradient
+        former = self._by_id.get(name)
+        self._by_id[name] = gradient
         return former
 
-    def of(self, contribution: RecordedContribution) -> Gradient | None:
+    def find(self, contribution: RecordedContribution) -> Gradient | None:
         """Return the gradient of a contribution, for whatever step it was computed; None if there is none."""
-        return self._found.get(contribution.name)
+        return self._by_id.get(contribution.gradient_id)
 
     def samples_of(self, contribution: RecordedContribution) -> tuple[int, ...] | None:
-        """Return the samples of a contribution; None if it has no gradient, or if the gradient's samples are unknown."""
-        gradient = self.of(contribution)
-        if gradient is None or (gradient.ids and not 0 <= min(gradient.ids) <= max(gradient.ids) < self._samples):
+        """Return a contribution's sample ids, or None if its gradient is missing or an id is out of range."""
+        gradient = self.find(contribution)
+        if gradient is None:
+            return None
+        if gradient.ids and (min(gradient.ids) < 0 or max(gradient.ids) >= self._samples):
             return None
         return gradient.ids
 
 
 class Lineage:
-    """The generation that made each state: the chain of committed steps that no rollback has undone."""
+    """The chain of committed states that no rollback has undone. Feed it commits and rollbacks in order."""
 
     def __init__(self) -> None:
         self.generation = 0
         self.end = 0
-        """The newest state."""
-        self._made = {0: 0}
+        """The number of the newest state."""
+        self._generation_of = {0: 0}
+        """The generation that produced or last restored each state. Entries beyond `end` are obsolete."""
 
     def commit(self, at: Place) -> None:
         """Record the commit of step `at`, which makes the next state."""
         generation, step = at
-        self._made[step + 1] = generation
+        self._generation_of[step + 1] = generation
         self.end = step + 1
 
     def rollback(self, to: Place) -> Place | None:
-        """Begin a generation at an earlier state. Return where that state was made, or None if it is not in the chain."""
+        """Begin a generation at an earlier state. Return its previous place, or None if it is not in the chain."""
         generation, step = to
-        position = self.place_of(step)
-        self.generation, self.end = generation, step
-        self._made[step] = generation
-        return position
+        previous_place = self.place_of(step)
+        self.generation = generation
+        self.end = step
+        self._generation_of[step] = generation
+        return previous_place
 
     def place_of(self, step: int) -> Place | None:
-        """Return where the lineage's state of that step was made; None beyond its end."""
-        return (self._made[step], step) if step <= self.end and step in self._made else None
+        """Return the place of state number `step`, or None if the chain has no such state."""
+        return (self._generation_of[step], step) if step <= self.end and step in self._generation_of else None

@@ -1,7 +1,15 @@
-"""The two invariants about samples: each is used once in an epoch, and weighs as much as any other (training design, 13)."""
+"""The checkers that every sample is used once per epoch, and counts as much as any other.
+
+Both follow the job's trace records. A commit lists its contributions, which are the workers' gradients,
+and each gradient's record lists its samples. Sets of samples are bit masks, with bit i for sample i.
+
+With the data policy `own`, each worker has a fixed shard. If a worker is not among the members (the
+view) when an epoch ends, its unused samples are skipped, and are called orphans. With `reshard`, the
+members share all samples. The lineage is the chain of committed steps that no rollback has undone.
+"""
 
 from collections.abc import Sequence
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 from simharness.extension import Checker, EvidenceRef, Payload, int_field
 from simharness.systems.training.checkers.common import JobRecord, TrainingChecker
@@ -11,31 +19,35 @@ from simharness.systems.training.checkers.record_fields import (
     Lineage,
     Place,
     RecordedContribution,
-    consumed,
-    contributions,
-    listed,
+    ids_in_mask,
     mask,
-    members,
+    read_consumed,
+    read_contributions,
+    read_members,
 )
+
+_MAX_SAMPLES_SHOWN: Final = 8
 
 
 class SamplesChecker(TrainingChecker):
-    """Tracks views, the samples of each gradient and, in `own`, the owner of each sample."""
+    """The bookkeeping that both checkers need: views, gradients and shards."""
 
     def _start(self, facts: TrainingFacts) -> None:
         super()._start(facts)
-        self._views: dict[Place, dict[str, int]] = {}
+        self._views: dict[tuple[int, int], dict[str, int]] = {}
+        """The members of each view, by generation and view number."""
         self._gradients = Gradients(facts.samples)
-        self._every = (1 << facts.samples) - 1
+        self._all_samples = (1 << facts.samples) - 1
         self._shards = facts.shards
+        """Each worker's samples. Empty with `reshard`."""
 
-    def _on_view(self, entry: JobRecord) -> None:
-        self._views[entry.generation, int_field(entry.event, "view")] = members(entry.event)
+    def _on_view(self, record: JobRecord) -> None:
+        self._views[record.generation, int_field(record.event, "view")] = read_members(record.event)
 
-    def _on_gradient(self, entry: JobRecord) -> None:
-        self._gradients.add(entry.host, entry.event, entry.mark)
+    def _on_gradient(self, record: JobRecord) -> None:
+        self._gradients.add(record.host, record.event, record.evidence)
 
-    def _members(self, event: Payload) -> dict[str, int]:
+    def _members_of(self, event: Payload) -> dict[str, int]:
         """Return the members of a commit's view."""
         return self._views.get((int_field(event, "generation"), int_field(event, "view")), {})
 
@@ -46,21 +58,23 @@ class _Step(NamedTuple):
     step: int
     epoch_before: int
     consumed_before: int | None
-    bits: int
+    sample_mask: int
     orphans: int
-    mark: EvidenceRef
+    """The samples that the previous epoch skipped, if this step began a new epoch."""
+    evidence: EvidenceRef
 
 
 class TrainSampleAccountingChecker(SamplesChecker):
-    """`train_sample_accounting`, invariant 3: every sample is used once in an epoch and is accounted for.
+    """The checker of `train_sample_accounting`: every sample is used exactly once per epoch.
 
-    The check tracks the samples that have contributed in the current epoch; a rollback is undone step by step.
+    It keeps its own set of consumed samples, and checks that:
 
-    (a) No sample contributes in two steps of an epoch. (b) The `consumed` field of each applied state equals that set. (c) When an
-    epoch closes, every sample of the closing view's members has contributed; with `reshard`, every sample has. The other samples
-    are orphans. (d) Epochs advance by one. (e) The samples of all commits equal the samples of the current steps plus those of the
-    undone steps. Repetitions within one step are not checked here. If the samples of a step are unknown, the set is taken from the
-    applied state.
+    - no sample contributes to two steps of an epoch;
+    - the `consumed` field of each applied state equals that set;
+    - an epoch ends only when the members have no samples left;
+    - epochs advance by one.
+
+    `TrainWeightsChecker` looks for repeats within a single step.
     """
 
     def _start(self, facts: TrainingFacts) -> None:
@@ -68,110 +82,133 @@ class TrainSampleAccountingChecker(SamplesChecker):
         self._lineage: list[_Step] = []
         self._epoch = 0
         self._consumed: int | None = 0
-        self._after: dict[Place, int | None] = {}
-        self._committed = self._undone = 0
+        """The samples used in this epoch. None after a step with unknown samples, until an apply shows them."""
+        self._consumed_after: dict[Place, int | None] = {}
+        """The value of `_consumed` after each committed step."""
+        self._committed_samples = self._undone_samples = 0
 
     @property
     def orphans(self) -> dict[int, tuple[int, ...]]:
         """Samples that did not contribute in a closed epoch, by epoch."""
-        return {step.epoch_before: listed(step.orphans) for step in self._lineage if step.orphans}
+        return {step.epoch_before: ids_in_mask(step.orphans) for step in self._lineage if step.orphans}
 
-    def _on_commit(self, entry: JobRecord) -> None:
+    def _on_commit(self, record: JobRecord) -> None:
         self._commits += 1
-        step, epoch = entry.step, int_field(entry.event, "epoch")
-        self._undo(step)
-        batches = [self._gradients.samples_of(each) for each in contributions(entry.event)]
-        bits = 0
+        step = record.step
+        epoch = int_field(record.event, "epoch")
+        # A step that is committed again replaces the earlier commit. `train_step_order` reports that.
+        self._undo_steps_from(step)
+        batches = [self._gradients.samples_of(contribution) for contribution in read_contributions(record.event)]
+        sample_mask = 0
         for ids in batches:
-            bits |= mask(ids or ())
-        before_epoch, before, orphans = self._epoch, self._consumed, 0
-        if epoch == before_epoch + 1:
-            if before is not None:
-                orphans = self._close(entry, before)
-            self._epoch, self._consumed = epoch, 0
-        elif epoch != before_epoch:
-            self.broken(f"step {step}: epoch {epoch} after epoch {before_epoch}", entry.mark)
-        self._lineage.append(_Step(step, before_epoch, before, bits, orphans, entry.mark))
-        self._committed += bits.bit_count()
+            sample_mask |= mask(ids or ())
+
+        epoch_before = self._epoch
+        consumed_before = self._consumed
+        orphans = 0
+        if epoch == epoch_before + 1:
+            if consumed_before is not None:
+                orphans = self._close_epoch(record, consumed_before)
+            self._epoch = epoch
+            self._consumed = 0
+        elif epoch != epoch_before:
+            self.fail(f"step {step}: epoch {epoch} after epoch {epoch_before}", record.evidence)
+
+        self._lineage.append(_Step(step, epoch_before, consumed_before, sample_mask, orphans, record.evidence))
+        self._committed_samples += sample_mask.bit_count()
         if self._consumed is not None:
-            if self._consumed & bits:
-                self._twice(entry, self._consumed & bits)
-            self._consumed |= bits
+            if self._consumed & sample_mask:
+                self._report_reuse(record, self._consumed & sample_mask)
+            self._consumed |= sample_mask
         if None in batches:
             self._consumed = None
-        self._after[entry.at] = self._consumed
+        self._consumed_after[record.place] = self._consumed
 
-    def _on_apply(self, entry: JobRecord) -> None:
-        recorded, step = consumed(entry.event), entry.step - 1
-        if recorded is None or entry.before not in self._after:
+    def _on_apply(self, record: JobRecord) -> None:
+        recorded = read_consumed(record.event)
+        step = record.step - 1
+        if recorded is None or record.producing_step not in self._consumed_after:
             return
-        kept = self._after[entry.before]
-        if kept is None:
-            self._after[entry.before] = recorded
+        expected = self._consumed_after[record.producing_step]
+        if expected is None:
+            # The step's samples were unknown, so trust the applied state.
+            self._consumed_after[record.producing_step] = recorded
             if self._lineage[-1].step == step:
                 self._consumed = recorded
-        elif recorded != kept:
-            extra, missing = listed(recorded & ~kept), listed(kept & ~recorded)
-            note = f"step {step}, {entry.host}: consumed holds {_some(extra)} that did not contribute, lacks {_some(missing)}"
-            self.broken(note, entry.mark)
+        elif recorded != expected:
+            extra = ids_in_mask(recorded & ~expected)
+            missing = ids_in_mask(expected & ~recorded)
+            note = f"step {step}, {record.host}: consumed holds {_describe_samples(extra)} that did not contribute, lacks {_describe_samples(missing)}"
+            self.fail(note, record.evidence)
 
-    def _on_rollback(self, entry: JobRecord) -> None:
-        self._undo(entry.step)
+    def _on_rollback(self, record: JobRecord) -> None:
+        self._undo_steps_from(record.step)
 
     def summary(self) -> tuple[bool, str]:
         """Compare the totals at the end of the run."""
-        lasting = sum([step.bits.bit_count() for step in self._lineage])
+        on_lineage = sum([step.sample_mask.bit_count() for step in self._lineage])
         orphans = self.orphans
-        note = f"{self._committed} samples = {lasting} on the lineage + {self._undone} undone, "
+        note = f"{self._committed_samples} samples = {on_lineage} on the lineage + {self._undone_samples} undone, "
         note += f"{self._epoch} epochs closed, {sum(map(len, orphans.values()))} orphans in {len(orphans)}"
-        return self._committed == lasting + self._undone, note
+        return self._committed_samples == on_lineage + self._undone_samples, note
 
-    def _undo(self, step: int) -> None:
+    def _undo_steps_from(self, step: int) -> None:
         """Undo every step from `step` on."""
         while self._lineage and self._lineage[-1].step >= step:
             last = self._lineage.pop()
-            self._epoch, self._consumed = last.epoch_before, last.consumed_before
-            self._undone += last.bits.bit_count()
+            self._epoch = last.epoch_before
+            self._consumed = last.consumed_before
+            self._undone_samples += last.sample_mask.bit_count()
 
-    def _close(self, entry: JobRecord, used: int) -> int:
-        """Close an epoch; return its orphans."""
-        due = self._every
+    def _close_epoch(self, record: JobRecord, used: int) -> int:
+        """Check that the members have used all their samples, and return the epoch's orphans."""
+        required = self._all_samples
         if self._shards:
-            due = 0
-            for worker in self._members(entry.event):
-                due |= self._shards.get(worker, 0)
-        if due & ~used:
-            left = _some(listed(due & ~used))
-            self.broken(f"step {entry.step}: epoch {self._epoch} closes without {left} of its members", entry.mark)
-        return self._every & ~used
+            required = 0
+            for worker in self._members_of(record.event):
+                required |= self._shards.get(worker, 0)
+        if required & ~used:
+            unused = _describe_samples(ids_in_mask(required & ~used))
+            self.fail(
+                f"step {record.step}: epoch {self._epoch} closes without {unused} of its members", record.evidence
+            )
+        return self._all_samples & ~used
 
-    def _twice(self, entry: JobRecord, bits: int) -> None:
-        first = next((step for step in reversed(self._lineage[:-1]) if step.bits & bits), None)
-        note = f"step {entry.step}: {_some(listed(bits))} contributed in this epoch before"
-        self.broken(note, *([entry.mark] if first is None else [first.mark, entry.mark]))
+    def _report_reuse(self, record: JobRecord, sample_mask: int) -> None:
+        earlier_use = next((step for step in reversed(self._lineage[:-1]) if step.sample_mask & sample_mask), None)
+        note = f"step {record.step}: {_describe_samples(ids_in_mask(sample_mask))} contributed in this epoch before"
+        if earlier_use is None:
+            self.fail(note, record.evidence)
+        else:
+            self.fail(note, earlier_use.evidence, record.evidence)
 
 
 def orphans_in(checkers: Sequence[Checker]) -> int:
-    """Return how many orphans the accounting of samples has found in a run; 0 if it was not asked."""
+    """Return the number of orphans in a run, or 0 if `train_sample_accounting` was not checked."""
     accounts = [checker for checker in checkers if isinstance(checker, TrainSampleAccountingChecker)]
     return sum(len(samples) for account in accounts for samples in account.orphans.values())
 
 
-def _some(samples: tuple[int, ...]) -> str:
-    """Return samples in words."""
+def _describe_samples(samples: tuple[int, ...]) -> str:
     if not samples:
         return "no sample"
-    shown = ", ".join(map(str, samples[:8]))
-    return f"samples {shown}{', ...' if samples[8:] else ''}"
+    shown = ", ".join(map(str, samples[:_MAX_SAMPLES_SHOWN]))
+    if len(samples) > _MAX_SAMPLES_SHOWN:
+        shown += ", ..."
+    return f"samples {shown}"
 
 
 class TrainWeightsChecker(SamplesChecker):
-    """`train_weights`, invariant 5: the weight of each contribution, in integers only.
+    """The checker of `train_weights`: the sample counts by which gradients are weighted are correct.
 
-    Each count is the number of the contribution's distinct samples, and 0 only if the worker's plan was empty. The samples of
-    different contributions are disjoint, and no worker appears twice. The step's count is the sum of the contributions' counts and
-    is above 0, so the weights count_k / count add up to one. A plan is a function of the previous state and the view. The recorded
-    state is used here without checking its sample accounts. A contribution without a gradient is not checked.
+    In each commit:
+
+    - a contribution's count is the number of its samples, which are distinct;
+    - a contribution is empty only if its worker had no samples left;
+    - no worker or sample appears in two contributions;
+    - the step's count is positive and is the sum of these counts, so the weights add up to one.
+
+    The recorded `consumed` sets are trusted here, since `train_sample_accounting` checks them.
     """
 
     def _start(self, facts: TrainingFacts) -> None:
@@ -180,62 +217,69 @@ class TrainWeightsChecker(SamplesChecker):
         self._epochs: dict[Place, int] = {}
         self._cursors: dict[Place, tuple[int, int]] = {(0, 0): (0, 0)}
         """Epoch and consumed samples of each state, by the generation and step that made it."""
-        self._counted = 0
+        self._contribution_count = 0
 
-    def _on_commit(self, entry: JobRecord) -> None:
+    def _on_commit(self, record: JobRecord) -> None:
         self._commits += 1
-        self._weigh(entry)
-        self._lineage.commit(entry.at)
-        self._epochs[entry.at] = int_field(entry.event, "epoch")
+        self._check_counts(record)
+        self._lineage.commit(record.place)
+        self._epochs[record.place] = int_field(record.event, "epoch")
 
-    def _on_apply(self, entry: JobRecord) -> None:
-        used, epoch = consumed(entry.event), self._epochs.get(entry.before)
+    def _on_apply(self, record: JobRecord) -> None:
+        used = read_consumed(record.event)
+        epoch = self._epochs.get(record.producing_step)
         if used is not None and epoch is not None:
-            self._cursors.setdefault(entry.at, (epoch, used))
+            self._cursors.setdefault(record.place, (epoch, used))
 
-    def _on_rollback(self, entry: JobRecord) -> None:
-        position = self._lineage.rollback(entry.at)
-        if position in self._cursors:
-            self._cursors[entry.at] = self._cursors[position]
+    def _on_rollback(self, record: JobRecord) -> None:
+        place = self._lineage.rollback(record.place)
+        if place in self._cursors:
+            self._cursors[record.place] = self._cursors[place]
 
     def summary(self) -> tuple[bool, str]:
         """Summarise how many contributions were checked."""
-        return True, f"{self._counted} contributions in {self._commits} steps"
+        return True, f"{self._contribution_count} contributions in {self._commits} steps"
 
-    def _weigh(self, entry: JobRecord) -> None:
-        event, step = entry.event, entry.step
-        total, taken, workers = 0, 0, dict[str, bool]()
-        for each in contributions(event):
-            self._counted += 1
-            who = f"step {step}, {each.worker}"
-            total += each.samples
-            if each.worker in workers:
-                self.broken(f"{who}: contributes twice", entry.mark)
-            workers[each.worker] = True
-            ids = self._gradients.samples_of(each)
+    def _check_counts(self, record: JobRecord) -> None:
+        event = record.event
+        step = record.step
+        total = 0
+        seen_samples = 0
+        seen_workers: set[str] = set()
+        for contribution in read_contributions(event):
+            self._contribution_count += 1
+            subject = f"step {step}, {contribution.worker}"
+            total += contribution.samples
+            if contribution.worker in seen_workers:
+                self.fail(f"{subject}: contributes twice", record.evidence)
+            seen_workers.add(contribution.worker)
+            ids = self._gradients.samples_of(contribution)
             if ids is None:
                 continue
-            bits = mask(ids)
-            if each.samples != len(ids) or each.samples != bits.bit_count():
-                note = f"{who}: counts {each.samples} for {len(ids)} samples, {bits.bit_count()} of them distinct"
-                self.broken(note, entry.mark)
-            if bits & taken:
-                self.broken(f"{who}: shares samples with another contribution", entry.mark)
-            taken |= bits
-            if not ids and not self._idle(event, each):
-                self.broken(f"{who}: contributes nothing, though its plan was not empty", entry.mark)
+            sample_mask = mask(ids)
+            if contribution.samples != len(ids) or contribution.samples != sample_mask.bit_count():
+                note = f"{subject}: counts {contribution.samples} for {len(ids)} samples, {sample_mask.bit_count()} of them distinct"
+                self.fail(note, record.evidence)
+            if sample_mask & seen_samples:
+                self.fail(f"{subject}: shares samples with another contribution", record.evidence)
+            seen_samples |= sample_mask
+            if not ids and not self._may_be_empty(event, contribution):
+                self.fail(f"{subject}: contributes nothing, though its plan was not empty", record.evidence)
         count = int_field(event, "count")
         if count != total or count <= 0:
-            self.broken(f"step {step}: counts {count}, its contributions {total}", entry.mark)
+            self.fail(f"step {step}: counts {count}, its contributions {total}", record.evidence)
 
-    def _idle(self, event: Payload, contribution: RecordedContribution) -> bool:
-        """Tell whether a worker's plan was empty, or may have been: with `reshard` the last samples may not reach all workers."""
-        position = self._lineage.place_of(int_field(event, "step"))
-        cursor = None if position is None else self._cursors.get(position)
+    def _may_be_empty(self, event: Payload, contribution: RecordedContribution) -> bool:
+        """Return whether the worker may have had no samples to train on in this commit's step."""
+        place = self._lineage.place_of(int_field(event, "step"))
+        cursor = None if place is None else self._cursors.get(place)
         if cursor is None:
             return True  # the previous state is not on record
         epoch, used = cursor
-        left = self._every & ~(used if int_field(event, "epoch") == epoch else 0)
+        if int_field(event, "epoch") != epoch:
+            used = 0  # the step begins a new epoch
+        unused = self._all_samples & ~used
         if self._shards:
-            return not left & self._shards.get(contribution.worker, 0)
-        return left.bit_count() < len(self._members(event))
+            return unused & self._shards.get(contribution.worker, 0) == 0
+        # With `reshard`, the last samples of an epoch may be too few for all members.
+        return unused.bit_count() < len(self._members_of(event))

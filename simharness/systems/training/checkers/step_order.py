@@ -1,6 +1,11 @@
-"""The order of steps, invariant 4, and their progress (training design, 13 and 14).
+"""The checkers of `train_step_order` and `train_progress`.
 
-Progress is checked because a system that does nothing violates no safety rule.
+Both follow the trace records of a training job. The coordinator (the hub) commits step n, and each
+replica then applies it to state n to get state n + 1. A replica can also install a state that it has
+fetched or restored. A rollback returns the job to an earlier state and begins a new generation. The
+lineage is the chain of commits that no rollback has undone.
+
+Progress is checked separately, because a job that does nothing violates no safety rule.
 """
 
 from bisect import bisect_right
@@ -10,202 +15,235 @@ import msgspec
 from simharness import Scenario
 from simharness.extension import Checker, EvidenceRef, Payload, Subscription, int_field, recorded_mutation, whole_stream
 from simharness.systems.training.checkers.common import JobRecord, TrainingChecker
-from simharness.systems.training.checkers.hub_connectivity import Reach
+from simharness.systems.training.checkers.hub_connectivity import HubConnectivity
 from simharness.systems.training.checkers.job_facts import TrainingFacts, job_of
-from simharness.systems.training.checkers.record_fields import Lineage, Place, parts, word
+from simharness.systems.training.checkers.record_fields import Lineage, Place, read_digests, read_string
 
 
-class _Held(msgspec.Struct, gc=False):
-    """A state that a worker holds, by its digest."""
+class _HeldState(msgspec.Struct, gc=False):
+    """A state that a process has reported holding, in memory or on disk."""
 
     generation: int
     step: int
-    whole: str
-    mark: EvidenceRef
+    digest: str
+    evidence: EvidenceRef
 
 
 class TrainStepOrderChecker(TrainingChecker):
-    """`train_step_order`: steps are consecutive, and a rollback happens only if it is necessary.
+    """Checks that steps happen in order, and that no rollback loses steps needlessly.
 
-    (a) Commits of a generation are consecutive, and each starts from a state that the previous commit made.
-
-    (b) Each incarnation of a replica applies exactly the step after the state that it holds. An install may jump to any state of
-    the generation. (c) A step is applied only after its commit. (d) A rollback goes back to a committed state, and it must be
-    necessary. With a server, the target must be the newest checkpoint. In a ring, no reachable worker may have held a later
-    committed state, in memory or on disk, since the time that `Reach.steady` gives. A worker is reachable if it was up, awake and
-    connected to the hub since then. Which of several states of one step is correct is not checked here.
+    - The commits of a generation are consecutive, and each starts from the result of the previous one.
+    - A replica applies a step only after its commit, and only to the state that it holds.
+    - A replica may install any committed state of the generation.
+    - A rollback returns to a state of the lineage. For a parameter server, that must be its newest
+      checkpoint. In a ring, no worker that the hub must have heard may hold a later usable state.
     """
 
     def _start(self, facts: TrainingFacts) -> None:
         super()._start(facts)
         self._lineage = Lineage()
-        self._ends: dict[int, int] = {0: 0}
-        """The newest state of each generation."""
+        self._generation_ends: dict[int, int] = {0: 0}
+        """The number of the newest state in each generation."""
         self._committed: dict[Place, EvidenceRef] = {}
-        self._states: dict[Place, tuple[str, ...]] = {}
-        self._replicas: dict[tuple[str, int], _Held] = {}
-        self._live: dict[str, list[_Held]] = {}
-        self._disk: dict[str, list[_Held]] = {}
+        self._state_digests: dict[Place, tuple[str, ...]] = {}
+        """All digests reported for each state. `train_replicas_identical` checks that they agree."""
+        self._replicas: dict[tuple[str, int], _HeldState] = {}
+        """The current state of each process, by peer and incarnation (start count)."""
+        self._memory_history: dict[str, list[_HeldState]] = {}
+        """The states that each peer has held since it last lost its memory, oldest first."""
+        self._checkpoints: dict[str, list[_HeldState]] = {}
+        """Each peer's checkpoints, oldest first."""
         self._rollbacks = self._applies = 0
-        self._reach = Reach(facts)
+        self._connectivity = HubConnectivity(facts)
         start = facts.start
         if start is not None:
-            self._states[0, 0] = (start.whole,)
+            self._state_digests[0, 0] = (start.whole,)
 
-    def _on_commit(self, entry: JobRecord) -> None:
-        """Check (a)."""
+    def _on_commit(self, record: JobRecord) -> None:
         self._commits += 1
-        generation, step, lineage = entry.generation, entry.step, self._lineage
+        generation = record.generation
+        step = record.step
+        lineage = self._lineage
         if generation != lineage.generation:
             note = f"step {step} is committed in generation {generation}, not in {lineage.generation}"
-            self.broken(note, entry.mark)
+            self.fail(note, record.evidence)
         elif step != lineage.end:
-            self.broken(f"step {step} is committed where step {lineage.end} is due", entry.mark)
+            self.fail(f"step {step} is committed where step {lineage.end} is due", record.evidence)
         else:
-            position = lineage.place_of(step)
-            known = None if position is None else self._states.get(position)
-            base = word(entry.event, "base")
-            if known is None and step:
-                self.broken(f"step {step} is committed on a state that nobody holds", entry.mark)
-            elif known is not None and base not in known:
-                self.broken(f"step {step} is committed on another state than the step before has left", entry.mark)
-            elif known is None:
-                self._states[0, 0] = (base,)
-        lineage.commit(entry.at)
-        self._ends[generation] = step + 1
-        self._committed[entry.at] = entry.mark
+            self._check_base(record)
+        lineage.commit(record.place)
+        self._generation_ends[generation] = step + 1
+        self._committed[record.place] = record.evidence
 
-    def _on_apply(self, entry: JobRecord) -> None:
-        """Check (b) and (c)."""
+    def _check_base(self, record: JobRecord) -> None:
+        """Check that a commit starts from the newest state of the lineage."""
+        step = record.step
+        base = read_string(record.event, "base")
+        place = self._lineage.place_of(step)
+        known_digests = None if place is None else self._state_digests.get(place)
+        if known_digests is not None:
+            if base not in known_digests:
+                self.fail(f"step {step} is committed on another state than the step before has left", record.evidence)
+        elif step == 0:
+            # The model has no reference to compute the initial state, so trust the first commit.
+            self._state_digests[0, 0] = (base,)
+        else:
+            self.fail(f"step {step} is committed on a state that nobody holds", record.evidence)
+
+    def _on_apply(self, record: JobRecord) -> None:
         self._applies += 1
-        mark, step = entry.mark, entry.step - 1
-        before, after = parts(entry.event, "pre"), parts(entry.event, "post")
-        held = self._replicas.get((entry.host, int_field(entry.event, "incarnation")))
-        called = f"step {step} of generation {entry.generation}, {entry.host}"
+        evidence = record.evidence
+        step = record.step - 1
+        before = read_digests(record.event, "pre")
+        after = read_digests(record.event, "post")
+        held = self._replicas.get((record.host, int_field(record.event, "incarnation")))
+        subject = f"step {step} of generation {record.generation}, {record.host}"
         if before is None or after is None:
-            self.broken(f"{called}: an apply without digests", mark)
+            self.fail(f"{subject}: an apply without digests", evidence)
             return
-        if entry.before not in self._committed:
-            self.broken(f"{called}: applied without a commit", mark)
-        elif held is not None and held.step != step:
-            self.broken(f"{called}: applied to state {held.step}", held.mark, mark)
-        elif held is not None and held.whole != before.whole:
-            self.broken(f"{called}: applied to another state {held.step} than it holds", held.mark, mark)
-        elif held is None and before.whole not in self._states.get(entry.before, (before.whole,)):
-            self.broken(f"{called}: applied to another state {step} than anybody holds", mark)
-        self._hold(entry, after.whole)
+        if record.producing_step not in self._committed:
+            self.fail(f"{subject}: applied without a commit", evidence)
+        elif held is None:
+            # The process has not reported a state yet, so compare with what is known from others.
+            known_digests = self._state_digests.get(record.producing_step)
+            if known_digests is not None and before.whole not in known_digests:
+                self.fail(f"{subject}: applied to another state {step} than anybody holds", evidence)
+        elif held.step != step:
+            self.fail(f"{subject}: applied to state {held.step}", held.evidence, evidence)
+        elif held.digest != before.whole:
+            self.fail(f"{subject}: applied to another state {held.step} than it holds", held.evidence, evidence)
+        self._remember_state(record, after.whole)
 
-    def _on_install(self, entry: JobRecord) -> None:
-        digests = parts(entry.event, "digests")
-        if self._is_committed(entry, "installs") and digests is not None:
-            self._hold(entry, digests.whole)
+    def _on_install(self, record: JobRecord) -> None:
+        digests = read_digests(record.event, "digests")
+        if self._check_committed(record, "installs") and digests is not None:
+            self._remember_state(record, digests.whole)
 
-    def _on_adopt(self, entry: JobRecord) -> None:
-        self._is_committed(entry, "adopts")
+    def _on_adopt(self, record: JobRecord) -> None:
+        self._check_committed(record, "adopts")
 
-    def _on_checkpoint(self, entry: JobRecord) -> None:
-        saved = _Held(entry.generation, entry.step, word(entry.event, "digest"), entry.mark)
-        self._disk.setdefault(entry.host, []).append(saved)
+    def _on_checkpoint(self, record: JobRecord) -> None:
+        saved = _HeldState(record.generation, record.step, read_string(record.event, "digest"), record.evidence)
+        self._checkpoints.setdefault(record.host, []).append(saved)
 
-    def _on_rollback(self, entry: JobRecord) -> None:
-        """Check (d)."""
+    def _on_rollback(self, record: JobRecord) -> None:
         self._rollbacks += 1
-        generation, step, lineage = entry.generation, entry.step, self._lineage
+        generation = record.generation
+        step = record.step
+        lineage = self._lineage
         if generation <= lineage.generation:
-            self.broken(f"generation {generation} begins after generation {lineage.generation}", entry.mark)
+            self.fail(f"generation {generation} begins after generation {lineage.generation}", record.evidence)
         elif lineage.place_of(step) is None:
             note = f"generation {generation} begins with state {step}, past the end of the lineage"
-            self.broken(note, entry.mark)
+            self.fail(note, record.evidence)
         elif self._facts.ring:
-            self._need(entry)
+            self._check_ring_rollback(record)
         else:
-            newest = self._disk[entry.host][-1] if entry.host in self._disk else None
-            due = 0 if newest is None else newest.step
-            if step != due:
-                note = f"generation {generation} begins with state {step}; the newest checkpoint is of state {due}"
-                self.broken(note, *([entry.mark] if newest is None else [newest.mark, entry.mark]))
-        position = lineage.rollback(entry.at)
-        self._ends[generation] = step
-        known = self._states.get(position, ()) if position is not None else ()
-        whole = word(entry.event, "digest")
-        self._states[entry.at] = known if whole in known else (*known, whole)
+            self._check_server_rollback(record)
 
-    def _on_mutation(self, entry: JobRecord) -> None:
-        forgetful = self._reach.follow(entry.mark.at_ns, recorded_mutation(entry.event))
-        if forgetful is not None:
-            self._live.pop(forgetful, None)
+        place = lineage.rollback(record.place)
+        self._generation_ends[generation] = step
+        known_digests = self._state_digests.get(place, ()) if place is not None else ()
+        digest = read_string(record.event, "digest")
+        self._state_digests[record.place] = known_digests if digest in known_digests else (*known_digests, digest)
+
+    def _on_mutation(self, record: JobRecord) -> None:
+        restarted_peer = self._connectivity.follow(record.evidence.at_ns, recorded_mutation(record.event))
+        if restarted_peer is not None:
+            self._memory_history.pop(restarted_peer, None)
 
     def summary(self) -> tuple[bool, str]:
         """Summarise what was seen."""
         return True, f"{self._commits} commits, {self._applies} applies, {self._rollbacks} rollbacks"
 
-    def _need(self, entry: JobRecord) -> None:
-        """Check whether a ring had to go back to a state."""
-        step = entry.step
+    def _check_server_rollback(self, record: JobRecord) -> None:
+        """Fail unless the server returns to its newest checkpoint, or to state 0 if it has none."""
+        expected_step = 0
+        references = [record.evidence]
+        if record.host in self._checkpoints:
+            newest = self._checkpoints[record.host][-1]
+            expected_step = newest.step
+            references.insert(0, newest.evidence)
+        if record.step != expected_step:
+            rollback = f"generation {record.generation} begins with state {record.step}"
+            self.fail(f"{rollback}; the newest checkpoint is of state {expected_step}", *references)
+
+    def _check_ring_rollback(self, record: JobRecord) -> None:
+        """Fail if the hub must have known of a later state than the one it rolled back to."""
+        step = record.step
         for worker in self._facts.workers:
-            before_ns = self._reach.steady(worker, entry.mark.at_ns)
+            before_ns = self._connectivity.known_before_ns(worker, record.evidence.at_ns)
             if before_ns is None:
                 continue
-            for where, held in (("holds", self._live.get(worker)), ("has on disk", self._disk.get(worker))):
-                # The worker held a later state during the whole time if it had one at the start and has one now.
-                then = bisect_right(held, before_ns, key=lambda state: state.mark.at_ns) if held else 0
-                if held and then and self._is_offer(held[then - 1], step) and self._is_offer(held[-1], step):
-                    note = f"rolled back to state {step}, though {worker} {where} state {held[-1].step} and was heard"
-                    self.broken(note, held[-1].mark, entry.mark)
+            for verb, histories in (("holds", self._memory_history), ("has on disk", self._checkpoints)):
+                history = histories.get(worker, [])
+                if self._had_later_state_since(history, step, before_ns):
+                    newest = history[-1]
+                    note = f"rolled back to state {step}, though {worker} {verb} state {newest.step} and was heard"
+                    self.fail(note, newest.evidence, record.evidence)
 
-    def _is_offer(self, held: _Held, step: int) -> bool:
-        """Tell whether a state is later than `step` and the hub could have continued from it."""
+    def _had_later_state_since(self, history: list[_HeldState], step: int, since_ns: int) -> bool:
+        """Return whether a worker had a usable state after `step` at `since_ns`, and still has one."""
+        count_by_then = bisect_right(history, since_ns, key=lambda state: state.evidence.at_ns)
+        if count_by_then == 0:
+            return False
+        return self._is_better_target(history[count_by_then - 1], step) and self._is_better_target(history[-1], step)
+
+    def _is_better_target(self, held: _HeldState, step: int) -> bool:
+        """Return whether a state is later than `step`, and the hub could have continued from it."""
         if held.step == self._lineage.end and held.generation != self._lineage.generation:
             return False  # the hub learns the digest of the newest commit's state only with the next commit
-        position = self._lineage.place_of(held.step)
-        return held.step > step and position is not None and held.whole in self._states.get(position, ())
+        place = self._lineage.place_of(held.step)
+        return held.step > step and place is not None and held.digest in self._state_digests.get(place, ())
 
-    def _hold(self, entry: JobRecord, whole: str) -> None:
-        held = _Held(entry.generation, entry.step, whole, entry.mark)
-        self._replicas[entry.host, int_field(entry.event, "incarnation")] = held
-        self._live.setdefault(entry.host, []).append(held)
-        known = self._states.get(entry.at, ())
-        if whole not in known:
-            self._states[entry.at] = (*known, whole)
+    def _remember_state(self, record: JobRecord, digest: str) -> None:
+        held = _HeldState(record.generation, record.step, digest, record.evidence)
+        self._replicas[record.host, int_field(record.event, "incarnation")] = held
+        self._memory_history.setdefault(record.host, []).append(held)
+        known_digests = self._state_digests.get(record.place, ())
+        if digest not in known_digests:
+            self._state_digests[record.place] = (*known_digests, digest)
 
-    def _is_committed(self, entry: JobRecord, does: str) -> bool:
-        """Tell whether a state of the generation was committed; if not, fail."""
-        good = entry.step <= self._ends.get(entry.generation, -1)
-        if not good:
-            note = f"{entry.host} {does} state {entry.step} of generation {entry.generation}, which was never committed"
-            self.broken(note, entry.mark)
-        return good
+    def _check_committed(self, record: JobRecord, verb: str) -> bool:
+        """Fail if the record's state was never committed in its generation. Return whether it was."""
+        is_committed = record.step <= self._generation_ends.get(record.generation, -1)
+        if not is_committed:
+            note = (
+                f"{record.host} {verb} state {record.step} of generation {record.generation}, which was never committed"
+            )
+            self.fail(note, record.evidence)
+        return is_committed
 
 
 class TrainProgressChecker(Checker):
-    """`train_progress`: at least `min_steps` steps are committed in (after, after + within].
+    """Checks that at least `min_steps` steps are committed in (after_ns, after_ns + within_ns].
 
-    Passes at the commit that makes them, or at the job's last step; fails after the window.
+    A job that commits its last step before the end of the window passes too.
     """
 
     def __init__(self, scenario: Scenario, after_ns: int, within_ns: int, min_steps: int) -> None:
         super().__init__()
-        self._after_ns, self._end_ns = after_ns, after_ns + within_ns
-        self._missing = min_steps
+        self._after_ns = after_ns
+        self._end_ns = after_ns + within_ns
+        self._missing_steps = min_steps
         facts = job_of(scenario)
-        self._steps: int = 0 if facts is None else facts.config["steps"]
+        self._total_steps: int = 0 if facts is None else facts.config["steps"]
         self.wake(self._end_ns)
 
     def subscriptions(self) -> tuple[Subscription, ...]:
-        """Want commits."""
+        """Subscribe to commits."""
         return (Subscription("TrainCommit", "", "", self._on_commit),)
 
     def _on_commit(self, at_ns: int, host: str | None, event: Payload, key: int) -> None:
-        """Count a commit."""
         del host
         if self.outcome is not None or at_ns > self._end_ns:
             return
         if at_ns > self._after_ns:
-            self._missing -= 1
-        if self._missing <= 0 or int_field(event, "step") + 1 == self._steps:
+            self._missing_steps -= 1
+        if self._missing_steps <= 0 or int_field(event, "step") + 1 == self._total_steps:
             self.conclude("Pass", EvidenceRef(at_ns, "", key))
 
     def on_passed(self, at_ns: int) -> None:
-        """Fail: too few steps by the end of the window."""
-        self.note = f"{self._missing} steps short"
+        """Fail, because the end of the window has passed without enough commits."""
+        self.note = f"{self._missing_steps} steps short"
         self.conclude("Fail", whole_stream(at_ns))

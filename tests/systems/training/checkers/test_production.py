@@ -277,7 +277,7 @@ def test_a_reference_fed_with_productions_mean_loses_a_kill(monkeypatch: pytest.
     ("fold", "rule", "make"),
     [
         (TrainSampleAccountingChecker, "_on_apply", lambda: steps(server(), 1).step(consumed=1 << 12)),
-        (TrainStepOrderChecker, "_need", lambda: held_up(ring()).roll_back(3)),
+        (TrainStepOrderChecker, "_check_ring_rollback", lambda: held_up(ring()).roll_back(3)),
     ],
 )
 def test_a_rule_left_out_loses_a_kill(
@@ -291,5 +291,5 @@ def test_a_rule_left_out_loses_a_kill(
 
 def test_order_without_need_lets_an_eager_hub_go(monkeypatch: pytest.MonkeyPatch) -> None:
     """Without (d) "roll back" excuses every lost step."""
-    monkeypatch.setattr(TrainStepOrderChecker, "_need", lambda *_, **__: None)
+    monkeypatch.setattr(TrainStepOrderChecker, "_check_ring_rollback", lambda *_, **__: None)
     assert not caught("EAGER_ROLLBACK", "ring", range(3), checkpoint_every=1000)
