@@ -1,4 +1,8 @@
-"""Training jobs under faults: the invariants hold at every step, and the job makes progress after the faults."""
+"""Training jobs stay correct under random faults, and make progress again afterwards.
+
+A job has several workers and a coordinator, the hub. Each example injects faults and then runs a quiet
+phase without any. `simharness.systems.training.assertions` describes the six invariants.
+"""
 
 from collections.abc import Iterator
 from typing import Final
@@ -14,7 +18,7 @@ from simharness.systems.training.assertions import TrainProgress
 from simharness.systems.training.strategies import SIX_INVARIANTS, training_jobs
 
 STEP_MS: Final = st.sampled_from((1, 5, 20, 60, 150, 400))
-"""Short steps place faults inside a reduction. Long steps let leases expire."""
+"""The time between the test's actions. Short waits put faults inside an all-reduce; long waits let leases expire."""
 
 FAULTS: Final[Faults] = sim.faults(
     *(sim.fault.Partition, sim.fault.Heal, sim.fault.LossBurst, sim.fault.DuplicateBurst, sim.fault.LatencySpike),
@@ -35,15 +39,18 @@ FAULTS: Final[Faults] = sim.faults(
 _REQUIRED: Final = tuple([kind for kind in FAULTS.kinds if kind != sim.fault.PeerSlow.kind])
 """`peer_slow` is not required here, since its effect shows only in computing times. The sweep counts it (`computation slowed`)."""
 
-QUIET_MS: Final = 1_300
+_RECOVERY_MS: Final = 800
+"""Time for leases to expire, states to be transferred, workers to rejoin and clock offsets to wear off."""
+_PROGRESS_WINDOW_MS: Final = 500
+QUIET_MS: Final = _RECOVERY_MS + _PROGRESS_WINDOW_MS
 PACED: Final = {"pace_ns": 40 * NS_PER_MS}
 
 
-def _go_on(facts: Facts) -> Iterator[Assertion]:
-    """Ask for steps in the quiet phase, once all waits are over: leases, state transfers, joins, and clocks that were ahead."""
+def _progress_after_faults(facts: Facts) -> Iterator[Assertion]:
+    """Require commits in the quiet phase, once the job has had time to recover."""
     if facts.quiet_from_ns is not None:
-        after_ns = facts.quiet_from_ns + 800 * NS_PER_MS
-        yield TrainProgress(after_ns=after_ns, within_ns=500 * NS_PER_MS, min_steps=8)
+        after_ns = facts.quiet_from_ns + _RECOVERY_MS * NS_PER_MS
+        yield TrainProgress(after_ns=after_ns, within_ns=_PROGRESS_WINDOW_MS * NS_PER_MS, min_steps=8)
 
 
 class RingUnderFaults(sim.SimulationMachine):
@@ -56,7 +63,7 @@ class RingUnderFaults(sim.SimulationMachine):
     scenarios = training_jobs(strategy="ring", workers=sim.ints(1, 6), config=PACED)
     faults = FAULTS
     requires = _REQUIRED
-    assertions = (*SIX_INVARIANTS, AssertionTemplate(_go_on))
+    assertions = (*SIX_INVARIANTS, AssertionTemplate(_progress_after_faults))
     quiet_ms = QUIET_MS
     max_duration_ms = 1_500
     step_ms = STEP_MS

@@ -1,4 +1,8 @@
-"""Training jobs make progress while faults last, and keep it when they stop."""
+"""Training jobs make progress despite permanent faults, and lose no steps in an orderly stop.
+
+A job has several workers and a coordinator, the hub. The generated scenarios already contain their
+faults, so these tests declare none. `simharness.systems.training.assertions` describes the invariants.
+"""
 
 from collections.abc import Iterator
 
@@ -14,7 +18,7 @@ from simharness.systems.training.strategies import (
 
 
 def _a_step_in_each_window(facts: Facts) -> Iterator[sim.extension.Assertion]:
-    """Ask for a commit in each of the windows that overlap by half."""
+    """Require a commit in each of three overlapping windows, which together span the run."""
     bound_ns = progress_bound_ns(facts.scenario)
     for after_ns in (0, bound_ns // 2, bound_ns):
         yield TrainProgress(after_ns=after_ns, within_ns=bound_ns, min_steps=1)

@@ -1,4 +1,9 @@
-"""Scenarios of training jobs: as Hypothesis draws them, and as a sweep builds them from numbers (training design, 17)."""
+"""Build scenarios of training jobs, and Hypothesis strategies that generate them.
+
+`training_job` builds a plain job, and is shared with the sweeps. `training_jobs`,
+`jobs_with_faulty_minority` and `stopped_jobs` feed the tests in properties/training/. Their argument
+`strategy` is the training strategy, `ring` or `ps` (parameter server).
+"""
 
 from collections.abc import Callable, Mapping
 from typing import Any, Final
@@ -10,9 +15,7 @@ from simharness import NS_PER_MS, NS_PER_S, Scenario, declare_peers, fault, ints
 from simharness.extension import Assertion, Number, value_of
 from simharness.scenario import LinkPolicy, MeshDecl
 from simharness.strategies import seeds
-from simharness.systems.training.assertions import (
-    TRAINING_INVARIANTS,
-)
+from simharness.systems.training.assertions import TRAINING_INVARIANTS
 from simharness.systems.training.config import HUB_KIND, POLICIES, WORKER_KIND, longest_computation_ns, step_timeout_ns
 
 HUB: Final = "hub"
@@ -23,8 +26,9 @@ SIX_INVARIANTS: Final[tuple[Assertion, ...]] = tuple(invariant() for invariant i
 
 
 def workers_named(count: int) -> tuple[str, ...]:
-    """Return the ids of `count` workers, in the order of their indices."""
-    return tuple([f"w{index:0{len(str(count - 1))}}" for index in range(count)])
+    """Return `count` worker ids, zero-padded so that they sort in the order of their indices."""
+    width = len(str(count - 1))
+    return tuple([f"w{index:0{width}}" for index in range(count)])
 
 
 def training_job(
@@ -35,17 +39,17 @@ def training_job(
     link: LinkPolicy = LINK,
     duration_ns: int = 20 * NS_PER_S,
 ) -> Scenario:
-    """Return a job of one hub and some workers, all linked to all, without faults and assertions.
+    """Return a fully connected job of one coordinator (the hub) and its workers, without faults or assertions.
 
     Args:
-        table: The `[training]` table as written.
-        workers: How many.
+        table: The `[training]` table. Defaults may be left out.
+        workers: The number of workers.
         seed: The scenario's seed.
-        link: The link between any two of them.
-        duration_ns: How long it runs.
+        link: The link between any two peers.
+        duration_ns: The length of the run.
 
     Raises:
-        ScenarioError: If the kind refuses the table.
+        ScenarioError: If the table is invalid.
     """
     peers = {HUB: (HUB_KIND, table)} | dict.fromkeys(workers_named(workers), (WORKER_KIND, table))
     return Scenario(
@@ -65,7 +69,7 @@ MODELS: Final[tuple[Mapping[str, Any], ...]] = (
     {"model": "linear", "features": 1},
     {"model": "mlp", "features": 2, "hidden": 2},
 )
-"""Models that a drawn job has; the third has fewer parameters than most rings have members."""
+"""The models to draw from. The third has fewer parameters than most rings have members."""
 
 
 @st.composite
@@ -76,13 +80,14 @@ def training_jobs(
     workers: Number = 3,
     config: Mapping[str, Any] | None = None,
 ) -> Scenario:
-    """Base scenarios of training jobs with shards of uneven sizes, shrinking to one worker with a linear model.
+    """Generate training jobs without faults, with uneven shards.
 
-    Each worker has another batch size, because equal batches hide a wrong weighting. The sweep `training` also has equal ones.
-    `config` holds further fields of the table, the model too if it is not to be drawn.
-    A server may do without one worker of several in every second job.
+    Every worker gets a different batch size, because equal batches hide a wrong weighting. `config`
+    overrides fields of the `[training]` table. Half of the parameter servers with several workers may
+    close a step without one straggler.
     """
-    count, fixed = value_of(draw, workers), config or {}
+    count = value_of(draw, workers)
+    overrides = config or {}
     table: dict[str, Any] = {
         "strategy": strategy,
         "data_policy": draw(st.sampled_from(POLICIES)),
@@ -90,9 +95,10 @@ def training_jobs(
         "batch_size": draw(st.permutations(range(1, max(5, count) + 1)))[:count],
         "pace_ns": 20 * NS_PER_MS,
         "allow_even": True,
-        **({} if "model" in fixed else draw(st.sampled_from(MODELS))),
-        **fixed,
     }
+    if "model" not in overrides:
+        table.update(draw(st.sampled_from(MODELS)))
+    table.update(overrides)
     if strategy == "ps" and count > 1:
         table["backup_workers"] = draw(st.sampled_from((0, 1)))
     return training_job(
@@ -113,57 +119,66 @@ _PACE_NS: Final = 100 * NS_PER_MS
 
 
 def progress_bound_ns(job: Scenario) -> int:
-    """Return the time within which a job commits a step while a minority of its workers has lasting faults (ruling G22)."""
-    table, workers = job.peers[0].kind_config, len(job.peers) - 1
+    """Return the time within which a job must commit a step while a minority of its workers is faulty.
+
+    Each faulty worker can make one attempt at the step time out, and each timeout doubles the next.
+    """
+    table = job.peers[0].kind_config
+    workers = len(job.peers) - 1
     attempt_ns = step_timeout_ns(table) + max(longest_computation_ns(table), int(table["pace_ns"]))
-    return attempt_ns << (workers - 1) // 2
+    max_faulty = (workers - 1) // 2
+    return attempt_ns << max_faulty
 
 
 class _Victim:
-    """Draws a fault of one worker that lasts from `at_ns` to `end_ns`."""
+    """A faulty worker. Each method in `_LASTING_FAULTS` draws a fault that lasts from `at_ns` to `end_ns`."""
 
     def __init__(self, draw: st.DrawFn, peer: str, workers: tuple[str, ...], at_ns: int, end_ns: int) -> None:
-        self.draw, self.peer, self.at_ns, self.end_ns = draw, peer, at_ns, end_ns
+        self.draw = draw
+        self.peer = peer
+        self.at_ns = at_ns
+        self.end_ns = end_ns
         self.others = tuple([worker for worker in workers if worker != peer])
 
-    def times(self) -> range:
-        """Draw when a fault repeats."""
+    def draw_times(self) -> range:
+        """Draw a period, and return the times at which a repeating fault strikes."""
         return range(self.at_ns, self.end_ns, self.draw(st.sampled_from((100, 60, 310))) * NS_PER_MS)
 
-    def some_workers(self) -> tuple[str, ...]:
-        """Draw all other workers, or one."""
+    def draw_other_workers(self) -> tuple[str, ...]:
+        """Draw either all other workers or a single one."""
         return self.draw(st.sampled_from([self.others, *[(other,) for other in self.others]]))
 
     def crash_loop(self) -> list[fault.Mutation]:
-        times = self.times()
+        times = self.draw_times()
         down_ns = times.step // self.draw(st.sampled_from((3, 10)))
         return [fault.Restart(at_ns=at_ns, peers=(self.peer,), down_ns=down_ns) for at_ns in times]
 
     def stop_loop(self) -> list[fault.Mutation]:
         faults: list[fault.Mutation] = []
-        for at_ns in self.times():
+        for at_ns in self.draw_times():
             faults.append(fault.ProcessSignal(at_ns=at_ns, peer=self.peer))
             faults.append(fault.PeerResurrect(at_ns=at_ns + NS_PER_MS, peer=self.peer))
         return faults
 
     def pause_loop(self) -> list[fault.Mutation]:
-        times = self.times()
+        times = self.draw_times()
         return [fault.PeerPause(at_ns=at_ns, peer=self.peer, duration_ns=times.step * 2 // 3) for at_ns in times]
 
     def hang(self) -> list[fault.Mutation]:
-        factor_x100, duration_ns = self.draw(st.sampled_from((100_000_000, 10_000))), self.end_ns - self.at_ns
+        factor_x100 = self.draw(st.sampled_from((100_000_000, 10_000)))
+        duration_ns = self.end_ns - self.at_ns
         return [fault.PeerSlow(at_ns=self.at_ns, peer=self.peer, factor_x100=factor_x100, duration_ns=duration_ns)]
 
     def partition(self) -> list[fault.Mutation]:
-        return [fault.Partition(at_ns=self.at_ns, peers_a=(self.peer,), peers_b=self.some_workers())]
+        return [fault.Partition(at_ns=self.at_ns, peers_a=(self.peer,), peers_b=self.draw_other_workers())]
 
     def one_way_cut(self) -> list[fault.Mutation]:
-        sides = [(self.peer,), (HUB,) if self.draw(st.booleans()) else self.some_workers()]
+        sides = [(self.peer,), (HUB,) if self.draw(st.booleans()) else self.draw_other_workers()]
         source, target = self.draw(st.permutations(sides))
         return [fault.OneWayCut(at_ns=self.at_ns, peers_a=source, peers_b=target)]
 
 
-_LASTING: Final[tuple[Callable[[_Victim], list[fault.Mutation]], ...]] = (
+_LASTING_FAULTS: Final[tuple[Callable[[_Victim], list[fault.Mutation]], ...]] = (
     *(_Victim.crash_loop, _Victim.hang, _Victim.partition),
     *(_Victim.one_way_cut, _Victim.pause_loop, _Victim.stop_loop),
 )
@@ -171,16 +186,20 @@ _LASTING: Final[tuple[Callable[[_Victim], list[fault.Mutation]], ...]] = (
 
 @st.composite
 def jobs_with_faulty_minority(draw: st.DrawFn, *, strategy: str) -> Scenario:
-    """Jobs of three to five workers, of which a minority has faults that never end. They last twice `progress_bound_ns`."""
+    """Generate jobs of three to five workers, a minority of which stays faulty to the end of the run.
+
+    The run lasts about twice `progress_bound_ns`.
+    """
     config = {"pace_ns": _PACE_NS, "compute_ns_per_sample": draw(st.sampled_from((30, 1))) * NS_PER_MS}
     job = draw(training_jobs(strategy=strategy, workers=ints(3, 5), config={"model": "linear", **config}))
     workers = tuple([peer.id for peer in job.peers if peer.id != HUB])
     faulty = draw(st.lists(st.sampled_from(workers), min_size=1, max_size=(len(workers) - 1) // 2, unique=True))
-    start_ns, end_ns = draw(ints(0, 400)) * NS_PER_MS, 2 * progress_bound_ns(job)
+    start_ns = draw(ints(0, 400)) * NS_PER_MS
+    end_ns = 2 * progress_bound_ns(job)
     faults = [
         fault
         for peer in faulty
-        for fault in draw(st.sampled_from(_LASTING))(_Victim(draw, peer, workers, start_ns, end_ns))
+        for fault in draw(st.sampled_from(_LASTING_FAULTS))(_Victim(draw, peer, workers, start_ns, end_ns))
     ]
     faults.sort(key=lambda fault: fault.at_ns)
     return msgspec.structs.replace(job, duration_ns=end_ns + 2 * NS_PER_MS, mutations=tuple(faults))
@@ -188,7 +207,8 @@ def jobs_with_faulty_minority(draw: st.DrawFn, *, strategy: str) -> Scenario:
 
 @st.composite
 def stopped_jobs(draw: st.DrawFn, *, strategy: str) -> Scenario:
-    """Jobs that finish or are stopped in good order. Then all machines restart."""
+    """Generate jobs that either finish or are stopped with SIGTERM, after which all peers restart."""
+    # A job with `steps = 0` never finishes, so its workers get a signal, and sometimes the hub does too.
     steps = draw(st.sampled_from((3, 0, 0)))
     config = {"model": "linear", "steps": steps, "checkpoint_every": draw(st.sampled_from((5, 1_000)))}
     job = draw(training_jobs(strategy=strategy, workers=ints(1, 4), config=config))

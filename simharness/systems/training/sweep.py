@@ -1,4 +1,12 @@
-"""`simharness sweep training`: each seed draws a job and a fault schedule, and runs them with both strategies and policies."""
+"""The target of `simharness sweep training`, which runs many seeded training jobs under faults.
+
+Each seed gives a job and a fault schedule (see `schedules`). These run once per case, which is a
+combination of training strategy and data policy. Each run is summarised in a row, and the rows' totals
+show whether the sweep reached every situation that `coverage` requires.
+
+A step discriminates if wrongly weighted gradients would have changed its result detectably. A run
+without such a step says nothing about weighting, so the sweep limits the share of those runs.
+"""
 
 from collections import Counter
 from collections.abc import Iterator, Mapping
@@ -29,13 +37,24 @@ from simharness.systems.training.report.report_schema import MAX_RATIO_PPM
 from simharness.systems.training.schedules import MAX_WORKERS, JobSeed, Mix, scenario_of
 
 MIN_DISCRIMINATING_PERCENT: Final = 80
-"""So many of the runs with several workers need a step that could show a wrong weighting."""
+"""The share of the runs with several workers that must have a discriminating step."""
 
 MIN_SEEDS: Final = 200
-"""Coverage is required from this many seeds on. Smaller sweeps miss rare events by chance: one in nine of 100 seeds did."""
+"""Coverage is required from this many seeds on. One in nine sweeps of 100 seeds missed a rare event."""
 
-_UPDATE: Final = kind_of(TrainUpdateMatchesReference())
-_BULKY: Final = ("kind", "weights", "momentum", "consumed", "pre", "post", "digests", "digest", "base", "candidates")
+_UPDATE_ASSERTION: Final = kind_of(TrainUpdateMatchesReference())
+_OMITTED_FIELDS: Final = (
+    "kind",
+    "weights",
+    "momentum",
+    "consumed",
+    "pre",
+    "post",
+    "digests",
+    "digest",
+    "base",
+    "candidates",
+)
 """Fields of events that a trace leaves out."""
 
 
@@ -47,7 +66,7 @@ class Jobs(ExampleTarget):
     coverage_from_seeds = MIN_SEEDS
 
     def check(self) -> None:
-        """Check that numpy is installed, and that each strategy has the bugs."""
+        """Check that numpy is installed, and that the requested bugs exist under each strategy."""
         require_numpy()
         super().check()
 
@@ -63,20 +82,17 @@ class Jobs(ExampleTarget):
         return with_figures({**super().row(seed, case, twice=twice), **case, "replay": replay})
 
     def result_fields(self, run: Run, result: ExampleResult) -> SweepRow:
-        """Return the result with the figures of the job, also of an aborted one."""
+        """Return the run's result together with the job's figures, even if the run was aborted."""
         row = super().result_fields(run, result) | figures_of(run)
-        for field in (
-            "verdicts",
-            "faults",
-            "goals",
-        ):  # `coverage_gaps` asks for these over a large sweep, not of each seed
+        # Drop the generic coverage fields: `coverage_gaps` judges the sweep by the job's own counters.
+        for field in ("verdicts", "faults", "goals"):
             row.pop(field, None)
         undecided = [verdict.kind for verdict in result.verdicts if verdict.outcome == "Inconclusive"]
-        if result.outcome == "Inconclusive" and undecided == [_UPDATE] and not row["discriminating"]:
-            row["outcome"] = (
-                "Pass"  # no step could show a wrong weighting; `coverage_gaps` limits the share of such runs
-            )
-        if (abort := abort_of(run)) is not None:
+        if result.outcome == "Inconclusive" and undecided == [_UPDATE_ASSERTION] and not row["discriminating"]:
+            # Some jobs have no discriminating step. `coverage_gaps` limits the share of such runs.
+            row["outcome"] = "Pass"
+        abort = abort_of(run)
+        if abort is not None:
             row |= {"digest": run.digest, "notes": [describe_abort(abort)], "error": msgspec.to_builtins(abort)}
         return row
 
@@ -86,17 +102,18 @@ class Jobs(ExampleTarget):
 
     def trace(self, row: SweepRow) -> Iterator[str]:
         """Return the timeline of a run."""
-        return timeline(simulate(self.example(row["seed"], row["case"]).scenario, KINDS, catch_abort=True))
+        scenario = self.example(row["seed"], row["case"]).scenario
+        return timeline(simulate(scenario, KINDS, catch_abort=True))
 
     def explain(self, row: SweepRow) -> Iterator[str]:
-        """Yield the command that traces the run, and what to do if a guard has aborted it."""
+        """Yield the command that traces the run, and advice if an internal check of the job aborted it."""
         yield f"trace        {self.sweep_command(row['seed'], row['case'], '--trace')}"
         if advice := advice_for(row.get("failed", ())):
             yield f"to go on     {advice}"
 
 
 def with_figures(row: SweepRow) -> SweepRow:
-    """Return a row with the figures that `Totals` combines."""
+    """Return the row with the fields `sums` and `maxima`, which `Totals` aggregates over the sweep."""
     has_several = row["workers"] > 1
     sums = {
         "steps": row["steps"],
@@ -108,23 +125,30 @@ def with_figures(row: SweepRow) -> SweepRow:
 
 
 def coverage_gaps(totals: Totals) -> list[str]:
-    """Return the required effects that a strategy lacks, and whether too few runs could show a wrong weighting."""
+    """Return a message for each required counter that stayed zero, and if too few runs discriminate."""
     by_strategy: dict[str, Counter[str]] = {}
     for case, counters in totals.counters.items():
-        by_strategy.setdefault(case.split()[0], Counter()).update(counters)
-    gaps = [
-        f"no {name} ({strategy})" for strategy, counters in by_strategy.items() for name in missing(counters, strategy)
-    ]
-    several, discriminating = totals.sums["runs_with_several_workers"], totals.sums["discriminating_runs"]
-    if discriminating * 100 < MIN_DISCRIMINATING_PERCENT * several:
-        share = f"{discriminating} of {several} runs with several workers discriminate"
+        strategy = case.split()[0]  # a case is named "<strategy> <policy>"
+        by_strategy.setdefault(strategy, Counter()).update(counters)
+    gaps: list[str] = []
+    for strategy, counters in by_strategy.items():
+        gaps.extend(f"no {name} ({strategy})" for name in missing(counters, strategy))
+    multi_worker_runs = totals.sums["runs_with_several_workers"]
+    discriminating = totals.sums["discriminating_runs"]
+    if discriminating * 100 < MIN_DISCRIMINATING_PERCENT * multi_worker_runs:
+        share = f"{discriminating} of {multi_worker_runs} runs with several workers discriminate"
         gaps.append(f"{share}, at least {MIN_DISCRIMINATING_PERCENT} % must")
     return gaps
 
 
 def figures_of(run: Run) -> SweepRow:
-    """Return the figures and the counters of a job. `ratio_ppm` is capped: a wrong weighting is 1e14 tolerances off."""
-    scenario, checkers = run.scenario, run.evaluation.checkers
+    """Return a run's figures and its nonzero coverage counters.
+
+    `ratio_ppm` is the largest error of an update, in millionths of its tolerance. It is capped, because
+    a wrong weighting can be off by 1e14 tolerances.
+    """
+    scenario = run.scenario
+    checkers = run.evaluation.checkers
     (update,) = [checker for checker in checkers if isinstance(checker, TrainUpdateMatchesReferenceChecker)]
     discriminating = sum(step.discriminates for step in update.steps)
     facts = job_of(scenario)
@@ -144,26 +168,29 @@ def figures_of(run: Run) -> SweepRow:
 
 
 def timeline(run: Run) -> Iterator[str]:
-    """Yield a line for each fault and each event of the job, without digests and vectors. The last line names an abort."""
+    """Yield a line for each fault and each training event, and a final line if the run was aborted."""
     for record in run.ordered.events:
         if isinstance(record, MutationRecord):
             mutation = record.event["mutation"]
-            yield _line(record.virtual_time_ns, "-", str(mutation["kind"]), mutation, ("kind", "at_ns"))
+            yield _format_line(record.virtual_time_ns, "-", str(mutation["kind"]), mutation, ("kind", "at_ns"))
         elif str(record.event["kind"]).startswith("Train"):
-            yield _line(record.virtual_time_ns, record.host_id or "-", record.event["kind"], record.event, _BULKY)
+            yield _format_line(
+                record.virtual_time_ns, record.host_id or "-", record.event["kind"], record.event, _OMITTED_FIELDS
+            )
     abort = abort_of(run)
     if abort is not None:
-        yield _line(abort.at_ns, abort.host or "-", "Abort", {"rule": abort.rule, "detail": abort.detail}, ())
+        yield _format_line(abort.at_ns, abort.host or "-", "Abort", {"rule": abort.rule, "detail": abort.detail}, ())
 
 
-def _line(at_ns: int, host: str, kind: str, fields: Mapping[str, Any], left_out: tuple[str, ...]) -> str:
-    text = " ".join([f"{name}={_format(value)}" for name, value in fields.items() if name not in left_out])
-    return f"{at_ns // NS_PER_S:3}.{at_ns % NS_PER_S // 1_000:06} s  {host:<4} {kind:<16} {text}"
+def _format_line(at_ns: int, host: str, kind: str, fields: Mapping[str, Any], omitted: tuple[str, ...]) -> str:
+    text = " ".join([f"{name}={_format_value(value)}" for name, value in fields.items() if name not in omitted])
+    seconds, nanoseconds = divmod(at_ns, NS_PER_S)
+    return f"{seconds:3}.{nanoseconds // 1_000:06} s  {host:<4} {kind:<16} {text}"
 
 
-def _format(value: Any) -> str:
+def _format_value(value: Any) -> str:
     if isinstance(value, list | tuple):
-        return "[" + " ".join(map(_format, value)) + "]"
+        return "[" + " ".join(map(_format_value, value)) + "]"
     if isinstance(value, Mapping):
-        return "{" + " ".join(map(_format, value.values())) + "}"
+        return "{" + " ".join(map(_format_value, value.values())) + "}"
     return str(value)
