@@ -1,7 +1,10 @@
-"""The assertions about a training job (training design, section 13).
+"""The assertions that a scenario can declare about a training job: six invariants, and progress.
 
-Each imports its checker from `checkers/` when a run needs it.
-Those modules are too slow to load for `simharness check`.
+These classes only hold parameters. The logic is in `checkers/`, which is imported when a run needs
+it, because those modules are too slow to load for `simharness check`.
+
+A contribution is one worker's gradient in a step, and the hub is the coordinator that commits steps.
+Each rollback begins a new generation. The lineage is the chain of steps that no rollback has undone.
 """
 # ruff: noqa: PLC0415  # see the docstring
 

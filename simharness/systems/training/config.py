@@ -1,4 +1,8 @@
-"""The configuration of a training job. Imports no numpy, because `check` must stay fast."""
+"""The configuration of a training job, as the workers and the hub use it.
+
+`kind_config` validates the user's `[training]` table, and `config_from` turns the result into a
+`TrainConfig`. This module does not import numpy, because `simharness check` must stay fast.
+"""
 
 from collections.abc import Iterable, Mapping, Sequence
 from enum import StrEnum
@@ -10,29 +14,32 @@ WORKER_KIND: Final = "train_worker"
 HUB_KIND: Final = "train_hub"
 
 FEATURE_BITS: Final = 10
-"""Features are integers over 2**10."""
+"""Features are fixed-point integers with this many fractional bits."""
 
 TARGET_BITS: Final = 16
-"""Targets and starting parameters are integers over 2**16."""
+"""Targets and initial parameters are fixed-point integers with this many fractional bits."""
 
 TARGET_ONE: Final = 1 << TARGET_BITS
 
 MAX_SAMPLES: Final = 4_096
 MAX_FEATURES: Final = 16
 MAX_PARAMETERS: Final = 256
-"""Largest model of a checked run. The model `payload` is not checked and may have up to MAX_PAYLOAD parameters."""
+"""The largest model whose updates are checked against the exact reference."""
 
 MAX_PAYLOAD: Final = 1_000_000
+"""The largest `payload` model. That model only generates traffic, and its updates are not checked."""
 MAX_WORKERS: Final = 64
 
 Strategy = Literal["ring", "ps"]
+"""How gradients are added up: by a ring all-reduce, or by a parameter server."""
 Policy = Literal["own", "reshard"]
+"""Whether each worker keeps its own shard, or the remaining samples are redistributed in each step."""
 STRATEGIES: Final[tuple[Strategy, ...]] = get_args(Strategy)
 POLICIES: Final[tuple[Policy, ...]] = get_args(Policy)
 
 
 class TrainingBug(StrEnum):
-    """A known mistake in data-parallel training. Each is a subclass in `bugs/` (design, section 18)."""
+    """A bug that can be switched on to test the checkers. Each is implemented by a class in `bugs/`."""
 
     UNWEIGHTED_MEAN = "UNWEIGHTED_MEAN"
     OLD_DIVISOR = "OLD_DIVISOR"
@@ -89,10 +96,10 @@ STRATEGY_OF: Final = {**dict.fromkeys(_RING_ONLY, "ring"), **dict.fromkeys(_SERV
 
 
 class TrainConfig(msgspec.Struct, frozen=True, kw_only=True):
-    """One job, the same for every process of it. A worker's index is its place in `workers`."""
+    """The settings that all processes of a job share. docs/reference/kinds.md explains each field."""
 
     workers: tuple[str, ...]
-    """Worker ids in ascending order."""
+    """Worker ids in ascending order. A worker's index is its position in this tuple."""
     hub: str
     tick_period_ns: int
     strategy: str
@@ -103,13 +110,14 @@ class TrainConfig(msgspec.Struct, frozen=True, kw_only=True):
     data_policy: str
     shard_sizes: tuple[int, ...]
     batch_sizes: tuple[int, ...]
-    """Most samples that a worker takes in one step, by index."""
+    """The maximum number of samples per step, by worker index."""
     micro_batch_size: int
-    """Largest number of samples whose gradients are computed at once. A batch is the sum of such parts. 0: a batch is one part."""
+    """The maximum number of samples whose gradients are computed at once, or 0 for no limit."""
     learning_rate: tuple[int, int]
+    """Numerator and denominator, as for `momentum`."""
     momentum: tuple[int, int]
     steps: int
-    """Stop after this many steps; 0: never."""
+    """The number of steps after which the job is finished, or 0 to train forever."""
     compute_ns_per_sample: int
     lease_ns: int
     retry_ns: int
@@ -126,21 +134,22 @@ class TrainConfig(msgspec.Struct, frozen=True, kw_only=True):
     init: str
     initial_weights: tuple[int, ...] | None = None
     data: tuple[tuple[tuple[int, ...], ...], tuple[int, ...]] | None = None
-    """Explicit features and targets on the grid, or None: drawn."""
+    """Explicit features and targets in fixed point, or None to generate them from the seed."""
     loss_scale: int
     track_stats: bool
     record_state: bool
     guards: bool
+    """Whether a process aborts when one of its internal consistency checks fails."""
     bugs: frozenset[TrainingBug]
 
     @property
     def trained(self) -> int:
-        """P: how many parameters have a gradient."""
+        """The number of trainable parameters."""
         return trained_parameters(self.model, self.features, self.hidden)
 
     @property
     def entries(self) -> int:
-        """P': the length of the weight and momentum vectors, running statistics included."""
+        """The length of the weight and momentum vectors, including any running statistics."""
         return self.trained + (2 * self.features if self.track_stats else 0)
 
 
@@ -148,17 +157,20 @@ def trained_parameters(model: str, features: int, hidden: int) -> int:
     """Return how many parameters a model has."""
     if model == "payload":
         return features
-    return features + 1 if model != "mlp" else hidden * (features + 2) + 1
+    if model == "mlp":
+        # Each hidden unit has its input weights, a bias and an output weight. The output has a bias.
+        return hidden * (features + 2) + 1
+    return features + 1
 
 
-def runs(count: int, parts: int) -> list[int]:
-    """Return the sizes of `parts` consecutive runs of `count` things: they differ by at most one, the longer ones first."""
-    short, longer = divmod(count, parts)
-    return [short + 1 if index < longer else short for index in range(parts)]
+def split_evenly(count: int, parts: int) -> list[int]:
+    """Split `count` into `parts` sizes that differ by at most one, with the larger sizes first."""
+    size, remainder = divmod(count, parts)
+    return [size + 1 if index < remainder else size for index in range(parts)]
 
 
 def per_worker(batch_size: int | Sequence[int], workers: int) -> Sequence[int]:
-    """Return the batch size of every worker: one for all, or one each."""
+    """Expand the `batch_size` setting, which is a number or a list, to one size per worker."""
     return [batch_size] * workers if isinstance(batch_size, int) else batch_size
 
 
@@ -168,14 +180,14 @@ def longest_computation_ns(table: Mapping[str, Any]) -> int:
 
 
 def step_timeout_ns(table: Mapping[str, Any]) -> int:
-    """Return the timeout of a step. The default allows for late messages, and for a worker that is three times slower."""
+    """Return the step timeout. The default allows for late messages and a threefold slowdown."""
     return int(table.get("step_timeout_ns") or 4 * table["lease_ns"] + 3 * longest_computation_ns(table))
 
 
 def config_from(table: Mapping[str, Any], *, workers: Iterable[str], hub: str, tick_period_ns: int) -> TrainConfig:
-    """Build a job's configuration from a complete and correct table."""
+    """Build a job's configuration from a validated `[training]` table that has its defaults."""
     names = sorted(workers)
-    own = {
+    derived_fields = {
         "workers": names,
         "hub": hub,
         "tick_period_ns": tick_period_ns,
@@ -184,4 +196,4 @@ def config_from(table: Mapping[str, Any], *, workers: Iterable[str], hub: str, t
         "step_timeout_ns": step_timeout_ns(table),
         "record_state": table["record_state"] == "all",
     }
-    return msgspec.convert({**table, **own}, TrainConfig)
+    return msgspec.convert({**table, **derived_fields}, TrainConfig)

@@ -1,7 +1,10 @@
-"""The samples: integers on a dyadic grid, drawn from a stream that is handed in, or written in the configuration.
+"""Generate a job's synthetic data set and initial parameters from seeded random streams.
 
-Draws, in order: the teacher's features + 1 numbers (bias last), then for each sample its features, then its noise. A number of the
-grid is `below(2049) - 1024` over 2**10; the noise is `below(6001) - 3000` over 2**16.
+All values are fixed-point integers, so they convert to float64 exactly. The targets come from a
+random linear model, the teacher, plus noise.
+
+`reference/problem.py` generates the same data independently, so the order of draws must not change:
+the teacher's weights, its bias, and then the features and the noise of each sample.
 """
 
 from itertools import accumulate
@@ -10,7 +13,7 @@ from typing import Final, NamedTuple, Protocol
 from simharness.systems.training.config import FEATURE_BITS, TARGET_BITS, TARGET_ONE, TrainConfig
 
 _ONE: Final = 1 << FEATURE_BITS
-_NOISE: Final = 3_000
+_MAX_NOISE: Final = 3_000
 
 
 class Draws(Protocol):
@@ -21,28 +24,32 @@ class Draws(Protocol):
 
 
 class Data(NamedTuple):
-    """One row of features over 2**10 and one target over 2**16 a sample."""
+    """A row of features and a target per sample, scaled by 2**FEATURE_BITS and 2**TARGET_BITS."""
 
     features: tuple[tuple[int, ...], ...]
     targets: tuple[int, ...]
 
 
-def _grid(draws: Draws) -> int:
+def _draw_fixed_point(draws: Draws) -> int:
+    """Draw a number in [-1, 1], scaled by 2**FEATURE_BITS."""
     return draws.below(2 * _ONE + 1) - _ONE
 
 
 def draw_data(draws: Draws, config: TrainConfig) -> Data:
-    """Return the samples of a job: a linear teacher's answers with noise, or their signs for `sqhinge`."""
+    """Return the job's samples. For the classifier `sqhinge`, the targets are reduced to their signs."""
     if config.data is not None:
         return Data(*config.data)
     if config.model == "payload":
         return Data(((),) * config.samples, (0,) * config.samples)
-    *slope, bias = [_grid(draws) for _ in range(config.features + 1)]
-    features, targets = [], []
+    *teacher_weights, bias = [_draw_fixed_point(draws) for _ in range(config.features + 1)]
+    features = []
+    targets = []
     for _ in range(config.samples):
-        row = tuple([_grid(draws) for _ in range(config.features)])
-        answer = sum([a * b for a, b in zip(slope, row, strict=True)], bias * _ONE)
-        target = (answer >> 2 * FEATURE_BITS - TARGET_BITS) + draws.below(2 * _NOISE + 1) - _NOISE
+        row = tuple([_draw_fixed_point(draws) for _ in range(config.features)])
+        prediction = bias * _ONE + sum([weight * feature for weight, feature in zip(teacher_weights, row, strict=True)])
+        noise = draws.below(2 * _MAX_NOISE + 1) - _MAX_NOISE
+        # A product of two fixed-point numbers has twice the fractional bits.
+        target = (prediction >> (2 * FEATURE_BITS - TARGET_BITS)) + noise
         if config.model == "sqhinge":
             target = TARGET_ONE if target >= 0 else -TARGET_ONE
         features.append(row)
@@ -51,17 +58,17 @@ def draw_data(draws: Draws, config: TrainConfig) -> Data:
 
 
 def draw_start(draws: Draws, config: TrainConfig) -> tuple[int, ...]:
-    """Return the parameters of state 0 over 2**16, running statistics (0) included."""
-    rest = (0,) * (config.entries - config.trained)
+    """Return the initial parameters, scaled by 2**TARGET_BITS. Running statistics start at zero."""
+    statistics = (0,) * (config.entries - config.trained)
     if config.initial_weights is not None:
-        return config.initial_weights + rest
+        return config.initial_weights + statistics
     if config.init == "zeros":
         return (0,) * config.entries
-    return tuple([_grid(draws) << TARGET_BITS - FEATURE_BITS for _ in range(config.trained)]) + rest
+    return tuple([_draw_fixed_point(draws) << TARGET_BITS - FEATURE_BITS for _ in range(config.trained)]) + statistics
 
 
 def shards(sizes: tuple[int, ...]) -> tuple[range, ...]:
-    """Return the samples of every worker, by index: consecutive runs of the given sizes."""
+    """Assign each worker a consecutive range of sample ids, with the given sizes."""
     return tuple([range(end - size, end) for size, end in zip(sizes, accumulate(sizes), strict=True)])
 
 

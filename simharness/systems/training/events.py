@@ -1,9 +1,14 @@
-"""The effects of a training process: messages, timers, and records of what it did (design, section 11).
+"""The effects that a worker or hub returns to its host: messages, timers and trace records.
 
-Processes are named by their ids. Members are [[id, incarnation]], contributions are [[id, incarnation, seq, count]], and digests
-are hex. A base is the digest of a state's three digests (`StateDigests.whole`). Vectors are the hex of their little-endian float64
-bytes. `consumed` is the hex of the epoch's bitmap: bit i % 8 of byte i // 8. No float is recorded. With `record_state = "none"` the
-vectors and `consumed` are None.
+The records (`Train...`) are what the checkers and reports know about a job, so their field names
+are a saved format. The package docstring defines view, generation, incarnation and base.
+
+Records contain no floats. Their fields are encoded as follows:
+
+- A member is `[peer id, incarnation]`.
+- A contribution is `[peer id, incarnation, gradient number, sample count]`.
+- Digests, vectors (little-endian float64) and the bitmap `consumed` are hex strings.
+- With `record_state = "none"`, the vectors and `consumed` are None.
 """
 
 from typing import Any
@@ -14,11 +19,12 @@ from simharness.systems.training.messages import Message
 
 
 class TrainingAbort(Exception):  # noqa: N818  # it ends a process, like an abort
-    """A guard found an impossible state. The process stops instead of training on wrong data (design, section 10)."""
+    """An internal consistency check (a guard) failed. The process stops rather than train on bad data."""
 
     def __init__(self, guard: str, detail: str) -> None:
         super().__init__(f"{guard}: {detail}")
-        self.guard, self.detail = guard, detail
+        self.guard = guard
+        self.detail = detail
 
 
 class SendMessage(msgspec.Struct, frozen=True, gc=False):
@@ -36,16 +42,16 @@ class Timer(msgspec.Struct, frozen=True, gc=False):
 
 
 class _Event(msgspec.Struct, frozen=True, gc=False, tag_field="kind", tag=str):
-    """A record. `record` gives it as one JSON object that starts with `kind`."""
+    """The base class of trace records. The class name becomes the record's `kind`."""
 
     def record(self) -> dict[str, Any]:
-        """Return the record as plain lists, numbers and words."""
+        """Return the record as a JSON-compatible dictionary."""
         fields: dict[str, Any] = msgspec.to_builtins(self)
         return fields
 
 
 class TrainView(_Event, frozen=True, gc=False):
-    """By the hub: it issues a view. `step` is the step at which its members continue."""
+    """The hub issued a view, whose members continue at `step`."""
 
     generation: int
     view: int
@@ -55,7 +61,7 @@ class TrainView(_Event, frozen=True, gc=False):
 
 
 class TrainGradient(_Event, frozen=True, gc=False):
-    """By a worker: gradient sum number `seq` of this incarnation is computed, over the samples `ids` at the state `base`."""
+    """A worker computed its gradient number `seq`, over the samples `ids` at the state `base`."""
 
     incarnation: int
     seq: int
@@ -68,7 +74,7 @@ class TrainGradient(_Event, frozen=True, gc=False):
 
 
 class TrainCommit(_Event, frozen=True, gc=False):
-    """By the hub: step `step`, starting from `base`, is committed. `epoch` is the epoch of the step's samples."""
+    """The hub committed `step`, which starts from `base` and uses `count` samples of `epoch`."""
 
     generation: int
     view: int
@@ -80,9 +86,10 @@ class TrainCommit(_Event, frozen=True, gc=False):
 
 
 class TrainApply(_Event, frozen=True, gc=False):
-    """By a ring worker or the server: it applied a committed step. `step` numbers the new state, `view` committed it.
+    """A ring worker or the parameter server applied a step that was committed in `view`.
 
-    `pre` and `post` are [weights, momentum, cursor]; weights, momentum and consumed are those of the new state.
+    `step`, `weights`, `momentum` and `consumed` describe the new state. `pre` and `post` are the
+    digests `[weights, momentum, cursor]` of the old and the new state.
     """
 
     incarnation: int
@@ -97,7 +104,7 @@ class TrainApply(_Event, frozen=True, gc=False):
 
 
 class TrainInstall(_Event, frozen=True, gc=False, rename={"source": "from"}):
-    """By the owner of a state: it installed one from a donor, or (`from` is itself) from its disk or an older generation."""
+    """A process replaced its state. `source` is the donor, or the process itself for a local copy."""
 
     incarnation: int
     generation: int
@@ -107,7 +114,7 @@ class TrainInstall(_Event, frozen=True, gc=False, rename={"source": "from"}):
 
 
 class TrainAdopt(_Event, frozen=True, gc=False, rename={"source": "from"}):
-    """By a worker of a parameter server: it received the parameters of this step. `digests` is [weights]."""
+    """A worker received weights from the parameter server. `digests` holds only their digest."""
 
     incarnation: int
     generation: int
@@ -117,7 +124,7 @@ class TrainAdopt(_Event, frozen=True, gc=False, rename={"source": "from"}):
 
 
 class TrainCheckpoint(_Event, frozen=True, gc=False):
-    """By the owner of a state: the state is on disk and synced. `digest` is a base."""
+    """A process wrote the state with this digest to disk, and synced it."""
 
     generation: int
     step: int
@@ -125,9 +132,10 @@ class TrainCheckpoint(_Event, frozen=True, gc=False):
 
 
 class TrainRollback(_Event, frozen=True, gc=False):
-    """By the hub: generation `generation` begins with the state `digest` of step `step`.
+    """The hub began a new generation from the state with this `step` and `digest`.
 
-    `candidates` lists the offered states: [id, incarnation, generation, step, digest]. It is empty for a server.
+    `candidates` lists the states that it chose from, as `[id, incarnation, generation, step, digest]`.
+    The list is empty for a parameter server.
     """
 
     generation: int
@@ -145,22 +153,22 @@ class _Reasoned(_Event, frozen=True, gc=False):
 
 
 class TrainPause(_Reasoned, frozen=True, gc=False):
-    """By the hub: there is no view (`min_workers`, or `no_state`: no live worker holds the state of this step)."""
+    """The hub cannot form a view. `why` is `min_workers`, `no_samples` or `no_state`."""
 
 
 class TrainEvict(_Reasoned, frozen=True, gc=False):
-    """By the hub: it evicts a member that is still heard (`suspected`: an end of a broken link; `late`: it missed the deadline)."""
+    """The hub evicted a live member, for a reported link (`suspected`) or a missed deadline (`late`)."""
 
 
 class TrainOverdue(_Event, frozen=True, gc=False):
-    """By the hub: a step has missed its deadline. `peers` is a member that it waits for, or the two ends of a link."""
+    """A step missed its deadline. `peers` is the member that the hub waits for, or both ends of a link."""
 
     step: int
     peers: list[str]
 
 
 class TrainReject(_Reasoned, frozen=True, gc=False):
-    """By a process that rejects a message of `peer`.
+    """A process rejected a message from `peer`.
 
     Reasons: old_generation, old_view, old_step, old_incarnation, not_member, duplicate, base.
     """

@@ -1,11 +1,19 @@
-"""All floating-point arithmetic of training. Outside this file a vector is bytes (little-endian float64): cargo, never a decision.
+"""All floating-point arithmetic of training: gradients, and SGD with momentum.
 
-The order of evaluation is part of the definition (design, section 3), so that every machine gets the same bits: only + - * / and
-abs, max on float64, element by element; a scalar product is a Python loop over columns; rows are added from the first to the last.
-No function here sums in an order of its library's choice.
+The rest of the protocol treats a vector as opaque bytes (little-endian float64).
 
-Parameters: `linear`, `sqhinge`: d weights, bias. `mlp`: h rows of d input weights, h input biases, h output weights, output bias.
-Then, with `track_stats`, d running means of x and d of x*x.
+Every machine must compute the same bits, so do not reorder or further vectorise this code. It uses
+only elementwise + - * /, abs and max. Dot products are Python loops over columns, because a matrix
+product may add its terms in any order.
+
+In the formulas, `x` has a row of `d` features per sample, `y` has the targets, `h` is the number of
+hidden units, and `w` is the parameter vector, laid out as follows:
+
+- `linear` and `sqhinge`: d weights, then the bias.
+- `mlp`: h rows of d input weights, h hidden biases, h output weights, then the output bias.
+- With `track_stats`, d running means of x and d running means of x * x follow.
+
+The model `payload` only generates traffic: its gradient is always zero.
 """
 
 import operator
@@ -23,13 +31,12 @@ from simharness.systems.training.data import Data
 Vector = NDArray[np.float64]
 
 FLOAT: Final = np.dtype("<f8")
-BYTES: Final = 8
-"""Bytes of one number."""
-_FEW: Final = 16 * BYTES
+FLOAT_BYTES: Final = 8
+_SHORT_VECTOR_BYTES: Final = 16 * FLOAT_BYTES
 _SMALL_TABLE: Final = 2_048
-"""Up to so many numbers, the gradients of all samples cost little more than those of one batch."""
+"""Up to this table size, computing all samples' gradients costs little more than one batch."""
 
-_QUIET: Final = np.errstate(all="ignore")
+_IGNORE_FLOAT_ERRORS: Final = np.errstate(all="ignore")
 """A diverging training ends in infinities and NaN. The invariants report that, so numpy's warnings are off."""
 
 
@@ -40,19 +47,19 @@ def vector(values: Sequence[int], bits: int) -> bytes:
 
 def zeros(count: int) -> bytes:
     """Return `count` zeros."""
-    return bytes(BYTES * count)
+    return bytes(FLOAT_BYTES * count)
 
 
 def add(left: bytes, right: bytes) -> bytes:
-    """Return left + right, element by element. Short vectors are added without numpy, which gives the same sums faster."""
-    if len(left) > _FEW:
-        return _add(left, right)
-    form = f"<{len(left) // BYTES}d"
-    return struct.pack(form, *map(operator.add, struct.unpack(form, left), struct.unpack(form, right)))
+    """Add two vectors. Short vectors bypass numpy, which gives the same sums faster."""
+    if len(left) > _SHORT_VECTOR_BYTES:
+        return _add_with_numpy(left, right)
+    layout = f"<{len(left) // FLOAT_BYTES}d"
+    return struct.pack(layout, *map(operator.add, struct.unpack(layout, left), struct.unpack(layout, right)))
 
 
-@_QUIET
-def _add(left: bytes, right: bytes) -> bytes:
+@_IGNORE_FLOAT_ERRORS
+def _add_with_numpy(left: bytes, right: bytes) -> bytes:
     return (np.frombuffer(left, FLOAT) + np.frombuffer(right, FLOAT)).tobytes()
 
 
@@ -61,117 +68,136 @@ def divide(values: bytes, count: int) -> bytes:
     return (np.frombuffer(values, FLOAT) / float(count)).tobytes()
 
 
-@_QUIET
+@_IGNORE_FLOAT_ERRORS
 def times_reciprocal(values: bytes, count: int) -> bytes:
-    """Return values * (1 / count), which rounds twice."""
+    """Return values * (1 / count), which rounds twice. Used by a planted bug."""
     return (np.frombuffer(values, FLOAT) * (1.0 / float(count))).tobytes()
 
 
-@_QUIET
+@_IGNORE_FLOAT_ERRORS
 def rounded(values: bytes) -> bytes:
-    """Return the values as float32 would carry them."""
+    """Round the values to float32 precision. Used by a planted bug."""
     return np.frombuffer(values, FLOAT).astype(np.float32).astype(FLOAT).tobytes()
 
 
 def add_rows(rows: Vector) -> Vector:
-    """Add rows from the first to the last. Rows have at least two entries: for one, the library chooses another order."""
+    """Add the rows from first to last. A single column is refused: numpy would sum it in another order."""
     assert rows.shape[1] > 1
     total: Vector = np.add.reduce(rows, axis=0)
     return total
 
 
 class GradientKernel:
-    """Gradient sums and updates of one job. Holds the samples as floats.
+    """Computes the gradient sums and updates of one job.
 
-    The simulated workers of a job share one kernel, and ask it for the same values. So it keeps its latest results.
+    All methods are pure. The simulated workers share one kernel and often ask for the same values in
+    turn, so `mean` and `update` are cached versions of `_mean` and `_update`.
     """
 
     def __init__(self, config: TrainConfig, data: Data) -> None:
         self._model = config.model
-        self._d, self._h = config.features, config.hidden
-        self._trained, self._entries = config.trained, config.entries
+        self._d = config.features
+        self._h = config.hidden
+        self._trained = config.trained
+        self._entries = config.entries
         self._rate = float(config.learning_rate[0]) / float(config.learning_rate[1])
         self._momentum = float(config.momentum[0]) / float(config.momentum[1])
         self._x: Vector = np.array(data.features, dtype=FLOAT) / float(1 << FEATURE_BITS)
         self._y: Vector = np.array(data.targets, dtype=FLOAT) / float(1 << TARGET_BITS)
         self._is_small = config.samples * config.entries <= _SMALL_TABLE
-        self._all_rows = lru_cache(maxsize=1)(lambda weights: self._rows(weights, self._x, self._y))
+        self._all_sample_gradients = lru_cache(maxsize=1)(
+            lambda weights: self._sample_gradients(weights, self._x, self._y)
+        )
         self.mean = lru_cache(maxsize=1)(self._mean)
         self.update = lru_cache(maxsize=1)(self._update)
 
-    @_QUIET
+    @_IGNORE_FLOAT_ERRORS
     def gradient_sum(self, weights: bytes, ids: Sequence[int], *, scale: int) -> bytes:
-        """Return the sum of the gradients of the named samples times `scale`; behind it, with statistics, of x and x*x."""
+        """Return the samples' summed gradient, followed by any statistics, all times the loss scale."""
         if not ids or self._model == "payload":
             return zeros(self._entries)
         if self._is_small:
-            rows = self._all_rows(weights).take(ids, axis=0)
+            rows = self._all_sample_gradients(weights).take(ids, axis=0)
         else:
-            rows = self._rows(weights, self._x[list(ids)], self._y[list(ids)])
-        # + 0.0: a sum of negative zeros is zero, whatever the library begins its sums with
+            rows = self._sample_gradients(weights, self._x[list(ids)], self._y[list(ids)])
+        # Adding 0.0 turns -0.0 into 0.0, so the result does not depend on how numpy starts its sums.
         return (add_rows(rows) * float(scale) + 0.0).tobytes()
 
-    def _rows(self, weights: bytes, x: Vector, y: Vector) -> Vector:
+    def _sample_gradients(self, weights: bytes, x: Vector, y: Vector) -> Vector:
         """Return the gradient of each sample. No row depends on another."""
         w = np.frombuffer(weights, FLOAT)
         rows = np.empty((len(y), self._entries))
         if self._model == "mlp":
-            self._layered(w, x, y, rows)
+            self._mlp_gradients(w, x, y, rows)
         else:
-            self._straight(w, x, y, rows)
+            self._linear_gradients(w, x, y, rows)
         if self._entries > self._trained:
             rows[:, self._trained : self._trained + self._d] = x
             rows[:, self._trained + self._d :] = x * x
         return rows
 
-    def _straight(self, w: Vector, x: Vector, y: Vector, rows: Vector) -> None:
+    def _linear_gradients(self, w: Vector, x: Vector, y: Vector, rows: Vector) -> None:
+        """Fill `rows` for a linear model, with the squared error or the squared hinge as its loss."""
         d = self._d
         products = x * w[:d]
-        f = np.zeros(len(y))
+        prediction = np.zeros(len(y))
         for j in range(d):
-            f = f + products[:, j]
-        f = f + w[d]
-        slope = f - y if self._model == "linear" else -(y * np.maximum(0.0, 1.0 - y * f))
+            prediction = prediction + products[:, j]
+        prediction = prediction + w[d]
+        # The derivative of the loss with respect to the prediction.
+        slope = prediction - y if self._model == "linear" else -(y * np.maximum(0.0, 1.0 - y * prediction))
         rows[:, :d] = slope[:, np.newaxis] * x
         rows[:, d] = slope
 
-    def _layered(self, w: Vector, x: Vector, y: Vector, rows: Vector) -> None:
-        d, h = self._d, self._h
-        inner, biases, outer = w[: d * h].reshape(h, d), w[d * h : d * h + h], w[d * h + h : d * h + 2 * h]
+    def _mlp_gradients(self, w: Vector, x: Vector, y: Vector, rows: Vector) -> None:
+        """Fill `rows` for a network with one softsign hidden layer and a squared-error loss."""
+        d = self._d
+        h = self._h
+        biases_start = d * h
+        output_start = biases_start + h
+        output_bias_index = output_start + h
+        input_weights = w[:biases_start].reshape(h, d)
+        output_weights = w[output_start:output_bias_index]
+
+        # Forward pass, with softsign(z) = z / (1 + |z|).
         z = np.zeros((len(y), h))
         for j in range(d):
-            z = z + x[:, j, np.newaxis] * inner[:, j]
-        z = z + biases
-        spread = 1.0 + np.abs(z)
-        s = z / spread
-        out = np.zeros(len(y))
+            z = z + x[:, j, np.newaxis] * input_weights[:, j]
+        z = z + w[biases_start:output_start]
+        denominator = 1.0 + np.abs(z)
+        activations = z / denominator
+        output = np.zeros(len(y))
         for k in range(h):
-            out = out + s[:, k] * outer[k]
-        residual = (out + w[d * h + 2 * h]) - y
-        back = residual[:, np.newaxis] * (outer / (spread * spread))
-        for k in range(h):
-            rows[:, k * d : k * d + d] = back[:, k, np.newaxis] * x
-        rows[:, d * h : d * h + h] = back
-        rows[:, d * h + h : d * h + 2 * h] = residual[:, np.newaxis] * s
-        rows[:, d * h + 2 * h] = residual
+            output = output + activations[:, k] * output_weights[k]
+        residual = (output + w[output_bias_index]) - y
 
-    @_QUIET
+        # Backward pass, with softsign'(z) = 1 / (1 + |z|)**2.
+        z_gradient = residual[:, np.newaxis] * (output_weights / (denominator * denominator))
+        for k in range(h):
+            rows[:, k * d : k * d + d] = z_gradient[:, k, np.newaxis] * x
+        rows[:, biases_start:output_start] = z_gradient
+        rows[:, output_start:output_bias_index] = residual[:, np.newaxis] * activations
+        rows[:, output_bias_index] = residual
+
+    @_IGNORE_FLOAT_ERRORS
     def _mean(self, sums: bytes, *, scale: int, divisor: int, stats_divisor: int) -> bytes:
-        """Return sums / scale / divisor; the statistics behind the gradient have a divisor of their own."""
+        """Undo the loss scale, then divide the gradient by `divisor` and the statistics by `stats_divisor`."""
         unscaled = np.frombuffer(sums, FLOAT) / float(scale)
         mean = unscaled / float(divisor)
         if stats_divisor != divisor:
             mean[self._trained :] = unscaled[self._trained :] / float(stats_divisor)
         return mean.tobytes()
 
-    @_QUIET
+    @_IGNORE_FLOAT_ERRORS
     def _update(self, weights: bytes, momentum: bytes, mean: bytes) -> tuple[bytes, bytes]:
-        """Return the next weights and momentum: v' = mu v + g, w' = w - eta v', where g of a statistic is w - mean."""
+        """Take one step of SGD with momentum, and return the new weights and momentum."""
         if self._model == "payload":
             return weights, momentum
-        w, g = np.frombuffer(weights, FLOAT), np.frombuffer(mean, FLOAT)
+        w = np.frombuffer(weights, FLOAT)
+        gradient = np.frombuffer(mean, FLOAT)
         if self._entries > self._trained:
-            g = g.copy()
-            g[self._trained :] = w[self._trained :] - g[self._trained :]
-        v = self._momentum * np.frombuffer(momentum, FLOAT) + g
-        return (w - self._rate * v).tobytes(), v.tobytes()
+            # Using w - mean as the gradient moves a running statistic towards the mean of the batch.
+            gradient = gradient.copy()
+            gradient[self._trained :] = w[self._trained :] - gradient[self._trained :]
+        velocity = self._momentum * np.frombuffer(momentum, FLOAT) + gradient
+        return (w - self._rate * velocity).tobytes(), velocity.tobytes()

@@ -1,4 +1,9 @@
-"""Runs a process of a training job as a host (§6.2). It translates messages and effects and makes no decisions."""
+"""Adapt a training worker or hub to the simulator's host interface.
+
+The protocol classes know nothing of the simulator: they take ticks, messages and timers, and return
+effects. `TrainHost` passes the inputs on and turns the effects into the engine's actions. `kind`
+creates a new host whenever a peer starts.
+"""
 
 from collections.abc import Sequence
 from dataclasses import dataclass, field
@@ -37,12 +42,15 @@ if TYPE_CHECKING:
     from simharness.systems.training.worker import Worker
 
 SYSTEM: Final = "training"
-_NOTHING: Final[tuple[Action, ...]] = ()
+_NO_ACTIONS: Final[tuple[Action, ...]] = ()
 
 
 @dataclass(frozen=True)
 class _Streams:
-    """The random streams that all hosts of a run share. They compare equal if they have the same seed."""
+    """The random streams that all hosts of a run share, in a form that can serve as a cache key.
+
+    `state` is the initial state of one stream, and so stands for the run's seed.
+    """
 
     state: tuple[int, int, int, int]
     rng: HostRng = field(compare=False)
@@ -52,61 +60,65 @@ class _Streams:
 
 
 @lru_cache(maxsize=4)
-def _job(config: TrainConfig, streams: _Streams) -> Job:
+def _shared_job(config: TrainConfig, streams: _Streams) -> Job:
     """Return the job. It is a function of its arguments, so all hosts of a run can share one."""
     return with_bugs(JobWithBugs, config.bugs)(config, streams)
 
 
 class TrainHost:
-    """One worker or the hub."""
+    """Hosts one worker or the hub. A failed consistency check in the process aborts the run."""
 
     def __init__(self, context: HostContext, kind_tag: str) -> None:
-        self.id, self.kind_tag = context.host_id, kind_tag
+        self.id = context.host_id
+        self.kind_tag = kind_tag
         config = config_from(
             context.config,
             workers=[peer.id for peer in context.peers if peer.kind == WORKER_KIND],
             hub=next((peer.id for peer in context.peers if peer.kind == HUB_KIND), ""),
             tick_period_ns=context.tick_period_ns,
         )
-        job = _job(config, _Streams(context.rng.shared(SYSTEM, "data").state, context.rng))
-        ring = config.strategy == "ring"
+        job = _shared_job(config, _Streams(context.rng.shared(SYSTEM, "data").state, context.rng))
+        is_ring = config.strategy == "ring"
         self._worker: Worker | None = None
+        """The same object as `process`, unless that is the hub. Only workers have timers and slowdowns."""
         self.process: Worker | Hub
         if kind_tag == HUB_KIND:
-            self.process = job.class_of(RingHub if ring else ServerHub)(job, context.disk)
+            self.process = job.class_of(RingHub if is_ring else ServerHub)(job, context.disk)
         else:
-            self.process = self._worker = job.class_of(RingWorker if ring else ServedWorker)(job, self.id, context.disk)
+            self.process = self._worker = job.class_of(RingWorker if is_ring else ServedWorker)(
+                job, self.id, context.disk
+            )
 
     def tick(self, now_ns: int) -> Sequence[Action]:
         """Tick the process."""
         try:
-            return self._actions(self.process.tick(now_ns))
+            return self._to_actions(self.process.tick(now_ns))
         except events.TrainingAbort as abort:
-            raise self._aborted(abort, now_ns) from None
+            raise self._to_engine_abort(abort, now_ns) from None
 
     def recv(self, message: HostMessage, now_ns: int) -> Sequence[Action]:
-        """Pass on a message, a timer or the pace. A process is never told that one of its sends failed (design, section 5)."""
+        """Pass an input to the process. Failed sends are ignored: the protocol relies on timeouts."""
         if self.process.left:
             return (Halt(),)
         try:
             if type(message) is Received:
-                return self._actions(self.process.receive(message.message, now_ns))
+                return self._to_actions(self.process.receive(message.message, now_ns))
             if self._worker is not None and type(message) is TimerFired:
-                return self._actions(self._worker.timer(message.token, now_ns))
+                return self._to_actions(self._worker.timer(message.token, now_ns))
         except events.TrainingAbort as abort:
-            raise self._aborted(abort, now_ns) from None
+            raise self._to_engine_abort(abort, now_ns) from None
         if self._worker is not None and type(message) is SlowedDown:
             self._worker.slow(message.factor_x100)
         if type(message) is TerminationRequested:
-            return self._actions(self.process.leave(now_ns))
-        return _NOTHING
+            return self._to_actions(self.process.leave(now_ns))
+        return _NO_ACTIONS
 
     def snapshot(self) -> bytes:
         """Return the process's state, vectors as digests."""
         return orjson.dumps(self.process.snapshot())
 
-    def _actions(self, effects: list[events.Effect]) -> list[Action]:
-        """Translate effects, in order. A process that has left halts."""
+    def _to_actions(self, effects: list[events.Effect]) -> list[Action]:
+        """Translate effects to actions in order, and halt the host if the process has shut down."""
         actions: list[Action] = []
         for effect in effects:
             if type(effect) is events.SendMessage:
@@ -119,12 +131,12 @@ class TrainHost:
             actions.append(Halt())
         return actions
 
-    def _aborted(self, abort: events.TrainingAbort, now_ns: int) -> EngineAbort:
+    def _to_engine_abort(self, abort: events.TrainingAbort, now_ns: int) -> EngineAbort:
         return EngineAbort(rule=f"training-guard-{abort.guard}", detail=abort.detail, host_id=self.id, at_ns=now_ns)
 
 
 class TrainCodec:
-    """The codec of the job's messages (§3.3)."""
+    """Exposes the encoding in `wire` as the simulator's codec interface."""
 
     def encode(self, message: Any) -> Wire:
         """Encode a message of training."""
@@ -139,6 +151,6 @@ class TrainCodec:
         return wire.decode(encoded.tag, encoded.payload)
 
     def frame_overhead(self, tag: str) -> int:
-        """Return 0: the lengths of the design are whole messages."""
+        """Return 0, because the encoded length already covers the whole message."""
         del tag
         return 0

@@ -1,6 +1,15 @@
-"""The hub under both strategies: it tracks live workers, forms views and writes the journal (design, section 7).
+"""The coordinator of a training job: failure detection, membership and commits.
 
-Safety never depends on time. Leases, waits and clocks only decide when the hub tries another view (T10).
+The hub learns of workers from their heartbeats, and issues views: numbered lists of the worker
+processes (members) that train together. When a member fails or a step misses its deadline, the hub
+issues a new view, whose members retry the step. `Admission` chooses those members. `RingHub` and
+`ServerHub` add how a step is carried out.
+
+An attempt is the triple (generation, view, step), where the generation counts rollbacks. It is
+`head[:3]` of every message, and later attempts compare greater. Workers are referred to by index,
+and a worker's incarnation grows with each restart.
+
+Safety never depends on time. Leases and timeouts only decide when the hub tries another view.
 """
 
 from collections.abc import Sequence
@@ -11,88 +20,100 @@ import msgspec
 
 from simharness.systems.training.admission import Admission, Culprits
 from simharness.systems.training.events import Effect, TrainCommit, TrainEvict, TrainOverdue, TrainPause, TrainView
-from simharness.systems.training.job import Job, over
+from simharness.systems.training.job import Job, has_elapsed
 from simharness.systems.training.messages import HUB, LEFT, Contribution, Header, Heartbeat, Holding, Message
 from simharness.systems.training.plan import Member
 from simharness.systems.training.storage import CheckpointDisk, Journal
-from simharness.systems.training.worker import Process, older, with_flags
+from simharness.systems.training.worker import Process, staleness_reason, with_flags
 
 LISTEN_TICKS: Final = 2
-"""How many ticks a hub listens after a start, so that its first view does not contain only the first worker heard."""
+"""A new hub collects heartbeats for this many ticks, or its first view would have only one worker."""
 
 
 class HubPhase(Enum):
-    """LISTEN -> (PAUSED | RECOVER | OPEN)."""
+    """The hub starts in LISTEN, and then moves among the other phases. Only OPEN has a view."""
 
     LISTEN = auto()
     PAUSED = auto()
-    """Fewer than `min_workers` candidates, or none that has samples: no view."""
+    """There are fewer than `min_workers` candidates, or none of them has samples."""
     RECOVER = auto()
-    """No worker that is heard has the state of the step: no view."""
+    """No candidate has the state from which the next step starts."""
     OPEN = auto()
 
 
-class Heard(msgspec.Struct):
-    """A worker according to its newest heartbeat."""
+class WorkerStatus(msgspec.Struct):
+    """What the hub knows about the newest process of a worker."""
 
     incarnation: int
     heard_ns: int
+    """When the last heartbeat arrived. The worker's lease runs from this time."""
     live: Holding
+    """The state in the worker's memory."""
     disk: Holding
+    """The state in the worker's checkpoint."""
     position: tuple[int, int, int, int, int]
-    """The furthest generation, view, step, phase and round that it has reported."""
+    """The furthest (generation, view, step, phase, round) that the worker has reported."""
     moved_ns: int
-    """When its position last changed."""
+    """When `position` last advanced."""
     told_ns: int
-    """When the hub last sent it its view."""
-    leaves: bool = False
-    """Whether it was told to end: the next view is without it."""
+    """When the hub last sent the worker its view or parameters."""
+    is_leaving: bool = False
+    """Whether the worker is shutting down, and so is excluded from the next view."""
 
 
 class Hub(Process):
-    """The base of both hubs."""
+    """The part of the hub that both strategies share.
+
+    `members` is sorted by worker index, and is empty unless the phase is OPEN. Every member has an
+    entry in `_statuses`. Views and commits go to the journal before they are announced, so a restarted
+    hub never contradicts itself. What it knew about the workers is rebuilt from heartbeats.
+    """
 
     def __init__(self, job: Job, disk: CheckpointDisk) -> None:
         super().__init__(job, disk)
         self.journal = job.class_of(Journal)(disk, guards=job.config.guards, start=job.start_digest)
         self.phase = HubPhase.LISTEN
         self.members: tuple[Member, ...] = ()
-        self._listen = LISTEN_TICKS
-        self._heard: dict[int, Heard] = {}
+        self._listen_ticks_left = LISTEN_TICKS
+        self._statuses: dict[int, WorkerStatus] = {}
         self._admission = Admission(job.config.hold_off_ns)
         self._joiners: dict[int, int] = {}
-        self._now_ns = 0
-        self._told: tuple[int, int, int] = (0, 0, 0)
-        """Generation, view and step that were last sent to the members."""
-        self._told_ns = 0
+        """Since when each eligible worker outside the view has been waiting to join."""
+        self._last_tick_ns = 0
+        """The time of the last tick."""
+        self._announced_attempt: tuple[int, int, int] = (0, 0, 0)
+        """The attempt that the members were last told to work on, at `_announced_ns`."""
+        self._announced_ns = 0
         self._timeout_ns = job.config.step_timeout_ns
+        """The current step timeout. A missed deadline doubles it, and a commit can lower it again."""
 
     # --- inputs -----------------------------------------------------------------------------------------------------
 
     def tick(self, now_ns: int) -> list[Effect]:
-        """Check the clock and every worker."""
-        self._look_at_clock(now_ns)
-        if self._listen:
-            self._listen -= 1
-            if not self._listen:
-                self._started()
-                self._form(now_ns, "start")
+        """Check leases and deadlines, and form a new view if one is needed."""
+        self._observe_clock(now_ns)
+        if self._listen_ticks_left:
+            self._listen_ticks_left -= 1
+            if not self._listen_ticks_left:
+                self._on_listening_ended()
+                self._form_view(now_ns, "start")
         elif self.phase is HubPhase.OPEN:
-            self._review(now_ns)
+            self._review_members(now_ns)
         else:
-            self._form(now_ns, "resumed")
+            self._form_view(now_ns, "resumed")
         if self.phase is HubPhase.OPEN:
-            self._advance(now_ns)
-        return self._effects()
+            self._advance_step(now_ns)
+        return self._take_effects()
 
     def leave(self, now_ns: int) -> list[Effect]:
-        """End at once. The journal is durable already."""
+        """Shut down at once, since the journal is already durable."""
         del now_ns
-        self._end()
-        return self._effects()
+        self._shut_down()
+        return self._take_effects()
 
     def snapshot(self) -> dict[str, Any]:
-        """Return phase, view, step and who was heard."""
+        """Describe the hub's phase, its view and the workers that it knows."""
+        known_workers = [Member(worker, status.incarnation) for worker, status in sorted(self._statuses.items())]
         return {
             "phase": self.phase.name,
             "incarnation": self.incarnation,
@@ -100,9 +121,7 @@ class Hub(Process):
             "view": self.journal.view,
             "step": self.step,
             "members": self._job.members_record(self.members),
-            "heard": self._job.members_record(
-                [Member(w, heard.incarnation) for w, heard in sorted(self._heard.items())]
-            ),
+            "heard": self._job.members_record(known_workers),
         }
 
     @property
@@ -110,112 +129,127 @@ class Hub(Process):
         """The step that is to be committed next."""
         return self.journal.step
 
-    # --- what a strategy adds ---------------------------------------------------------------------------------------
+    # Hooks for the two strategies
 
-    def _started(self) -> None:
-        """Act at the end of the listening time."""
+    def _on_listening_ended(self) -> None:
+        """Prepare for the first view. Called once, when the LISTEN phase ends."""
 
     def _has_state(self, workers: Sequence[int]) -> bool:
-        """Tell whether a view of these workers would have the state of the step."""
+        """Return whether a view of these workers would have the state of the step."""
         raise NotImplementedError
 
-    def _recover(self, candidates: Sequence[int], now_ns: int) -> bool:
+    def _recover_state(self, candidates: Sequence[int], now_ns: int) -> bool:
         """Try to get a state from which these workers can continue. Return whether there is one."""
         del now_ns
         return self._has_state(candidates)
 
-    def _awaited(self) -> list[Culprits]:
+    def _find_blockers(self) -> list[Culprits]:
         """Return the members and links for which the step waits."""
         raise NotImplementedError
 
-    def _needs(self, worker: int) -> bool:
-        """Tell whether a worker that leaves must stay."""
-        return self._member(worker) is not None
+    def _still_needs(self, worker: int) -> bool:
+        """Return whether a worker that wants to shut down must keep running for now."""
+        return self._find_member(worker) is not None
 
-    def _opened(self, now_ns: int) -> None:
-        """Act on a new view."""
+    def _on_view_formed(self, now_ns: int) -> None:
+        """Set the members of a newly issued view to work."""
         raise NotImplementedError
 
-    def _advance(self, now_ns: int) -> None:
-        """Perform the actions that are due now."""
+    def _advance_step(self, now_ns: int) -> None:
+        """Start or commit a step, if the conditions for that are met."""
         raise NotImplementedError
 
     def _in_step(self) -> bool:
-        """Tell whether the members of the view work on a step."""
+        """Return whether the members of the view work on a step."""
         raise NotImplementedError
 
     def _remind(self, worker: int, now_ns: int) -> None:
-        """Send a worker that is behind its current view again."""
+        """Resend the current instructions to a worker whose heartbeat shows an older attempt."""
         raise NotImplementedError
 
-    # --- who is there -----------------------------------------------------------------------------------------------
+    # Heartbeats and leases
 
-    def _message(self, message: Message, now_ns: int) -> None:
-        """Take a heartbeat. The hub of a strategy takes the other messages."""
+    def _on_message(self, message: Message, now_ns: int) -> None:
+        """Handle a heartbeat. Subclasses handle the other messages."""
         if isinstance(message, Heartbeat):
             self._on_heartbeat(message, now_ns)
 
     def _on_heartbeat(self, message: Heartbeat, now_ns: int) -> None:
         head = message.head
-        worker, heard = head.sender, self._heard.get(head.sender)
+        worker = head.sender
+        status = self._statuses.get(head.sender)
         position = (*head[:3], message.phase, message.round)
-        if heard is None or head.incarnation > heard.incarnation:
-            long_ago = now_ns - self._config.retry_ns
-            heard = Heard(head.incarnation, now_ns, message.live, message.disk, position, now_ns, long_ago)
-            self._new_process(worker, heard)
-        elif head.incarnation < heard.incarnation:
+        if status is None or head.incarnation > status.incarnation:
+            status = WorkerStatus(
+                incarnation=head.incarnation,
+                heard_ns=now_ns,
+                live=message.live,
+                disk=message.disk,
+                position=position,
+                moved_ns=now_ns,
+                # Backdated, so that the first reminder need not wait.
+                told_ns=now_ns - self._config.retry_ns,
+            )
+            self._register_process(worker, status)
+        elif head.incarnation < status.incarnation:
             self._reject(self.step, head, "old_incarnation")
             return
-        heard.heard_ns, heard.live, heard.disk = now_ns, message.live, message.disk
-        if position > heard.position:
-            heard.position, heard.moved_ns = position, now_ns
-        if head.flags:
-            heard.leaves = True
+
+        status.heard_ns = now_ns
+        status.live = message.live
+        status.disk = message.disk
+        if position > status.position:
+            status.position = position
+            status.moved_ns = now_ns
+        if head.flags:  # LEAVING or LEFT
+            status.is_leaving = True
             self._answer_leaving(message, now_ns)
         if self.phase is not HubPhase.OPEN:
             return
-        member = self._member(worker)
-        if member is not None and not self._job.is_process(member, head.incarnation):
+
+        member = self._find_member(worker)
+        if member is None and status.is_leaving:
+            return
+        if member is not None and not self._job.has_incarnation(member, head.incarnation):
             self._replace_lost(now_ns, "new_incarnation")
-        elif member is None and heard.leaves:
-            pass
-        elif head[:3] < self._told and over(now_ns, heard.told_ns, self._config.retry_ns):
+        elif head[:3] < self._announced_attempt and has_elapsed(now_ns, status.told_ns, self._config.retry_ns):
             self._remind(worker, now_ns)
 
-    def _new_process(self, worker: int, heard: Heard) -> None:
-        """Forget all about the worker's earlier process."""
-        self._heard[worker] = heard
+    def _register_process(self, worker: int, status: WorkerStatus) -> None:
+        """Start tracking a new process, replacing any earlier process of the same worker."""
+        self._statuses[worker] = status
 
     def _answer_leaving(self, message: Heartbeat, now_ns: int) -> None:
-        """Return the heartbeat of a worker that leaves, with LEFT if it may end: no step needs it."""
+        """Echo a leaving worker's heartbeat, with the flag LEFT once the worker may stop."""
         worker = message.head.sender
-        if self._member(worker) is not None and (message.head.flags == LEFT or not self._in_step()):
+        # A member normally finishes its step first. `_apply_joins_and_leaves` removes it after the commit.
+        if self._find_member(worker) is not None and (message.head.flags == LEFT or not self._in_step()):
             self._replace_lost(now_ns, "left")
-        self._send(worker, message if self._needs(worker) else with_flags(message, LEFT))
+        self._send(worker, message if self._still_needs(worker) else with_flags(message, LEFT))
 
-    def _look_at_clock(self, now_ns: int) -> None:
-        """Restart every wait if the clock went back."""
-        if now_ns < self._now_ns:
-            for heard in self._heard.values():
-                heard.heard_ns = heard.moved_ns = now_ns
-            self._told_ns = now_ns
+    def _observe_clock(self, now_ns: int) -> None:
+        """Store the time of this tick. If the clock went back, restart the leases and deadlines."""
+        if now_ns < self._last_tick_ns:
+            for status in self._statuses.values():
+                status.heard_ns = status.moved_ns = now_ns
+            self._announced_ns = now_ns
             self._joiners = dict.fromkeys(self._joiners, now_ns)
-        self._now_ns = now_ns
+        self._last_tick_ns = now_ns
 
-    def _alive(self, now_ns: int) -> list[int]:
+    def _live_workers(self, now_ns: int) -> list[int]:
         lease_ns = self._config.lease_ns
-        return [w for w, heard in sorted(self._heard.items()) if now_ns - heard.heard_ns <= lease_ns]
+        return [worker for worker, status in sorted(self._statuses.items()) if now_ns - status.heard_ns <= lease_ns]
 
     def _candidates(self, now_ns: int) -> list[int]:
         """Return the workers that may be in the next view: alive, and not leaving."""
-        return [w for w in self._alive(now_ns) if not self._heard[w].leaves]
+        return [worker for worker in self._live_workers(now_ns) if not self._statuses[worker].is_leaving]
 
-    def _enough(self, workers: Sequence[int]) -> bool:
-        """Tell whether the job can continue with these workers."""
+    def _can_continue_with(self, workers: Sequence[int]) -> bool:
+        """Return whether the job can continue with these workers."""
         quorum = len(workers) >= self._config.min_workers
         return quorum and self._job.planner.has_samples(workers) and self._has_state(workers)
 
-    def _member(self, worker: int) -> Member | None:
+    def _find_member(self, worker: int) -> Member | None:
         for member in self.members:
             if member.worker == worker:
                 return member
@@ -224,58 +258,71 @@ class Hub(Process):
     def _is_member(self, head: Header) -> bool:
         return self._job.includes(self.members, head.sender, head.incarnation)
 
-    def _review(self, now_ns: int) -> None:
+    def _update_joiners(self, now_ns: int) -> None:
+        joiners = {}
+        for worker in self._candidates(now_ns):
+            if self._find_member(worker) is not None:
+                continue
+            if self._admission.is_blamed(worker) or self._admission.is_held_off(worker, now_ns):
+                continue
+            joiners[worker] = self._joiners.get(worker, now_ns)
+        self._joiners = joiners
+
+    def _review_members(self, now_ns: int) -> None:
         """Replace members that are gone or miss the deadline. Admit workers that have waited long enough."""
-        since, admission, alive = self._joiners, self._admission, self._alive(now_ns)
-        self._joiners = {
-            w: since.get(w, now_ns)
-            for w in self._candidates(now_ns)
-            if self._member(w) is None and not admission.is_blamed(w) and not admission.is_held_off(w, now_ns)
-        }
+        self._update_joiners(now_ns)
+        alive = self._live_workers(now_ns)
         if any(member.worker not in alive for member in self.members):
             self._replace_lost(now_ns, "member_lost")
         elif self._is_overdue(now_ns):
-            awaited = self._awaited()
-            self._out += [TrainOverdue(self.step, [self._job.name(w) for w in each]) for each in awaited]
+            blockers = self._find_blockers()
+            for culprits in blockers:
+                self._out.append(TrainOverdue(self.step, [self._job.name(worker) for worker in culprits]))
             self._timeout_ns *= 2  # the job may be slow, not stuck
-            self._replace(awaited, now_ns, "deadline")
-        elif any(over(now_ns, at, self._config.join_max_wait_ns) for at in self._joiners.values()):
-            self._form(now_ns, "joined")
+            self._replace_culprits(blockers, now_ns, "deadline")
+        elif any(has_elapsed(now_ns, since_ns, self._config.join_max_wait_ns) for since_ns in self._joiners.values()):
+            # A new view aborts the step, so joiners normally wait for the next commit.
+            self._form_view(now_ns, "joined")
 
-    # --- failures ---------------------------------------------------------------------------------------------------
+    # Failures
 
     def _start_deadline(self, now_ns: int) -> None:
-        """Note that the members are told to work on the present step."""
-        self._told, self._told_ns = (self.journal.generation, self.journal.view, self.step), now_ns
+        """Start the deadline of the current attempt. Call this when announcing it to the members."""
+        self._announced_attempt = (self.journal.generation, self.journal.view, self.step)
+        self._announced_ns = now_ns
 
     def _is_overdue(self, now_ns: int) -> bool:
-        """Tell whether the step waits for members, and no member has advanced for the timeout (ruling G4)."""
-        moved_ns = max([self._told_ns, *[self._heard[member.worker].moved_ns for member in self.members]])
-        return now_ns - moved_ns >= self._timeout_ns and self._in_step() and bool(self._awaited())
+        """Return whether the step is waiting for members, and none has advanced within the timeout."""
+        moved_ns = max([self._announced_ns, *[self._statuses[member.worker].moved_ns for member in self.members]])
+        return now_ns - moved_ns >= self._timeout_ns and self._in_step() and bool(self._find_blockers())
 
     def _is_lost(self, member: Member, candidates: Sequence[int]) -> bool:
-        """Tell whether the process of a member is silent, has ended or is about to."""
-        heard = self._heard[member.worker]
-        return member.worker not in candidates or not self._job.is_process(member, heard.incarnation)
+        """Return whether a member has lost its lease, is shutting down or has restarted."""
+        status = self._statuses[member.worker]
+        return member.worker not in candidates or not self._job.has_incarnation(member, status.incarnation)
 
     def _replace_lost(self, now_ns: int, reason: str) -> None:
         """Form a view after the loss of members. They are blamed if that aborts a step."""
         candidates = self._candidates(now_ns)
-        lost = [member.worker for member in self.members if self._is_lost(member, candidates)]
-        self._replace([(worker,) for worker in lost if self._in_step()], now_ns, reason)
+        culprits: list[Culprits] = []
+        if self._in_step():
+            culprits = [(member.worker,) for member in self.members if self._is_lost(member, candidates)]
+        self._replace_culprits(culprits, now_ns, reason)
 
-    def _replace(self, culprits: Sequence[Culprits], now_ns: int, reason: str) -> None:
-        """Form a view without the culprits. If the job cannot do without them, the fault may be the hub's: none is blamed."""
-        if not self._enough([w for w in self._candidates(now_ns) if (w,) not in culprits]):
-            culprits = [each for each in culprits if len(each) > 1]
+    def _replace_culprits(self, culprits: Sequence[Culprits], now_ns: int, reason: str) -> None:
+        """Blame failed workers `(worker,)` and broken links `(waiting, awaited)`, then form a view."""
+        unblamed = [worker for worker in self._candidates(now_ns) if (worker,) not in culprits]
+        if not self._can_continue_with(unblamed):
+            # The job cannot do without these workers, and the fault may be the hub's. Blame only links.
+            culprits = [workers for workers in culprits if len(workers) > 1]
         self._admission.blame(culprits)
-        self._form(now_ns, reason)
+        self._form_view(now_ns, reason)
 
-    def _choose(self, candidates: Sequence[int], now_ns: int, reason: str) -> list[int]:
+    def _choose_members(self, candidates: Sequence[int], now_ns: int, reason: str) -> list[int]:
         """Return the workers of the next view, and hold off the blamed members that are not among them."""
-        last = self.journal.last
-        proven = [member.worker for member in last.members] if last else []
-        chosen = self._admission.choose(candidates, proven, self._enough, now_ns)
+        last_commit = self.journal.last
+        proven = [member.worker for member in last_commit.members] if last_commit else []
+        chosen = self._admission.choose(candidates, proven, self._can_continue_with, now_ns)
         for member in self.members:
             if member.worker not in chosen and self._admission.is_blamed(member.worker):
                 lost = self._is_lost(member, candidates)
@@ -285,68 +332,79 @@ class Hub(Process):
                     self._out.append(TrainEvict(self.step, self._job.name(member.worker), why))
         return chosen
 
-    # --- views and commits ------------------------------------------------------------------------------------------
+    # Views and commits
 
-    def _renew(self, now_ns: int) -> bool:
-        """Form a view after a commit, if a member leaves or a worker waits to join. Return whether that was so."""
-        leaves = any(self._heard[member.worker].leaves for member in self.members)
-        if not leaves and not self._joiners:
+    def _apply_joins_and_leaves(self, now_ns: int) -> bool:
+        """After a commit, form a view if any worker wants to leave or join. Return whether one did."""
+        is_leaving = any(self._statuses[member.worker].is_leaving for member in self.members)
+        if not is_leaving and not self._joiners:
             return False
-        self._form(now_ns, "left" if leaves else "joined")
+        self._form_view(now_ns, "left" if is_leaving else "joined")
         return True
 
-    def _form(self, now_ns: int, reason: str) -> None:
+    def _form_view(self, now_ns: int, reason: str) -> None:
         """Issue a view, unless there are too few candidates or they lack the state to continue from."""
         candidates = self._candidates(now_ns)
         if len(candidates) < self._config.min_workers:
-            self._close(HubPhase.PAUSED, "min_workers")
+            self._suspend_training(HubPhase.PAUSED, "min_workers")
             return
         if not self._job.planner.has_samples(candidates):
-            self._close(HubPhase.PAUSED, "no_samples")
+            self._suspend_training(HubPhase.PAUSED, "no_samples")
             return
-        if not self._recover(candidates, now_ns):
-            self._close(HubPhase.RECOVER, "no_state")
+        if not self._recover_state(candidates, now_ns):
+            self._suspend_training(HubPhase.RECOVER, "no_state")
             return
-        chosen = self._choose(candidates, now_ns, reason)
-        self.members = tuple([Member(worker, self._heard[worker].incarnation) for worker in chosen])
+        chosen = self._choose_members(candidates, now_ns, reason)
+        self.members = tuple([Member(worker, self._statuses[worker].incarnation) for worker in chosen])
         self.journal.issue(self.members)
         self.phase = HubPhase.OPEN
         self._joiners = {}
-        self._out.append(
-            TrainView(
-                self.journal.generation, self.journal.view, self.step, self._job.members_record(self.members), reason
-            )
-        )
-        self._opened(now_ns)
+        members = self._job.members_record(self.members)
+        self._out.append(TrainView(self.journal.generation, self.journal.view, self.step, members, reason))
+        self._on_view_formed(now_ns)
 
-    def _close(self, phase: HubPhase, why: str) -> None:
+    def _suspend_training(self, phase: HubPhase, why: str) -> None:
+        """Drop the view and enter PAUSED or RECOVER. Each following tick tries to form a view again."""
         if self.phase is not phase:
-            self.phase, self.members = phase, ()
+            self.phase = phase
+            self.members = ()
             self._admission.forget()
             self._out.append(TrainPause(self.step, None, why))
 
     def _commit(
         self, reduction: bytes, base: bytes, epoch: int, contributions: Sequence[Contribution], *, count: int
     ) -> None:
-        """Commit the step: write it to the journal first, then record it. Messages follow."""
-        generation, view, step = self.journal.generation, self.journal.view, self.step
+        """Make the current step durable and record it. The caller tells the workers afterwards.
+
+        Args:
+            reduction: The digest of the contributions and their summed gradient.
+            base: The digest of the state from which the step starts.
+            epoch: The epoch of the step's samples.
+            contributions: The gradients in the sum.
+            count: The total number of samples.
+        """
+        generation = self.journal.generation
+        view = self.journal.view
+        step = self.step
         self.journal.commit(reduction, base, self.members)
         self._admission.forget()
         # A timeout that has grown stays as long as the steps need it.
-        took_ns = self._now_ns - self._told_ns
+        took_ns = self._last_tick_ns - self._announced_ns
         self._timeout_ns = max(self._config.step_timeout_ns, min(self._timeout_ns, 2 * took_ns))
-        shown: list[list[str | int]] = [[self._job.name(each.worker), *each[1:]] for each in contributions]
-        self._out.append(TrainCommit(generation, view, step, epoch, base.hex(), shown, count))
+        contribution_records: list[list[str | int]] = [
+            [self._job.name(worker), incarnation, seq, samples] for worker, incarnation, seq, samples in contributions
+        ]
+        self._out.append(TrainCommit(generation, view, step, epoch, base.hex(), contribution_records, count))
 
-    # --- talking ----------------------------------------------------------------------------------------------------
+    # Message headers
 
-    def _head(self, flags: int = 0) -> Header:
+    def _make_header(self, flags: int = 0) -> Header:
         return Header(self.journal.generation, self.journal.view, self.step, self.incarnation, HUB, flags)
 
-    def _why_not(self, head: Header) -> str | None:
+    def _check_header(self, head: Header) -> str | None:
         """Return why a message about the current step is rejected, or None if it is accepted."""
         if head[:3] != (self.journal.generation, self.journal.view, self.step):
-            return older(head, self._head())
+            return staleness_reason(head, self._make_header())
         if not self._is_member(head):
-            return "not_member" if self._member(head.sender) is None else "old_incarnation"
+            return "not_member" if self._find_member(head.sender) is None else "old_incarnation"
         return None

@@ -1,4 +1,8 @@
-"""The data that all processes of a job share: configuration, samples, arithmetic, plans and state 0, all set by the scenario."""
+"""What all processes of a training job derive from the scenario, and how they average gradients.
+
+`Job` holds the configuration, the samples, the step planner and the initial state. `Weighting` is a
+class of its own so that the planted bugs in `bugs/` can override its methods.
+"""
 
 from collections.abc import Callable, Sequence
 from typing import TypeVar
@@ -10,7 +14,7 @@ from simharness.systems.training.messages import HUB, Contribution
 from simharness.systems.training.plan import Member, Planner
 from simharness.systems.training.state import TrainState
 
-Part = TypeVar("Part")
+Component = TypeVar("Component")
 
 
 class Job:
@@ -18,7 +22,7 @@ class Job:
 
     Args:
         config: The job's configuration.
-        stream: Gives the stream of a label: `data`, `init`, `perm/<epoch>/<worker id>`, `perm/<epoch>/*`.
+        stream: Returns the seeded random stream with a given label, such as `data` or `init`.
     """
 
     def __init__(self, config: TrainConfig, stream: Callable[[str], Draws]) -> None:
@@ -36,42 +40,43 @@ class Job:
         )
         self.start_digest = self.start.digests().whole
 
-    def class_of(self, part: type[Part]) -> type[Part]:
-        """Return the class to use for a part of a process. Tests replace some of them (`bugs/`)."""
-        return part
+    def class_of(self, component: type[Component]) -> type[Component]:
+        """Return the class to instantiate for a component. `JobWithBugs` substitutes faulty subclasses."""
+        return component
 
     def name(self, index: int) -> str:
-        """Return the id of a sender index."""
+        """Return the peer id for a worker index or for `HUB`."""
         return self.config.hub if index == HUB else self.config.workers[index]
 
     def finished(self, step: int) -> bool:
-        """Tell whether the state of this step is the last one that the job needs."""
+        """Return whether the job is complete after this many steps."""
         return 0 < self.config.steps <= step
 
-    def is_process(self, member: Member, incarnation: int) -> bool:
-        """Tell whether a member has this incarnation, and not another one of the same worker."""
+    def has_incarnation(self, member: Member, incarnation: int) -> bool:
+        """Return whether the member is this very process, and not an earlier or later start of the worker."""
         return member.incarnation == incarnation
 
     def includes(self, members: Sequence[Member], worker: int, incarnation: int) -> bool:
-        """Tell whether a process is one of these members."""
-        return any(member.worker == worker and self.is_process(member, incarnation) for member in members)
+        """Return whether a process is one of these members."""
+        return any(member.worker == worker and self.has_incarnation(member, incarnation) for member in members)
 
     def members_record(self, members: Sequence[Member]) -> list[list[str | int]]:
-        """Return members in the form of the records."""
+        """Return the members as `[peer id, incarnation]` pairs, for trace records."""
         return [[self.name(member.worker), member.incarnation] for member in members]
 
 
 class Weighting:
-    """The weighting by samples of one process: what a worker sends for its batch, and what the sum of all is divided by.
+    """Averages gradients so that every sample has the same weight.
 
-    Workers exchange sums and counts, never means: a mean cannot be weighted again later (design, T1).
+    Workers exchange sums and sample counts, and divide only once at the end. A mean of the workers'
+    means would give too much weight to the samples of small batches.
     """
 
     def __init__(self, config: TrainConfig) -> None:
         self._config = config
 
     def outgoing(self, sums: bytes, count: int) -> bytes:
-        """Return what travels for a gradient sum of `count` samples: the sum."""
+        """Return the vector to send for a gradient sum over `count` samples."""
         del count
         return sums
 
@@ -89,12 +94,16 @@ class Weighting:
         return kernel.mean(sums, scale=scale, divisor=divisor, stats_divisor=stats_divisor)
 
     def _divisors(self, contributions: Sequence[Contribution], members: Sequence[Member]) -> tuple[int, int]:
-        """Return the divisor of the gradient and that of the statistics: how many samples contributed, for both."""
+        """Return the divisors of the gradient and of the running statistics."""
         del members
-        count = sum([each.samples for each in contributions]) or 1  # only a bug leads to an empty step
+        count = sum([contribution.samples for contribution in contributions]) or 1  # only a bug leads to an empty step
         return count, count
 
 
-def over(now_ns: int, since_ns: int, wait_ns: int) -> bool:
-    """Tell whether a wait that began at `since_ns` has ended. A clock that went back ends it too (T10)."""
+def has_elapsed(now_ns: int, since_ns: int, wait_ns: int) -> bool:
+    """Return whether `wait_ns` has passed since `since_ns`.
+
+    A clock that was set back before `since_ns` ends the wait instead of prolonging it. This is safe
+    because only the job's progress depends on timeouts, never its correctness.
+    """
     return now_ns - since_ns >= wait_ns or now_ns < since_ns

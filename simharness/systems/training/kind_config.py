@@ -1,4 +1,11 @@
-"""The table `[training]`: its fields, defaults and rules. Imports no numpy, because `check` must stay fast."""
+"""The schema, defaults and validation of a scenario's `[training]` table.
+
+`TrainingTable` gives the type and range of each field. `TrainKind` then calls `with_defaults`, checks
+the rules between fields with `errors_in` and `bug_errors`, and finally checks the table against the
+number of workers with `group_rules`. Every error is a pair `(field, message)`.
+
+This module does not import numpy, because `simharness check` must stay fast.
+"""
 
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Annotated, Any, Final, Literal
@@ -21,10 +28,10 @@ from simharness.systems.training.config import (
     trained_parameters,
 )
 
-LEASE_TICKS: Final = 3
-_HIDDEN: Final = 4
-_GRACE_NS: Final = 6_000_000
-_FRACTION: Final = (
+_MIN_LEASE_TICKS: Final = 3
+_DEFAULT_HIDDEN: Final = 4
+_DEFAULT_GRACE_NS: Final = 6_000_000
+_FRACTION_RULE: Final = (
     "[numerator, denominator]: integers, not negative; both at most 2**53, the denominator a power of two"
 )
 
@@ -32,7 +39,7 @@ _Natural = Annotated[int, Meta(ge=0)]
 _Positive = Annotated[int, Meta(ge=1)]
 _Samples = Annotated[int, Meta(ge=0, le=MAX_SAMPLES)]
 _Size = Annotated[int, Meta(ge=1, le=MAX_SAMPLES)]
-_Fraction = Annotated[list[Annotated[int, Meta(ge=0, le=2**53)]], Meta(description=_FRACTION)]
+_Fraction = Annotated[list[Annotated[int, Meta(ge=0, le=2**53)]], Meta(description=_FRACTION_RULE)]
 """The bounds make the quotient exact as a float64."""
 _NOT_EMPTY: Final = Meta(min_length=1)
 _Row = Annotated[list[Annotated[int, Meta(ge=-TARGET_ONE, le=TARGET_ONE)]], _NOT_EMPTY]
@@ -52,14 +59,14 @@ class TrainingTable(msgspec.Struct):
     model: Literal["linear", "sqhinge", "mlp", "payload"] = "linear"
     data_policy: Policy = "own"
     record_state: Literal["all", "none"] = "all"
-    hidden: Annotated[int, Meta(ge=1, le=MAX_PARAMETERS)] = _HIDDEN
+    hidden: Annotated[int, Meta(ge=1, le=MAX_PARAMETERS)] = _DEFAULT_HIDDEN
     steps: Annotated[int, Meta(ge=0, le=2**32 - 1)] = 0
     compute_ns_per_sample: _Natural = 1_000_000
     lease_ns: _Positive = 80_000_000
     retry_ns: _Positive = 25_000_000
     checkpoint_every: Annotated[int, Meta(ge=1, le=2**32 - 1)] = 5
     backup_workers: Annotated[int, Meta(ge=0, le=MAX_WORKERS)] = 0
-    backup_grace_ns: _Natural = _GRACE_NS
+    backup_grace_ns: _Natural = _DEFAULT_GRACE_NS
     suspect_after: Annotated[int, Meta(ge=1, le=1_000_000)] = 4
     step_timeout_ns: _Positive | None = None
     """By default `step_timeout_ns` of config.py."""
@@ -99,33 +106,35 @@ def with_defaults(config: Mapping[str, Any], workers: int) -> dict[str, Any]:
         table.setdefault("samples", len(table["data"]["features"]))
     table.setdefault("shard_sizes", default_shard_sizes(workers, table.get("samples")))
     table.setdefault("samples", sum(table["shard_sizes"]))
+    # Both the bugs and the fields are put in declaration order, however the user wrote them.
     table["bugs"] = [bug.value for bug in TrainingBug if bug in config["bugs"]]
     return {field: table[field] for field in TrainingTable.__struct_fields__ if field in table}
 
 
 def errors_in(table: Mapping[str, Any], tick_period_ns: int) -> Iterator[tuple[str, str]]:
-    """Yield what one process can find wrong in a table that has all defaults."""
+    """Yield the errors that do not depend on the other peers. The table must have its defaults."""
     yield from _model_errors(table)
     for field in ("learning_rate", "momentum"):
         match table[field]:
             case [_, denominator] if denominator.bit_count() == 1:
                 pass
             case _:
-                yield field, f"must be {_FRACTION}"
+                yield field, f"must be {_FRACTION_RULE}"
     if table["loss_scale"].bit_count() != 1:
         yield "loss_scale", "must be a power of two, so that it changes no bit"
     if "data" in table:
         yield from _data_errors(table)
-    if table["lease_ns"] < LEASE_TICKS * tick_period_ns:
-        yield "lease_ns", f"must be at least {LEASE_TICKS} ticks ({LEASE_TICKS * tick_period_ns} ns)"
-    for field, default in (("backup_workers", 0), ("backup_grace_ns", _GRACE_NS)):
+    if table["lease_ns"] < _MIN_LEASE_TICKS * tick_period_ns:
+        yield "lease_ns", f"must be at least {_MIN_LEASE_TICKS} ticks ({_MIN_LEASE_TICKS * tick_period_ns} ns)"
+    for field, default in (("backup_workers", 0), ("backup_grace_ns", _DEFAULT_GRACE_NS)):
         if table["strategy"] == "ring" and table[field] != default:
             yield field, 'needs strategy = "ps"; a ring waits for all workers'
     yield from _shard_errors(table)
 
 
 def _shard_errors(table: Mapping[str, Any]) -> Iterator[tuple[str, str]]:
-    total, samples = sum(table["shard_sizes"]), table["samples"]
+    total = sum(table["shard_sizes"])
+    samples = table["samples"]
     if total != samples:
         yield "shard_sizes", f"must sum to samples ({total} is not {samples})"
     elif samples > MAX_SAMPLES:
@@ -135,7 +144,9 @@ def _shard_errors(table: Mapping[str, Any]) -> Iterator[tuple[str, str]]:
 
 
 def _model_errors(table: Mapping[str, Any]) -> Iterator[tuple[str, str]]:
-    model, features, hidden = table["model"], table["features"], table["hidden"]
+    model = table["model"]
+    features = table["features"]
+    hidden = table["hidden"]
     parameters = trained_parameters(model, features, hidden)
     max_features = MAX_FEATURES if model != "payload" else MAX_PAYLOAD
     if not 1 <= features <= max_features:
@@ -145,14 +156,17 @@ def _model_errors(table: Mapping[str, Any]) -> Iterator[tuple[str, str]]:
             yield "model", 'payload trains nothing and cannot be checked; write record_state = "none"'
     elif parameters > MAX_PARAMETERS:
         yield "hidden", f"{parameters} parameters; at most {MAX_PARAMETERS}, so that every step can be checked"
-    if model != "mlp" and hidden != _HIDDEN:
+    if model != "mlp" and hidden != _DEFAULT_HIDDEN:
         yield "hidden", f'needs model = "mlp"; {model} has no hidden units'
-    if "initial_weights" in table and (count := len(table["initial_weights"])) != parameters:
-        yield "initial_weights", f"{count} numbers for {parameters} parameters, as model, features and hidden give"
+    if "initial_weights" in table:
+        count = len(table["initial_weights"])
+        if count != parameters:
+            yield "initial_weights", f"{count} numbers for {parameters} parameters, as model, features and hidden give"
 
 
 def _data_errors(table: Mapping[str, Any]) -> Iterator[tuple[str, str]]:
-    rows, targets = table["data"]["features"], table["data"]["targets"]
+    rows = table["data"]["features"]
+    targets = table["data"]["targets"]
     for index, row in enumerate(rows):
         if len(row) != table["features"]:
             yield f"data.features[{index}]", f"{len(row)} numbers for {table['features']} features"
@@ -165,8 +179,12 @@ def _data_errors(table: Mapping[str, Any]) -> Iterator[tuple[str, str]]:
 
 
 def bug_errors(config: Mapping[str, Any]) -> Iterator[tuple[str, str]]:
-    """Yield each bug that the job has no code for. `config` has the bugs as written, so that the indices are those of the file."""
-    bugs, strategy = config["bugs"], config["strategy"]
+    """Yield an error for each planted bug that is repeated or could have no effect in this job.
+
+    Pass the table from before `with_defaults`, so that the indices match the user's file.
+    """
+    bugs = config["bugs"]
+    strategy = config["strategy"]
     for index, name in enumerate(bugs):
         field = f"bugs[{index}]"
         if name in bugs[:index]:
@@ -180,15 +198,16 @@ def bug_errors(config: Mapping[str, Any]) -> Iterator[tuple[str, str]]:
 
 
 def default_shard_sizes(workers: int, samples: int | None) -> list[int]:
-    """Return shard sizes in the ratio 3 + (2k mod 5), so that they are uneven from two workers on.
+    """Return shard sizes in the repeating ratio 3 : 5 : 7 : 4 : 6.
 
-    Without `samples` each size is three times its weight; else what rounding down leaves goes to the first workers.
+    The shards are uneven because even shards can hide a wrong weighting of gradients. If `samples` is
+    given, the sizes add up to it, and the first workers get the remainder.
     """
     weights = [3 + 2 * index % 5 for index in range(workers)]
     if samples is None:
         return [3 * weight for weight in weights]
-    whole = sum(weights)
-    sizes = [samples * weight // whole for weight in weights]
+    total_weight = sum(weights)
+    sizes = [samples * weight // total_weight for weight in weights]
     for index in range(samples - sum(sizes)):
         sizes[index] += 1
     return sizes
@@ -197,59 +216,70 @@ def default_shard_sizes(workers: int, samples: int | None) -> list[int]:
 def shows_wrong_weighting(
     shard_sizes: Sequence[int], batch_sizes: Sequence[int], data_policy: str, *, steps: int = 0, micro: int = 0
 ) -> bool:
-    """Tell whether a known wrong weighting would give another result in some step of an undisturbed run.
+    """Return whether a run without faults has a step that would expose wrongly weighted gradients.
 
-    It would not in a step in which all workers have full batches of one size: the mean of the workers' means is then the right one,
-    and no divisor is out of date. Nor are all micro-batches of such a batch of one size unless `micro` divides it.
-    With `steps` only so many steps are looked at.
+    While all workers have full batches of the same size, mistakes such as a mean of means still give
+    the right answer. It takes unequal batches, unequal micro-batches, or a short batch at the end of
+    an epoch to expose them.
+
+    `steps` is the length of the job and `micro` is the micro-batch size. For both, 0 means no limit.
     """
     batch = batch_sizes[0]
-    if any(size != batch for size in batch_sizes) or (0 < micro < batch and batch % micro):
+    has_unequal_batches = any(size != batch for size in batch_sizes)
+    has_short_micro_batch = 0 < micro < batch and batch % micro != 0
+    if has_unequal_batches or has_short_micro_batch:
         return True
-    workers, samples = len(shard_sizes), sum(shard_sizes)
+    workers = len(shard_sizes)
+    samples = sum(shard_sizes)
     full_steps = samples // (workers * batch) if data_policy == "reshard" else min(shard_sizes) // batch
-    return full_steps * workers * batch < samples and (not steps or full_steps < steps)
+    has_short_step = full_steps * workers * batch < samples
+    return has_short_step and (steps == 0 or full_steps < steps)
 
 
 def group_rules(table: Mapping[str, Any], workers: int, *, disturbed: bool = False) -> list[tuple[str, str]]:
-    """Check a resolved table against the number of workers; return every mistake as (field, rule).
-
-    A job that can go on without one of its workers is never refused as even: a divisor that is out of date shows when one is
-    missing. That needs no fault of the scenario. A heartbeat that comes late or is lost is enough.
-    """
-    wrong: list[tuple[str, str]] = []
-    sizes, batches, backups = table["shard_sizes"], per_worker(table["batch_size"], workers), table["backup_workers"]
+    """Check a table against the number of workers. `disturbed` says whether the scenario has faults."""
+    errors: list[tuple[str, str]] = []
+    sizes = table["shard_sizes"]
+    batches = per_worker(table["batch_size"], workers)
+    backups = table["backup_workers"]
     if len(sizes) != workers:
-        wrong.append(("shard_sizes", f"{len(sizes)} sizes for {workers} workers"))
+        errors.append(("shard_sizes", f"{len(sizes)} sizes for {workers} workers"))
     if len(batches) != workers:
-        wrong.append(("batch_size", f"{len(batches)} sizes for {workers} workers"))
-    if (
-        not wrong
-        and workers > 1
-        and not disturbed
-        and not backups
-        and table["min_workers"] == workers
-        and not table["allow_even"]
-        and not shows_wrong_weighting(
-            sizes, batches, table["data_policy"], steps=table["steps"], micro=table["micro_batch_size"]
-        )
-    ):
-        wrong.append(_even(table, batches))
+        errors.append(("batch_size", f"{len(batches)} sizes for {workers} workers"))
+    if not errors and not disturbed and _is_too_even(table, batches):
+        errors.append(_too_even_error(table, batches))
     if backups >= workers:
-        wrong.append(("backup_workers", f"must be less than the number of workers ({backups} of {workers})"))
+        errors.append(("backup_workers", f"must be less than the number of workers ({backups} of {workers})"))
     if table["min_workers"] > workers:
-        wrong.append(("min_workers", f"at most the number of workers ({workers})"))
-    return wrong
+        errors.append(("min_workers", f"at most the number of workers ({workers})"))
+    return errors
 
 
-def _even(table: Mapping[str, Any], batches: Sequence[int]) -> tuple[str, str]:
-    """Return the error for a job that could show no wrong weighting: at the field that cures it, with what would."""
+def _is_too_even(table: Mapping[str, Any], batches: Sequence[int]) -> bool:
+    """Return whether to refuse a job without faults because it could not expose a wrong weighting."""
+    workers = len(batches)
+    if workers <= 1 or table["allow_even"]:
+        return False
+    if table["backup_workers"] or table["min_workers"] != workers:
+        # The job can continue without a worker, which exposes an outdated divisor. That needs no
+        # injected fault: a late heartbeat is enough.
+        return False
+    return not shows_wrong_weighting(
+        table["shard_sizes"], batches, table["data_policy"], steps=table["steps"], micro=table["micro_batch_size"]
+    )
+
+
+def _too_even_error(table: Mapping[str, Any], batches: Sequence[int]) -> tuple[str, str]:
+    """Return the error for a job that is too even, pointing at the field that the user should change."""
     sizes, policy, samples, steps = (table[field] for field in ("shard_sizes", "data_policy", "samples", "steps"))
     if steps and shows_wrong_weighting(sizes, batches, policy):
-        field, cure = "steps", "more steps"
+        field = "steps"
+        remedy = "more steps"
     elif policy == "own":
-        field, cure = "shard_sizes", "uneven shards"
+        field = "shard_sizes"
+        remedy = "uneven shards"
     else:
-        field, cure = "samples", f"another number of samples than {samples}"
+        field = "samples"
+        remedy = f"another number of samples than {samples}"
     rule = "every step has full batches of one size from all workers, so no wrong weighting could show; "
-    return field, f"{rule}{cure} would show it, and allow_even = true only switches this check off"
+    return field, f"{rule}{remedy} would show it, and allow_even = true only switches this check off"

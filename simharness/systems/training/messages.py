@@ -1,4 +1,12 @@
-"""The messages between processes, as values (design, section 6). `wire` encodes them."""
+"""The messages between the workers of a training job and their coordinator, the hub.
+
+Every worker sends `Heartbeat`s. In a ring, the hub announces the members with a `View`. In each step
+the members exchange `Chunk`s, report `Ready`, and wait for `StepCommit`. With a parameter server, a
+step is one `Params` to each member and one `Push` back.
+
+A field called `base` is the digest of the state from which the step starts. A field called `reduction`
+is the digest of the step's contributions and summed gradient. `wire` has the binary encoding.
+"""
 
 from typing import Final, NamedTuple
 
@@ -7,36 +15,43 @@ import msgspec
 from simharness.systems.training.plan import Member
 
 HUB: Final = 0xFFFF
-"""The hub's sender index; a worker's is its place among the worker ids in ascending order."""
+"""The hub's sender index. Workers are numbered from 0, in the order of their ids."""
 
 FRESH: Final = 1
-"""Flag of a VIEW: nothing is committed in this generation yet, so `digest` is that of the state itself, and `last_view` is 0."""
+"""A `View` flag: nothing has been committed in this generation yet."""
 
 LEAVING: Final = 1
-"""Flag of a HEARTBEAT: the worker was told to end, and waits until the hub has no use for it."""
+"""A `Heartbeat` flag: the worker was asked to stop, and waits until the hub no longer needs it."""
 
 LEFT: Final = 2
-"""Flag of a HEARTBEAT: the worker ends now. The hub allows it with this flag; a worker that gets no answer decides by itself."""
+"""A `Heartbeat` flag: the hub permits the worker to stop, or the worker stops for lack of an answer."""
 
 
 class Header(NamedTuple):
-    """Where the sender stands. In a READY the flags carry the epoch of the step, modulo 2**16, in a CHUNK its phase and round."""
+    """Identifies the sender, and the attempt at a step that a message belongs to.
+
+    Keep the first three fields in this order: `head[:3]` is compared to find the newer attempt.
+    """
 
     generation: int
+    """Grows with each rollback."""
     view: int
+    """Grows whenever the hub issues a list of members."""
     step: int
     incarnation: int
+    """Grows with each restart of the sender."""
     sender: int
     flags: int = 0
+    """One of the flags above, the epoch modulo 2**16 in a `Ready`, or `round_flags` in a `Chunk`."""
 
 
 def round_flags(phase: int, number: int) -> int:
-    """Return the flags of a CHUNK: what is seen of a delivery is the header alone, and it says how far a reduction has come."""
+    """Pack a chunk's phase and round number into flags, because a trace records only the header."""
     return phase << 8 | number
 
 
 class Holding(NamedTuple):
-    """A state by name: generation, step and digest."""
+    """Identifies a state that a process holds."""
 
     generation: int
     step: int
@@ -44,7 +59,7 @@ class Holding(NamedTuple):
 
 
 class Contribution(NamedTuple):
-    """A worker's gradient sum in one step: `seq` counts the gradients of its incarnation."""
+    """Identifies a worker's gradient in a step. `seq` numbers the gradients of one incarnation."""
 
     worker: int
     incarnation: int
@@ -53,9 +68,9 @@ class Contribution(NamedTuple):
 
 
 class Heartbeat(msgspec.Struct, frozen=True, gc=False):
-    """Worker to hub, each tick: what it holds, live and on disk, and where it is in its step.
+    """Worker to hub, on each tick: the worker's progress, and its states in memory and on disk.
 
-    The hub returns those of a worker that leaves.
+    The hub answers a leaving worker by echoing its heartbeat.
     """
 
     head: Header
@@ -66,7 +81,12 @@ class Heartbeat(msgspec.Struct, frozen=True, gc=False):
 
 
 class View(msgspec.Struct, frozen=True, gc=False):
-    """Hub to worker: who trains from `head.step` on, what was committed last, and who has the state to give."""
+    """Hub to ring worker: the members that train from `head.step` on.
+
+    `last_view`, `last_step` and `digest` identify the last committed reduction, for a member that
+    missed the commit. With the flag `FRESH` there is none, and `digest` identifies the starting state.
+    A member that lacks the current state fetches it from the worker `donor`.
+    """
 
     head: Header
     last_view: int
@@ -77,9 +97,10 @@ class View(msgspec.Struct, frozen=True, gc=False):
 
 
 class Chunk(msgspec.Struct, frozen=True, gc=False):
-    """Worker to successor: a part of the sum, and the contributions that are in it, so that divisor and data cannot part.
+    """Worker to successor: slice number `index` of the gradient sum.
 
-    They are passed on as they travel (`contributions_bytes`): workers on the way do not decode them.
+    The contributions travel with the sum, so that the divisor always matches the data. They stay
+    encoded (see `wire.contributions_bytes`), because workers along the ring only concatenate them.
     """
 
     head: Header
@@ -91,7 +112,7 @@ class Chunk(msgspec.Struct, frozen=True, gc=False):
 
 
 class ChunkRequest(msgspec.Struct, frozen=True, gc=False):
-    """Worker to predecessor: the chunk of this round has not come."""
+    """Worker to predecessor: resend the chunk of this round."""
 
     head: Header
     phase: int
@@ -99,7 +120,7 @@ class ChunkRequest(msgspec.Struct, frozen=True, gc=False):
 
 
 class Ready(msgspec.Struct, frozen=True, gc=False):
-    """Worker to hub: the reduction of this step is whole here and can be applied to the state `base`."""
+    """Worker to hub: the worker has the complete sum, and is prepared to apply it."""
 
     head: Header
     reduction: bytes
@@ -108,7 +129,7 @@ class Ready(msgspec.Struct, frozen=True, gc=False):
 
 
 class StepCommit(msgspec.Struct, frozen=True, gc=False):
-    """Hub to member: the step is decided."""
+    """Hub to member: the step is committed, so apply the prepared update."""
 
     head: Header
     reduction: bytes
@@ -122,7 +143,7 @@ class Suspect(msgspec.Struct, frozen=True, gc=False):
 
 
 class StateRequest(msgspec.Struct, frozen=True, gc=False):
-    """Worker to donor: the state of `head.step` is wanted."""
+    """Worker to donor: send the state of `head.step`."""
 
     head: Header
 

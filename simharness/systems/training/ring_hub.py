@@ -1,12 +1,20 @@
-"""The hub of a ring: it holds membership and the commit log, and no vector (T3)."""
+"""The coordinator of ring training. It sees only digests, never weights or gradients.
+
+The members sum their gradients among themselves (see `ring`) and report `Ready`. When all have done so,
+the hub commits the step. The state lives only on the workers, so each view names a donor from which
+the other members can fetch it. If no worker has the state any more, the hub rolls the job back.
+
+`Hub` handles membership. As there, an attempt is (generation, view, step). These are the first three
+fields of a message header, of the journal's last commit, and of a worker's position.
+"""
 
 from collections.abc import Sequence
 from typing import Any
 
 from simharness.systems.training.admission import Culprits
 from simharness.systems.training.events import TrainingAbort, TrainRollback
-from simharness.systems.training.hub import Heard, Hub, HubPhase
-from simharness.systems.training.job import Job, over
+from simharness.systems.training.hub import Hub, HubPhase, WorkerStatus
+from simharness.systems.training.job import Job, has_elapsed
 from simharness.systems.training.messages import FRESH, Header, Holding, Message, Ready, StepCommit, Suspect, View
 from simharness.systems.training.plan import Member
 from simharness.systems.training.ring import Phase
@@ -14,180 +22,214 @@ from simharness.systems.training.storage import CheckpointDisk
 
 
 class RingHub(Hub):
-    """Commits a step when every member of the view has the same reduction of it ready."""
+    """Coordinates the two-phase commit of each step, and recovers from the loss of the state."""
 
     def __init__(self, job: Job, disk: CheckpointDisk) -> None:
         super().__init__(job, disk)
         self._ready: dict[int, Ready] = {}
+        """The members' votes for the current attempt. Each commit and each new view clears them."""
         self._donor = 0
-        self._recover_ns = 0
+        self._recovering_since_ns = 0
+        """When the hub entered the RECOVER phase."""
 
-    def _message(self, message: Message, now_ns: int) -> None:
+    def _on_message(self, message: Message, now_ns: int) -> None:
         if isinstance(message, Ready):
             self._on_ready(message, now_ns)
         elif isinstance(message, Suspect):
             self._on_suspect(message, now_ns)
         else:
-            super()._message(message, now_ns)
+            super()._on_message(message, now_ns)
 
-    # --- commits ----------------------------------------------------------------------------------------------------
+    # Commits
 
     def _on_ready(self, ready: Ready, now_ns: int) -> None:
-        head, last = ready.head, self.journal.last
-        why = self._why_not(head)
+        head = ready.head
+        last_commit = self.journal.last
+        why = self._check_header(head)
         if why is None:
             self._ready[head.sender] = ready
-            self._advance(now_ns)
+            self._advance_step(now_ns)
         elif (
-            last is not None
-            and head[:3] == last[:3]
-            and self._job.includes(last.members, head.sender, head.incarnation)
+            last_commit is not None
+            and head[:3] == last_commit[:3]
+            and self._job.includes(last_commit.members, head.sender, head.incarnation)
         ):
-            self._send(head.sender, self._commit_message(head, last.reduction))  # it missed the commit
+            self._send(head.sender, self._commit_message(head, last_commit.reduction))  # it missed the commit
         else:
             self._reject(self.step, head, why)
-            if self.phase is HubPhase.OPEN and head.sender in self._heard:
-                self._tell(head.sender, now_ns)
+            if self.phase is HubPhase.OPEN and head.sender in self._statuses:
+                self._send_view(head.sender, now_ns)
 
     def _commit_message(self, header: Header, reduction: bytes) -> StepCommit:
         """Return the commit of the step that `header` names."""
-        return StepCommit(
-            self._head()._replace(generation=header.generation, view=header.view, step=header.step), reduction
-        )
+        head = self._make_header()._replace(generation=header.generation, view=header.view, step=header.step)
+        return StepCommit(head, reduction)
 
-    def _advance(self, now_ns: int) -> None:
-        """Commit if every worker is ready; a commit opens the next step, so it waits for the pace."""
+    def _advance_step(self, now_ns: int) -> None:
+        """Commit once all members are ready. A commit starts the next step, so `pace_ns` can delay it."""
         if len(self._ready) < len(self.members) or now_ns < (self.step + 1) * self._config.pace_ns:
             return
-        first = self._ready[self.members[0].worker]
-        others = {(ready.reduction, ready.base, ready.contributions) for ready in self._ready.values()}
-        if self._config.guards and len(others) > 1:
-            raise TrainingAbort("ready", f"the members prepared {len(others)} different reductions of step {self.step}")
-        message = self._commit_message(self._head(), first.reduction)
-        count = sum([each.samples for each in first.contributions])
-        self._commit(first.reduction, first.base, first.head.flags, first.contributions, count=count)
+        vote = self._ready[self.members[0].worker]
+        distinct_votes = {(ready.reduction, ready.base, ready.contributions) for ready in self._ready.values()}
+        if self._config.guards and len(distinct_votes) > 1:
+            raise TrainingAbort(
+                "ready", f"the members prepared {len(distinct_votes)} different reductions of step {self.step}"
+            )
+        message = self._commit_message(self._make_header(), vote.reduction)
+        count = sum([contribution.samples for contribution in vote.contributions])
+        epoch = vote.head.flags
+        self._commit(vote.reduction, vote.base, epoch, vote.contributions, count=count)
         self._ready = {}
         self._start_deadline(now_ns)
         for member in self.members:
             self._send(member.worker, message)
-        self._renew(now_ns)
+        self._apply_joins_and_leaves(now_ns)
 
     def _in_step(self) -> bool:
         return not self._job.finished(self.step)
 
-    # --- views ------------------------------------------------------------------------------------------------------
+    # Views
 
-    def _opened(self, now_ns: int) -> None:
+    def _on_view_formed(self, now_ns: int) -> None:
         self._ready = {}
         self._donor = self._holders([member.worker for member in self.members])[0]
         self._start_deadline(now_ns)
         for member in self.members:
-            self._tell(member.worker, now_ns)
+            self._send_view(member.worker, now_ns)
 
     def _remind(self, worker: int, now_ns: int) -> None:
-        if self._heard[worker].position[:2] < self._told[:2]:  # who missed a commit alone asks for it
-            self._tell(worker, now_ns)
+        # Compare only generation and view. A worker that merely missed a commit repeats its `Ready`.
+        if self._statuses[worker].position[:2] < self._announced_attempt[:2]:
+            self._send_view(worker, now_ns)
 
-    def _tell(self, worker: int, now_ns: int) -> None:
-        self._heard[worker].told_ns = now_ns
-        fresh, last = self.journal.fresh, self.journal.last
-        if fresh is not None:
-            view = View(self._head(FRESH), 0, self.step, fresh, self._donor, self.members)
+    def _send_view(self, worker: int, now_ns: int) -> None:
+        self._statuses[worker].told_ns = now_ns
+        start_digest = self.journal.fresh
+        last_commit = self.journal.last
+        if start_digest is not None:
+            view = View(self._make_header(FRESH), 0, self.step, start_digest, self._donor, self.members)
         else:
-            assert last is not None, "a state that is not fresh comes from a commit"
-            view = View(self._head(), last.view, last.step, last.reduction, self._donor, self.members)
+            assert last_commit is not None, "a state that is not fresh comes from a commit"
+            view = View(
+                self._make_header(),
+                last_commit.view,
+                last_commit.step,
+                last_commit.reduction,
+                self._donor,
+                self.members,
+            )
         self._send(worker, view)
 
-    def _needs(self, worker: int) -> bool:
-        """Also keep a worker that has not applied the last commit. Its checkpoint may be the only one of that step."""
-        last = self.journal.last
-        return super()._needs(worker) or (last is not None and self._heard[worker].position[:3] == last[:3])
+    def _still_needs(self, worker: int) -> bool:
+        """Also keep a worker that has yet to apply the last commit, since no other may save that step."""
+        last_commit = self.journal.last
+        return super()._still_needs(worker) or (
+            last_commit is not None and self._statuses[worker].position[:3] == last_commit[:3]
+        )
 
-    # --- failures ---------------------------------------------------------------------------------------------------
+    # Failures
 
     def _on_suspect(self, message: Suspect, now_ns: int) -> None:
-        """Abort the step before its deadline if a member reports a broken link (ruling G3)."""
-        if self.phase is not HubPhase.OPEN or self._why_not(message.head) is not None or not self._in_step():
+        """Abort the step before its deadline if the heartbeats confirm a report of a broken link."""
+        if self.phase is not HubPhase.OPEN or self._check_header(message.head) is not None or not self._in_step():
             return
         # A worker that is cut off breaks two links. Both together show which worker it is.
-        links = [
-            link
-            for link in self._awaited()
-            if len(link) > 1 and all(over(now_ns, self._heard[end].moved_ns, self._config.retry_ns) for end in link)
-        ]
-        if (message.head.sender, message.peer) in links:
-            self._replace(links, now_ns, "evicted")
+        stalled_links = []
+        for workers in self._find_blockers():
+            is_link = len(workers) > 1
+            if is_link and all(
+                has_elapsed(now_ns, self._statuses[end].moved_ns, self._config.retry_ns) for end in workers
+            ):
+                stalled_links.append(workers)
+        if (message.head.sender, message.peer) in stalled_links:
+            self._replace_culprits(stalled_links, now_ns, "evicted")
 
-    def _awaited(self) -> list[Culprits]:
-        """Return the causes of the wait. A member that waits for a slower predecessor is none."""
-        awaited: list[Culprits] = []
+    def _find_blockers(self) -> list[Culprits]:
+        """Return the members `(worker,)` and links `(waiting, awaited)` that hold up the step.
+
+        A member that is only waiting for a slower predecessor is not among them.
+        """
+        blockers: list[Culprits] = []
         for index, (worker, _) in enumerate(self.members):
-            position, before = self._heard[worker].position, self.members[index - 1].worker
+            position = self._statuses[worker].position
+            predecessor = self.members[index - 1].worker
             if worker in self._ready:
                 continue
-            phase = position[3] if position[:3] == self._told else Phase.IDLE
+            generation, view, step, phase, _ = position
+            if (generation, view, step) != self._announced_attempt:
+                phase = Phase.IDLE
             if phase == Phase.NEED_STATE:
-                awaited.append((worker, self._donor))
+                blockers.append((worker, self._donor))
             elif phase not in (Phase.SCATTER, Phase.GATHER):
-                awaited.append((worker,))
-            elif self._heard[before].position >= position:  # so it has sent the chunk
-                awaited.append((worker, before))
-        return awaited
+                blockers.append((worker,))
+            elif self._statuses[predecessor].position >= position:
+                # The predecessor has reached this round, so it has sent the chunk.
+                blockers.append((worker, predecessor))
+        return blockers
 
-    # --- whose state ------------------------------------------------------------------------------------------------
+    # Finding the state, and rolling back
 
     def _has_state(self, workers: Sequence[int]) -> bool:
-        return any(self._holds(worker) for worker in workers)
+        return any(self._holds_state(worker) for worker in workers)
 
-    def _recover(self, candidates: Sequence[int], now_ns: int) -> bool:
-        """Without a donor, wait and then roll back to the newest state that there is (design, section 10)."""
+    def _recover_state(self, candidates: Sequence[int], now_ns: int) -> bool:
+        """Return whether there is a donor. If none appears within `recover_wait_ns`, roll back."""
         if self._donors(candidates):
             return True
         if self.phase is not HubPhase.RECOVER:
-            self._recover_ns = now_ns
+            self._recovering_since_ns = now_ns
             return False
-        return over(now_ns, self._recover_ns, self._config.recover_wait_ns) and self._roll_back(candidates)
+        if not has_elapsed(now_ns, self._recovering_since_ns, self._config.recover_wait_ns):
+            return False
+        return self._roll_back(candidates)
 
     def _holders(self, candidates: Sequence[int]) -> list[int]:
-        """Return who has the state of the step, or can reach it by the commit that it prepared."""
-        return [worker for worker in candidates if self._holds(worker)]
+        return [worker for worker in candidates if self._holds_state(worker)]
 
-    def _holds(self, worker: int) -> bool:
-        heard, fresh, last = self._heard[worker], self.journal.fresh, self.journal.last
-        if fresh is not None:
-            same = [held for held in (heard.live, heard.disk) if (held.step, held.digest) == (self.step, fresh)]
-            return bool(same) or not self.step  # rule 10.3: state 0 is a function of the scenario
-        if (self.journal.generation, self.step) in (heard.live[:2], heard.disk[:2]):
-            return True
-        return last is not None and Member(worker, heard.incarnation) in last.members
+    def _holds_state(self, worker: int) -> bool:
+        """Return whether a worker can provide the state from which the current step starts."""
+        status = self._statuses[worker]
+        start_digest = self.journal.fresh
+        last_commit = self.journal.last
+        states = (status.live, status.disk)
+        if start_digest is not None:
+            if self.step == 0:
+                return True  # every worker can compute the initial state
+            # This generation has no commit yet, so a copy may still carry an older generation.
+            return any(held.step == self.step and held.digest == start_digest for held in states)
+        for held in states:
+            if held.generation == self.journal.generation and held.step == self.step:
+                return True
+        # A member of the last commit has prepared that update, and applies it when it gets the view.
+        return last_commit is not None and Member(worker, status.incarnation) in last_commit.members
 
     def _donors(self, candidates: Sequence[int]) -> list[int]:
-        """Return the workers from whose state the job can continue. One is enough."""
+        """Return the workers from whose state the job can continue. A planted bug overrides this."""
         return self._holders(candidates)
 
-    def _newest(self, offers: Sequence[tuple[int, Holding]]) -> Holding:
+    def _choose_rollback_target(self, offers: Sequence[tuple[int, Holding]]) -> Holding:
         return max((offer for _, offer in offers), key=lambda offer: offer.step)
 
     def _roll_back(self, candidates: Sequence[int]) -> bool:
-        """Begin a generation with the newest state on the lineage that a candidate has."""
-        offers = [(worker, offer) for worker in candidates for offer in self._offers(self._heard[worker])]
+        """Begin a generation from the candidates' newest usable state. Return False if there is none."""
+        offers = [(worker, offer) for worker in candidates for offer in self._usable_states(self._statuses[worker])]
         if not offers:
             return False
-        chosen = self._newest(offers)
+        chosen = self._choose_rollback_target(offers)
         self.journal.roll_back(chosen.step, chosen.digest)
-        shown: list[list[str | int]] = [
-            [self._job.name(worker), self._heard[worker].incarnation, held.generation, held.step, held.digest.hex()]
+        offer_records: list[list[str | int]] = [
+            [self._job.name(worker), self._statuses[worker].incarnation, held.generation, held.step, held.digest.hex()]
             for worker, held in offers
         ]
-        self._out.append(TrainRollback(self.journal.generation, chosen.step, chosen.digest.hex(), shown))
+        self._out.append(TrainRollback(self.journal.generation, chosen.step, chosen.digest.hex(), offer_records))
         return True
 
-    def _offers(self, heard: Heard) -> list[Holding]:
-        """Return the states of a candidate whose digests the journal knows."""
-        states = (Holding(0, 0, self._job.start_digest), heard.disk, heard.live)
+    def _usable_states(self, status: WorkerStatus) -> list[Holding]:
+        """Return a worker's states that are usable for a rollback: those whose digests the journal knows."""
+        states = (Holding(0, 0, self._job.start_digest), status.disk, status.live)
         return [held for held in states if self.journal.known.get(held.step) == held.digest]
 
     def snapshot(self) -> dict[str, Any]:
-        """Return the hub's state, with the donor and who is ready."""
+        """Add the donor and the ready members to the hub's snapshot."""
         ready = [self._job.name(worker) for worker in sorted(self._ready)]
         return super().snapshot() | {"donor": self._job.name(self._donor), "ready": ready}

@@ -1,4 +1,8 @@
-"""The state of training: what a step reads and replaces, its digests, and its form on disk."""
+"""The training state, its digests, and the checkpoint format.
+
+A state has three parts: the weights, the momentum, and a cursor that says how far the job has come
+through its data. Processes compare states by exchanging digests instead of whole vectors.
+"""
 
 import hashlib
 import struct
@@ -7,20 +11,24 @@ from typing import Final, NamedTuple
 
 import msgspec
 
-from simharness.systems.training.float_arithmetic import BYTES
+from simharness.systems.training.float_arithmetic import FLOAT_BYTES
 
 DIGEST_BYTES: Final = 16
 NO_DIGEST: Final = bytes(DIGEST_BYTES)
-_FORM: Final = struct.Struct("<IIIII")
+_CHECKPOINT_HEADER: Final = struct.Struct("<IIIII")
+"""Step, generation, epoch, number of samples, and vector length."""
 
 
 def digest(*parts: bytes) -> bytes:
-    """Return BLAKE2b with 128 bits of the parts, one after another."""
+    """Return the 128-bit BLAKE2b digest of the concatenated parts."""
     return hashlib.blake2b(b"".join(parts), digest_size=DIGEST_BYTES).digest()
 
 
 class StateDigests(NamedTuple):
-    """One digest a part, so that a divergence says which part diverged. The generation is in none of them."""
+    """A digest for each part of a state, so that a report can say which part diverged.
+
+    The generation is not hashed, so a state keeps its digests when the job rolls back to it.
+    """
 
     weights: bytes
     momentum: bytes
@@ -28,23 +36,25 @@ class StateDigests(NamedTuple):
 
     @property
     def whole(self) -> bytes:
-        """The digest that names a state on the wire and in records (`base`): of the three digests in order."""
+        """The combined digest that identifies the state. Messages and records call it `base`."""
         return digest(*self)
 
     def hex(self) -> list[str]:
-        """Return the three as hex."""
+        """Return the three digests as hex strings."""
         return [self.weights.hex(), self.momentum.hex(), self.cursor.hex()]
 
 
 class TrainState(msgspec.Struct, frozen=True, kw_only=True, gc=False):
-    """State number `step`: what `step` updates have made of state 0. Vectors are little-endian float64."""
+    """The state after `step` updates. The vectors are little-endian float64."""
 
     step: int
     generation: int
+    """The number of rollbacks that the job had gone through when the state was computed or restored."""
     epoch: int
     consumed: int
     """Bit i is set: sample i has contributed in `epoch`."""
     samples: int
+    """The size of the data set, and so the number of bits in `consumed`."""
     weights: bytes
     momentum: bytes
 
@@ -54,7 +64,7 @@ class TrainState(msgspec.Struct, frozen=True, kw_only=True, gc=False):
 
     @lru_cache(maxsize=1)  # noqa: B019  # the workers of a ring reach the same state one after the other
     def digests(self) -> StateDigests:
-        """Return the digests of the three parts; that of the cursor is of step, epoch (u32 each) and bitmap."""
+        """Hash the three parts. The cursor consists of the step, the epoch and the bitmap."""
         cursor = struct.pack("<II", self.step, self.epoch) + self.bitmap()
         return StateDigests(digest(self.weights), digest(self.momentum), digest(cursor))
 
@@ -72,10 +82,12 @@ def mask(ids: tuple[int, ...]) -> int:
 
 
 def to_bytes(state: TrainState) -> bytes:
-    """Return the checkpoint form: numbers, bitmap, weights, momentum, and a digest of all of it at the end."""
+    """Encode a checkpoint: header, bitmap, weights, momentum, and a checksum of them all."""
     body = b"".join(
         (
-            _FORM.pack(state.step, state.generation, state.epoch, state.samples, len(state.weights) // BYTES),
+            _CHECKPOINT_HEADER.pack(
+                state.step, state.generation, state.epoch, state.samples, len(state.weights) // FLOAT_BYTES
+            ),
             state.bitmap(),
             state.weights,
             state.momentum,
@@ -85,18 +97,19 @@ def to_bytes(state: TrainState) -> bytes:
 
 
 def from_bytes(data: bytes) -> TrainState | None:
-    """Read a checkpoint; None if it is torn or is none."""
-    body, check = data[:-DIGEST_BYTES], data[-DIGEST_BYTES:]
-    if len(body) < _FORM.size or digest(body) != check:
+    """Decode a checkpoint, or return None if the data is truncated or corrupt."""
+    body = data[:-DIGEST_BYTES]
+    checksum = data[-DIGEST_BYTES:]
+    if len(body) < _CHECKPOINT_HEADER.size or digest(body) != checksum:
         return None
-    step, generation, epoch, samples, entries = _FORM.unpack_from(body)
-    at = _FORM.size + (samples + 7) // 8
+    step, generation, epoch, samples, entries = _CHECKPOINT_HEADER.unpack_from(body)
+    weights_start = _CHECKPOINT_HEADER.size + (samples + 7) // 8
     return TrainState(
         step=step,
         generation=generation,
         epoch=epoch,
-        consumed=int.from_bytes(body[_FORM.size : at], "little"),
+        consumed=int.from_bytes(body[_CHECKPOINT_HEADER.size : weights_start], "little"),
         samples=samples,
-        weights=body[at : at + BYTES * entries],
-        momentum=body[at + BYTES * entries :],
+        weights=body[weights_start : weights_start + FLOAT_BYTES * entries],
+        momentum=body[weights_start + FLOAT_BYTES * entries :],
     )

@@ -1,8 +1,12 @@
-"""The disk of a process: the count of its starts, its checkpoint, and the journal of a hub.
+"""Durable storage for training processes: atomic files, the start count, and the hub's journal.
 
-The hub writes and syncs each entry of its journal before it sends a message that depends on it (design, section 7). The journal
-consists of segments, `journal.000000` and following. Each is a sequence of entries: length, checksum, body. A segment that a power
-loss has torn ends at its last whole entry; the next incarnation begins a new segment.
+The journal is a write-ahead log. The hub syncs each entry before it sends a message that depends on
+it. An entry records a view (a numbered list of members), the commit of a step, or a rollback, which
+begins a new generation.
+
+The log is split into segments, `journal.000000` and so on. Each entry is framed by its length and a
+checksum. A power loss can tear the end of a segment, so reading stops at the first damaged entry, and
+a restarted hub always begins a new segment.
 """
 
 import struct
@@ -16,18 +20,26 @@ from simharness.systems.training.state import DIGEST_BYTES, digest
 
 _INCARNATION: Final = "incarnation"
 CHECKPOINT: Final = "checkpoint"
-_PREFIX: Final = "journal."
+_SEGMENT_PREFIX: Final = "journal."
 _SEGMENT_BYTES: Final = 1 << 16
-_CHECK_BYTES: Final = 4
-_FRAME: Final = struct.Struct(f"<H{_CHECK_BYTES}s")
-_MEMBER: Final = struct.Struct("<HI")
-_COMMIT: Final = struct.Struct(f"<cIII{DIGEST_BYTES}s{DIGEST_BYTES}s")
-_VIEW: Final = struct.Struct("<cII")
-_ROLLBACK: Final = struct.Struct(f"<cII{DIGEST_BYTES}s")
+_CHECKSUM_BYTES: Final = 4
+_FRAME: Final = struct.Struct(f"<H{_CHECKSUM_BYTES}s")  # body length, checksum
+_MEMBER: Final = struct.Struct("<HI")  # worker, incarnation
+
+# A body starts with its tag. Views and commits are followed by their members.
+_VIEW_TAG: Final = b"V"
+COMMIT_TAG: Final = b"C"
+_ROLLBACK_TAG: Final = b"R"
+_VIEW: Final = struct.Struct("<cII")  # tag, generation, view
+_COMMIT: Final = struct.Struct(f"<cIII{DIGEST_BYTES}s{DIGEST_BYTES}s")  # tag, generation, view, step, reduction, base
+_ROLLBACK: Final = struct.Struct(f"<cII{DIGEST_BYTES}s")  # tag, generation, step, base
 
 
 class CheckpointDisk(Protocol):
-    """A flat directory. Data is durable after `sync` of the file and `sync_dir`; a missing name is FileNotFoundError."""
+    """A flat directory. A new file is durable after both `sync` and `sync_dir`.
+
+    Reading or deleting a missing file raises `FileNotFoundError`.
+    """
 
     def list(self) -> tuple[str, ...]:
         """Return every name, sorted."""
@@ -45,24 +57,24 @@ class CheckpointDisk(Protocol):
         """Make names durable."""
 
     def rename(self, name: str, new: str) -> None:
-        """Rename a file, in place of one that has the new name."""
+        """Rename a file, replacing any file that has the new name."""
 
     def unlink(self, name: str) -> None:
-        """Take a name away."""
+        """Delete a file."""
 
 
-def put(disk: CheckpointDisk, name: str, data: bytes) -> None:
-    """Replace a file whole and durably."""
-    fresh = f"{name}.tmp"
+def write_atomically(disk: CheckpointDisk, name: str, data: bytes) -> None:
+    """Replace a file atomically and durably."""
+    temporary = f"{name}.tmp"
     with suppress(FileNotFoundError):
-        disk.unlink(fresh)
-    disk.write(fresh, data)
-    disk.sync(fresh)
-    disk.rename(fresh, name)
+        disk.unlink(temporary)
+    disk.write(temporary, data)
+    disk.sync(temporary)
+    disk.rename(temporary, name)
     disk.sync_dir()
 
 
-def get(disk: CheckpointDisk, name: str) -> bytes | None:
+def read_if_exists(disk: CheckpointDisk, name: str) -> bytes | None:
     """Return the content of a file, or None if there is none."""
     try:
         return disk.read(name)
@@ -71,9 +83,9 @@ def get(disk: CheckpointDisk, name: str) -> bytes | None:
 
 
 def next_incarnation(disk: CheckpointDisk) -> int:
-    """Count one start more, and return how many there were."""
-    number = int.from_bytes(get(disk, _INCARNATION) or b"", "little") + 1
-    put(disk, _INCARNATION, number.to_bytes(4, "little"))
+    """Increment the start count on the disk and return it. The first start is number 1."""
+    number = int.from_bytes(read_if_exists(disk, _INCARNATION) or b"", "little") + 1
+    write_atomically(disk, _INCARNATION, number.to_bytes(4, "little"))
     return number
 
 
@@ -88,93 +100,110 @@ class LastCommit(NamedTuple):
 
 
 class Journal:
-    """The durable state of a hub: its views, its generation, its commits and the digests of the states that they started from.
+    """The hub's log, and the state that results from replaying it.
+
+    Only `_apply_entry` changes the public attributes, so a restart rebuilds the same values.
+    `step` is the next step to commit. `generation` and `view` never decrease.
 
     Args:
-        disk: The disk with the journal. Existing segments are read at the start; later entries are appended.
-        guards: Stop if an entry would go backwards.
-        start: The digest of state 0, which every process can compute (design, rule 10.3).
+        disk: The hub's disk. The constructor replays the segments on it.
+        guards: Whether to raise `TrainingAbort` for an entry that goes backwards.
+        start: The digest of the initial state.
     """
 
     def __init__(self, disk: CheckpointDisk, *, guards: bool, start: bytes) -> None:
-        self._disk, self._guards = disk, guards
+        self._disk = disk
+        self._guards = guards
         self.generation = self.view = self.step = 0
         self.last: LastCommit | None = None
         self.fresh: bytes | None = start
-        """The digest of the state of `step` if this generation has no commit yet."""
+        """The digest of the generation's starting state, or None once the generation has a commit."""
         self.known: dict[int, bytes] = {0: start}
-        """Step -> digest of that state, in the current chain of commits. The state after the newest commit is missing."""
-        segments = [name for name in disk.list() if name.startswith(_PREFIX)]
+        """By step, the digest of each state that no rollback has undone.
+
+        A commit names only the state that it starts from, so the result of the last commit is missing.
+        """
+        segments = [name for name in disk.list() if name.startswith(_SEGMENT_PREFIX)]
         for name in segments:
-            for body in _entries(disk.read(name)):
-                self._take(body)
-        self._number = len(segments)
-        self._size = _SEGMENT_BYTES
+            for body in _read_entries(disk.read(name)):
+                self._apply_entry(body)
+        self._next_segment = len(segments)
+        # Pretend that the segment is full, so that the first entry begins a new one.
+        self._segment_size = _SEGMENT_BYTES
 
     def issue(self, members: Sequence[Member]) -> None:
-        """Take the next view number."""
-        self._append(_VIEW.pack(b"V", self.generation, self.view + 1) + _packed(members))
+        """Log a view with the next view number."""
+        self._append(_VIEW.pack(_VIEW_TAG, self.generation, self.view + 1) + _pack_members(members))
 
     def commit(self, reduction: bytes, base: bytes, members: Sequence[Member]) -> None:
-        """Commit the present step in the present view: it goes from state `base` on."""
-        body = _COMMIT.pack(b"C", self.generation, self.view, self.step, reduction, base) + _packed(members)
+        """Commit the current step, given the digests of its gradient sum and of its starting state."""
+        body = _COMMIT.pack(COMMIT_TAG, self.generation, self.view, self.step, reduction, base) + _pack_members(members)
         self._append(body)
 
     def roll_back(self, step: int, base: bytes) -> None:
-        """Begin the next generation with a state of the lineage."""
-        self._append(_ROLLBACK.pack(b"R", self.generation + 1, step, base))
+        """Begin the next generation from the state with this step and digest."""
+        self._append(_ROLLBACK.pack(_ROLLBACK_TAG, self.generation + 1, step, base))
 
     def _append(self, body: bytes, *, sync: bool = True) -> None:
-        self._take(body)
-        if self._size >= _SEGMENT_BYTES:
-            self._name, self._size = f"{_PREFIX}{self._number:06}", 0
-            self._number += 1
-        frame = _FRAME.pack(len(body), digest(body)[:_CHECK_BYTES]) + body
-        self._disk.write(self._name, frame, append=True)
+        """Apply an entry and write it. Only a planted bug turns `sync` off."""
+        self._apply_entry(body)
+        if self._segment_size >= _SEGMENT_BYTES:
+            self._segment_name = f"{_SEGMENT_PREFIX}{self._next_segment:06}"
+            self._segment_size = 0
+            self._next_segment += 1
+        frame = _FRAME.pack(len(body), digest(body)[:_CHECKSUM_BYTES]) + body
+        self._disk.write(self._segment_name, frame, append=True)
         if sync:
-            self._disk.sync(self._name)
-        if not self._size:
+            self._disk.sync(self._segment_name)
+        if self._segment_size == 0:  # a new file needs a durable directory entry too
             self._disk.sync_dir()
-        self._size += len(frame)
+        self._segment_size += len(frame)
 
-    def _take(self, body: bytes) -> None:
+    def _apply_entry(self, body: bytes) -> None:
         """Apply an entry, whether it was read or just written."""
-        if body.startswith(b"V"):
+        if body.startswith(_VIEW_TAG):
             _, generation, view = _VIEW.unpack_from(body)
-            self._forward("view", (generation, view), (self.generation, self.view + 1))
-            self.generation, self.view = generation, view
-        elif body.startswith(b"C"):
+            self._check_order("view", (generation, view), (self.generation, self.view + 1))
+            self.generation = generation
+            self.view = view
+        elif body.startswith(COMMIT_TAG):
             _, generation, view, step, reduction, base = _COMMIT.unpack_from(body)
-            self._forward("commit", (generation, view, step), (self.generation, self.view, self.step))
-            self.last = LastCommit(generation, view, step, reduction, _unpacked(body[_COMMIT.size :]))
-            self.known[step], self.step, self.fresh = base, step + 1, None
+            self._check_order("commit", (generation, view, step), (self.generation, self.view, self.step))
+            self.last = LastCommit(generation, view, step, reduction, _unpack_members(body[_COMMIT.size :]))
+            self.known[step] = base
+            self.step = step + 1
+            self.fresh = None
         else:
             _, generation, step, base = _ROLLBACK.unpack_from(body)
-            self._forward("generation", (generation,), (self.generation + 1,))
-            self.generation, self.step, self.fresh = generation, step, base
-            self.known = {at: known for at, known in self.known.items() if at < step} | {step: base}
+            self._check_order("generation", (generation,), (self.generation + 1,))
+            self.generation = generation
+            self.step = step
+            self.fresh = base
+            self.known = {earlier: state for earlier, state in self.known.items() if earlier < step}
+            self.known[step] = base
 
-    def _forward(self, what: str, entry: tuple[int, ...], due: tuple[int, ...]) -> None:
-        if self._guards and entry < due:
-            raise TrainingAbort("journal", f"a {what} goes back: {entry} after {due}")
+    def _check_order(self, entry_kind: str, entry: tuple[int, ...], expected: tuple[int, ...]) -> None:
+        if self._guards and entry < expected:
+            raise TrainingAbort("journal", f"a {entry_kind} goes back: {entry} after {expected}")
 
 
-def _entries(data: bytes) -> list[bytes]:
-    """Return the whole entries of a segment."""
-    entries, at = [], 0
-    while len(data) >= at + _FRAME.size:
-        length, check = _FRAME.unpack_from(data, at)
-        body = data[at + _FRAME.size : at + _FRAME.size + length]
-        if len(body) != length or digest(body)[:_CHECK_BYTES] != check:
+def _read_entries(data: bytes) -> list[bytes]:
+    """Return the bodies of a segment's entries, up to the first damaged one."""
+    entries = []
+    offset = 0
+    while len(data) >= offset + _FRAME.size:
+        length, checksum = _FRAME.unpack_from(data, offset)
+        body = data[offset + _FRAME.size : offset + _FRAME.size + length]
+        if len(body) != length or digest(body)[:_CHECKSUM_BYTES] != checksum:
             break
         entries.append(body)
-        at += _FRAME.size + length
+        offset += _FRAME.size + length
     return entries
 
 
-def _packed(members: Sequence[Member]) -> bytes:
+def _pack_members(members: Sequence[Member]) -> bytes:
     return b"".join([_MEMBER.pack(*member) for member in members])
 
 
-def _unpacked(data: bytes) -> tuple[Member, ...]:
+def _unpack_members(data: bytes) -> tuple[Member, ...]:
     return tuple([Member(*pair) for pair in _MEMBER.iter_unpack(data)])

@@ -1,4 +1,7 @@
-"""The entry point of data-parallel training."""
+"""Register the training system as a plugin.
+
+The entries are import paths, so that a module is loaded only when it is needed.
+"""
 
 from typing import Final
 

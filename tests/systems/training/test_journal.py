@@ -9,7 +9,7 @@ from simharness.systems.training.bugs.selection import with_bugs
 from simharness.systems.training.config import TrainingBug
 from simharness.systems.training.events import TrainingAbort
 from simharness.systems.training.plan import Member
-from simharness.systems.training.storage import Journal, get, next_incarnation, put
+from simharness.systems.training.storage import Journal, next_incarnation, read_if_exists, write_atomically
 
 START = b"0" * 16
 BOTH = (Member(0, 1), Member(1, 4))
@@ -114,10 +114,10 @@ def test_incarnations_grow() -> None:
     assert [next_incarnation(disk) for _ in range(3)] == [1, 2, 3]
     disk.power_cut()
     assert next_incarnation(disk) == 4
-    assert get(disk, "nothing") is None
-    put(disk, "file", b"old")
+    assert read_if_exists(disk, "nothing") is None
+    write_atomically(disk, "file", b"old")
     disk.write("file.tmp", b"ne")
     disk.power_cut()
-    assert get(disk, "file") == b"old"
-    put(disk, "file", b"new")
+    assert read_if_exists(disk, "file") == b"old"
+    write_atomically(disk, "file", b"new")
     assert disk.list() == ("file", "incarnation")

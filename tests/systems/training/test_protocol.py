@@ -4,7 +4,7 @@ import random
 
 import pytest
 
-from simharness.systems.training.config import runs
+from simharness.systems.training.config import split_evenly
 from simharness.systems.training.data import draw_data
 from simharness.systems.training.plan import Member
 from simharness.systems.training.state import TrainState, mask
@@ -32,7 +32,7 @@ def plain_run(world: World, steps: int) -> list[str]:
             total = plain.add_up([each for each, ids in zip(sums, step.batches, strict=True) if ids], config.entries)
         else:
             total, at = [], 0
-            for index, size in enumerate(runs(config.entries, len(members))):
+            for index, size in enumerate(split_evenly(config.entries, len(members))):
                 turned = [sums[(index + turn) % len(members)][at : at + size] for turn in range(len(members))]
                 total += plain.add_up(turned, size)
                 at += size

@@ -6,7 +6,7 @@ from simharness.systems.training.bugs.selection import BUG_CLASSES
 from simharness.systems.training.config import TrainingBug
 from simharness.systems.training.events import TrainView
 from simharness.systems.training.hub import Hub
-from simharness.systems.training.job import over
+from simharness.systems.training.job import has_elapsed
 from simharness.systems.training.messages import Chunk, Message, Ready, StateRequest, StateTransfer, StepCommit, View
 from tests.systems.training.claims import all_claims, lineage
 from tests.systems.training.jobs import job
@@ -335,7 +335,7 @@ def test_a_clock_that_goes_back_begins_every_wait_anew() -> None:
 
 def test_waits() -> None:
     """A wait ends when it has lasted, and when the clock shows a time before it began."""
-    assert [over(now, 100, 10) for now in (99, 100, 109, 110)] == [True, False, False, True]
+    assert [has_elapsed(now, 100, 10) for now in (99, 100, 109, 110)] == [True, False, False, True]
 
 
 def test_every_bug_is_in_the_code() -> None:

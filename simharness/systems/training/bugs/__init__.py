@@ -1,1 +1,1 @@
-"""The code of the planted bugs of training. Each class replaces methods of one part, and has the name of its bug."""
+"""Deliberately faulty subclasses of the training components, which show that the checkers work."""

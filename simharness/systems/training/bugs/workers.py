@@ -1,4 +1,9 @@
-"""Planted bugs of the workers."""
+"""Planted bugs in the training workers.
+
+These classes are wrong on purpose, to show that the checkers find such mistakes. Each is named after a
+member of `TrainingBug`, and its docstring describes the faulty behaviour. `selection` mixes the class
+into its base class when a job switches the bug on, so several bugs can be active together.
+"""
 
 from collections.abc import Sequence
 from functools import reduce
@@ -6,7 +11,7 @@ from functools import reduce
 from msgspec.structs import replace
 
 from simharness.systems.training.float_arithmetic import add, divide, times_reciprocal, zeros
-from simharness.systems.training.job import Job, over
+from simharness.systems.training.job import Job, has_elapsed
 from simharness.systems.training.messages import Chunk, Message, Params, StateTransfer, StepCommit, View
 from simharness.systems.training.parameter_server import ServedWorker
 from simharness.systems.training.plan import Member, StepPlan
@@ -22,22 +27,25 @@ class LocalScale(Worker):
 
     def __init__(self, job: Job, name: str, disk: CheckpointDisk) -> None:
         super().__init__(job, name, disk)
-        self._scale *= 1 + self.index % 2
+        if self.index % 2 == 1:
+            self._loss_scale *= 2
 
 
 class MicroBatchMeans(Worker):
-    """The mean of the micro-batches' means counts for every sample."""
+    """All micro-batches get the same weight, even if the last one has fewer samples."""
 
     def _micro_sums(self, weights: bytes, micro_batches: list[tuple[int, ...]]) -> list[bytes]:
-        right = zip(super()._micro_sums(weights, micro_batches), micro_batches, strict=True)
-        shares = [divide(sums, len(ids) * len(micro_batches)) for sums, ids in right]
-        return [reduce(add, [share] * sum(map(len, micro_batches))) for share in shares]
+        correct_sums = zip(super()._micro_sums(weights, micro_batches), micro_batches, strict=True)
+        shares = [divide(sums, len(ids) * len(micro_batches)) for sums, ids in correct_sums]
+        # The caller expects sums, so scale each share of the mean back up by the batch size.
+        batch_size = sum(map(len, micro_batches))
+        return [reduce(add, [share] * batch_size) for share in shares]
 
 
 class CacheByIds(Worker):
     """A gradient is used again although the weights have changed."""
 
-    def _key(self, base: bytes, ids: tuple[int, ...]) -> tuple[bytes, tuple[int, ...]]:
+    def _cache_key(self, base: bytes, ids: tuple[int, ...]) -> tuple[bytes, tuple[int, ...]]:
         del base
         return NO_DIGEST, ids
 
@@ -45,17 +53,19 @@ class CacheByIds(Worker):
 class KeepOldParams(ServedWorker):
     """A worker ignores the new weights of every fourth step."""
 
-    def _message(self, message: Message, now_ns: int) -> None:
+    def _on_message(self, message: Message, now_ns: int) -> None:
         if isinstance(message, Params) and message.head.step % 4 == 1 and self._weights:
             message = replace(message, weights=self._weights)
-        super()._message(message, now_ns)
+        super()._on_message(message, now_ns)
 
 
 class StaleChunk(RingWorker):
     """A chunk of another step is accepted if its phase and round fit."""
 
-    def _message(self, message: Message, now_ns: int) -> None:
-        super()._message(replace(message, head=self._head()) if isinstance(message, Chunk) else message, now_ns)
+    def _on_message(self, message: Message, now_ns: int) -> None:
+        if isinstance(message, Chunk):
+            message = replace(message, head=self._make_header())
+        super()._on_message(message, now_ns)
 
 
 class ChunkTailLost(RingWorker):
@@ -66,14 +76,14 @@ class ChunkTailLost(RingWorker):
 
 
 class RejoinOldWeights(RingWorker):
-    """A worker takes its own checkpoint for the present state."""
+    """A rejoining worker uses its outdated checkpoint instead of fetching the current state."""
 
-    def _fetch(self, now_ns: int) -> None:
+    def _request_state(self, now_ns: int) -> None:
         if self.replica.saved is None:
-            super()._fetch(now_ns)
+            super()._request_state(now_ns)
         else:
-            self._install(replace(self.replica.saved, generation=self.generation, step=self.step), self.name)
-            self._begin(now_ns)
+            self._install_state(replace(self.replica.saved, generation=self.generation, step=self.step), self.name)
+            self._begin_step(now_ns)
 
 
 class MomentumNotSent(RingWorker):
@@ -89,20 +99,21 @@ class EarlyApply(RingWorker):
     """An update is applied before its commit."""
 
     _in_commit = False
+    """True while a commit is being handled, so that it does not apply the update a second time."""
 
-    def _prepare(self, now_ns: int) -> None:
-        super()._prepare(now_ns)
+    def _prepare_update(self, now_ns: int) -> None:
+        super()._prepare_update(now_ns)
         assert self._prepared is not None
-        self._apply(self._prepared)
+        self._apply_update(self._prepared)
 
     def _on_commit(self, commit: StepCommit, now_ns: int) -> None:
         self._in_commit = True
         super()._on_commit(commit, now_ns)
         self._in_commit = False
 
-    def _apply(self, ready: Prepared) -> None:
+    def _apply_update(self, prepared: Prepared) -> None:
         if not self._in_commit:
-            super()._apply(ready)
+            super()._apply_update(prepared)
 
 
 class DoubleApply(RingWorker):
@@ -110,52 +121,66 @@ class DoubleApply(RingWorker):
 
     _applied: Prepared | None = None
 
-    def _apply(self, ready: Prepared) -> None:
-        super()._apply(ready)
-        self._applied = ready
+    def _apply_update(self, prepared: Prepared) -> None:
+        super()._apply_update(prepared)
+        self._applied = prepared
 
     def _on_commit(self, commit: StepCommit, now_ns: int) -> None:
         if self._applied is not None and commit.head[:3] == self._applied.head[:3]:
-            self._apply(self._applied)
+            self._apply_update(self._applied)
         super()._on_commit(commit, now_ns)
 
 
 class Reciprocal(RingWorker):
     """Half of the workers multiply by the reciprocal where the others divide."""
 
-    def _mean(self, ready: Prepared) -> bytes:
+    def _mean_gradient(self, prepared: Prepared) -> bytes:
         if self.index % 2 == 0:
-            return super()._mean(ready)
-        return times_reciprocal(divide(ready.sums, self._scale), sum(each.samples for each in ready.contributions) or 1)
+            return super()._mean_gradient(prepared)
+        samples = sum(contribution.samples for contribution in prepared.contributions)
+        return times_reciprocal(divide(prepared.sums, self._loss_scale), max(1, samples))
 
 
 class MinorityTrains(RingWorker):
     """A worker that does not hear the hub for two leases continues alone."""
 
-    _heard_ns = 0
+    _hub_heard_ns = 0
 
-    def _message(self, message: Message, now_ns: int) -> None:
+    def _on_message(self, message: Message, now_ns: int) -> None:
         if isinstance(message, View | StepCommit):
-            self._heard_ns = now_ns
-        super()._message(message, now_ns)
+            self._hub_heard_ns = now_ns
+        super()._on_message(message, now_ns)
 
-    def _ask_again(self, now_ns: int) -> None:
-        if self.phase > Phase.COMPUTE and over(now_ns, self._heard_ns, 2 * self._config.lease_ns):
-            self._go_on_alone(now_ns)
+    def _retry_if_due(self, now_ns: int) -> None:
+        if self.phase > Phase.COMPUTE and has_elapsed(now_ns, self._hub_heard_ns, 2 * self._config.lease_ns):
+            self._continue_alone(now_ns)
         else:
-            super()._ask_again(now_ns)
+            super()._retry_if_due(now_ns)
 
-    def _go_on_alone(self, now_ns: int) -> None:
-        """Apply the own part as if it were all."""
-        me = Member(self.index, self.incarnation)
+    def _continue_alone(self, now_ns: int) -> None:
+        """Shrink the ring to this worker, and apply its own gradient without a commit."""
+        this_member = Member(self.index, self.incarnation)
         batch = self._plan.batches[self._position]
-        there = contributions_of(self._parts[self._position][0])
-        own = tuple([each for each in there if each.worker == self.index])
-        sums = self._job.kernel.gradient_sum(self.replica.state.weights, batch, scale=self._scale)
+        encoded_contributions, _ = self._partial_sums[self._position]
+        contributions = contributions_of(encoded_contributions)
+        own_contributions = tuple([contribution for contribution in contributions if contribution.worker == self.index])
+        sums = self._job.kernel.gradient_sum(self.replica.state.weights, batch, scale=self._loss_scale)
         plan = StepPlan(self._plan.epoch, self._plan.consumed, (batch,))
-        self._drop_round()
-        self.members, self._position, self._prepared = (me,), 0, None
+        self._reset_reduction()
+        self.members = (this_member,)
+        self._position = 0
+        self._prepared = None
         if plan.planned:
-            self._apply(Prepared(self._head(), plan, (me,), b"", sums, own, b""))
+            self._apply_update(
+                Prepared(
+                    self._make_header(),
+                    plan,
+                    members=(this_member,),
+                    base=b"",
+                    sums=sums,
+                    contributions=own_contributions,
+                    digest=b"",
+                )
+            )
             self.step += 1
-        self._begin(now_ns)
+        self._begin_step(now_ns)
