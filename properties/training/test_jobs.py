@@ -21,15 +21,17 @@ STEP_MS: Final = st.sampled_from((1, 5, 20, 60, 150, 400))
 """The time between the test's actions. Short waits put faults inside an all-reduce; long waits let leases expire."""
 
 FAULTS: Final[Faults] = sim.faults(
-    *(sim.fault.Partition, sim.fault.Heal, sim.fault.LossBurst, sim.fault.DuplicateBurst, sim.fault.LatencySpike),
-    *(
-        sim.fault.PeerKill,
-        sim.fault.PeerResurrect,
-        sim.fault.PeerPause,
-        sim.fault.PeerSlow,
-        sim.fault.ClockOffset,
-        sim.fault.ClockDrift,
-    ),
+    sim.fault.Partition,
+    sim.fault.Heal,
+    sim.fault.LossBurst,
+    sim.fault.DuplicateBurst,
+    sim.fault.LatencySpike,
+    sim.fault.PeerKill,
+    sim.fault.PeerResurrect,
+    sim.fault.PeerPause,
+    sim.fault.PeerSlow,
+    sim.fault.ClockOffset,
+    sim.fault.ClockDrift,
     duration_ms=sim.ints(10, 500),
     factor_x100=sim.ints(200, 3_000),
     offset_ms=st.sampled_from((100, -100, 400, -400)),

@@ -341,7 +341,7 @@ class Coverage:
         # If no member has samples left, the step begins a new epoch.
         if self._shards:
             with_samples = sum(1 for worker in members if self._shards[worker] & ~used)
-            return with_samples if with_samples else len(members)
+            return with_samples if with_samples > 0 else len(members)
         remaining = self._facts.samples - used.bit_count()
         if remaining == 0:
             remaining = self._facts.samples

@@ -41,6 +41,7 @@ class TrainKind(Kind):
         self.kind_tag = kind_tag
         self.accepts = (*Kind.accepts, fault.ProcessSignal)
         if computes:
+            # `PeerSlow` only stretches computing time, of which the hub uses none.
             self.accepts += (fault.PeerSlow,)
 
     @cached_property

@@ -16,7 +16,7 @@ from typing import Any, Final, NamedTuple, TypeVar
 import msgspec
 
 from simharness.simulator.rng.streams import Root
-from simharness.simulator.scenario.draw_links import LinkPolicy, LinkRef
+from simharness.simulator.scenario.links import LinkPolicy, LinkRef
 from simharness.simulator.scenario.mutations import (
     ClockDrift,
     ClockOffset,

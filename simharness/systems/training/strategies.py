@@ -179,8 +179,12 @@ class _Victim:
 
 
 _LASTING_FAULTS: Final[tuple[Callable[[_Victim], list[fault.Mutation]], ...]] = (
-    *(_Victim.crash_loop, _Victim.hang, _Victim.partition),
-    *(_Victim.one_way_cut, _Victim.pause_loop, _Victim.stop_loop),
+    _Victim.crash_loop,
+    _Victim.hang,
+    _Victim.partition,
+    _Victim.one_way_cut,
+    _Victim.pause_loop,
+    _Victim.stop_loop,
 )
 
 
@@ -196,12 +200,11 @@ def jobs_with_faulty_minority(draw: st.DrawFn, *, strategy: str) -> Scenario:
     faulty = draw(st.lists(st.sampled_from(workers), min_size=1, max_size=(len(workers) - 1) // 2, unique=True))
     start_ns = draw(ints(0, 400)) * NS_PER_MS
     end_ns = 2 * progress_bound_ns(job)
-    faults = [
-        fault
-        for peer in faulty
-        for fault in draw(st.sampled_from(_LASTING_FAULTS))(_Victim(draw, peer, workers, start_ns, end_ns))
-    ]
-    faults.sort(key=lambda fault: fault.at_ns)
+    faults: list[fault.Mutation] = []
+    for peer in faulty:
+        draw_fault = draw(st.sampled_from(_LASTING_FAULTS))
+        faults += draw_fault(_Victim(draw, peer, workers, start_ns, end_ns))
+    faults.sort(key=lambda mutation: mutation.at_ns)
     return msgspec.structs.replace(job, duration_ns=end_ns + 2 * NS_PER_MS, mutations=tuple(faults))
 
 
@@ -213,11 +216,13 @@ def stopped_jobs(draw: st.DrawFn, *, strategy: str) -> Scenario:
     config = {"model": "linear", "steps": steps, "checkpoint_every": draw(st.sampled_from((5, 1_000)))}
     job = draw(training_jobs(strategy=strategy, workers=ints(1, 4), config=config))
     peers = [peer.id for peer in job.peers]
-    stopped = [] if steps else [peer for peer in peers if peer != HUB or draw(st.booleans())]
+    stopped: list[str] = []
+    if steps == 0:
+        stopped = [peer for peer in peers if peer != HUB or draw(st.booleans())]
     faults: list[fault.Mutation] = [
         fault.ProcessSignal(at_ns=draw(ints(60, 140)) * NS_PER_MS, peer=peer) for peer in stopped
     ]
-    faults.sort(key=lambda fault: fault.at_ns)
+    faults.sort(key=lambda mutation: mutation.at_ns)
     faults += [fault.PeerKill(at_ns=300 * NS_PER_MS, peer=peer) for peer in peers]
     faults += [fault.PeerResurrect(at_ns=350 * NS_PER_MS, peer=peer) for peer in peers]
     # A ring rolls back only after `recover_wait_ns`, so the run must last longer.

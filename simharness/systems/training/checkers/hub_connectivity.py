@@ -1,8 +1,8 @@
 """Work out from the injected faults whether the coordinator (the hub) must have heard from a worker.
 
 `TrainStepOrderChecker` calls a rollback needless only if the hub must have known of a later state. The
-hub's own account cannot be trusted for that, because the hub is under test. The answer is conservative:
-when in doubt, a worker counts as disconnected, so that a correct hub is not blamed.
+hub's own account cannot be trusted for that, because the hub is under test. An
+interruption that this module overlooks can get a correct hub blamed.
 """
 
 from typing import Any, Final, NamedTuple
@@ -60,20 +60,25 @@ class HubConnectivity:
                 self._dead[peer] = True  # unlike a worker, the hub stops at once
             case "process_signal" if peer not in self._dead:
                 self._leaving[peer] = True
-            case "peer_resurrect" if peer in self._dead:
-                del self._dead[peer]
-                self._interrupt_until(peer, at_ns)
-                was_leaving = self._leaving.pop(peer, False)
-                if was_leaving or mutation.get("preserve_state") is not True:
-                    return peer
-            case "peer_resurrect" if peer in self._leaving:
-                return peer
+            case "peer_resurrect":
+                return self._resurrect(peer, at_ns, preserve_state=mutation.get("preserve_state") is True)
             case "clock_offset" if peer == self._hub:
                 # The jump may expire all of the hub's leases at once.
                 self._interrupt_until(peer, at_ns)
             case "peer_pause" | "loss_burst" | "latency_spike" | "relay_buffer":
                 self._apply_timed_fault(at_ns + int_field(mutation, "duration_ns"), mutation)
         return None
+
+    def _resurrect(self, peer: str, at_ns: int, *, preserve_state: bool) -> str | None:
+        """Apply a resurrection, and return the peer if it may have lost its memory."""
+        may_have_lost_memory = peer in self._leaving
+        if peer in self._dead:
+            del self._dead[peer]
+            self._leaving.pop(peer, None)
+            self._interrupt_until(peer, at_ns)
+            if not preserve_state:
+                may_have_lost_memory = True
+        return peer if may_have_lost_memory else None
 
     def _apply_timed_fault(self, until_ns: int, mutation: Payload) -> None:
         """Apply a fault that ends by itself at `until_ns`."""

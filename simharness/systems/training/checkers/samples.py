@@ -136,9 +136,9 @@ class TrainSampleAccountingChecker(SamplesChecker):
             if self._lineage[-1].step == step:
                 self._consumed = recorded
         elif recorded != expected:
-            extra = ids_in_mask(recorded & ~expected)
-            missing = ids_in_mask(expected & ~recorded)
-            note = f"step {step}, {record.host}: consumed holds {_describe_samples(extra)} that did not contribute, lacks {_describe_samples(missing)}"
+            extra = _describe_samples(ids_in_mask(recorded & ~expected))
+            missing = _describe_samples(ids_in_mask(expected & ~recorded))
+            note = f"step {step}, {record.host}: consumed holds {extra} that did not contribute, lacks {missing}"
             self.fail(note, record.evidence)
 
     def _on_rollback(self, record: JobRecord) -> None:
@@ -257,8 +257,9 @@ class TrainWeightsChecker(SamplesChecker):
             if ids is None:
                 continue
             sample_mask = mask(ids)
-            if contribution.samples != len(ids) or contribution.samples != sample_mask.bit_count():
-                note = f"{subject}: counts {contribution.samples} for {len(ids)} samples, {sample_mask.bit_count()} of them distinct"
+            distinct = sample_mask.bit_count()
+            if contribution.samples != len(ids) or contribution.samples != distinct:
+                note = f"{subject}: counts {contribution.samples} for {len(ids)} samples, {distinct} of them distinct"
                 self.fail(note, record.evidence)
             if sample_mask & seen_samples:
                 self.fail(f"{subject}: shares samples with another contribution", record.evidence)

@@ -185,7 +185,7 @@ class TrainUpdateMatchesReferenceChecker(TrainingChecker):
     def _judge_invalid_vectors(self, record: JobRecord, vectors: tuple[bytes, bytes], magnitude_bits: int) -> None:
         """Fail for malformed or non-finite vectors, unless the training really diverged.
 
-        `magnitude_bits` is the size of the values in the exact update, as a power of two.
+        `magnitude_bits` is the bit length of the largest value before or after the exact update.
         """
         assert self._oracle is not None
         where = f"step {record.step - 1}, {record.host}: the vectors are"

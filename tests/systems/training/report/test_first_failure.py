@@ -111,9 +111,9 @@ def test_a_part_of_an_earlier_step_breaks_the_later_one(monkeypatch: pytest.Monk
     opened = ServerHub._open_step
 
     def kept(self: ServerHub, now_ns: int) -> None:
-        parts = getattr(self, "_parts", {})
+        parts = getattr(self, "_pushes", {})
         opened(self, now_ns)
-        self._parts = parts
+        self._pushes = parts
 
     monkeypatch.setattr(ServerHub, "_open_step", kept)
     found = run_file(file("clean_own_ps"), KINDS)
