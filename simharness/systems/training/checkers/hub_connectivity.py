@@ -48,8 +48,8 @@ class HubConnectivity:
         """Apply a mutation. Return the peer that may have lost its memory through it, if any."""
         peer = str(mutation.get("peer"))
         match mutation.get("kind"):
-            case "partition":
-                self._apply_partition(_read_peer_ids(mutation.get("peers_a")), _read_peer_ids(mutation.get("peers_b")))
+            case "partition" | "one_way_cut":
+                self._apply_cut(mutation)
             case "heal":
                 for worker in self._partitioned:
                     self._interrupt_until(worker, at_ns)
@@ -125,10 +125,16 @@ class HubConnectivity:
                 worst_ns = max(worst_ns, delay_ns)
         return worst_ns + link.cold_dial_penalty_ns
 
-    def _apply_partition(self, side: tuple[str, ...], other: tuple[str, ...]) -> None:
-        for near_side, far_side in ((side, other), (other, side)):
-            if self._hub in near_side:
-                self._partitioned |= {worker: True for worker in far_side if worker in self._connected_since_ns}
+    def _apply_cut(self, mutation: Payload) -> None:
+        """Mark the workers whose messages can no longer reach the hub."""
+        side_a = _read_peer_ids(mutation.get("peers_a"))
+        side_b = _read_peer_ids(mutation.get("peers_b"))
+        directions = [(side_a, side_b)]
+        if mutation.get("kind") == "partition":
+            directions.append((side_b, side_a))
+        for senders, receivers in directions:
+            if self._hub in receivers:
+                self._partitioned |= {worker: True for worker in senders if worker in self._connected_since_ns}
 
     def _interrupt_until(self, peer: str, at_ns: int) -> None:
         """Note an interruption that lasts until `at_ns`. An interruption of the hub affects all workers."""

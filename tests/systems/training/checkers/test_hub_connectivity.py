@@ -1,0 +1,33 @@
+"""A rollback is not needless if the hub could not hear the worker that has a later state."""
+
+import msgspec
+
+from simharness import NS_PER_MS, fault
+from simharness.simulator.plugins.registry import KINDS
+from simharness.simulator.run import simulate
+from simharness.systems.training.assertions import TrainStepOrder
+from simharness.systems.training.checkers.hub_connectivity import HubConnectivity
+from simharness.systems.training.checkers.job_facts import job_of
+from simharness.systems.training.strategies import HUB, training_job
+
+
+def test_a_one_way_cut_towards_the_hub_justifies_a_rollback() -> None:
+    table = {"strategy": "ring", "min_workers": 1, "checkpoint_every": 1_000, "pace_ns": 40 * NS_PER_MS}
+    job = training_job(table, workers=2, duration_ns=800 * NS_PER_MS)
+    faults = (
+        fault.OneWayCut(at_ns=190 * NS_PER_MS, peers_a=("w0",), peers_b=(HUB,)),
+        fault.PeerKill(at_ns=190 * NS_PER_MS, peer="w1"),
+        fault.PeerResurrect(at_ns=350 * NS_PER_MS, peer="w1"),
+    )
+    run = simulate(msgspec.structs.replace(job, mutations=faults, assertions=(TrainStepOrder(),)), KINDS)
+    (checker,) = run.evaluation.checkers
+    assert checker.outcome == "Pass", checker.note
+    assert "1 rollbacks" in str(checker.note)
+
+
+def test_the_hub_still_hears_a_worker_that_it_cannot_reach() -> None:
+    facts = job_of(training_job({"strategy": "ring"}, workers=2))
+    assert facts is not None
+    connectivity = HubConnectivity(facts)
+    connectivity.follow(0, {"kind": "one_way_cut", "peers_a": [HUB], "peers_b": ["w0"]})
+    assert connectivity.known_before_ns("w0", 500 * NS_PER_MS) is not None
