@@ -486,7 +486,7 @@ def test_i4_d_excuses_who_cannot_be_heard(excuse: Callable[[int], list[Any]]) ->
     ],
 )
 def test_i4_d_excuses_nobody_else(no_excuse: Callable[[int], list[Any]]) -> None:
-    """(d) The edge of `steady`, four ticks and the way: what ends before does not excuse."""
+    """(d) The edge of `known_before_ns`, four ticks and the way: what ends before does not excuse."""
     job = held_up(ring())
     assert TICK == 10 * MS
     for mutation in no_excuse(job.now_ns):

@@ -72,8 +72,8 @@ def needless_rollback(kinds: KindRegistry, on: bool) -> Shown:
 class _Unjustified(TrainStepOrderChecker):
     """Invariant 4 as it was: a rollback lands on the lineage, and nobody asks whether it had to be."""
 
-    def _need(self, entry: object) -> None:
-        del entry
+    def _check_ring_rollback(self, record: object) -> None:
+        del record
 
 
 def _order_checker(played: Run, of: type[TrainStepOrderChecker]) -> TrainStepOrderChecker:
