@@ -3,7 +3,7 @@
 from msgspec.structs import replace
 
 import simharness as sim
-from simharness.report.story.failure_history import failure_history, peer_names
+from simharness.report.story.history_builder import failure_history, peer_names
 from simharness.report.story.run_report import FailedCheck, RunReport
 from simharness.report.story.states import SampledStates
 from simharness.report.story.timeline import Timeline

@@ -28,7 +28,7 @@ def test_rare_records_come_before_periodic_ones() -> None:
     )
     ranked = rank_influences(view, (), lines)
     assert [each.record.at_ns for each in ranked[:6]] == [46, 5, 4, 45, 3, 44]
-    assert [each.went_back for each in ranked[:5]] == [(), (), ("index fell from 4 to 2",), (), ()]
+    assert [each.decreases for each in ranked[:5]] == [(), (), ("index fell from 4 to 2",), (), ()]
     assert len(ranked) == len(lines)
 
 
@@ -45,4 +45,4 @@ def test_sizes_and_durations_never_go_back() -> None:
         end_ns=2,
         replay="",
     )
-    assert rank_influences(view, (), lines)[0].went_back == ("term fell from 9 to 8",)
+    assert rank_influences(view, (), lines)[0].decreases == ("term fell from 9 to 8",)

@@ -1,4 +1,9 @@
-"""The HTML page of a run: what broke, what led to it, the messages around it, and the states of hosts."""
+"""Builds the HTML page of a run, for `simharness view` and for the folder of a failure.
+
+This module gathers the parts and passes them to `templates/run.html`: the list of what led to the
+failure (`story/history_builder.py`), the sequence diagram or "picture" (`lanes.py`), and bar charts of
+host states and client operations (`charts.py`).
+"""
 
 from collections.abc import Mapping, Sequence
 from typing import Final
@@ -7,7 +12,8 @@ from simharness.report.html.charts import BarChart, Palette, TimeAxis, operation
 from simharness.report.html.lanes import window_picture, zoomable_picture
 from simharness.report.html.templating import render
 from simharness.report.story import causes
-from simharness.report.story.failure_history import LISTED_INFLUENCES, History, failure_history, peer_names
+from simharness.report.story.failure_history import History
+from simharness.report.story.history_builder import LISTED_INFLUENCES, failure_history, peer_names
 from simharness.report.story.requests import describe_request, requests_of
 from simharness.report.story.run_report import RunReport, describe_event, faults_of, is_command, seconds
 from simharness.report.story.states import SampledStates, StateSpan, sample_states, states_of
@@ -43,11 +49,11 @@ def draw_run(
     Args:
         run: The run.
         kinds: The host kinds; the run is repeated for its snapshots.
-        start_ns: The start of the picture; None: the page opens on the span from the first fault to the failure.
-        end_ns: The end of the picture.
-        only: Show the messages and events of these peers; empty: of all.
-        fields: The snapshot fields to show; empty: the first ones that change.
-        explanation: Which faults the failure needs, and from when on it was certain.
+        start_ns: The start of the time span that is shown first. By default, it is chosen automatically.
+        end_ns: The end of that span.
+        only: If not empty, show only the messages and events of these peers.
+        fields: The snapshot fields to chart. By default, the first few fields that change.
+        explanation: Which faults the failure needs, and when it became certain.
         alone: Whether to return the picture without the page.
         segments: Whether to show TCP segments without a whole message.
 
@@ -61,10 +67,32 @@ def draw_run(
     if alone:
         picture = window_picture(window, states, Palette(), run.first_failure, width=_SVG_FILE_WIDTH)
         return render("lanes.svg", picture=picture, seconds=seconds)
-    span = timeline.fault_to_failure() if start_ns is None and end_ns is None else None
-    if start_ns is None and end_ns is None and (trial := trial_report(run)) and trial.rows:
-        span = trial.rows[0].at_ns - _TRIAL_MARGIN_NS, min(trial.rows[-1].at_ns + _TRIAL_MARGIN_NS, run.end_ns)
+    span = _default_span(timeline) if start_ns is None and end_ns is None else None
     return render_page(timeline, window, samples, states, fields, explanation, span=span)
+
+
+def _default_span(timeline: Timeline) -> tuple[int, int] | None:
+    """Return the span of a consistency check's requests, or else the span from the first fault to the failure."""
+    trial = trial_report(timeline.run)
+    if trial is None or not trial.rows:
+        return timeline.fault_to_failure()
+    start_ns = trial.rows[0].at_ns - _TRIAL_MARGIN_NS
+    end_ns = min(trial.rows[-1].at_ns + _TRIAL_MARGIN_NS, timeline.run.end_ns)
+    return start_ns, end_ns
+
+
+def _opening_part(timeline: Timeline, window: TimeWindow, span: tuple[int, int] | None) -> tuple[TimeWindow, int]:
+    """Return the part of the picture that is drawn first, and its width in pixels.
+
+    We prefer `span` if it is small enough, because its labels then suit the page's initial zoom.
+    """
+    if span is not None:
+        start_ns, end_ns = span
+        span_window = timeline.between(start_ns, end_ns)
+        is_complete = span_window.end_ns == end_ns
+        if is_complete and len(span_window.messages) <= _MAX_OPENING_MESSAGES:
+            return span_window, _WIDTH
+    return window, max(_WIDTH, _PIXELS_PER_MESSAGE * len(window.messages))
 
 
 def history_of(run: RunReport, kinds: KindRegistry) -> History:
@@ -86,13 +114,11 @@ def render_page(
     *,
     span: tuple[int, int] | None = None,
 ) -> str:
-    """Return the page of a run. It opens on a time `span`, or else at the window. `states` are drawn in the lanes of the peers."""
-    run, palette = timeline.run, Palette()
-    opening, width = window, max(_WIDTH, _PIXELS_PER_MESSAGE * len(window.messages))
-    # A span that fits into one part gets labels for the zoom at which the page opens.
-    if span and (whole := timeline.between(*span)).end_ns == span[1] and len(whole.messages) <= _MAX_OPENING_MESSAGES:
-        opening, width = whole, _WIDTH
-    # The picture chooses its colours first, so that the charts use the same.
+    """Render the page. It opens on `span` if given, or else on `window`. `states` colour the peers' lanes."""
+    run = timeline.run
+    palette = Palette()
+    opening, width = _opening_part(timeline, window, span)
+    # The picture chooses its colours first, and the charts reuse them.
     picture = zoomable_picture(timeline, opening, states, palette, width=width)
     beliefs = _belief_chart(timeline, samples, palette)
     field_rows = samples.fields()
@@ -100,10 +126,16 @@ def render_page(
         name: state_chart(run, field_rows[name], palette, width=_WIDTH, description=f"{name} of each peer")
         for name in _choose_fields([*field_rows], fields)
     }
+    operations = None
+    operations_error = ""
     try:
-        operations, operations_error = operation_chart(run, window, width=_WIDTH), ""
+        operations = operation_chart(run, window, width=_WIDTH)
     except ValueError as error:
-        operations, operations_error = None, str(error)
+        operations_error = str(error)
+    curve_axis = None  # for the curve that shows when the failure became certain
+    if explanation is not None:
+        curve_axis = TimeAxis(0, max(explanation.failure.at_ns, 1), left=60, right=_WIDTH - 30)
+    failure = run.first_failure
     return render(
         "run.html",
         run=run,
@@ -111,8 +143,8 @@ def render_page(
         peer_names=peer_names(run.trace.scenario),
         has_causes=any(causes_of(run.trace.scenario)),
         explanation=explanation,
-        curve_axis=explanation and TimeAxis(0, max(explanation.failure.at_ns, 1), 60, _WIDTH - 30),
-        history=run.first_failure and failure_history(timeline, samples, run.first_failure),
+        curve_axis=curve_axis,
+        history=None if failure is None else failure_history(timeline, samples, failure),
         requests=requests_of(run.messages),
         max_requests=_MAX_REQUESTS,
         describe_request=describe_request,
@@ -150,8 +182,9 @@ def _summarise(run: RunReport) -> str:
 
 
 def _belief_chart(timeline: Timeline, samples: SampledStates, palette: Palette) -> BarChart | None:
-    """Return the state that each peer holds for each other one. The pairs that the evidence names come first."""
-    run, only = timeline.run, timeline.only
+    """Chart each peer's view of the other peers. Pairs that the failure's evidence mentions come first."""
+    run = timeline.run
+    only = timeline.only
     evidence = () if run.first_failure is None else run.first_failure.first_evidence
     cited = {(event.host, value) for event in evidence for value in event.event.values() if isinstance(value, str)}
     pairs = [

@@ -1,4 +1,9 @@
-"""The explanation of a failure in words, for the terminal and the page: which faults it needs, and from when on it was certain."""
+"""Puts the `Explanation` of a failure into words, for the terminal and the run page.
+
+`search/shrink/causes.py` reruns a failing scenario to learn which faults the failure needs, and at
+what time it became certain. A `Cause` is one of three things: a mutation at a fixed time, a mutation
+that an event triggers (`Triggered`), or the name of a network setting, such as `loss_prob_ppm`.
+"""
 
 from collections.abc import Iterable, Sequence
 from typing import Final
@@ -23,25 +28,33 @@ _IMPAIRMENTS: Final = {
 
 
 def name_faults(causes: Iterable[Cause]) -> list[str]:
-    """Return a description of each fault, with its time. Those that differ only in their time have one description."""
-    groups: dict[str, list[Cause]] = {}
+    """Describe each fault with its time. Faults that differ only in their time share a description."""
+    causes_by_label: dict[str, list[Cause]] = {}
     for cause in causes:
-        groups.setdefault(_label(cause), []).append(cause)
-    return [label + _join_times([*map(_time_text, sorted(group, key=_time_order))]) for label, group in groups.items()]
+        causes_by_label.setdefault(_label(cause), []).append(cause)
+    descriptions = []
+    for label, group in causes_by_label.items():
+        times = [_time_text(cause) for cause in sorted(group, key=_time_order)]
+        descriptions.append(label + _join_times(times))
+    return descriptions
 
 
 def _time_order(cause: Cause) -> tuple[int, int]:
+    if isinstance(cause, str):
+        return 0, 0
     if isinstance(cause, Triggered):
         return cause.after.nth, cause.after.delay_ns
-    return 0, 0 if isinstance(cause, str) else cause.at_ns
+    return 0, cause.at_ns
 
 
 def _join_times(times: Sequence[str]) -> str:
-    """Join the results of `_time_text` for faults that are alike."""
+    """Summarise sorted results of `_time_text`, as in `, 3 times, at 1.000 s to 2.000 s`."""
     if len(times) == 1:
         return times[0]
-    last = "" if times[-1] == times[0] else f" to {times[-1].removeprefix(', ').removeprefix('at ')}"
-    return f", {len(times)} times{times[0]}{last}"
+    text = f", {len(times)} times{times[0]}"
+    if times[-1] != times[0]:
+        text += " to " + times[-1].removeprefix(", ").removeprefix("at ")
+    return text
 
 
 def _label(cause: Cause) -> str:
@@ -49,20 +62,26 @@ def _label(cause: Cause) -> str:
         return _IMPAIRMENTS[cause]
     mutation = mutation_of(cause)
     peer = getattr(mutation, "peer", None)
-    return f"{peer + ': ' if peer else ''}{fault_label(msgspec.to_builtins(mutation))}"
+    label = fault_label(msgspec.to_builtins(mutation))
+    return f"{peer}: {label}" if peer else label
 
 
 def _time_text(cause: Cause) -> str:
+    """Return a suffix for the label, such as `, at 1.000 s`. A network setting has no time."""
     if isinstance(cause, str):
         return ""
     if isinstance(cause, Triggered):
-        counted = f" of {', '.join(cause.after.peers)}" if cause.after.peers else ""
-        return f", {seconds(cause.after.delay_ns)} after {cause.after.counted} {cause.after.nth}{counted}"
+        trigger = cause.after
+        of_peers = f" of {', '.join(trigger.peers)}" if trigger.peers else ""
+        return f", {seconds(trigger.delay_ns)} after {trigger.counted} {trigger.nth}{of_peers}"
     return f", at {seconds(cause.at_ns)}"
 
 
 def _replacements(explanation: Explanation) -> list[Sequence[Cause]]:
-    """Return the faults that can take the place of each needed one. Several alike count as one, and have none."""
+    """Return the possible replacements for each needed fault, grouped as in `name_faults`.
+
+    A group of several faults gets no replacements.
+    """
     groups: dict[str, list[Needed]] = {}
     for needed_fault in explanation.needed:
         groups.setdefault(_label(needed_fault.cause), []).append(needed_fault)
@@ -70,32 +89,31 @@ def _replacements(explanation: Explanation) -> list[Sequence[Cause]]:
 
 
 def needed_faults(explanation: Explanation) -> list[tuple[str, list[str]]]:
-    """Return a description of each needed fault, and of those that can take its place. Several alike have one description."""
+    """Describe each needed fault, paired with the descriptions of the faults that could replace it."""
     needed = name_faults(needed_fault.cause for needed_fault in explanation.needed)
     return list(zip(needed, map(name_faults, _replacements(explanation)), strict=True))
 
 
 def unneeded_faults(explanation: Explanation) -> list[str]:
-    """Return a description of the faults that are not needed, and cannot take the place of a needed one."""
-    named = [cause for instead in _replacements(explanation) for cause in instead]
-    return name_faults(cause for cause in explanation.others if cause not in named)
+    """Describe the faults that are neither needed nor listed as a replacement by `needed_faults`."""
+    replacements = [cause for group in _replacements(explanation) for cause in group]
+    return name_faults(cause for cause in explanation.others if cause not in replacements)
 
 
 def seeds_of(explanation: Explanation) -> str:
-    """Return the sentence about runs with the needed faults alone."""
-    counted = f"{explanation.failing} of {SEEDS} seeds fail."
+    """Say how many seeds fail when only the needed faults are injected."""
+    failing_seeds = f"{explanation.failing} of {SEEDS} seeds fail."
     if not explanation.needed:
-        return f"Without any fault, {counted}"
-    if len(explanation.needed) == 1 and explanation.is_complete:
-        return f"With this fault alone, {counted} Without it, none does."
-    fewer = (
-        "Without any one of them, none does." if explanation.is_complete else "Fewer may be enough: more runs can tell."
-    )
-    return f"With these faults alone, {counted} {fewer}"
+        return f"Without any fault, {failing_seeds}"
+    if not explanation.is_complete:
+        return f"With these faults alone, {failing_seeds} Fewer may be enough: more runs can tell."
+    if len(explanation.needed) == 1:
+        return f"With this fault alone, {failing_seeds} Without it, none does."
+    return f"With these faults alone, {failing_seeds} Without any one of them, none does."
 
 
 def certainty_of(explanation: Explanation) -> str:
-    """Return the sentence about the time from which on the failure was certain."""
+    """Say at what time the failure became certain, whatever random numbers were drawn afterwards."""
     if not explanation.over_time:
         return "It is not measured for the steps of a property."
     if explanation.certain_ns is None:

@@ -1,6 +1,9 @@
 """Describes the requests of a run, and groups them into transactions and repetitions.
 
-After the damage, a test often polls for a long time, and so do workers. So repeated requests become one row.
+A `Request` is an exchange in a protocol that we can decode, such as an SQL statement with its reply.
+A failure report has room for only a few dozen of them, while tests and workers often poll for a long
+time. So `groups_of` drops the requests that drivers send on their own, and merges repetitions.
+`relevance.py` then ranks the groups.
 """
 
 import re
@@ -13,9 +16,9 @@ from simharness.simulator.process_formats.interactions import RequestEffect
 from simharness.support.units import NS_PER_MS
 
 _LATE_NS: Final = 500 * NS_PER_MS
-"""A row names a delay from this length on."""
+"""Shorter delays are not mentioned."""
 MIN_REPEATS: Final = 3
-"""So many equal rows become one. Two stay apart, because the second may be the bug."""
+"""This many equal rows are merged. Two stay separate, because the duplicate may be the bug."""
 _QUEUED: Final = "QUEUED"
 """The reply of Redis to a command between `MULTI` and `EXEC`."""
 _COLUMNS: Final = re.compile(r"\bSELECT (?:(?!SELECT )[\w.\",() ]){30,}? FROM ")
@@ -29,154 +32,212 @@ class Group(NamedTuple):
     """A transaction, or a request outside of one, with its repetitions."""
 
     requests: Sequence[Request]
+    """The requests of the first repetition. Never empty."""
     times: list[int]
     """When each repetition began."""
     end_ns: int | None
-    """When the first one ended; None if it never did."""
+    """When the first repetition ended, or None if it never did."""
 
     @property
     def touches(self) -> list[str]:
-        """The tables, keys or paths that it reads or writes."""
+        """The tables, keys or paths that the group reads or writes."""
         return [name for request in self.requests for name in request.touches]
 
     @property
     def writes(self) -> list[str]:
-        """Those that it writes."""
+        """The tables, keys or paths that the group may write."""
         return [name for request in self.requests if request.effect.can_write for name in request.touches]
 
     @property
+    def can_write(self) -> bool:
+        """Whether any request may write, even if we do not know what it touches."""
+        return any(request.effect.can_write for request in self.requests)
+
+    @property
+    def has_failed(self) -> bool:
+        """Whether any request got an error or no reply."""
+        return any(request.has_failed for request in self.requests)
+
+    @property
     def is_one_read(self) -> bool:
-        """Whether it is one request that changes nothing."""
-        return len(self.requests) == 1 and not _writes(self.requests)
+        """Whether the group is a single request that changes nothing."""
+        return len(self.requests) == 1 and not self.can_write
 
     @property
     def is_polling(self) -> bool:
-        """Whether it is repeated, and neither changes anything nor fails."""
-        return (
-            len(self.times) > 1
-            and not _writes(self.requests)
-            and not any(request.has_failed for request in self.requests)
-        )
+        """Whether the group is repeated, and neither changes anything nor fails."""
+        return len(self.times) > 1 and not self.can_write and not self.has_failed
 
     def texts(self) -> Iterator[tuple[Sequence[Request], str]]:
-        """Yield the requests of each row, with its text."""
-        repeated = f" ({len(self.times)} times, until {seconds(self.times[-1])})" if len(self.times) > 1 else ""
+        """For each report row of this group, yield the requests that the row covers and its text."""
+        suffix = ""
+        if len(self.times) > 1:
+            suffix = f" ({len(self.times)} times, until {seconds(self.times[-1])})"
+
         *queued, last = self.requests
-        if queued and all(request.reply == _QUEUED for request in queued):  # Redis runs them as one step
+        if queued and all(request.reply == _QUEUED for request in queued):
+            # Redis runs the queued commands atomically, so they share a row.
             text = f"MULTI {'; '.join(request.text for request in self.requests)}"
-            yield self.requests, abbreviated(describe_request(last._replace(text=text, transaction=0))) + repeated
+            yield self.requests, abbreviated(describe_request(last._replace(text=text, transaction=0))) + suffix
             return
-        is_plain = self.is_one_read and self.end_ns is not None  # then the number of its transaction says nothing
+
         for request in self.requests:
-            text = without_columns(request.text)
-            short = request._replace(text=text, transaction=0 if is_plain else request.transaction)
-            yield (request,), abbreviated(describe_request(short)) + repeated
+            shortened = request._replace(text=without_columns(request.text))
+            if self.is_one_read and self.end_ns is not None:
+                shortened = shortened._replace(transaction=0)  # the number would link it to no other row
+            yield (request,), abbreviated(describe_request(shortened)) + suffix
 
 
 def requests_of(messages: Iterable[Message]) -> list[Request]:
-    """Return the requests of a run, in the order of their sending."""
-    return [request for message in messages if message.reading for request in message.reading.requests or ()]
+    """Return the requests in these messages, in the order in which they were sent."""
+    requests: list[Request] = []
+    for message in messages:
+        if message.reading and message.reading.requests:
+            requests.extend(message.reading.requests)
+    return requests
 
 
 def without_columns(text: str) -> str:
-    """Leave a long list of columns out of a query. Its result names them."""
+    """Replace a query's long column list with `...`. The reply names the columns anyway."""
     return _COLUMNS.sub("SELECT ... FROM ", text)
 
 
 def abbreviated(text: str) -> str:
-    """Shorten each UUID and hash. Both ends stay, because some ids begin with the time and others end with the machine."""
-    return _LONG_ID.sub(lambda found: f"{found[0][:4]}..{found[0][-4:]}", text)
+    """Shorten each UUID and hash.
+
+    Both ends are kept, because some ids share a prefix (the time) and others a suffix (the machine).
+    """
+    return _LONG_ID.sub(lambda match: f"{match[0][:4]}..{match[0][-4:]}", text)
 
 
 def describe_request(request: Request) -> str:
-    """Return a request with its transaction and its outcome."""
-    return f"{f'tx{request.transaction} ' if request.transaction else ''}{request.text} -> {_outcome(request)}"
+    """Return a line such as `tx3 COMMIT -> no reply (arrives at 2.000 s)`."""
+    text = f"{request.text} -> {_outcome(request)}"
+    if request.transaction:
+        text = f"tx{request.transaction} {text}"
+    if notes := _delivery_notes(request):
+        text += f" ({'; '.join(notes)})"
+    return text
 
 
 def _outcome(request: Request) -> str:
+    if request.reply:
+        return request.reply
+    if request.replied_at_ns is not None:  # the request needs no reply
+        return "sent"
+    return "never arrives" if request.arrived_at_ns is None else "no reply"
+
+
+def _delivery_notes(request: Request) -> list[str]:
+    """Describe long delays, a lost reply, and a connection that closed before the reply arrived."""
     notes = []
     if request.arrived_at_ns is not None and request.arrived_at_ns - request.sent_at_ns >= _LATE_NS:
         notes.append(f"arrives at {seconds(request.arrived_at_ns)}")
+
     if request.replied_at_ns is None:
-        notes += ["the reply never arrives"] if request.reply else []
-        if request.closed and not (request.reply and request.closed[1].startswith(f"{request.server} closes")):
-            notes.append(f"{request.closed[1]} at {seconds(request.closed[0])}")
-        text = request.reply or ("never arrives" if request.arrived_at_ns is None else "no reply")
-    else:
-        if request.replied_at_ns - (request.arrived_at_ns or 0) >= _LATE_NS:
-            notes.append(f"reply at {seconds(request.replied_at_ns)}")
-        if request.closed and request.closed[0] < request.replied_at_ns - _LATE_NS:
-            notes.append(f"{request.closed[1]} at {seconds(request.closed[0])}")
-        text = request.reply or "sent"
-    return f"{text} ({'; '.join(notes)})" if notes else text
+        if request.reply:
+            notes.append("the reply never arrives")
+    elif request.replied_at_ns - (request.arrived_at_ns or 0) >= _LATE_NS:
+        notes.append(f"reply at {seconds(request.replied_at_ns)}")
 
-
-def _writes(requests: Iterable[Request]) -> bool:
-    return any(request.effect.can_write for request in requests)
+    if request.closed:
+        closed_ns, how_closed = request.closed
+        if request.replied_at_ns is None:
+            server_replied_and_closed = bool(request.reply) and how_closed.startswith(f"{request.server} closes")
+            is_notable = not server_replied_and_closed
+        else:
+            is_notable = closed_ns < request.replied_at_ns - _LATE_NS
+        if is_notable:
+            notes.append(f"{how_closed} at {seconds(closed_ns)}")
+    return notes
 
 
 def groups_of(requests: Sequence[Request], first_fault_ns: int) -> list[Group]:
-    """Return the transactions and other requests in the order of their start. Repetitions with the same replies are one group."""
-    groups: list[list[Group]] = []
-    latest: dict[object, list[Group]] = {}
-    for group in _single_groups(requests, first_fault_ns):
-        unit = group.requests
-        # Polls and heartbeats often have the current time in them.
-        key = unit[0].client, unit[0].server, *(_TIME.sub("", item.text) for item in unit)
-        earlier = latest.get(key)
-        if earlier and _replies(earlier[0].requests) == _replies(unit):
-            earlier.append(group)
-        elif not (
-            earlier and _is_waiting(unit[-1]) and earlier[0].requests[-1].effect is RequestEffect.READ
-        ):  # the last poll
-            latest[key] = [group]
-            groups.append(latest[key])
-    merged = [
-        group
-        for same in groups
-        for group in (same if len(same) < MIN_REPEATS else [same[0]._replace(times=[item.times[0] for item in same])])
-    ]
+    """Group requests into transactions, merge repetitions, and sort the groups by their start.
+
+    Requests that failed before `first_fault_ns` may have met a server that was still starting.
+    """
+    merged = []
+    for series in _find_repetitions(_unmerged_groups(requests, first_fault_ns)):
+        if len(series) < MIN_REPEATS:
+            merged.extend(series)
+        else:
+            merged.append(series[0]._replace(times=[group.times[0] for group in series]))
     return sorted(merged, key=lambda group: group.times[0])
 
 
-def _replies(unit: Sequence[Request]) -> list[tuple[str, bool]]:
-    return [(request.reply, request.replied_at_ns is None) for request in unit]
+def _find_repetitions(groups: Iterable[Group]) -> list[list[Group]]:
+    """Split groups into series with the same requests. A different reply starts a new series."""
+    all_series: list[list[Group]] = []
+    open_series: dict[tuple[str, ...], list[Group]] = {}
+    for group in groups:
+        first = group.requests[0]
+        # Polls and heartbeats often contain the current time.
+        texts = [_TIME.sub("", request.text) for request in group.requests]
+        key = (first.client, first.server, *texts)
+        if series := open_series.get(key):
+            if _replies(series[0]) == _replies(group):
+                series.append(group)
+                continue
+            if _is_waiting(group.requests[-1]) and series[0].requests[-1].effect is RequestEffect.READ:
+                continue  # the last poll, which was still waiting when the run ended
+        open_series[key] = [group]
+        all_series.append(open_series[key])
+    return all_series
+
+
+def _replies(group: Group) -> list[tuple[str, bool]]:
+    """Return each reply, and whether it failed to arrive."""
+    return [(request.reply, request.replied_at_ns is None) for request in group.requests]
 
 
 def _is_waiting(request: Request) -> bool:
     return request.arrived_at_ns is not None and not request.reply and request.closed is None
 
 
-def _single_groups(requests: Sequence[Request], first_fault_ns: int) -> Iterator[Group]:
-    """Yield each transaction, and each other request, without what drivers send by themselves.
+def _unmerged_groups(requests: Sequence[Request], first_fault_ns: int) -> Iterator[Group]:
+    """Yield a group for each transaction and each standalone request.
 
-    That stays if it is the first to fail on its connection, except while a server starts.
-    The end of a transaction stays if that has written.
+    Reads and writes are always kept. Routine requests, such as handshakes, are kept only if they fail
+    in a notable way. So is the end of a transaction, unless the transaction has certainly written.
     """
-    started = {request.server for request in requests if not request.has_failed}
-    units: dict[int, list[Request]] = {}
-    for index, request in enumerate(requests):
-        units.setdefault(request.transaction or -index, []).append(request)
+    responsive_servers = {request.server for request in requests if not request.has_failed}
     first_failed = {request.connection: request for request in reversed(requests) if request.has_failed}
-    for unit in units.values():
-        # Some systems do all their work in stored functions. A row for each commit would take half of the report.
-        shows_end = any(request.effect is RequestEffect.WRITE for request in unit)
-        shown = (RequestEffect.READ, RequestEffect.MAY_WRITE, RequestEffect.WRITE, *[RequestEffect.END] * shows_end)
-        kept = [
-            request
-            for request in unit
-            if request.effect in shown
-            or (
-                request.has_failed
-                and (
-                    request.effect is not RequestEffect.ROUTINE
-                    or request.is_error
-                    or first_failed[request.connection] is request
-                )
-                and not (request.server in started and (request.end_ns or first_fault_ns) < first_fault_ns)
-            )
-        ]
+
+    def is_notable_failure(request: Request) -> bool:
+        if not request.has_failed:
+            return False
+        if request.server in responsive_servers and request.end_ns and request.end_ns < first_fault_ns:
+            return False  # the server was still starting
+        if request.effect is RequestEffect.ROUTINE:
+            return request.is_error or first_failed[request.connection] is request
+        return True
+
+    for transaction in _split_transactions(requests):
+        kept_effects = [RequestEffect.READ, RequestEffect.MAY_WRITE, RequestEffect.WRITE]
+        # `MAY_WRITE` is not enough: some systems do all their work in stored functions, and their
+        # commits would take up half of the report.
+        if any(request.effect is RequestEffect.WRITE for request in transaction):
+            kept_effects.append(RequestEffect.END)
+        kept = [request for request in transaction if request.effect in kept_effects or is_notable_failure(request)]
         if kept:
-            last = unit[-1]  # a transaction without an end lasts as long as its connection
-            end_ns = (last.closed[0] if last.closed else None) if last.keeps_locks else last.end_ns
-            yield Group(kept, [kept[0].sent_at_ns], end_ns)
+            yield Group(kept, [kept[0].sent_at_ns], _transaction_end_ns(transaction[-1]))
+
+
+def _split_transactions(requests: Sequence[Request]) -> list[list[Request]]:
+    """Return the requests of each transaction. A standalone request gets a list of its own."""
+    transactions: dict[int, list[Request]] = {}
+    for index, request in enumerate(requests):
+        key = request.transaction or -index  # transaction numbers are positive, so keys cannot collide
+        transactions.setdefault(key, []).append(request)
+    return list(transactions.values())
+
+
+def _transaction_end_ns(last_request: Request) -> int | None:
+    if not last_request.keeps_locks:
+        return last_request.end_ns
+    # Without a commit or rollback, a transaction lasts as long as its connection.
+    if last_request.closed is None:
+        return None
+    closed_ns, _ = last_request.closed
+    return closed_ns

@@ -1,4 +1,13 @@
-"""The messages, faults and failures of a simulated or live run, and their descriptions."""
+"""Collects what happened in a run, as the input for all reports, and describes single records in words.
+
+`record_run` builds a `RunReport` by simulating a scenario with tracing switched on. `read_live_run`
+builds one from the bundle (output directory) of a real-time run. The reports use these terms:
+
+- A call is one invocation of a host, such as for a message or a timer. Its number is its index in
+  `RunReport.calls`.
+- A mutation is a scheduled change in a scenario. Most mutations start or end a fault.
+- The evidence of a failure is the events that the failed assertion cites.
+"""
 
 import json
 from collections.abc import Iterable, Mapping, Sequence
@@ -40,13 +49,17 @@ _SIGKILL: Final = 9
 _MAX_NAMES: Final = 4
 _MAX_EVIDENCE: Final = 6
 _MAX_DETAILS: Final = 300
+_CallKey = tuple[str, int]
+"""The host and the time of a call in a live run. A process handles only one input at a time."""
 
+NOT_IN_TRACE: Final = -1
+"""The number of a placeholder event, which stands for a snapshot or the end of the run in the evidence."""
 CRASHED_RECEIVER: Final = ", and the host crashed while handling it"
 MESSAGE_EVENTS: Final = ("MessageSent", "MessageReceived")
 NOT_DRAWN_AS_POINTS: Final = (*MESSAGE_EVENTS, OPERATION)
 """Events that a page shows as arrows or bars. A command is a point as well."""
 _RECORDED_KIND: Final = JsonKind("recorded", lambda _: None)
-"""Reads the content of a message as its bundle has it."""
+"""Decodes the messages of a live run, whose content the bundle stores as JSON."""
 
 
 class FaultSpan(NamedTuple):
@@ -63,15 +76,16 @@ class FailedCheck(NamedTuple):
 
     name: str
     claim: str
+    """What should have held, or what went wrong, in one line."""
     at_ns: int | None
     evidence: Sequence[Event]
     note: str = ""
     steps: Sequence[tuple[int, str]] = ()
     """The time and the code of each step, if a rule or an invariant has failed."""
     report: Sequence[str] = ()
-    """The lines of `program_report`, if a program has failed, or those of an assertion that explains itself."""
+    """Further lines about a failed program, or from an assertion that provides its own explanation."""
     is_explained: bool = False
-    """Whether `claim` and `report` say all that the fields of the evidence say."""
+    """Whether `claim` and `report` make the fields of the evidence redundant."""
 
     @property
     def first_evidence(self) -> Sequence[Event]:
@@ -85,9 +99,9 @@ class RunReport(NamedTuple):
     trace: Trace
     calls: Sequence[HostCall]
     messages: Sequence[Message]
-    """Every message, in the order of their sending."""
+    """All messages, in the order in which they were sent."""
     call_of: Mapping[int, int]
-    """The call that recorded an event, by the number of the event."""
+    """Maps an event's number to the number of the call that recorded the event."""
     failures: Sequence[FailedCheck]
     end_ns: int
     replay: str
@@ -155,31 +169,45 @@ def faults_of(trace: Trace, end_ns: int) -> list[FaultSpan]:
             end_times = (other.at_ns for other in applied[index + 1 :] if ends(other, mutation, trace.scenario))
             fault_end_ns = next(end_times, end_ns)
         elif duration_ns is None:
-            continue  # it ends others, is a command, or is a restart, whose kills follow as separate mutations
+            continue  # the end of a fault, a command, or a restart (whose kills are separate mutations)
+        elif duration_ns == 0:
+            fault_end_ns = end_ns
         else:
-            fault_end_ns = mutation.at_ns + duration_ns if duration_ns else end_ns
+            fault_end_ns = mutation.at_ns + duration_ns
         label = fault_label(msgspec.to_builtins(mutation))
         span = FaultSpan(label, getattr(mutation, "peer", None), mutation.at_ns, min(fault_end_ns, end_ns))
-        faults.append(_with_shutdown(span, applied, trace, end_ns) if isinstance(mutation, ProcessSignal) else span)
+        if isinstance(mutation, ProcessSignal):
+            span = _extend_to_exit(span, applied, trace, end_ns)
+        faults.append(span)
     return faults
 
 
-def _with_shutdown(signal: FaultSpan, applied: Sequence[Mutation], trace: Trace, end_ns: int) -> FaultSpan:
-    """Extend a stop signal to its program's exit, which the restart waits for. The label names a missing exit or a kill."""
+def _extend_to_exit(signal: FaultSpan, applied: Sequence[Mutation], trace: Trace, end_ns: int) -> FaultSpan:
+    """Extend the span of a stop signal until the program exits, because the restart waits for the exit.
+
+    The label also says if the program never exited, or had to be killed.
+    """
     if not any(peer.id == signal.peer and peer.kind in PROCESS_KINDS for peer in trace.scenario.peers):
         return signal
-    own = [other for other in applied if isinstance(other, PeerKill | PeerResurrect) and other.peer == signal.peer]
-    started_ns = max(
-        [0, *(other.at_ns for other in own if other.at_ns <= signal.start_ns and isinstance(other, PeerResurrect))]
-    )
-    exits = {other.at_ns: None for other in own if isinstance(other, PeerKill)} | {
-        event.at_ns: event.event.get("signal") for event in trace.of_kind("ProgramEnded") if event.host == signal.peer
-    }
-    exit_ns = min((at_ns for at_ns in exits if at_ns > started_ns), default=None)
+
+    started_ns = 0  # the peer's last boot before the signal
+    exit_signals: dict[int, int | None] = {}  # by the time of the exit
+    for mutation in applied:
+        if isinstance(mutation, PeerKill) and mutation.peer == signal.peer:
+            exit_signals[mutation.at_ns] = None
+        elif isinstance(mutation, PeerResurrect) and mutation.peer == signal.peer and mutation.at_ns <= signal.start_ns:
+            started_ns = max(started_ns, mutation.at_ns)
+    for event in trace.of_kind("ProgramEnded"):
+        if event.host == signal.peer:
+            exit_signals[event.at_ns] = event.event.get("signal")
+
+    exit_ns = min((at_ns for at_ns in exit_signals if at_ns > started_ns), default=None)
     if exit_ns is None:
         return signal._replace(label=f"{signal.label}, no exit", end_ns=end_ns)
-    is_killed = exit_ns > signal.start_ns and exits[exit_ns] == _SIGKILL
-    return signal._replace(label=signal.label + is_killed * ", then SIGKILL", end_ns=max(signal.end_ns, exit_ns))
+    label = signal.label
+    if exit_ns > signal.start_ns and exit_signals[exit_ns] == _SIGKILL:
+        label += ", then SIGKILL"
+    return signal._replace(label=label, end_ns=max(signal.end_ns, exit_ns))
 
 
 def fault_label(mutation: Mapping[str, Any]) -> str:
@@ -208,17 +236,20 @@ def _list_names(names: Sequence[str]) -> str:
 
 
 def _failed_check(verdict: Verdict, events: Sequence[Event]) -> FailedCheck:
-    """Return the failure of a verdict."""
-    steps, at_ns = steps_of(verdict), verdict.failed_at_ns
+    """Convert a failing verdict, using the most specific description that is available."""
+    steps = steps_of(verdict)
+    at_ns = verdict.failed_at_ns
     evidence = [_cited_event(item, events) for item in verdict.evidence_near_failure(_MAX_EVIDENCE)]
-    if steps:  # the commands of the last step, with their answers
-        recent = [event for event in events if is_command(event) and steps[-1][0] <= event.at_ns <= at_ns]
+    if steps:  # for a stateful property, show the commands of the last step and their answers
+        last_step_ns, _ = steps[-1]
+        recent = [event for event in events if is_command(event) and last_step_ns <= event.at_ns <= at_ns]
         evidence = recent[-_MAX_EVIDENCE:]
     failed = FailedCheck(verdict.name, claim_of(verdict), at_ns, evidence, verdict.note or "", steps)
     if lines := explanation_of(verdict):
         return failed._replace(claim=lines[0], note="", report=lines[1:], is_explained=True)
     if forbids_program_failures(verdict.parameters) and evidence and (title := failure_title(evidence[0].event)):
-        is_trial = any(event.kind == CHECK_BEGAN for event in events)  # its threads are idle at the end
+        # The threads of a consistency check are idle at the end, so the brief report is enough.
+        is_trial = any(event.kind == CHECK_BEGAN for event in events)
         report = program_report(((event.host, event.event) for event in events), is_brief=is_trial)
         return failed._replace(claim=f"{evidence[0].host} fails: {_shorten(title)}", report=report)
     return failed
@@ -229,26 +260,29 @@ def _cited_event(item: Evidence, events: Sequence[Event]) -> Event:
     file, _, number = item.event_or_snapshot_ref.partition(":")
     if number:
         return events[int(number)]
-    host, kind = (file.split("/")[1], "snapshot") if "/" in file else (None, "end of the run")
-    return Event(-1, item.virtual_time_ns, host, kind, {})
+    if "/" in file:  # snapshots/<host>/...
+        host = file.split("/")[1]
+        return Event(NOT_IN_TRACE, item.virtual_time_ns, host, "snapshot", {})
+    return Event(NOT_IN_TRACE, item.virtual_time_ns, None, "end of the run", {})
 
 
 def _last_calls(run: RunReport, failure: FailedCheck) -> Iterable[int]:
-    """Return the calls that show a failure: those of its events, and for a snapshot the last one of its host before it."""
+    """Return the calls that recorded the evidence. For a snapshot, this is its host's preceding call."""
     if failure.steps:  # a step may have read any host
-        return {
-            call.host: number for number, call in enumerate(run.calls) if call.at_ns <= (failure.at_ns or 0)
-        }.values()
-    calls: dict[int, None] = {}
+        return _last_call_by_host(run, until_ns=failure.at_ns or 0).values()
+    calls = []
     for event in failure.first_evidence:
         if event.number in run.call_of:
-            calls[run.call_of[event.number]] = None
-        elif event.number < 0:
-            earlier = [
-                number for number, call in enumerate(run.calls) if call.host == event.host and call.at_ns < event.at_ns
-            ]
-            calls.update(dict.fromkeys(earlier[-1:]))
+            calls.append(run.call_of[event.number])
+        elif event.number == NOT_IN_TRACE and event.host is not None:
+            preceding = _last_call_by_host(run, until_ns=event.at_ns - 1)
+            if event.host in preceding:
+                calls.append(preceding[event.host])
     return calls
+
+
+def _last_call_by_host(run: RunReport, until_ns: int) -> dict[str, int]:
+    return {call.host: number for number, call in enumerate(run.calls) if call.at_ns <= until_ns}
 
 
 def tag_of(message: Message) -> str:
@@ -258,11 +292,13 @@ def tag_of(message: Message) -> str:
 
 def ends_of(message: Message) -> tuple[str, str]:
     """Return the sender and the receiver of a message, with their ports if they are known."""
-    return message.reading[:2] if message.reading else (message.source, message.target)
+    if message.reading:
+        return message.reading.source, message.reading.target
+    return message.source, message.target
 
 
 def content_of(message: Message, peers: Sequence[str]) -> str:
-    """Return the decoded message as text: that of its codec's `describe`, or else its fields."""
+    """Describe the content of a message, using its codec's description if there is one."""
     if message.reading is not None:
         return _shorten(message.reading.text)
     content = decoded_content(message, peers)
@@ -320,7 +356,7 @@ def seconds(at_ns: int) -> str:
 
 
 def read_live_run(bundle: Bundle, scenario: Scenario, command: str) -> RunReport:
-    """Return what happened in a live run, from its bundle alone: it cannot be repeated. `command` runs its scenario again.
+    """Build the report of a live run from its bundle. `command` is the command line that reruns the scenario.
 
     Raises:
         InputError: If the bundle is malformed.
@@ -349,18 +385,17 @@ def read_live_run(bundle: Bundle, scenario: Scenario, command: str) -> RunReport
     return RunReport(Trace(scenario, events), calls, messages, call_of, failures, end_ns, command, snapshots)
 
 
-def _live_calls(
-    events: Sequence[Event], sent: Sequence[MessageLine]
-) -> tuple[list[HostCall], dict[tuple[str, int], int]]:
-    """Return the calls of the hosts, and the number of each by host and time: a process handles one input at a time."""
-    causes: dict[tuple[str, int], list[tuple[str, int]]] = {
+def _live_calls(events: Sequence[Event], sent: Sequence[MessageLine]) -> tuple[list[HostCall], dict[_CallKey, int]]:
+    """Reconstruct the calls of a live run and their causal order. Also return the number of each call."""
+    causes: dict[_CallKey, list[_CallKey]] = {
         (event.host, event.at_ns): [] for event in events if event.host is not None
     }
     for message in sent:
         causes.setdefault((message.source, message.sent_at_ns), [])
         if message.outcome == "delivered" and message.at_ns is not None:
             causes.setdefault((message.target, message.at_ns), []).append((message.source, message.sent_at_ns))
-    numbers = {call: number for number, call in enumerate(sorted(causes, key=lambda call: (call[1], call[0])))}
+    chronological = sorted((at_ns, host) for host, at_ns in causes)
+    numbers = {(host, at_ns): number for number, (at_ns, host) in enumerate(chronological)}
     calls: list[HostCall] = []
     latest: dict[str, int] = {}
     for (host, at_ns), number in numbers.items():
@@ -372,7 +407,7 @@ def _live_calls(
     return calls, numbers
 
 
-def _live_message(line: MessageLine, numbers: dict[tuple[str, int], int], end_ns: int) -> Message:
+def _live_message(line: MessageLine, numbers: Mapping[_CallKey, int], end_ns: int) -> Message:
     ended_at_ns = end_ns if line.at_ns is None else line.at_ns
     delivered = line.outcome == "delivered"
     return Message(

@@ -1,4 +1,8 @@
-"""Shortens the parts of a report, so that it fits one screen. The size is fixed, so a log has the same text as a terminal."""
+"""Shortens strings, line lists and Python tracebacks, so that a failure report fits one screen.
+
+The screen width is fixed, so a CI log shows the same text as a terminal. A "row" is a line on that
+screen: a line of text that is longer than `COLUMNS` wraps and takes several rows.
+"""
 
 import os
 import re
@@ -15,43 +19,57 @@ _MAX_CALLERS: Final = 3
 _FRAME_OR_LINE: Final = re.compile(
     r'(?P<indent>[ |]*)File "(?P<file>.+)", line (?P<line>\d+), in .*\n(?:(?P=indent)  .*\n)*|.*\n'
 )
+"""Matches a traceback frame with its source lines, or else any single line, for which `file` is None.
+
+The `|` in the indentation occurs in exception groups.
+"""
 _LIBRARY_CAUSE: Final = re.compile(
     r"(?m)^( *)Traceback .*\n\1  \.\.\. .*\n(?:\1\S.*\n)+\s*The above exception was the direct cause .*\n *\n"
 )
+"""Matches a chained traceback that `without_library_frames` has collapsed to a single `...` line."""
 _MARKERS: Final = re.compile(r"^[ |]*[~^]+\n", re.MULTILINE)
+"""Matches the `~~~^^^` line with which Python underlines an expression."""
 
 
 def height(lines: Iterable[str]) -> int:
     """Return how many rows of the screen these lines take once they wrap."""
-    return sum(max(1, -(-len(line) // COLUMNS)) for line in lines)
+    return sum(max(1, (len(line) + COLUMNS - 1) // COLUMNS) for line in lines)
 
 
 def cut(text: str, width: int, head: int = 0) -> str:
-    """Leave out the middle of a long text. The end has the condition of a statement, or the outcome of a request.
+    """Shorten a string to `width` by replacing its middle with `...`.
 
-    The first `head` characters stay, as far as they fit.
+    The end is kept because it often holds a `WHERE` clause or the outcome of a request. The first
+    `head` characters take precedence over the end, as far as they fit.
     """
-    half = max(width - 3, 2) // 2
-    head = max(half, min(head, width - 3))
-    return text if len(text) <= width else f"{text[:head]}...{text[len(text) + head - 2 * half :]}"
+    if len(text) <= width:
+        return text
+    available = width - len("...")
+    half = max(available // 2, 1)
+    head_length = max(half, min(head, available))
+    tail_length = 2 * half - head_length
+    return f"{text[:head_length]}...{text[len(text) - tail_length :]}"
 
 
 def clipped(lines: Sequence[str], rows: int) -> list[str]:
-    """Fit lines into so many rows: cut the very long ones, then leave out those in the middle."""
+    """Fit lines into `rows` rows, first by cutting very long lines and then by dropping the middle lines."""
     if height(lines) <= rows:
         return [*lines]
     kept = [cut(line, 2 * COLUMNS) for line in lines]
     if height(kept) <= rows:
         return kept
-    kept[rows:-rows] = []
-    while kept and height(kept) >= rows:
+    del kept[rows:-rows]  # these can never fit, and the loop below takes quadratic time
+    while kept and height(kept) >= rows:  # leave one row for the note
         del kept[(len(kept) - 1) // 2]
     kept.insert(len(kept) // 2, f"    ... {len(lines) - len(kept)} more lines")
     return kept
 
 
 def short_tracebacks(lines: Sequence[str], rows: int) -> list[str]:
-    """Fit tracebacks into so many rows. A cause that has only library frames goes first: the error that wraps it says more."""
+    """Fit tracebacks into `rows` rows.
+
+    A chained cause with only library frames is dropped first, since the error that wraps it says more.
+    """
     kept = without_library_frames(lines)
     if height(kept) > rows:
         kept = _LIBRARY_CAUSE.sub("", "\n".join(kept)).split("\n")
@@ -61,33 +79,52 @@ def short_tracebacks(lines: Sequence[str], rows: int) -> list[str]:
 def without_library_frames(lines: Iterable[str]) -> list[str]:
     """Replace consecutive frames of libraries with one line, in all the tracebacks among these lines."""
     parts = [*_FRAME_OR_LINE.finditer("".join(f"{line}\n" for line in lines))]
-    innermost = [part for part, following in pairwise(parts) if part["file"] and not following["file"]]
+    innermost_frames = [part for part, following in pairwise(parts) if part["file"] and not following["file"]]
     text = ""
     for is_library, group in groupby(parts, lambda part: bool(part["file"]) and _is_library(part["file"])):
-        *others, last = found = [*group]
+        consecutive = list(group)
         if is_library:
-            count = f"{len(found)} library frames, the last" if others else "1 library frame"
-            callers = ", ".join(_callers(found)) if last in innermost else ""
-            text += f"{last['indent']}... {count} at {last['file']}:{last['line']}{callers and f', via {callers}'}\n"
+            text += _summarise_frames(consecutive, ends_traceback=consecutive[-1] in innermost_frames)
         else:
-            text += "".join(_MARKERS.sub("", part[0]) if part["file"] else part[0] for part in found)
+            for part in consecutive:
+                text += _MARKERS.sub("", part.group()) if part["file"] else part.group()
     return text.split("\n")[:-1]
 
 
+def _summarise_frames(frames: Sequence[re.Match[str]], *, ends_traceback: bool) -> str:
+    last = frames[-1]
+    count = "1 library frame" if len(frames) == 1 else f"{len(frames)} library frames, the last"
+    summary = f"{last['indent']}... {count} at {last['file']}:{last['line']}"
+    if ends_traceback and (callers := _callers(frames)):
+        summary += f", via {', '.join(callers)}"
+    return summary + "\n"
+
+
 def _callers(frames: Sequence[re.Match[str]]) -> list[str]:
-    """Return the innermost line of each package that led to the last frame. The application may be one of them."""
-    places: dict[str, str] = {}
+    """Return the innermost `file:line` of each other third-party package that led to the last frame.
+
+    The application under test may be one of these packages, if it is installed like a library.
+    """
+    seen_packages = {_package_of(frames[-1]["file"])}
+    callers = []
     for frame in reversed(frames):
-        package = re.split(r"[/.]", installed_module(frame["file"]) or frame["file"])[0]
-        if not places or (package.isidentifier() and package not in sys.stdlib_module_names):
-            places.setdefault(package, f"{frame['file']}:{frame['line']}")
-    return [*places.values()][1 : 1 + _MAX_CALLERS]
+        package = _package_of(frame["file"])
+        is_third_party = package.isidentifier() and package not in sys.stdlib_module_names
+        if is_third_party and package not in seen_packages:
+            seen_packages.add(package)
+            callers.append(f"{frame['file']}:{frame['line']}")
+    return callers[:_MAX_CALLERS]
+
+
+def _package_of(file: str) -> str:
+    return re.split(r"[/.]", installed_module(file) or file)[0]
 
 
 def _is_library(file: str) -> bool:
-    """Tell whether a frame is known to be a library's. Events have paths relative to the module search path."""
+    """Return whether a file is known to belong to a library. Recorded paths are relative to `sys.path`."""
     for folder in (".", *sys.path):
-        if os.path.isfile(path := Path(folder, file)):  # noqa: PTH113  # `Path.is_file` raises for a very long name
+        path = Path(folder, file)
+        if os.path.isfile(path):  # noqa: PTH113  # `Path.is_file` raises for a very long name
             is_standard = installed_module(str(path)) is None and path.is_relative_to(Path(os.__file__).parent)
             return is_standard or is_library_file(str(path))
     return file.startswith("<frozen ")

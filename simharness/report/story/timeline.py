@@ -1,8 +1,13 @@
-"""The records of a run in the order of time: which of them a picture shows, and which can have led to the failure."""
+"""Selects the records (messages and events) of a run that a report should show.
+
+`Timeline` cuts the run into time windows that are small enough for a picture. It also holds the
+influences: the records in the causal past of the first failure. A run can have thousands of those,
+so `rank_influences` uses heuristics to put the ones that are most likely to explain the failure first.
+"""
 
 import re
 from bisect import bisect_left, bisect_right
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Final, NamedTuple
 
 from simharness.report.story.requests import requests_of
@@ -30,28 +35,30 @@ _WORD: Final = re.compile(r"\b[A-Za-z_]+\b")
 _NUMBER: Final = re.compile(r"(\w+)=(-?\d+)\b")
 _AMOUNT: Final = re.compile(r"(^|_)(bytes|size|len|length|ticks|ms)$|_count$")
 """The names of sizes and durations. Unlike a term or a sequence number, they rise and fall all the time."""
-_MAX_SURPRISING: Final = 4
+_MAX_DECREASES: Final = 4
+"""How many records are moved up because one of their numbers decreased."""
 _RARE_PERCENT: Final = 5
 """A kind of event is rare if it has at most this share of the records that can have influenced the failure."""
 _MAX_RARE: Final = 10
 _MAX_RARE_OF_A_KIND: Final = 4
 UNRANKED: Final = 1 << 30
-"""The rank of what did not lead to the failure."""
+"""The rank of a record that is not an influence. It sorts after all real ranks."""
 _WINDOW_MESSAGES: Final = 60
 """The approximate number of messages in the picture."""
 _MESSAGES_AFTER_FAILURE: Final = 15
-"""The number of them after the first failure."""
+"""How many of those messages follow the first failure."""
 _PAUSE_NS: Final = 200 * NS_PER_MS
+"""A gap of this length ends a burst of messages."""
 _MAX_RECORDS: Final = 2_000
-"""The maximum of messages and events in one picture."""
+"""The maximum number of messages in a window, and also of events."""
 
 
 class Influence(NamedTuple):
     """A record that can have influenced the failure."""
 
     record: Event | Message
-    went_back: Sequence[str] = ()
-    """The numbers that are smaller than in the last record of the same hosts with the same words, as text."""
+    decreases: Sequence[str] = ()
+    """Notes such as `term fell from 9 to 8`, relative to the previous similar record of the same hosts."""
 
     @property
     def at_ns(self) -> int:
@@ -60,51 +67,68 @@ class Influence(NamedTuple):
 
 
 def rank_influences(run: RunReport, messages: Sequence[Message], events: Sequence[Event]) -> list[Influence]:
-    """Return the evidence of the first failure, requests that write or fail, rare events, and a few whose numbers went back.
+    """Return the records in the causal past of the first failure, the most important first.
 
-    The last record of each kind follows, then the last but one, and so on. Records are of one kind if they have the same words,
-    and the same numbers went back. Periodic messages are of few kinds, so a retransmission does not disappear among them.
+    The evidence comes first, then requests that write or fail, rare events, and a few records with
+    a decreasing number. Ties keep the order of `_interleave_latest_first`.
     """
     members = [peer.id for peer in run.trace.scenario.peers]
-    last: dict[tuple[object, ...], int] = {}
-    kinds: dict[tuple[object, ...], list[Influence]] = {}
-    for influence in _past(run, messages, events):
-        hosts: tuple[str | None, ...]
-        if isinstance(influence.record, Event):
-            hosts, text = (influence.record.host,), describe_event(influence.record)
-        else:
-            hosts, text = (
-                ends_of(influence.record),
-                f"{tag_of(influence.record)} {content_of(influence.record, members)}",
-            )
-        words, decreases = frozenset(_WORD.findall(text)), {}
-        for name, digits in _NUMBER.findall(text):
-            value, stream = int(digits), (hosts, words, name)
-            if value < last.get(stream, value) and not _AMOUNT.search(name):
-                decreases[name] = f"{name} fell from {last[stream]} to {value}"
-            last[stream] = value
-        kinds.setdefault((words, *decreases), []).append(influence._replace(went_back=tuple(decreases.values())))
-
+    influences = _interleave_latest_first(_group_similar(_causal_past(run, messages, events), members))
     cited = [] if run.first_failure is None else run.first_failure.first_evidence
-    rounds = [
-        (index, -influence.at_ns, influence)
-        for group in kinds.values()
-        for index, influence in enumerate(sorted(group, key=lambda influence: -influence.at_ns))
-    ]
-    ranked = [influence for _, _, influence in sorted(rounds, key=lambda influence: influence[:2])]
-    surprising = [influence for influence in ranked if influence.went_back][:_MAX_SURPRISING]
-    rare = _rare_events([influence for influence in ranked if influence.record not in cited])
-    has_requests = bool(requests_of(messages))  # then the output of programs mostly repeats them
-    return sorted(
-        ranked,
-        key=lambda influence: (
+    decreasing = [influence for influence in influences if influence.decreases][:_MAX_DECREASES]
+    rare = _rare_events([influence for influence in influences if influence.record not in cited])
+    has_requests = bool(requests_of(messages))
+
+    def sort_key(influence: Influence) -> tuple[bool, ...]:  # False sorts first
+        return (
             influence.record not in cited,
             not _changes_or_fails(influence.record),
-            has_requests and _is_routine(influence.record),
+            has_requests and _is_routine(influence.record),  # routine output mostly repeats the requests
             influence not in rare,
-            influence not in surprising,
-        ),
-    )
+            influence not in decreasing,
+        )
+
+    return sorted(influences, key=sort_key)
+
+
+def _group_similar(records: Iterable[Event | Message], members: Sequence[str]) -> list[list[Influence]]:
+    """Group the records that have the same words, and in which the same `name=number` fields decreased."""
+    previous_values: dict[tuple[object, ...], int] = {}
+    groups: dict[tuple[object, ...], list[Influence]] = {}
+    for record in records:
+        hosts: tuple[str | None, ...]
+        if isinstance(record, Event):
+            hosts = (record.host,)
+            text = describe_event(record)
+        else:
+            hosts = ends_of(record)
+            text = f"{tag_of(record)} {content_of(record, members)}"
+        words = frozenset(_WORD.findall(text))
+        decreases = {}
+        for name, digits in _NUMBER.findall(text):
+            value = int(digits)
+            previous = previous_values.get((hosts, words, name), value)
+            if value < previous and not _AMOUNT.search(name):
+                decreases[name] = f"{name} fell from {previous} to {value}"
+            previous_values[hosts, words, name] = value
+        groups.setdefault((words, *decreases), []).append(Influence(record, tuple(decreases.values())))
+    return list(groups.values())
+
+
+def _interleave_latest_first(groups: Iterable[Sequence[Influence]]) -> list[Influence]:
+    """Return the last record of each group, then the second to last of each group, and so on.
+
+    Periodic messages fall into a few groups, so they cannot bury an unusual record.
+    """
+    rounds: dict[int, list[Influence]] = {}
+    for group in groups:
+        for index, influence in enumerate(_latest_first(group)):
+            rounds.setdefault(index, []).append(influence)
+    return [influence for same_round in rounds.values() for influence in _latest_first(same_round)]
+
+
+def _latest_first(influences: Iterable[Influence]) -> list[Influence]:
+    return sorted(influences, key=lambda influence: -influence.at_ns)
 
 
 def _changes_or_fails(record: Event | Message) -> bool:
@@ -117,25 +141,37 @@ def _is_routine(record: Event | Message) -> bool:
 
 
 def _rare_events(ranked: Sequence[Influence]) -> list[Influence]:
-    """Return the first few events of each rare kind, such as an election or a change of members. The rarest kind comes first."""
+    """Return a few events of each rare kind, such as elections. The kinds take turns, the rarest first."""
     kinds: dict[str, list[Influence]] = {}
     for influence in ranked:
         if isinstance(influence.record, Event):
             kinds.setdefault(influence.record.kind, []).append(influence)
     rare = [group for group in sorted(kinds.values(), key=len) if len(group) * 100 <= len(ranked) * _RARE_PERCENT]
-    return [group[index] for index in range(_MAX_RARE_OF_A_KIND) for group in rare if index < len(group)][:_MAX_RARE]
+    events: list[Influence] = []
+    for index in range(_MAX_RARE_OF_A_KIND):
+        events.extend(group[index] for group in rare if index < len(group))
+    return events[:_MAX_RARE]
 
 
-def _past(run: RunReport, messages: Sequence[Message], events: Sequence[Event]) -> Iterator[Influence]:
+def _causal_past(run: RunReport, messages: Sequence[Message], events: Sequence[Event]) -> Iterator[Event | Message]:
     calls = calls_before(run)
-    yield from (Influence(message) for message in messages if message.received_by in calls)
+    yield from (message for message in messages if message.received_by in calls)
     for event in events:
-        if (
-            run.call_of.get(event.number) in calls
-            and event.kind not in MESSAGE_EVENTS
-            and not is_test_event(event.kind)
-        ):
-            yield Influence(event)
+        if event.kind in MESSAGE_EVENTS or is_test_event(event.kind):
+            continue
+        if run.call_of.get(event.number) in calls:
+            yield event
+
+
+def distance_ns(at_ns: int, start_ns: int, end_ns: int) -> int:
+    """Return the time between a moment and an interval, or 0 if the interval contains the moment."""
+    return max(start_ns - at_ns, at_ns - end_ns, 0)
+
+
+def _is_drawn(event: Event) -> bool:
+    if event.host is None or event.kind in ENGINE_EVENTS:
+        return False
+    return event.kind != INTERACTION and not is_cut_off(event.event)
 
 
 def _is_minor(message: Message) -> bool:
@@ -144,67 +180,65 @@ def _is_minor(message: Message) -> bool:
 
 
 class TimeWindow(NamedTuple):
-    """The content of a picture: the records between two times, and the peers and relays that have a lane."""
+    """The content of a picture: the records and faults between two times."""
 
     start_ns: int
     end_ns: int
     peers: Sequence[str]
+    """The peers and relays that are active in the window. Each gets a lane, a horizontal line in the picture."""
     members: Sequence[str]
     """All peers of the scenario."""
     messages: Sequence[Message]
     events: Sequence[Event]
     faults: Sequence[FaultSpan]
     ranks: Mapping[tuple[type, int | None], int]
-    """The ranks of events and messages among what led to the failure, from 0 on."""
+    """The position of each influence in `Timeline.influences`, keyed by `_record_key`."""
 
     def rank(self, record: Event | Message) -> int:
-        """Return the rank of an event or message among what led to the failure."""
-        return self.ranks.get(_key(record), UNRANKED)
+        """Return a record's rank among the influences (0 is the most important), or `UNRANKED`."""
+        return self.ranks.get(_record_key(record), UNRANKED)
 
 
-def _key(record: Event | Message) -> tuple[type, int | None]:
+def _record_key(record: Event | Message) -> tuple[type, int | None]:
+    """Return a hashable id. A delivered message is identified by the host call that received it."""
     return type(record), record.number if isinstance(record, Event) else record.received_by
 
 
 class Timeline:
-    """The messages, events and faults of a run, or only those of some peers, in the order of time.
+    """The messages, events and faults of a run in chronological order. It does not change after construction.
 
-    Messages that carry nothing of interest are left out, unless `segments` is true.
+    Args:
+        run: The run.
+        only: If not empty, keep only the messages and events of these peers.
+        segments: Whether to keep minor messages, such as TCP segments without data.
     """
 
     def __init__(self, run: RunReport, only: Sequence[str] = (), *, segments: bool = False) -> None:
-        self.run, self.only = run, only
-        self.messages = [
-            message
-            for message in run.messages
-            if (not only or message.source in only or message.target in only) and (segments or not _is_minor(message))
-        ]
-        """In the order of their sending."""
-        self.events = [
-            event
-            for event in run.trace.events
-            if event.host is not None
-            and event.kind not in ENGINE_EVENTS
-            and event.kind != INTERACTION
-            and not is_cut_off(event.event)
-            and (not only or event.host in only)
-        ]
+        self.run = run
+        self.only = only
+        self.messages = [message for message in run.messages if segments or not _is_minor(message)]
+        """Sorted by the time of sending."""
+        self.events = [event for event in run.trace.events if _is_drawn(event)]
+        if only:
+            self.messages = [message for message in self.messages if message.source in only or message.target in only]
+            self.events = [event for event in self.events if event.host in only]
         self.members = [peer.id for peer in run.trace.scenario.peers]
-        self._sent = [message.sent_at_ns for message in self.messages]
-        self._recorded = [event.at_ns for event in self.events]
+        # These lists are parallel to `messages` and `events`, for binary search.
+        self._send_times = [message.sent_at_ns for message in self.messages]
+        self._event_times = [event.at_ns for event in self.events]
         self.faults = faults_of(run.trace, run.end_ns)
         self.influences = rank_influences(run, self.messages, self.events)
         """The records that can have influenced the first failure, the most important first."""
-        self._ranks = {_key(influence.record): rank for rank, influence in enumerate(self.influences)}
+        self._ranks = {_record_key(influence.record): rank for rank, influence in enumerate(self.influences)}
 
     def led_to_failure(self, record: Event | Message) -> bool:
         """Tell whether a record can have influenced the first failure."""
-        return _key(record) in self._ranks
+        return _record_key(record) in self._ranks
 
     @property
     def times(self) -> list[int]:
         """The times of all messages and events."""
-        return sorted(self._sent + self._recorded)
+        return sorted(self._send_times + self._event_times)
 
     def lanes(self, first: Sequence[str]) -> list[str]:
         """Return the peers and relays of the run that have a lane, beginning with `first`."""
@@ -213,19 +247,19 @@ class Timeline:
     def _active_lanes(
         self, messages: Sequence[Message], events: Sequence[Event], faults: Sequence[FaultSpan]
     ) -> list[str]:
-        active = {peer for message in messages for peer in (message.source, message.target, *dict(message.stops))}
-        active |= {event.host for event in events if event.host} | {fault.peer for fault in faults if fault.peer}
+        active = {event.host for event in events} | {fault.peer for fault in faults}
+        for message in messages:
+            active.update((message.source, message.target))
+            active.update(relay for relay, _ in message.stops)
         relays = (relay.id for relay in self.run.trace.scenario.relays)
         return [lane for lane in (*self.members, *relays) if lane in active]
 
     def between(self, start_ns: int, end_ns: int) -> TimeWindow:
-        """Return the records between two times."""
-        messages = self.messages[bisect_left(self._sent, start_ns) : bisect_right(self._sent, end_ns)][:_MAX_RECORDS]
+        """Return the records between two times, inclusive. The window ends early if there are too many."""
+        messages = self.messages[_slice_between(self._send_times, start_ns, end_ns)]
         if len(messages) == _MAX_RECORDS:
             end_ns = messages[-1].sent_at_ns
-        events = self.events[bisect_left(self._recorded, start_ns) : bisect_right(self._recorded, end_ns)][
-            :_MAX_RECORDS
-        ]
+        events = self.events[_slice_between(self._event_times, start_ns, end_ns)]
         if len(events) == _MAX_RECORDS:
             end_ns = events[-1].at_ns
         faults = [fault for fault in self.faults if fault.start_ns <= end_ns and fault.end_ns >= start_ns]
@@ -242,7 +276,8 @@ class Timeline:
 
     def fault_to_failure(self) -> tuple[int, int] | None:
         """Return the span from the first fault to the first failure, with a margin; None if no fault precedes a failure."""
-        failure, last_ns = self.run.first_failure, self.run.end_ns
+        failure = self.run.first_failure
+        last_ns = self.run.end_ns
         if failure is None:
             return None
         end_ns = last_ns if failure.at_ns is None else failure.at_ns
@@ -253,42 +288,53 @@ class Timeline:
         return max(0, start_ns - margin_ns), min(last_ns, end_ns + margin_ns)
 
     def _burst(self, at_ns: int) -> TimeWindow:
-        """Return the messages around a time, up to the nearest pauses. A pause would squeeze all messages into a few pixels."""
-        sent = self._sent
-        first = last = max(0, bisect_right(sent, at_ns) - 1)
-        while last - first < _WINDOW_MESSAGES // 2 and first > 0 and sent[first] - sent[first - 1] < _PAUSE_NS:
+        """Return the burst of messages around a time. Including a pause would squeeze them into a few pixels."""
+        times = self._send_times
+
+        def is_close_to_next(index: int) -> bool:
+            return 0 <= index < len(times) - 1 and times[index + 1] - times[index] < _PAUSE_NS
+
+        first = last = max(0, bisect_right(times, at_ns) - 1)
+        while last - first < _WINDOW_MESSAGES // 2 and is_close_to_next(first - 1):
             first -= 1
-        while last - first < _WINDOW_MESSAGES - 1 and last + 1 < len(sent) and sent[last + 1] - sent[last] < _PAUSE_NS:
+        while last - first < _WINDOW_MESSAGES - 1 and is_close_to_next(last):
             last += 1
-        return self.between(sent[first], max(sent[first] + 1, self.messages[last].ended_at_ns))
+        return self.between(times[first], max(times[first] + 1, self.messages[last].ended_at_ns))
 
     def around(self, start_ns: int | None, end_ns: int | None) -> TimeWindow:
-        """Return the records between two times. A time that is None is chosen so that there are about 60 messages.
+        """Like `between`, but choose a missing bound so that the window has about `_WINDOW_MESSAGES` messages.
 
-        They are around the first failure. Requests are shown around the first fault.
+        Without any bound, the window shows the first failure, or the start of a run that has passed.
         """
-        sent, failure, last_ns = self._sent or self._recorded, self.run.first_failure, self.run.end_ns
+        times = self._send_times or self._event_times
+        failure = self.run.first_failure
         if start_ns is not None:
-            first = bisect_left(sent, start_ns)
+            first = bisect_left(times, start_ns)
         elif end_ns is not None:
-            first = bisect_right(sent, end_ns) - _WINDOW_MESSAGES
-        elif failure is not None and requests_of(self.messages):  # at the failure, a test often only polls
-            return self._burst(min([failure.at_ns or last_ns, *(fault.start_ns for fault in self.faults)]))
-        elif failure is not None:
-            first = (
-                bisect_right(sent, last_ns if failure.at_ns is None else failure.at_ns)
-                - _WINDOW_MESSAGES
-                + _MESSAGES_AFTER_FAILURE
-            )
-        else:
+            first = bisect_right(times, end_ns) - _WINDOW_MESSAGES
+        elif failure is None:
             first = 0
+        elif requests_of(self.messages):
+            # By the time a service test fails, it is often just polling. Show the first fault instead.
+            fault_times = [fault.start_ns for fault in self.faults]
+            return self._burst(min([failure.at_ns or self.run.end_ns, *fault_times]))
+        else:
+            failed_ns = self.run.end_ns if failure.at_ns is None else failure.at_ns
+            first = bisect_right(times, failed_ns) - _WINDOW_MESSAGES + _MESSAGES_AFTER_FAILURE
         first = max(0, first)
+
         if start_ns is None:
-            start_ns = sent[first] if first < len(sent) else 0
-            if not first:  # a command may come before any message
-                start_ns = min(start_ns, next((event.at_ns for event in self.events if is_command(event)), start_ns))
+            start_ns = times[first] if first < len(times) else 0
+            if first == 0:  # a command may precede the first message
+                command_times = (event.at_ns for event in self.events if is_command(event))
+                start_ns = min(start_ns, next(command_times, start_ns))
         if end_ns is None:
-            end_ns = (
-                sent[first + _WINDOW_MESSAGES - 1] if first + _WINDOW_MESSAGES <= len(sent) else max(last_ns, start_ns)
-            )
+            last = first + _WINDOW_MESSAGES - 1
+            end_ns = times[last] if last < len(times) else max(self.run.end_ns, start_ns)
         return self.between(start_ns, end_ns)
+
+
+def _slice_between(times: Sequence[int], start_ns: int, end_ns: int) -> slice:
+    """Return the indices of the first `_MAX_RECORDS` sorted times within an interval."""
+    first = bisect_left(times, start_ns)
+    return slice(first, min(bisect_right(times, end_ns), first + _MAX_RECORDS))

@@ -57,7 +57,8 @@ class TrialReport(NamedTuple):
         """A heading, then each value that differs: in this run, and after each serial order."""
         if self.found is None:
             return []
-        serial, rows = self.found.serial, dict[tuple[str, str, int], list[str]]()
+        serial = self.found.serial
+        rows: dict[tuple[str, str, int], list[str]] = {}
         for index, result in enumerate(serial):
             cells = [(*cell, row.table) for row in result.rows for cell in _cells(row)]
             for place, (name, actual, expected, table) in enumerate(cells):
@@ -72,7 +73,9 @@ class TrialReport(NamedTuple):
             return {0: "if not sent", 1: "if sent once", 2: "if sent twice"}.get(
                 len(order), f"if sent {len(order)} times"
             )
-        return f"if {order[0] + 1} then {order[1] + 1}" if order[1:] else f"if only {order[0] + 1}"
+        if len(order) == 1:
+            return f"if only {order[0] + 1}"
+        return f"if {order[0] + 1} then {order[1] + 1}"
 
     @property
     def senders(self) -> list[str]:
@@ -87,7 +90,8 @@ class TrialReport(NamedTuple):
 
     def lines(self, room: int | None = None) -> list[str]:
         """Return the report for a terminal, in full or for about so many rows of the screen."""
-        table, rows = _aligned(self.table, is_brief=room is not None), [*self.rows]
+        table = _aligned(self.table, is_brief=room is not None)
+        rows = [*self.rows]
         start = [*self.setting, *(table if room is None else clipped(table, _MAX_TABLE_ROWS))]
         end = ["if this is harmless, add to check_consistency():", f"  {self.accept}"] if self.found else []
         if room is not None:
@@ -97,8 +101,11 @@ class TrialReport(NamedTuple):
         width = max((len(row.sender) for row in rows), default=0)
         chars = 4 * COLUMNS if room is None else COLUMNS - width - 6
         lines = [f"  {row.sender:<{width}}  {_fitted(row, chars)}" for row in rows]
-        lines += [f"  ({len(self.rows) - len(rows)} more on the run page)"] * (len(rows) < len(self.rows))
-        return [*map(printable, start), *["what happened, in order:"] * bool(lines), *lines, *end]
+        if len(rows) < len(self.rows):
+            lines.append(f"  ({len(self.rows) - len(rows)} more on the run page)")
+        if lines:
+            lines.insert(0, "what happened, in order:")
+        return [*map(printable, start), *lines, *end]
 
 
 def _fitted(row: ReportRow, chars: int) -> str:
@@ -132,16 +139,20 @@ def _cut_values(values: Sequence[str], widths: Sequence[int]) -> list[str]:
     shortened = [cut(value, min(widths)) for value in dict.fromkeys(values)]
     alike = [value for value in values if shortened.count(cut(value, min(widths))) > 1]
     start = sum(1 for _ in takewhile(lambda chars: len(set(chars)) == 1, zip(*alike, strict=False)))
-    return [
-        f"...{cut(value[start:], width - 3)}" if value in alike and len(value) > width else cut(value, width)
-        for value, width in zip(values, widths, strict=True)
-    ]
+    cells = []
+    for value, width in zip(values, widths, strict=True):
+        if value in alike and len(value) > width:
+            cells.append(f"...{cut(value[start:], width - 3)}")
+        else:
+            cells.append(cut(value, width))
+    return cells
 
 
 def _aligned(table: Sequence[Sequence[str]], *, is_brief: bool) -> list[str]:
     """Return the lines of a table. A brief one cuts keys and values, but never the name of a table or column."""
     widths = [max(map(len, column)) for column in zip(*table, strict=True)]
-    minimum = [max((row[0].find(" (") + len(" (id=1)") if " (" in row[0] else len(row[0]) for row in table), default=0)]
+    name_widths = [name.find(" (") + len(" (id=1)") if " (" in name else len(name) for name, *_ in table]
+    minimum = [max(name_widths, default=0)]
     minimum += [_MIN_CELL] * len(widths)
     while is_brief and sum(widths) + 2 * len(widths) > COLUMNS:
         if not (wide := [index for index, width in enumerate(widths) if width > minimum[index]]):
@@ -196,12 +207,11 @@ def trial_report(run: RunReport) -> TrialReport | None:
     rows = [
         *rows_of([call for call in calls if call.client != TEST_PEER], sent, tables, columns, titles),
         *(ReportRow(crash.start_ns, "", f"{crash.peer} crashes", "fault") for crash in crashes),
-        *(
-            ReportRow(error.at_ns, "", f"{error.host} fails: {failure_title(error.event)}", "broken", is_error=True)
-            for error in errors
-            if error.host != TEST_PEER
-        ),
     ]
+    for error in errors:
+        if error.host != TEST_PEER:
+            text = f"{error.host} fails: {failure_title(error.event)}"
+            rows.append(ReportRow(error.at_ns, "", text, "broken", is_error=True))
     for name, request in sent.items():
         answer = "gets no answer" if request.replied_at_ns is None else f"is answered {cut(request.reply, _MAX_CELL)}"
         rank = 3 if found else 0  # the headline of a finding has the statuses

@@ -57,7 +57,8 @@ def sqlite_calls(events: Sequence[Event], crashes: Sequence[FaultSpan]) -> list[
     for event in events:
         if (visit := interaction_of(event.event)) is None or visit.site.type != "statement":
             continue
-        key, moment = (visit.peer, visit.connection), (visit.peer, event.at_ns)
+        key = (visit.peer, visit.connection)
+        moment = (visit.peer, event.at_ns)
         if (control := _CONTROL.match(visit.text)) and control.lastgroup:
             is_open[key] = control.lastgroup == "begin"
         ran_ns = None if moment in deaths else event.at_ns + holds.get(moment, 0)
@@ -120,11 +121,11 @@ def _senders(units: Sequence[Sequence[Request]], sent: dict[str, Request]) -> li
     for index, unit in enumerate(units):
         by_connection.setdefault(_connection(unit[0]), []).append(index)
     # In a race, a change of the sender may be work that a request does after its answer.
-    unknown = {
-        key: own
-        for key, own in by_connection.items()
-        if any(len(options[index]) != 1 or (is_race and options[index] != options[own[0]]) for index in own)
-    }
+    unknown = {}
+    for key, indices in by_connection.items():
+        first_options = options[indices[0]]
+        if any(len(options[index]) != 1 or (is_race and options[index] != first_options) for index in indices):
+            unknown[key] = indices
     labels = {}
     for key in unknown:
         same_peer = [other for other in unknown if other[0] == key[0]]
@@ -202,7 +203,8 @@ def rows_of(
             text = (
                 short_sql(call.text, columns) if is_control or _SQL.match(call.text) else f"{call.server}: {call.text}"
             )
-            text = "  " * (call.keeps_locks and not is_control) + abbreviated(text + _outcome(call))
+            indent = "  " if call.keeps_locks and not is_control else ""
+            text = indent + abbreviated(text + _outcome(call))
             rank = 1 + is_idle + (not call.effect.can_write and not is_control) + (not _mentions(call.text, columns))
             rank += call in conflicts and not is_on_tables(call)
             if suspects and call not in suspects:
@@ -221,13 +223,17 @@ def _wait(call: Request) -> str:
 
 def _outcome(call: Request) -> str:
     if call.replied_at_ns is None:
-        return (
-            " (the reply is lost)" if call.reply else " (never runs)" if call.arrived_at_ns is None else " (no reply)"
-        )
+        if call.reply:
+            return " (the reply is lost)"
+        return " (never runs)" if call.arrived_at_ns is None else " (no reply)"
     reply = re.sub(
-        r"^(?:SELECT|UPDATE|DELETE|INSERT 0) (\d+)", lambda tag: f"{tag[1]} row{'s' * (tag[1] != '1')}", call.reply
+        r"^(?:SELECT|UPDATE|DELETE|INSERT 0) (\d+)",
+        lambda tag: "1 row" if tag[1] == "1" else f"{tag[1]} rows",
+        call.reply,
     )
-    return f" -> {reply}" * (reply not in ("", call.text)) + _wait(call)
+    if reply in ("", call.text):
+        return _wait(call)
+    return f" -> {reply}{_wait(call)}"
 
 
 def _mentions(text: str, names: Sequence[str]) -> bool:
@@ -241,7 +247,8 @@ def short_sql(text: str, columns: Sequence[str]) -> str:
     prefix = "" if " JOIN " in text.upper() else r"""["`]?\b[A-Za-z_]\w*["`]?\.(?=["`A-Za-z_])|"""
     text = " ".join(re.sub(rf'({_LITERAL})|{prefix}["`]', lambda found: found[1] or "", text).split())
     # Commas and keywords inside literals and inner parentheses separate nothing, so a copy has them blanked out.
-    outline, depth = "", -text.upper().startswith("INSERT")
+    outline = ""
+    depth = -1 if text.upper().startswith("INSERT") else 0
     for char in re.sub(_LITERAL, lambda found: "_" * len(found[0]), text):
         depth += char == "("
         outline += "_" if depth > 0 else char
@@ -255,5 +262,7 @@ def short_sql(text: str, columns: Sequence[str]) -> str:
     wanted = [index for index, item in enumerate(lists[0]) if _mentions(item.partition("=")[0], columns)] or [0]
     for (start, end), items in reversed([*zip(spans, lists, strict=True)]):
         kept = [item for index, item in enumerate(items) if index in wanted]
-        text = text[:start] + ", ".join(kept + ["..."] * (len(kept) < len(items))) + text[end:]
+        if len(kept) < len(items):
+            kept.append("...")
+        text = text[:start] + ", ".join(kept) + text[end:]
     return text
