@@ -1,7 +1,11 @@
-"""Lays out the report of a failure, in full or for one screen (ruling V28).
+"""Lays out the text report of a failure, either in full or for one screen.
 
-The short report shares its rows among the evidence, the steps, the faults and the history. A part that needs less than its
-share leaves the rest to the others. Cutting the full report at its end would lose the history, which shows the cause.
+Between its headline and its ending, a report has up to four sections: the evidence (such as a
+traceback), the steps, the faults, and the history of what led to the failure. A trial, which is a run
+of `check_consistency`, has its own `TrialReport` in place of the last three.
+
+Truncating the full report would lose the history, which shows the cause. So the brief report gives
+each section an equal share of the screen, and a section that needs less leaves the rest to the others.
 """
 
 from collections.abc import Sequence
@@ -19,6 +23,7 @@ from simharness.support.safe_repr import without_controls
 ROWS: Final = 32
 """A screen has 40 rows. The summary, pytest's last lines and the prompt take the others."""
 _MIN_SHARE: Final = 5
+"""A section may always take this many rows, even if the report then exceeds `ROWS`."""
 _CAUSES: Final = "what led to it:"
 
 
@@ -31,26 +36,47 @@ def full_history(failure: Failure, history: History | None) -> list[str]:
 
 def brief_report(failure: Failure, session: Session, history: History | None, *, has_page: bool) -> str:
     """Return the report for one screen."""
-    headline, ending = cut(failure.headline, 3 * COLUMNS), brief_ending(failure, session, has_page=has_page)
+    headline = cut(failure.headline, 3 * COLUMNS)
+    ending = brief_ending(failure, session, has_page=has_page)
     evidence, steps = explanation(failure, session)
-    if trial := _trial(failure, history):
-        share = max(ROWS - height([headline, *trial.lines(0), *ending]), _MIN_SHARE)
-        start = [headline, *short_tracebacks(evidence, share)]
-        body = [f"  {line}" for line in trial.lines(ROWS - height([*start, *ending]))]
-        return without_controls("\n".join([*start, *body, *ending]))
-    parts = [without_library_frames(evidence), steps, _faults(failure, history, is_brief=True)]
-    causes = _causes(failure, history)
-    needs = [*map(height, parts), height(_titled(_CAUSES, history_lines(causes, is_brief=True)))]
     room = ROWS - height([headline, *ending])
-    fitting = [share for share in range(_MIN_SHARE, ROWS) if sum(min(need, share) for need in needs) <= room]
-    body = [line for part in parts for line in clipped(part, max(fitting, default=_MIN_SHARE))]
-    causes = most_relevant(causes, max(room - height(body), _MIN_SHARE) - 1)
-    lines = [headline, *body, *_titled(_CAUSES, history_lines(causes, is_brief=True)), *ending]
-    return without_controls("\n".join(lines))
+    if trial := _trial(failure, history):
+        body = _fit_trial(evidence, trial, room)
+    else:
+        sections = [without_library_frames(evidence), steps, _faults(failure, history, is_brief=True)]
+        body = _fit_sections(sections, _causes(failure, history), room)
+    return without_controls("\n".join([headline, *body, *ending]))
+
+
+def _fit_trial(evidence: Sequence[str], trial: TrialReport, room: int) -> list[str]:
+    min_trial_height = height(trial.lines(room=0))
+    tracebacks = short_tracebacks(evidence, max(room - min_trial_height, _MIN_SHARE))
+    return tracebacks + [f"  {line}" for line in trial.lines(room - height(tracebacks))]
+
+
+def _fit_sections(sections: Sequence[Sequence[str]], history: History, room: int) -> list[str]:
+    """Clip each section to its share of `room` rows, and fill the remaining rows with the history."""
+    heights = [height(section) for section in (*sections, _brief_history(history))]
+    share = _largest_share(heights, room)
+    lines = [line for section in sections for line in clipped(section, share)]
+    history_room = max(room - height(lines), _MIN_SHARE) - 1  # the title takes one row
+    return lines + _brief_history(most_relevant(history, history_room))
+
+
+def _largest_share(heights: Sequence[int], room: int) -> int:
+    """Return the largest limit per section with which sections of these heights fit into `room` rows."""
+    for share in reversed(range(_MIN_SHARE, ROWS)):
+        if sum(min(section_height, share) for section_height in heights) <= room:
+            return share
+    return _MIN_SHARE
+
+
+def _brief_history(history: History) -> list[str]:
+    return _titled(_CAUSES, history_lines(history, is_brief=True))
 
 
 def _trial(failure: Failure, history: History | None) -> TrialReport | None:
-    """Return the report of a trial. Without a history, it has no statements."""
+    """Return the trial's report if the failure is a trial. Without a history, it lists no SQL statements."""
     if history is not None:
         return history.trial
     trial = trial_of(failure.scenario)
@@ -58,7 +84,7 @@ def _trial(failure: Failure, history: History | None) -> TrialReport | None:
 
 
 def _faults(failure: Failure, history: History | None, *, is_brief: bool) -> list[str]:
-    if history is None or failure.scenario.test is None:  # other properties show their faults as steps
+    if history is None or failure.scenario.test is None:  # outside service tests, faults appear among the steps
         return []
     return _titled("faults:", fault_lines(history, is_brief=is_brief) or ["none"])
 

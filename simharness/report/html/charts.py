@@ -1,13 +1,18 @@
-"""The time axis and the colours of all pictures, and the layout of bar charts: states of hosts, and operations of clients."""
+"""Lays out the bar charts of the run page: the states of hosts, and the operations of clients.
+
+This module only computes positions, in pixels from the top left corner. `templates/charts.svg` turns
+them into markup. `lanes.py` shares the time axis and the colour palette.
+"""
 
 from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Final, NamedTuple
 
-from simharness.report.story.run_report import RunReport, seconds
+from simharness.report.story.run_report import NOT_IN_TRACE, RunReport, seconds
 from simharness.report.story.states import StateRow, StateSpan
 from simharness.report.story.timeline import TimeWindow
 from simharness.simulator.checks.histories.operations import EVENT, read_operations
+from simharness.simulator.scenario.checks import Event
 from simharness.support.units import NS_PER_MS
 
 RIGHT_MARGIN: Final = 40
@@ -16,9 +21,21 @@ _COLOURS: Final = ("#e3eef9", "#ffd27f", "#e8915b", "#a9c7a0", "#9b8fc4", "#7b87
 _MAX_TICKS: Final = 8
 _MAX_STATE_ROWS: Final = 60
 _MAX_LABEL_CHARS: Final = 30
+_MAX_CLIENT_CHARS: Final = 14
+
+# Sizes in pixels. A baseline is measured from the top of its row.
 _CHAR_WIDTH: Final = 6
+_LABEL_CHAR_WIDTH: Final = 7
+_LABEL_PADDING: Final = 16
+_TOP_MARGIN: Final = 4
 _STATE_ROW_HEIGHT: Final = 20
+_STATE_BAR_HEIGHT: Final = 17
+_STATE_BASELINE: Final = 13
 _CLIENT_ROW_HEIGHT: Final = 26
+_CLIENT_BAR_HEIGHT: Final = 20
+_CLIENT_BASELINE: Final = 14
+_CLIENT_LABEL_WIDTH: Final = 110
+
 _VALID_OPERATION: Final = (("fill", "#e3eef9"), ("stroke", "#52606d"))
 _INVALID_OPERATION: Final = (("fill", "#ffd27f"), ("stroke", "#d55e00"), ("stroke-width", "2.5"))
 
@@ -52,7 +69,8 @@ class TimeAxis(NamedTuple):
         """Return the times with a tick, in steps of 1, 2 or 5 times a power of ten."""
         steps = (factor * NS_PER_MS * 10**power for power in range(13) for factor in (1, 2, 5))
         step_ns = next(step for step in steps if (self.end_ns - self.start_ns) // step <= _MAX_TICKS)
-        return range(-(-self.start_ns // step_ns) * step_ns, self.end_ns + 1, step_ns)
+        first_tick_ns = (self.start_ns + step_ns - 1) // step_ns * step_ns
+        return range(first_tick_ns, self.end_ns + 1, step_ns)
 
 
 class Palette:
@@ -62,7 +80,11 @@ class Palette:
         self._chosen: dict[str, str] = {}
 
     def colours_of(self, spans: Iterable[StateSpan]) -> dict[str, str]:
-        """Return a colour for each value of a picture. In the first picture, the value that lasts longest is the lightest."""
+        """Return a colour for each value in a picture, and remember the choices for later pictures.
+
+        New values get the free colours in order, starting with the value that lasts longest. If there
+        are more values than colours, the colours repeat and nothing is remembered.
+        """
         durations: Counter[str] = Counter()
         for span in spans:
             durations[span.value] += span.end_ns - span.start_ns
@@ -87,8 +109,9 @@ class Bar(NamedTuple):
     paint: Mapping[str, str]
     """SVG attributes, such as `fill`."""
     title: str
+    """The tooltip."""
     text: str
-    """Empty if the bar is too short for it."""
+    """The text inside the bar. Empty if it does not fit."""
 
 
 class BarChart(NamedTuple):
@@ -105,36 +128,41 @@ class BarChart(NamedTuple):
     """The y position and the name of each row."""
     bars: Sequence[Bar]
     failed_ns: int | None = None
+    """Where to draw the vertical line that marks the failure."""
     legend: Sequence[tuple[str, str]] = ()
     """Each value with its colour. Empty if there are too many values to tell apart."""
     omitted_rows: int = 0
     has_marks: bool = False
+    """Whether some operations are highlighted as evidence of a failure."""
 
 
 def state_chart(
     run: RunReport, rows: Sequence[StateRow], palette: Palette, *, width: int, description: str
 ) -> BarChart:
     """Return a chart of the whole run, with a coloured bar for each time in which a value stays the same."""
-    omitted_rows, rows = max(0, len(rows) - _MAX_STATE_ROWS), rows[:_MAX_STATE_ROWS]
-    left = 16 + 7 * min(_MAX_LABEL_CHARS, max(len(row.label) for row in rows))
-    axis = TimeAxis(0, run.end_ns, left, width - RIGHT_MARGIN)
+    omitted_rows = max(0, len(rows) - _MAX_STATE_ROWS)
+    rows = rows[:_MAX_STATE_ROWS]
+    label_chars = min(_MAX_LABEL_CHARS, max(len(row.label) for row in rows))
+    axis = TimeAxis(0, run.end_ns, _LABEL_PADDING + _LABEL_CHAR_WIDTH * label_chars, width - RIGHT_MARGIN)
     colours = palette.colours_of(span for row in rows for span in row.spans)
-    labels, bars = [], []
+    labels = []
+    bars = []
     for index, row in enumerate(rows):
-        y = 4 + index * _STATE_ROW_HEIGHT
-        labels.append((y + 13, row.label[:_MAX_LABEL_CHARS]))
+        y = _TOP_MARGIN + index * _STATE_ROW_HEIGHT
+        labels.append((y + _STATE_BASELINE, row.label[:_MAX_LABEL_CHARS]))
         for span in row.spans:
             if span.end_ns > 0 and span.start_ns < run.end_ns:
                 x, length = axis.extent(span.start_ns, span.end_ns)
                 title = f"{row.label}: {span.value}, {seconds(span.start_ns)} to {seconds(span.end_ns)}"
-                paint, text = {"fill": colours[span.value]}, _text_if_it_fits(span.value, length - 10)
-                bars.append(Bar(x, y, max(1, length), _STATE_ROW_HEIGHT - 3, paint, title, text))
+                paint = {"fill": colours[span.value]}
+                text = _text_if_it_fits(span.value, length, padding=10)
+                bars.append(Bar(x, y, max(1, length), _STATE_BAR_HEIGHT, paint, title, text))
     failed_ns = None if run.first_failure is None else run.first_failure.at_ns
     return BarChart(
         description=description,
         axis=axis,
         width=width,
-        bottom=4 + _STATE_ROW_HEIGHT * len(rows),
+        bottom=_TOP_MARGIN + _STATE_ROW_HEIGHT * len(rows),
         padding=7,
         labels=labels,
         bars=bars,
@@ -145,9 +173,10 @@ def state_chart(
 
 
 def operation_chart(run: RunReport, window: TimeWindow, *, width: int) -> BarChart | None:
-    """Return a chart of the operations around the first contradiction, or else in the window; None without operations.
+    """Return a chart with a row of operations for each client, or None if the run has no operations.
 
-    Operations that have no valid order are marked. Those without an end are dashed: their client does not know the outcome.
+    If a check such as linearizability has failed, the chart highlights and zooms in on the operations
+    that the check cites. An unfinished operation is dashed, since its client does not know the outcome.
 
     Raises:
         ValueError: If the events of the operations are malformed.
@@ -156,17 +185,15 @@ def operation_chart(run: RunReport, window: TimeWindow, *, width: int) -> BarCha
     operations = read_operations((event.host, event.event) for event in events)
     if not operations:
         return None
-    evidence = [
-        event for failure in run.failures if not failure.steps for event in failure.evidence if event.kind == EVENT
-    ]
+    evidence: list[Event] = []
+    for failure in run.failures:
+        if not failure.steps:  # a failed step only cites its latest commands, which may be valid
+            evidence.extend(event for event in failure.evidence if event.kind == EVENT)
     invalid = {event.number for event in evidence}
-    start_ns, end_ns = window.start_ns, window.end_ns
-    if times := [event.at_ns for event in evidence if event.number >= 0]:
-        margin_ns = (max(times) - min(times)) // 4 + 1
-        start_ns, end_ns = max(0, min(times) - margin_ns), min(run.end_ns, max(times) + margin_ns)
+    start_ns, end_ns = _span_around(evidence, window, run.end_ns)
     clients = dict.fromkeys(operation.client for operation in operations)
-    row_y = {client: 4 + _CLIENT_ROW_HEIGHT * index for index, client in enumerate(clients)}
-    axis = TimeAxis(start_ns, end_ns, 110, width - RIGHT_MARGIN)
+    row_y = {client: _TOP_MARGIN + _CLIENT_ROW_HEIGHT * index for index, client in enumerate(clients)}
+    axis = TimeAxis(start_ns, end_ns, _CLIENT_LABEL_WIDTH, width - RIGHT_MARGIN)
     bars = []
     for operation in operations:
         began_ns = events[operation.start].at_ns
@@ -177,19 +204,29 @@ def operation_chart(run: RunReport, window: TimeWindow, *, width: int) -> BarCha
             if operation.end is None:
                 paint["stroke-dasharray"] = "4 3"
             title = f"{operation}, {seconds(began_ns)} to {'?' if operation.end is None else seconds(ended_ns)}"
-            text = _text_if_it_fits(str(operation).partition(": ")[2], length - 6)
-            bars.append(Bar(x, row_y[operation.client], max(2, length), _CLIENT_ROW_HEIGHT - 6, paint, title, text))
+            _, _, without_client = str(operation).partition(": ")
+            text = _text_if_it_fits(without_client, length, padding=6)
+            bars.append(Bar(x, row_y[operation.client], max(2, length), _CLIENT_BAR_HEIGHT, paint, title, text))
     return BarChart(
         description=f"Operations of {len(clients)} clients",
         axis=axis,
         width=width,
-        bottom=4 + _CLIENT_ROW_HEIGHT * len(clients),
+        bottom=_TOP_MARGIN + _CLIENT_ROW_HEIGHT * len(clients),
         padding=4,
-        labels=[(y + 14, str(client)[:14]) for client, y in row_y.items()],
+        labels=[(y + _CLIENT_BASELINE, str(client)[:_MAX_CLIENT_CHARS]) for client, y in row_y.items()],
         bars=bars,
         has_marks=bool(invalid),
     )
 
 
-def _text_if_it_fits(text: str, width: int) -> str:
-    return text if len(text) <= width // _CHAR_WIDTH else ""
+def _span_around(evidence: Sequence[Event], default: TimeWindow, run_end_ns: int) -> tuple[int, int]:
+    """Return the start and end of the evidence with a margin, or of `default` if there is no evidence."""
+    times = [event.at_ns for event in evidence if event.number != NOT_IN_TRACE]
+    if not times:
+        return default.start_ns, default.end_ns
+    margin_ns = (max(times) - min(times)) // 4 + 1
+    return max(0, min(times) - margin_ns), min(run_end_ns, max(times) + margin_ns)
+
+
+def _text_if_it_fits(text: str, width: int, *, padding: int) -> str:
+    return text if len(text) * _CHAR_WIDTH + padding <= width else ""

@@ -1,4 +1,7 @@
-"""Figures of a report. Plotly is imported when the first figure is drawn, because it is an optional extra."""
+"""Gives the Plotly figures in the systems' HTML reports a common style, and embeds them in a page.
+
+Plotly is an optional dependency and is imported lazily. Call `require_plotly` first for a helpful error.
+"""
 
 from typing import Any, Final
 
@@ -66,4 +69,4 @@ def html(figure: Any, div_id: str) -> str:
     text: str = figure.to_html(
         full_html=False, include_plotlyjs=False, div_id=div_id, config={"responsive": True, "displayModeBar": False}
     )
-    return without_controls(text)  # in the JSON of the figure, the escapes mean the same
+    return without_controls(text)  # this does not change the figure, because JSON decodes the escapes

@@ -1,4 +1,9 @@
-"""The page of a search: its verdict, and the requests of its baseline with the result of each fault."""
+"""Builds the HTML page of a search: its verdict, and a table with the result of each fault.
+
+A search of a service test first runs a baseline without faults, and lists possible faults for each
+request that it sees. Each later run (an "example") tries some entries of that fault list. The table
+has a row per request, with a cell for each entry. `templates/search.html` holds the markup.
+"""
 
 from collections.abc import Callable
 from typing import Final, NamedTuple
@@ -21,8 +26,10 @@ class Cell(NamedTuple):
     """The result of one fault."""
 
     style: str
+    """A CSS class: `pass`, `fail`, `inconclusive`, or `none` for a fault that was not tried."""
     text: str
     failures: tuple[Failure, ...] = ()
+    """The failures that are linked after the text."""
 
 
 def cell_of(entry: Entry, stats: SearchResult) -> Cell:
@@ -32,30 +39,36 @@ def cell_of(entry: Entry, stats: SearchResult) -> Cell:
         return Cell("none", label)
     if entry.status is not EntryStatus.TRIED:
         return Cell("inconclusive", f"{label}: {entry.status.value}")
-    numbers = [stats.failed_examples.get(example) for example in entry.examples]
-    failures = tuple([failure for number, failure in stats.failures.items() if number in numbers])
-    # An example stalls at many lines, and only those of the shrunk failure have caused it.
-    if caused := tuple([failure for failure in failures if entry.site.type != "line" or entry.site in failure.sites]):
+    failure_numbers = [stats.failed_examples.get(example) for example in entry.examples]
+    failures = tuple(failure for number, failure in stats.failures.items() if number in failure_numbers)
+    caused = failures
+    if entry.site.type == "line":
+        # An example stalls at many source lines. Only the stalls that survive shrinking are to blame.
+        caused = tuple(failure for failure in failures if entry.site in failure.sites)
+    if caused:
         return Cell("fail", f"{label}: failure", caused)
-    return (
-        Cell("pass", f"{label}: passed") if None in numbers else Cell("inconclusive", f"{label}: hidden by", failures)
-    )
+    if any(example not in stats.failed_examples for example in entry.examples):
+        return Cell("pass", f"{label}: passed")
+    # Every example with this fault failed for some other reason.
+    return Cell("inconclusive", f"{label}: hidden by", failures)
 
 
 def trial_cells(stats: SearchResult) -> dict[str, list[Cell]]:
-    """Return the result of each trial of a consistency check, by its requests."""
+    """Return a cell for each trial (run) of `check_consistency`, grouped by the requests under test."""
+    trial_list = stats.fault_list.consistency
+    if trial_list is None:
+        return {}
     cells: dict[str, list[Cell]] = {}
-    if (listed := stats.fault_list.consistency) is None:
-        return cells
-    for index, entry in enumerate(listed.trials):
-        if (example := listed.examples.get(index)) is None:
+    for index, entry in enumerate(trial_list.trials):
+        example = trial_list.examples.get(index)
+        if example is None:
             cell = Cell("none", f"{entry.description}: not tried")
-        elif (number := stats.failed_examples.get(example)) is None:
+        elif example not in stats.failed_examples:
             cell = Cell("pass", f"{entry.description}: passed")
         else:
-            cell = Cell(
-                "fail", f"{entry.description}: failure", (stats.failures[number],) if number in stats.failures else ()
-            )
+            number = stats.failed_examples[example]
+            failures = (stats.failures[number],) if number in stats.failures else ()
+            cell = Cell("fail", f"{entry.description}: failure", failures)
         cells.setdefault(entry.title, []).append(cell)
     return cells
 
@@ -70,10 +83,10 @@ def draw_search(record: ResultRecord, stats: SearchResult, link_to: Callable[[Fa
     """
     rows = []
     for (site, nth), entries in stats.fault_list.by_request().items():
-        stages: dict[str, list[Cell]] = {}
+        cells_by_site_type: dict[str, list[Cell]] = {}
         for entry in entries:
-            stages.setdefault(entry.site.type, []).append(cell_of(entry, stats))
-        rows.append((site, nth, entries[0].is_write, stages))
+            cells_by_site_type.setdefault(entry.site.type, []).append(cell_of(entry, stats))
+        rows.append((site, nth, entries[0].is_write, cells_by_site_type))
     return render(
         "search.html",
         title=record.name,

@@ -1,7 +1,7 @@
 """Renders every HTML page and SVG picture, with one Jinja environment.
 
-A run or a report may come from a stranger. So every value is escaped, and its control and bidirectional characters are made
-visible. Python code builds no markup.
+The data of a run may be untrusted. So every value is escaped, and its control and bidirectional
+characters are made visible. All markup belongs in the templates, where this escaping applies.
 """
 
 from functools import cache
