@@ -1,7 +1,11 @@
-"""Runs the items of a sweep on a Dask cluster, and returns the results in the order of the items (extra `dask`).
+"""A `parallel_map` that runs on a Dask cluster, for `simharness sweep --dask`.
 
-A Dask worker passes its items to processes that are new for each sweep. The worker itself would keep the modules of
-an earlier sweep, although their files have changed. It could also not stop a run that never ends.
+The client side (`_answers`) packs the items into batches and submits each batch as a Dask task. The
+worker side (`_call`) hands the items to a child process, which returns an "answer" for each: a pickled
+result or exception. Child processes are reused within a sweep, but never across sweeps.
+
+A Dask worker cannot run the items itself. It would keep stale modules from an earlier sweep, and it
+could not stop a run that never ends.
 """
 
 import logging
@@ -14,7 +18,7 @@ from collections.abc import Callable, Iterator
 from contextlib import closing
 from functools import partial
 from itertools import islice
-from typing import TYPE_CHECKING, Any, Final, TypeVar
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeVar
 
 from simharness.support.errors import OperationalError, UsageError
 from simharness.support.process_state import signals_blocked
@@ -27,16 +31,16 @@ if TYPE_CHECKING:
 Item = TypeVar("Item")
 Result = TypeVar("Result")
 
-_AHEAD: Final = 4
-"""The maximum number of tasks for each thread of the cluster that are submitted before the oldest one is finished."""
+_TASKS_PER_THREAD: Final = 4
+"""The maximum number of outstanding tasks per thread of the cluster."""
 _TASK_NS: Final = 200_000_000
-"""A task has as many items as take about so long, because Dask itself needs several milliseconds for each task."""
+"""The target duration of a task. Dask's own overhead is several milliseconds per task."""
 _RETRIES: Final = 2
-"""How often a task is repeated after its process has ended."""
+"""How often a task is retried if its child process dies."""
 _CHECK_WORKERS_AFTER_S: Final = 5
-"""After so long without a result, the command looks whether the cluster has workers."""
+"""How long to wait for a result before checking that the cluster has workers."""
 _IDLE_S: Final = 5
-"""A process that gets no item for so long ends. A Dask worker does not learn when a sweep is over."""
+"""An idle child process is ended after this time, because a Dask worker is not told when a sweep is over."""
 _LOCAL: Final = {
     "processes": False,  # the threads only wait for their processes
     "threads_per_worker": 1,
@@ -45,8 +49,17 @@ _LOCAL: Final = {
     # A scheduler always serves HTTP. On its usual port, a second sweep would print a warning.
     "scheduler_kwargs": {"dashboard": False, "dashboard_address": "127.0.0.1:0"},
 }
-_IDLE: Final[list[tuple[str, WorkerProcess, threading.Timer]]] = []
-"""In a Dask worker: the processes that wait for the next item of their sweep, each with the timer that ends it."""
+
+
+class _IdleProcess(NamedTuple):
+    sweep_id: str
+    process: WorkerProcess
+    timer: threading.Timer
+    """Ends the process after `_IDLE_S`."""
+
+
+_IDLE: Final[list[_IdleProcess]] = []
+"""The idle child processes of this Dask worker. Its threads share the list, under `_IDLE_LOCK`."""
 _IDLE_LOCK: Final = threading.Lock()
 
 
@@ -57,12 +70,13 @@ def parallel_map(
 
     Args:
         function: A function of a module that the workers can import.
-        items: Its arguments. It is asked again after each result, so an item may depend on earlier results.
+        items: Its arguments. The iterator is polled again after `StopIteration` while tasks are
+            outstanding, so an item may depend on earlier results.
         address: The address of the scheduler; empty for a cluster of `jobs` workers on this machine.
         jobs: The number of workers of that cluster.
 
     Raises:
-        Exception: If an item has raised it.
+        Exception: Whatever `function` raises.
         UsageError: If no scheduler answers at the address.
         OperationalError: If Dask is missing, or the cluster fails or keeps losing the process of an item.
     """
@@ -72,22 +86,26 @@ def parallel_map(
 
 def _answers(client: "Client", setup: WorkerSetup, items: Iterator[object]) -> Iterator[bytes]:
     call = partial(_call, client.id, setup)
-    running: deque[tuple[list[object], Any]] = deque()
-    size = 1
+    running: deque[tuple[list[object], Any]] = deque()  # each batch with its future, oldest first
+    batch_size = 1
     try:
         while True:
-            free = _AHEAD * max(1, sum(client.nthreads().values())) - len(running)
-            for batch in _batches(list(islice(items, max(free, 0) * size)), free):
-                pickled = [*map(pickle.dumps, batch)]
+            thread_count = max(1, sum(client.nthreads().values()))
+            free_slots = max(0, _TASKS_PER_THREAD * thread_count - len(running))
+            new_items = list(islice(items, free_slots * batch_size))
+            for batch in _batches(new_items, free_slots):
+                pickled = [pickle.dumps(item) for item in batch]
                 running.append((batch, client.submit(call, pickled, pure=False, retries=_RETRIES)))
             if not running:
                 return
-            answers, taken_ns = _result(client, *running.popleft())
-            size = max(1, min(2 * size, len(answers) * _TASK_NS // taken_ns))
+            batch, future = running.popleft()
+            answers, elapsed_ns = _wait_for_task(client, batch, future)
+            ideal_size = len(answers) * _TASK_NS // elapsed_ns
+            batch_size = max(1, min(2 * batch_size, ideal_size))
             yield from answers
     except OperationalError:
         raise
-    except Exception as error:  # noqa: BLE001  # those of Dask have no common base
+    except Exception as error:  # noqa: BLE001  # Dask's exceptions have no common base class
         message = (
             "the cluster failed. Its scheduler and workers need this package, and the workers need this directory. "
             f"Dask says {type(error).__name__}: {text_of(error)}"
@@ -96,8 +114,9 @@ def _answers(client: "Client", setup: WorkerSetup, items: Iterator[object]) -> I
 
 
 def _batches(items: list[object], max_count: int) -> list[list[object]]:
-    """Split items evenly into at most so many lists. All threads should get some of the last ones."""
-    size = max(1, -(-len(items) // max(max_count, 1)))
+    """Split items evenly into at most `max_count` batches, so that all threads share the last items."""
+    count = max(max_count, 1)
+    size = max(1, (len(items) + count - 1) // count)
     return [items[first : first + size] for first in range(0, len(items), size)]
 
 
@@ -117,8 +136,8 @@ def _connect(address: str, jobs: int) -> "Client":
         raise OperationalError(f"cannot start a Dask cluster: {error}") from None
 
 
-def _result(client: "Client", batch: list[object], future: Any) -> tuple[list[bytes], int]:
-    """Wait for a task. Say so if the cluster has no workers: it may still get some."""
+def _wait_for_task(client: "Client", batch: list[object], future: Any) -> tuple[list[bytes], int]:
+    """Return the result of `_call`. If the cluster has no workers, warn and keep waiting, as some may join."""
     from distributed import KilledWorker  # noqa: PLC0415  # an extra
 
     has_warned = False
@@ -136,15 +155,21 @@ def _result(client: "Client", batch: list[object], future: Any) -> tuple[list[by
             raise lost_worker_error(f"{batch[0]} or a later one", "several times") from None
 
 
-def _call(sweep: str, setup: WorkerSetup, items: list[bytes]) -> tuple[list[bytes], int]:
-    """Run items in a process of a sweep; return their answers and the time in ns. If Dask cancels the task, kill the process."""
+def _call(sweep_id: str, setup: WorkerSetup, items: list[bytes]) -> tuple[list[bytes], int]:
+    """Run a batch on a Dask worker. Return the answers, and the elapsed nanoseconds (never zero).
+
+    Raises:
+        WorkerEndedError: With the exit code and the index of the current item, if the child process
+            dies or Dask cancels the task.
+    """
     from distributed import get_worker  # noqa: PLC0415  # an extra
 
     with signals_blocked():
-        process = _idle_process(sweep) or WorkerProcess(setup)
+        process = _idle_process(sweep_id) or WorkerProcess(setup)
     worker = get_worker()
     task = worker.state.tasks[worker.get_current_task()]
-    answers, began_ns = list[bytes](), time.monotonic_ns()
+    answers: list[bytes] = []
+    began_ns = time.monotonic_ns()
     try:
         for item in items:
             process.send(item)
@@ -160,19 +185,18 @@ def _call(sweep: str, setup: WorkerSetup, items: list[bytes]) -> tuple[list[byte
     timer.daemon = True
     timer.start()
     with _IDLE_LOCK:
-        _IDLE.append((sweep, process, timer))
+        _IDLE.append(_IdleProcess(sweep_id, process, timer))
     return answers, 1 + time.monotonic_ns() - began_ns
 
 
-def _idle_process(sweep: str) -> WorkerProcess | None:
-    """Take a waiting process of a sweep, if one is still alive."""
+def _idle_process(sweep_id: str) -> WorkerProcess | None:
+    """Remove and return an idle process of this sweep, if one is still alive."""
     with _IDLE_LOCK:
-        _IDLE[:] = [entry for entry in _IDLE if entry[1].is_alive]
-        waiting = next((entry for entry in _IDLE if entry[0] == sweep), None)
-        if waiting is None:
+        _IDLE[:] = [entry for entry in _IDLE if entry.process.is_alive]
+        idle = next((entry for entry in _IDLE if entry.sweep_id == sweep_id), None)
+        if idle is None:
             return None
-        _IDLE.remove(waiting)
-    _, process, timer = waiting
-    timer.cancel()
-    timer.join()  # it may be ending the process now
-    return process if process.is_alive else None
+        _IDLE.remove(idle)
+    idle.timer.cancel()
+    idle.timer.join()  # the timer may already have fired
+    return idle.process if idle.process.is_alive else None

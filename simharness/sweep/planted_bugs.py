@@ -1,6 +1,9 @@
-"""Planted bugs: systems contain bugs that a scenario can switch on. `simharness bugs` checks that each one is found (ruling K1).
+"""Checks that the tests can find bugs, as in mutation testing. This is the core of `simharness bugs`.
 
-A property that never fails may be unable to find anything. `Plugin.bugs` names the planted bugs of a system.
+A property that never fails may be unable to find anything. So each system contains planted bugs, which
+a scenario can switch on, and lists them in `Plugin.bugs`. `PlantedBug.search` runs seeds with a bug
+enabled until an expected check fails, and shrinks that run to a small scenario file. The file must fail
+with the bug, and must not fail without it. `PlantedBug.problems` lists the expectations that were not met.
 """
 
 from collections.abc import Iterable
@@ -24,11 +27,12 @@ from simharness.sweep.scenario_targets import SearchableTarget
 from simharness.sweep.target import FAILING, SweepRow, SweepTarget
 
 ABORT: Final = "abort"
+"""In `PlantedBug.found_by`: the engine aborts the run."""
 NONDETERMINISM: Final = "nondeterminism"
-"""With `ABORT`, the entries of `found_by` that are not checks: the run is aborted, or two runs of a seed differ."""
+"""In `PlantedBug.found_by`: two runs of the same seed differ."""
 
-_RUNS: Final = 8
-"""How often a file is run again if its runs should differ. With two members, a random order is the same in half of the runs."""
+_RERUNS: Final = 8
+"""How often to rerun a file to show nondeterminism. A random order of two items repeats half of the time."""
 _Count = Annotated[int, msgspec.Meta(ge=0, le=U63_MAX)]
 
 
@@ -99,38 +103,43 @@ class PlantedBug(msgspec.Struct, frozen=True, kw_only=True):
         """
         target = Task(self.searched_with, bugs=(self.name,)).target()
         if isinstance(target, SearchableTarget):  # shrink as far as pytest does
-            target.max_shrink_runs, target.max_shrink_dispatches = MAX_RUNS, MAX_TOTAL_DISPATCHES
+            target.max_shrink_runs = MAX_RUNS
+            target.max_shrink_dispatches = MAX_TOTAL_DISPATCHES
         return target
 
     def search(self, budget: int) -> Detection:
-        """Run the first `budget` seeds until a check of `found_by` fails, and shrink that run. If it is empty, any check counts."""
-        target, runs = self.target(), 0
+        """Run up to `budget` seeds until a check in `found_by` fails, and shrink that run.
+
+        If `found_by` is empty, any failure counts.
+        """
+        target = self.target()
+        runs = 0
         for seed in range(budget):
             for case in target.cases:
                 runs += 1
                 row = target.row(seed, case, twice=NONDETERMINISM in self.found_by)
                 for check in _failures(row):
-                    if not self.found_by or check.rpartition(":")[2] in self.found_by:
+                    unqualified_name = check.rpartition(":")[2]
+                    if not self.found_by or unqualified_name in self.found_by:
                         return self._shrink(target, row, Detection(runs=runs, by=check))
         return Detection(runs=runs)
 
     def _shrink(self, target: SweepTarget, row: SweepRow, result: Detection) -> Detection:
-        """Return the result of a search with its shrunk file, and with what is wrong with that file."""
+        """Add the shrunk file to `result`, along with any problems of that file."""
         file = target.shrink(row, lambda _: None, result.by)
         if file is None:
             return result
         peers = 0 if file.scenario is None else len(file.scenario.peers)
-        sizes = (("faults", file.faults, self.max_faults), ("peers", peers, self.max_peers))
-        problems = [
-            f"{self.name} shrank to {count} {what}; {limit} are allowed"
-            for what, count, limit in sizes
-            if limit is not None and count > limit
-        ]
+        problems = []
+        if self.max_faults is not None and file.faults > self.max_faults:
+            problems.append(f"{self.name} shrank to {file.faults} faults; {self.max_faults} are allowed")
+        if self.max_peers is not None and peers > self.max_peers:
+            problems.append(f"{self.name} shrank to {peers} peers; {self.max_peers} are allowed")
         result = msgspec.structs.replace(result, size=file.faults, scenario=file.text, problems=tuple(problems))
         return result if file.scenario is None else with_file(result)
 
     def problems(self, result: Detection) -> tuple[str, ...]:
-        """Return how a result differs from what the table says; empty if it does not."""
+        """Return a message for each expectation that a search result does not meet."""
         if self.exempt:
             return () if result.by is None else (f"{self.title} was found: remove the exemption",)
         if result.by is None:
@@ -155,32 +164,44 @@ class BugRow(msgspec.Struct, frozen=True, kw_only=True):
     seconds: _Count = 0
 
     def __post_init__(self) -> None:
-        """Refuse a contradiction."""
+        """Check that `found` and `by` agree."""
         if self.found != bool(self.by):
             raise ValueError("`by` is given if, and only if, `found` is true")
 
 
 def bugs_of(systems: Iterable[str]) -> list[tuple[str, PlantedBug]]:
-    """Return the planted bugs of some systems, each with its system."""
-    tables = {name: plugin.bugs for name, plugin in registry.plugins().items()}
-    return [(name, bug) for name in systems if (table := tables[name]) for bug in load_reference(table)]
+    """Return `(system name, bug)` for each planted bug of these systems."""
+    plugins = registry.plugins()
+    bugs: list[tuple[str, PlantedBug]] = []
+    for system in systems:
+        if reference := plugins[system].bugs:
+            bugs.extend((system, bug) for bug in load_reference(reference))
+    return bugs
 
 
 def _failures(row: SweepRow) -> list[str]:
     """Return what has failed in a run, by the names that `found_by` uses."""
-    return {"Abort": [ABORT], "Diverged": [NONDETERMINISM]}.get(row["outcome"]) or list(row.get("failed", ()))
+    if row["outcome"] == "Abort":
+        return [ABORT]
+    if row["outcome"] == "Diverged":
+        return [NONDETERMINISM]
+    return list(row.get("failed", ()))
 
 
 def with_file(result: Detection) -> Detection:
-    """Return a result with the outcome of its scenario file without the bug. It is a problem if the file passes with the bug."""
-    faulty, correct = loads(result.scenario, KINDS), loads(result.scenario, KINDS, reconfigure=without_bugs)
-    # The bug may be the cause of the event that a fault follows. Nothing was renamed here, so the other verdicts decide.
-    correct = msgspec.structs.replace(
-        correct, assertions=tuple([claim for claim in correct.assertions if not isinstance(claim, Applies)])
-    )
-    outcome = _outcome_of_reruns if result.by == NONDETERMINISM else _outcome
-    problems = [] if outcome(faulty) in FAILING else [f"the shrunk file does not show {result.by}"]
-    return msgspec.structs.replace(result, without_bug=outcome(correct), problems=(*result.problems, *problems))
+    """Replay the scenario file with and without the bug, and update `problems` and `without_bug`."""
+    faulty = loads(result.scenario, KINDS)
+    correct = loads(result.scenario, KINDS, reconfigure=without_bugs)
+    # `Applies` detects a stale file, whose faults wait for an event that no longer occurs. That is
+    # expected here, because the bug itself may have caused the event.
+    assertions = tuple(assertion for assertion in correct.assertions if not isinstance(assertion, Applies))
+    correct = msgspec.structs.replace(correct, assertions=assertions)
+
+    outcome_of = _outcome_of_reruns if result.by == NONDETERMINISM else _outcome
+    problems = list(result.problems)
+    if outcome_of(faulty) not in FAILING:
+        problems.append(f"the shrunk file does not show {result.by}")
+    return msgspec.structs.replace(result, without_bug=outcome_of(correct), problems=tuple(problems))
 
 
 def _outcome(scenario: Scenario) -> str:
@@ -188,4 +209,5 @@ def _outcome(scenario: Scenario) -> str:
 
 
 def _outcome_of_reruns(scenario: Scenario) -> str:
-    return "Fail" if len({simulate(scenario, KINDS).digest for _ in range(_RUNS + 1)}) > 1 else "Pass"
+    digests = {simulate(scenario, KINDS).digest for _ in range(1 + _RERUNS)}
+    return "Fail" if len(digests) > 1 else "Pass"

@@ -1,9 +1,13 @@
-"""A process pool for one command. It returns results in the order of the items, and all its processes end with the command."""
+"""A parallel `map` over local worker processes, which yields results in the order of the items.
+
+Workers are started on demand, handle one item at a time, and are killed when the generator ends or is
+closed. A worker replies with an "answer", a pickled result or exception, which `result_of` unpacks.
+"""
 
 import pickle
 from collections.abc import Callable, Iterator
 from multiprocessing.connection import Connection, wait
-from typing import Final, TypeVar, cast
+from typing import Final, NamedTuple, TypeVar, cast
 
 from simharness.support.process_state import signals_blocked
 from simharness.support.worker_process import (
@@ -16,52 +20,69 @@ from simharness.support.worker_process import (
 )
 
 Item = TypeVar("Item")
-Found = TypeVar("Found")
+Result = TypeVar("Result")
 
-_AHEAD: Final = 4
-"""The most items for each process that may be started before the oldest one is finished."""
+_ITEMS_PER_WORKER: Final = 4
+"""Limits how many items may be started but not yet yielded, so that answers cannot pile up behind a slow item."""
+
+
+class _Assignment(NamedTuple):
+    position: int
+    item: object
+    worker: WorkerProcess
+
+
+def _do_nothing() -> None:
+    """The default `start` function. A lambda could not be pickled."""
 
 
 def parallel_map(
-    function: Callable[[Item], Found], items: Iterator[Item], jobs: int, *, start: Callable[[], object] = int
-) -> Iterator[Found]:
-    """Yield the result of a function for each item, in order. Up to `jobs` processes run it; each first calls `start`.
+    function: Callable[[Item], Result], items: Iterator[Item], jobs: int, *, start: Callable[[], object] = _do_nothing
+) -> Iterator[Result]:
+    """Yield `function(item)` for each item, in order.
 
-    `items` is asked again after each result, even if it had no item before. So an item may depend on earlier results.
+    Args:
+        function: A picklable function.
+        items: Its arguments. The iterator is polled again after each result, even if it has raised
+            `StopIteration` before. So an item may depend on earlier results.
+        jobs: The maximum number of workers.
+        start: Called once in each worker, before its first item.
 
     Raises:
-        Exception: If an item, or `start`, has raised it.
-        OperationalError: If a process is killed from outside.
-        KeyboardInterrupt: If a signal to the whole process group has ended a process.
+        Exception: Whatever `function` or `start` raises.
+        OperationalError: If a worker is killed from outside.
+        KeyboardInterrupt: If a signal to the whole process group has ended a worker.
     """
     setup = WorkerSetup.of(function, start)
-    workers: list[WorkerProcess] = []
+    workers: list[WorkerProcess] = []  # each is either in `idle` or in `busy`
     idle: list[WorkerProcess] = []
-    busy: dict[Connection, tuple[int, object, WorkerProcess]] = {}
-    done: dict[int, bytes] = {}
-    todo, due = enumerate(items), 0
+    busy: dict[Connection, _Assignment] = {}
+    answers: dict[int, bytes] = {}  # not yet yielded, by the position of the item
+    numbered_items = enumerate(items)
+    next_to_yield = 0
     try:
         while True:
-            while len(busy) < jobs and len(busy) + len(done) < jobs * _AHEAD:
-                index, item = next(todo, (-1, None))
-                if index < 0:
+            while len(busy) < jobs and len(busy) + len(answers) < jobs * _ITEMS_PER_WORKER:
+                try:
+                    position, item = next(numbered_items)
+                except StopIteration:
                     break
                 if not idle:
-                    with signals_blocked():  # until the worker is in the list of those that are killed at the end
+                    with signals_blocked():  # Ctrl-C would leak a worker that is not in `workers` yet
                         workers.append(WorkerProcess(setup))
                     idle.append(workers[-1])
                 worker = idle.pop()
                 worker.send(pickle.dumps(item))
-                busy[worker.pipe] = index, item, worker
-            if due in done:
-                # An error is raised only now, so that it does not depend on the number of workers.
-                yield result_of(done.pop(due))
-                due += 1
+                busy[worker.pipe] = _Assignment(position, item, worker)
+            if next_to_yield in answers:
+                # Errors are raised in order too, so the outcome does not depend on the number of workers.
+                yield result_of(answers.pop(next_to_yield))
+                next_to_yield += 1
             elif busy:
-                for pipe in wait([*busy]):
-                    index, running, worker = busy.pop(cast("Connection", pipe))
-                    done[index] = _answer(worker, running)
-                    idle.append(worker)
+                for pipe in wait(list(busy)):
+                    finished = busy.pop(cast("Connection", pipe))
+                    answers[finished.position] = _read_answer(finished.worker, finished.item)
+                    idle.append(finished.worker)
             else:
                 return
     finally:
@@ -69,10 +90,11 @@ def parallel_map(
             worker.end()
 
 
-def _answer(worker: WorkerProcess, item: object) -> bytes:
+def _read_answer(worker: WorkerProcess, item: object) -> bytes:
     try:
         return worker.answer()
     except WorkerEndedError as ended:
-        if -ended.args[0] in ENDS_A_WORKER:
+        exit_code = ended.args[0]
+        if -exit_code in ENDS_A_WORKER:  # a negative exit code is the number of a fatal signal
             raise KeyboardInterrupt from None
         raise lost_worker_error(item, f"exit code {ended}") from None

@@ -1,4 +1,9 @@
-"""Finds the set-up that pytest would run around a test, and that a sweep cannot run."""
+"""Detects set-up code that pytest would run implicitly around a test.
+
+That means autouse fixtures, `usefixtures` marks, and xunit-style functions such as `setup_module`.
+`simharness sweep` runs a test without pytest, so it skips this code and may test something other than
+what pytest would. `scenario_targets.py` therefore does not let such a sweep count as a Pass.
+"""
 
 from collections.abc import Mapping
 from inspect import getattr_static, getmembers_static
@@ -16,20 +21,26 @@ _FIXTURE_MARKERS: Final = ("_fixture_function_marker", "_pytestfixturefunction")
 
 
 def has_setup(module: Mapping[str, Any]) -> bool:
-    """Tell whether the globals of a module declare set-up: themselves, in a test or a class, or in their `pytest_plugins`."""
-    plugins = module.get("pytest_plugins", ())
-    plugins = plugins.split(",") if isinstance(plugins, str) else plugins
+    """Return whether a module, one of its classes, or one of its `pytest_plugins` declares set-up code.
+
+    `module` is the dictionary of the module's globals.
+    """
+    if _declares_setup(module):
+        return True
+    # `isinstance` would read `__class__`, which evaluates lazy objects.
     classes = [value for value in module.values() if issubclass(type(value), type)]
-    return (
-        _declares_setup(module)
-        or any(_declares_setup(_members(kind)) for kind in classes)
-        or any(has_setup(load_reference(f"{name}:__dict__")) for name in plugins if name != "pytester")
-    )
+    if any(_declares_setup(_members(cls)) for cls in classes):
+        return True
+    plugins = module.get("pytest_plugins", ())
+    if isinstance(plugins, str):
+        plugins = plugins.split(",")
+    # `pytester` is built into pytest, and cannot be imported under that name.
+    return any(has_setup(load_reference(f"{name}:__dict__")) for name in plugins if name != "pytester")
 
 
-def _members(kind: type) -> dict[str, Any]:
+def _members(cls: type) -> dict[str, Any]:
     """Return the members of a class, without the empty methods that it inherits from `TestCase`."""
-    return {name: value for name, value in getmembers_static(kind) if value is not getattr_static(TestCase, name, None)}
+    return {name: value for name, value in getmembers_static(cls) if value is not getattr_static(TestCase, name, None)}
 
 
 def _declares_setup(names: Mapping[str, Any]) -> bool:

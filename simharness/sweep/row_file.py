@@ -1,4 +1,9 @@
-"""The rows of a sweep as NDJSON: a header line, then one line for each run. A stopped sweep resumes from this file."""
+"""Reads and writes the result file of `simharness sweep --out`, from which a stopped sweep can resume.
+
+The file is NDJSON: a header line, then one line (a "row") for each run. The header identifies the sweep
+and holds digests of the code, so that old results are never taken for results of changed code. A sweep
+may be split into shards, each of which runs a share of the seeds and writes its own file.
+"""
 
 import fcntl
 import os
@@ -23,6 +28,8 @@ from simharness.sweep.target import RowForm, SweepRow
 _STANDARD_LIBRARY: Final = Path(os.__file__).resolve().parent
 _SUFFIXES: Final = (".py", ".so", ".toml", ".json", ".yaml", ".yml", ".ini", ".cfg", ".conf", ".sql", ".lua")
 """Code and settings. Other files are left out, because logs and results often lie beside them."""
+_STDOUT_FD: Final = 1
+_STDERR_FD: Final = 2
 
 
 class RowFileHeader(msgspec.Struct, frozen=True, kw_only=True):
@@ -34,9 +41,11 @@ class RowFileHeader(msgspec.Struct, frozen=True, kw_only=True):
     options: tuple[str, ...] = ()
     twice: bool = False
     shard: tuple[Annotated[int, msgspec.Meta(ge=0)], int] = (0, 1)
+    """The index of this shard, and the number of shards."""
     sources: str = ""
+    """The digest of the source files; see `code_digests`."""
     installed: str = ""
-    """With `sources`, the result of `code_digests`."""
+    """The digest of the installed packages."""
 
     def without_code(self) -> "RowFileHeader":
         """Return the header without the digests of the code."""
@@ -44,7 +53,10 @@ class RowFileHeader(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class RowFile:
-    """A row file that is open for writing. A killed command may leave a cut-off last line; the next row replaces it.
+    """A row file that is open for writing, and locked against other sweeps.
+
+    Iterate over `read` first, then `append` new rows, then `close`. Without `read`, the first `append`
+    overwrites the file. A killed sweep may leave a partial last line, which the next `append` replaces.
 
     Args:
         path: The file. Its directory is created.
@@ -55,7 +67,9 @@ class RowFile:
     """
 
     def __init__(self, path: Path, header: RowFileHeader) -> None:
-        self._path, self._size = path, 0
+        self._path = path
+        self._size = 0
+        """The length in bytes of the complete lines, and so the offset of the next row."""
         self.rows_read = 0
         with structured_io(path):
             if path.exists() and not path.is_file():
@@ -72,7 +86,7 @@ class RowFile:
             self._file.close()
             rule = "another sweep is writing this file; name another one, or wait"
             raise InputError(file=str(path), field="--out", rule=rule) from None
-        sources, installed = code_digests(outputs=(1, 2, self._file.fileno()))
+        sources, installed = code_digests(outputs=(_STDOUT_FD, _STDERR_FD, self._file.fileno()))
         self._header = replace(header, sources=sources, installed=installed)
 
     def __enter__(self) -> Self:
@@ -96,10 +110,11 @@ class RowFile:
         with structured_io(self._path):
             self._file.seek(0)
             data = self._file.read()
-        *lines, rest = data.split(b"\n")
-        self._size = len(data) - len(rest)
-        if not lines and not _encode_header(self._header).startswith(rest):  # else it is a header that was cut off
-            raise self.foreign(1, "it is not this sweep's header")
+        *lines, partial_line = data.split(b"\n")
+        self._size = len(data) - len(partial_line)
+        # Only overwrite a file without a complete line if it could be the start of our own header.
+        if not lines and not _encode_header(self._header).startswith(partial_line):
+            raise self.mismatch_error(1, "it is not this sweep's header")
         for number, line in enumerate(lines, 1):
             try:
                 if number == 1:
@@ -107,13 +122,13 @@ class RowFile:
                     continue
                 row = _decode_row(line)
             except ValueError as error:
-                raise self.foreign(number, text_of(error)) from None
+                raise self.mismatch_error(number, text_of(error)) from None
             self.rows_read += 1
             yield number, row
 
     def _check_header(self, header: RowFileHeader) -> None:
         if header.without_code() != self._header.without_code():
-            raise self.foreign(1, "its target, options or shard differ")
+            raise self.mismatch_error(1, "its target, options or shard differ")
         if header != self._header:
             rule = (
                 "its rows come from different code: a source file, settings file or installed package changed. "
@@ -127,19 +142,22 @@ class RowFile:
         Raises:
             InputError: If the write fails, for example on a full disk. Earlier rows are not damaged.
         """
-        data = (b"" if self._size else _encode_header(self._header)) + canonical_json.compact(row) + b"\n"
+        data = canonical_json.compact(row) + b"\n"
+        if self._size == 0:
+            data = _encode_header(self._header) + data
         with structured_io(self._path):
             self._file.truncate(self._size)
-            rest = data
+            unwritten = data
             try:
-                while rest:
-                    rest = rest[self._file.write(rest) :]
+                while unwritten:
+                    count = self._file.write(unwritten)
+                    unwritten = unwritten[count:]
             except OSError:
                 self._file.truncate(self._size)
                 raise
         self._size += len(data)
 
-    def foreign(self, line: int, reason: str) -> InputError:
+    def mismatch_error(self, line: int, reason: str) -> InputError:
         """Return the error for a line that this sweep did not write."""
         rule = f"line {line} does not belong to this sweep: {reason}; name another file, or remove this one"
         return InputError(file=str(self._path), field="--out", rule=rule)
@@ -163,8 +181,8 @@ def read_rows(path: Path) -> tuple[RowFileHeader, Iterator[tuple[int, SweepRow]]
                 raise refusal(number, text_of(error)) from None
 
     with structured_io(path):
-        *lines, rest = read_named(path).split(b"\n")
-    if rest:
+        *lines, partial_line = read_named(path).split(b"\n")
+    if partial_line:
         raise refusal(len(lines) + 1, "it is truncated; run the same sweep again to complete the file")
     try:
         return _decode_header(lines[0] if lines else b""), decode_rows()
@@ -196,10 +214,11 @@ def _decode_row(line: bytes) -> SweepRow:
 
 
 def code_digests(outputs: Collection[int]) -> tuple[str, str]:
-    """Return a digest of the sources in the working directory and on the search path, and one of the installed packages.
+    """Return two digests: of the sources in the working directory and on `sys.path`, and of the installed packages.
 
-    The imported modules are not enough: a program runs in another process, and a host may import a module with some seeds only.
-    The first digest is the same on each machine with these sources, so that shards from several machines can be merged.
+    Hashing only the imported modules would miss programs that run in other processes, and modules that
+    only some seeds import. The first digest does not depend on the machine, so that shards from
+    several machines can be merged.
 
     Args:
         outputs: Descriptors of files that the command writes. They are left out.
@@ -232,14 +251,15 @@ def _digest(value: object) -> str:
 
 def _sources(root: Path) -> Iterator[Path]:
     """Yield the sources below a directory. Only folders that Python could import from are searched."""
-    for folder, folders, files in os.walk(root, followlinks=True):
-        real = Path(folder).resolve()
-        folders[:] = [
-            name
-            for name in folders
-            if name.isidentifier()
-            and name not in ("__pycache__", "node_modules")
-            and not Path(folder, name, "pyvenv.cfg").exists()
-            and not real.is_relative_to(Path(folder, name).resolve())  # a link to a folder above
-        ]
+    for folder, subfolders, files in os.walk(root, followlinks=True):
+        subfolders[:] = [name for name in subfolders if _may_hold_sources(Path(folder, name))]
         yield from (Path(folder, name) for name in files if name.endswith(_SUFFIXES))
+
+
+def _may_hold_sources(folder: Path) -> bool:
+    if not folder.name.isidentifier() or folder.name in ("__pycache__", "node_modules"):
+        return False
+    if folder.joinpath("pyvenv.cfg").exists():  # a virtual environment
+        return False
+    links_to_ancestor = folder.parent.resolve().is_relative_to(folder.resolve())
+    return not links_to_ancestor

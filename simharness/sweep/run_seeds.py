@@ -1,4 +1,13 @@
-"""Runs the seeds of a sweep on several processes, and returns their rows in the order of seeds."""
+"""Runs the seeds of `simharness sweep`, and yields their results in seed order.
+
+A `Task` names the target (see `target.py`), which turns each seed and case into a result row. `rows`
+first reads the rows that an earlier sweep has saved, and then computes the rest: in this process, in a
+process pool, or on a Dask cluster. `merged_rows` combines the files of a sweep that was split into
+shards, where shard `i` of `n` has the seeds with `seed % n == i`.
+
+Runs are independent, except in a service test. There, a `Planner` in the main process chooses each
+run's faults from the findings of earlier runs, so it must be told every row, in order.
+"""
 
 from collections.abc import Callable, Generator, Iterator, Sequence
 from contextlib import closing
@@ -27,7 +36,7 @@ from simharness.sweep.target import Case, SweepRow, SweepTarget
 TWICE_EVERY: Final = 20
 """One seed in twenty runs twice, and both runs must have the same digest."""
 _FEW_RUNS: Final = 4
-"""So many runs are finished before another process has started."""
+"""Up to this many runs stay in the main process, because starting a worker would take longer."""
 
 
 class RunId(NamedTuple):
@@ -42,13 +51,15 @@ class RunId(NamedTuple):
         """Return the seed and the values of the case."""
         return ", ".join([f"seed {self.seed}", *self.case.values()])
 
-    def has(self, row: SweepRow) -> bool:
-        """Tell whether a row is that of this run."""
-        return (row["seed"], row["case"]) == self[:2] and self.planned in (None, planned_example_of(row))
+    def matches(self, row: SweepRow) -> bool:
+        """Return whether a row is the result of this run."""
+        if row["seed"] != self.seed or row["case"] != self.case:
+            return False
+        return self.planned is None or self.planned == planned_example_of(row)
 
 
 class Task(NamedTuple):
-    """The words of the command line on which the rows depend. Each process builds the target from them."""
+    """The command-line arguments that determine the rows. Each worker gets a copy and builds its own target."""
 
     name: str
     bugs: tuple[str, ...] = ()
@@ -56,7 +67,7 @@ class Task(NamedTuple):
     twice: bool = False
 
     def load(self) -> SweepTarget:
-        """Read the target anew, and check it.
+        """Reload and validate the target. Call this once at the start of a sweep.
 
         Raises:
             RefusedError: If it is not a valid target, or if a bug or an option has no effect on it.
@@ -81,8 +92,9 @@ class Task(NamedTuple):
         return (RunId(seed, case) for seed in seeds for case in cases)
 
     def row(self, run: RunId) -> SweepRow:
-        """Return the row of a run."""
-        target, twice = self.target(), self.twice or run.seed % TWICE_EVERY == 0
+        """Execute a run and return its row."""
+        target = self.target()
+        twice = self.twice or run.seed % TWICE_EVERY == 0
         with watching_sources(_source_watch(self)):
             if run.planned and isinstance(target, ServiceTarget):
                 return target.planned_row(run.seed, run.planned, twice=twice)
@@ -90,10 +102,15 @@ class Task(NamedTuple):
 
 
 class _PlannedRuns(Iterator[RunId]):
-    """Gives each run its example. It has no next run while that needs an earlier row, and resumes once the row is entered."""
+    """Attaches the planner's next example to each run.
+
+    Unlike a normal iterator, this one can continue after `StopIteration`: it stops while the planner
+    waits for an earlier row. Do not wrap it in a generator, which would stop for good.
+    """
 
     def __init__(self, runs: Iterator[RunId], planner: Planner) -> None:
-        self._runs, self._examples = runs, planner.examples()
+        self._runs = runs
+        self._examples = planner.examples()
 
     def __next__(self) -> RunId:
         if (planned := next(self._examples, None)) is None:
@@ -103,18 +120,22 @@ class _PlannedRuns(Iterator[RunId]):
 
 @lru_cache(maxsize=1)
 def _source_watch(_task: Task) -> SourceWatch:
+    """Return the watch for edits of source files. The argument is only the cache key: one watch per sweep."""
     return SourceWatch()
 
 
 @lru_cache(maxsize=1)
 def _target(task: Task) -> SweepTarget:
+    """Resolve the task's name as a registered target, a test or property, or a scenario file, in this order."""
     name = task.name
     if (plugin := registry.plugin_with("targets", name)) is not None:
         return _registered_target(task, plugin)
     overrides = Overrides.parse(task.bugs, task.options)
     if SEPARATOR in name or registry.plugin_with("properties", name) is not None:
         test = load_test(name, overrides)
-        return (ServiceTarget if hasattr(test.value, "service_test") else PropertyTarget)(name, overrides, test)
+        if hasattr(test.value, "service_test"):
+            return ServiceTarget(name, overrides, test)
+        return PropertyTarget(name, overrides, test)
     if name.endswith(".py") or not (Path(name).exists() or name.endswith(".toml")):
         names = ", ".join([*registry.names("targets"), *registry.names("properties")])
         rule = (
@@ -126,70 +147,91 @@ def _target(task: Task) -> SweepTarget:
 
 
 def _registered_target(task: Task, plugin: Plugin) -> SweepTarget:
-    """Build a target of a system. It gets its own options; all others must be options of its system."""
+    """Build a target that a plugin has registered. Each bug and option must belong to that plugin."""
     reference = plugin.targets[task.name]
     target_class = load_reference(reference, field=f"target {task.name}")
     if not (isinstance(target_class, type) and issubclass(target_class, SweepTarget)):
         rule = "must be a subclass of simharness.extension.SweepTarget"
         raise InputError(file=reference, field=f"target {task.name}", rule=rule)
-    known = {**target_class.case_options, **target_class.options}
-    chosen: dict[str, list[str]] = {}
-    others = []
+    target_options, plugin_options = _split_options(task, plugin, target_class)
+    overrides = Overrides.parse(task.bugs, plugin_options)
+    for index, group in enumerate(overrides.settings):  # a group for each bug, then for each option
+        if not any(setting.option in plugin.options.values() for setting in group):
+            field = "--bug" if index < len(overrides.bugs) else "--option"
+            raise UsageError(field, f"{group[0].value} does not apply to {task.name}")
+    return target_class(task.name, overrides, target_options)
+
+
+def _split_options(
+    task: Task, plugin: Plugin, target_class: type[SweepTarget]
+) -> tuple[dict[str, list[str]], list[str]]:
+    """Return the values of the target's own `TARGET.NAME=VALUE` options by name, and the other options unparsed."""
+    allowed_values = {**target_class.case_options, **target_class.options}
+    target_options: dict[str, list[str]] = {}
+    other_options = []
     for text in task.options:
         key, _, value = text.partition("=")
         owner, _, option = key.partition(".")
         if owner != task.name or option in plugin.options:
-            others.append(text)
+            other_options.append(text)
             continue
-        choose(option, known, what=f"option of {owner}", field="--option")
-        chosen.setdefault(option, []).append(choose(value, known[option], what=key, field="--option"))
-        if option in target_class.options and len({*chosen[option]}) > 1:
+        choose(option, allowed_values, what=f"option of {owner}", field="--option")  # raises for an unknown name
+        values = target_options.setdefault(option, [])
+        values.append(choose(value, allowed_values[option], what=key, field="--option"))
+        if option in target_class.options and len(set(values)) > 1:
             raise UsageError("--option", f"{key} takes one value")
-    overrides = Overrides.parse(task.bugs, others)
-    for index, group in enumerate(overrides.settings):
-        if not any(setting.option in plugin.options.values() for setting in group):
-            field = "--bug" if index < len(overrides.bugs) else "--option"
-            raise UsageError(field, f"{group[0].value} does not apply to {task.name}")
-    return target_class(task.name, overrides, chosen)
+    return target_options, other_options
 
 
 def rows(
     task: Task, seeds: range, jobs: int, file: RowFile | None = None, dask: str | None = None
 ) -> Generator[SweepRow]:
-    """Yield the rows of some seeds, in order. Take the first ones from the file, and add the others to it.
+    """Yield the rows of some seeds, in order.
 
     Args:
         task: What to run.
         seeds: The seeds.
         jobs: The number of processes.
-        file: The rows of an earlier sweep, if there is a file.
-        dask: Run on the Dask cluster at this address; on one of `jobs` local processes if it is empty.
+        file: A file to resume from. New rows are appended to it.
+        dask: The address of a Dask scheduler, "" for a local Dask cluster, or None to do without Dask.
 
     Raises:
         InputError: If the file belongs to another sweep, or other code wrote it.
     """
-    runs, planner = task.runs(seeds), _planner(task, seeds)
-    with closing(_rows(task, seeds, _PlannedRuns(runs, planner) if planner else runs, jobs, file, dask)) as source:
+    runs = task.runs(seeds)
+    planner = _start_planner(task, seeds)
+    if planner:
+        runs = _PlannedRuns(runs, planner)
+    with closing(_resume_then_compute(task, seeds, runs, jobs, file, dask)) as source:
         for row in source:
             if planner:
                 planner.tell(findings_of(row))
             yield row
 
 
-def _planner(task: Task, seeds: range) -> Planner | None:
-    """Begin the search of a service test. Its first example has no fault, so a single seed gets random faults instead."""
+def _start_planner(task: Task, seeds: range) -> Planner | None:
+    """Return a new planner if the target is a service test.
+
+    A single seed gets random faults instead, because a planner's first example has no faults.
+    """
     target = task.target()
-    return target.begin_search(seeds[0]) if isinstance(target, ServiceTarget) and seeds[1:] else None
+    if isinstance(target, ServiceTarget) and _count_up_to(seeds, 2) > 1:
+        return target.begin_search(seeds[0])
+    return None
 
 
-def _rows(
+def _count_up_to(seeds: range, limit: int) -> int:
+    return len(seeds[:limit])  # `len(seeds)` overflows for a huge range
+
+
+def _resume_then_compute(
     task: Task, seeds: range, runs: Iterator[RunId], jobs: int, file: RowFile | None, dask: str | None
 ) -> Generator[SweepRow]:
     if file is not None:
         yield from resumed_rows(file, runs, task.row)
     if dask is not None:
         new_rows = dask_cluster.parallel_map(task.row, runs, dask, jobs)
-    elif jobs == 1 or len(seeds[: _FEW_RUNS + 1]) * len(task.target().cases) <= _FEW_RUNS:
+    elif jobs == 1 or _count_up_to(seeds, _FEW_RUNS + 1) * len(task.target().cases) <= _FEW_RUNS:
         new_rows = map(task.row, runs)
     else:
         new_rows = parallel_map(task.row, runs, jobs, start=task.target)
@@ -200,29 +242,31 @@ def _rows(
 
 
 def resumed_rows(file: RowFile, runs: Iterator[RunId], compute: Callable[[RunId], SweepRow]) -> Iterator[SweepRow]:
-    """Yield the rows that a file has, and take their runs from `runs`.
+    """Yield the rows that are saved in a file, and consume the matching runs from `runs`.
 
-    The last row and the first failing one are computed again, because data files and environment variables are not in the
-    digest of the code. A fix often changes only the failing runs.
+    The file's header cannot detect changes to data files or environment variables. So we recompute two
+    rows as a spot check: the last row, and the first failing row, since a fix often changes only failures.
     """
 
-    def repeat(line: int, run: RunId, row: SweepRow) -> None:
+    def recheck(line: int, run: RunId, row: SweepRow) -> None:
         if compute(run) != row:
-            raise file.foreign(line, "rerunning its seed gives a different row: the code or its inputs have changed")
+            raise file.mismatch_error(
+                line, "rerunning its seed gives a different row: the code or its inputs have changed"
+            )
 
-    last, has_failed = None, False
-    for (line, row), run in zip(
-        file.read(), runs, strict=False
-    ):  # the file comes first, so that no run is lost at its end
-        if not run.has(row):
-            raise file.foreign(line, f"it does not hold {run}")
+    last = None
+    has_rechecked_failure = False
+    # The file must be the first argument, or `zip` would consume one run too many at the end of the file.
+    for (line, row), run in zip(file.read(), runs, strict=False):
+        if not run.matches(row):
+            raise file.mismatch_error(line, f"it does not hold {run}")
+        if not has_rechecked_failure and row["outcome"] in ("Fail", "Abort"):
+            has_rechecked_failure = True
+            recheck(line, run, row)
         last = line, run, row
-        if not has_failed and row["outcome"] in ("Fail", "Abort"):
-            has_failed = True
-            repeat(*last)
         yield row
     if last is not None:
-        repeat(*last)
+        recheck(*last)
 
 
 def merged_rows(task: Task, seeds: range, paths: Sequence[Path]) -> Generator[SweepRow]:
@@ -231,6 +275,24 @@ def merged_rows(task: Task, seeds: range, paths: Sequence[Path]) -> Generator[Sw
     Raises:
         InputError: If the files are not all shards of this sweep, each complete and written by the same sources.
     """
+    shards = _open_shards(task, paths)
+    count = len(shards)
+    # Each shard had its own planner. Replaying the rows into new planners restores the fault coverage.
+    planners = {seed % count: _start_planner(task, range(seed, seeds.stop, count)) for seed in seeds[:count]}
+    for run in task.runs(seeds):
+        index = run.seed % count
+        path, shard_rows = shards[index]
+        _line, row = next(shard_rows, (0, None))
+        if row is None or not run.matches(row):
+            rule = f"the row of {run} is missing: the shard is not finished, or it has other seeds"
+            raise InputError(file=str(path), field="--merge", rule=rule)
+        if planner := planners[index]:
+            planner.tell(findings_of(row))
+        yield row
+
+
+def _open_shards(task: Task, paths: Sequence[Path]) -> dict[int, tuple[Path, Iterator[tuple[int, SweepRow]]]]:
+    """Validate the headers, and return the path and the numbered rows of each shard by its index."""
     shards: dict[int, tuple[Path, Iterator[tuple[int, SweepRow]]]] = {}
     sources = None
     for path in paths:
@@ -247,14 +309,4 @@ def merged_rows(task: Task, seeds: range, paths: Sequence[Path]) -> Generator[Sw
             shards[index] = path, shard_rows
             continue
         raise InputError(file=str(path), field="--merge", rule=rule)
-    count = len(shards)
-    planners = {seed % count: _planner(task, range(seed, seeds.stop, count)) for seed in seeds[:count]}
-    for run in task.runs(seeds):
-        path, shard_rows = shards[run.seed % len(shards)]
-        _, row = next(shard_rows, (0, None))
-        if row is None or not run.has(row):
-            rule = f"the row of {run} is missing: the shard is not finished, or it has other seeds"
-            raise InputError(file=str(path), field="--merge", rule=rule)
-        if planner := planners[run.seed % count]:  # for the fault coverage
-            planner.tell(findings_of(row))
-        yield row
+    return shards

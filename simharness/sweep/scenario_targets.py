@@ -1,4 +1,12 @@
-"""Targets whose runs are scenarios: a scenario file with other seeds, and the examples of a property."""
+"""The sweep targets for scenario files and properties. `target.py` describes the interface.
+
+An example is the scenario that a seed produces, and to "draw" it means to generate it, as in Hypothesis.
+`ExampleTarget` implements everything but the drawing. `FileTarget` varies the seed of a fixed scenario,
+`PropertyTarget` draws from a property, and `service_target.py` adds service tests.
+
+A row holds only a summary, and often comes from another process. So the methods that trace, save or
+shrink a row first draw its example again from the seed.
+"""
 
 import hashlib
 from collections import Counter
@@ -38,16 +46,24 @@ from simharness.sweep.pytest_setup import has_setup
 from simharness.sweep.target import Case, RunFile, ShrinkInterrupted, SweepRow, SweepTarget, Totals
 
 _SEEDS_TO_SEARCH: Final = 20
-"""A bug or an option is refused if it applies to no peer of so many seeds."""
+"""A bug or an option is refused if it applies to no peer in the examples of this many seeds."""
+
+
+class _CachedExample(NamedTuple):
+    seed: int
+    case: Case
+    example: DrawnExample
 
 
 class ExampleTarget(SweepTarget):
-    """A target that draws a scenario for each run, and judges it as pytest does. It can write, trace and shrink that scenario."""
+    """A target that draws a scenario for each run, and judges it as pytest does. Subclasses implement `draw`."""
 
     max_shrink_runs = 5_000
-    max_shrink_dispatches = 1 << 62
-    _last: tuple[int, Case, DrawnExample] | None = None
-    _has_reused = False
+    max_shrink_dispatches = 1 << 62  # effectively unlimited
+    _cached: _CachedExample | None = None
+    """The latest result of `_example_of`."""
+    _has_verified_snapshot = False
+    """Whether this process has rerun an example that started from another example's process snapshot."""
 
     def draw(self, seed: int, case: Case) -> DrawnExample:
         """Return the scenario of a run."""
@@ -64,14 +80,17 @@ class ExampleTarget(SweepTarget):
         self.overrides.refuse_if_unused(self.example(*run).scenario for run in runs)
 
     def row(self, seed: int, case: Case, *, twice: bool = False) -> SweepRow:
-        """Return the row of a run. The second run starts from the scenario file; a failing run always has one."""
+        """Run a seed and return its row. With `twice`, or after a failure, a second run checks determinism."""
         return self._row_of(seed, case, self.example(seed, case), twice=twice)
 
     def _row_of(self, seed: int, case: Case, drawn: DrawnExample, *, twice: bool) -> SweepRow:
-        example = drawn.ran or run_example(drawn.scenario, KINDS, drawn.limits)._replace(goals=drawn.goals)
-        # A cold run confirms the first example of each process that begins from the snapshot of an earlier one.
-        twice |= example.snapshots.is_reused and not self._has_reused
-        self._has_reused |= example.snapshots.is_reused
+        example = drawn.ran  # drawing a stateful property already runs it
+        if example is None:
+            example = run_example(drawn.scenario, KINDS, drawn.limits)._replace(goals=drawn.goals)
+        if example.snapshots.is_reused and not self._has_verified_snapshot:
+            # Once per process, confirm that starting from a snapshot gives the same run as a cold start.
+            twice = True
+            self._has_verified_snapshot = True
         return {
             "seed": seed,
             "case": dict(case),
@@ -86,11 +105,13 @@ class ExampleTarget(SweepTarget):
             error = {"rule": abort.rule, "host": abort.host_id, "at_ns": abort.at_ns}
             return row | {"digest": "", "failed": [abort.rule], "notes": [], "error": error}
         failed = [verdict for verdict in result.verdicts if verdict.outcome == "Fail"]
-        notes = [*map(_note, failed)]
         if result.failure is not None and may_have_secrets(run.scenario):
-            notes = [result.failure.signature]  # notes go into the row file, and into the header of a scenario file
+            # Notes are saved in the row file and in scenario files, so they must not contain values.
+            notes = [result.failure.signature]
         elif run.scenario.test is not None and result.outcome == "Fail" and result.failure is not None:
-            notes = [result.failure.headline]  # the verdict only says that a program has failed
+            notes = [result.failure.headline]  # the verdict of a service test only says that a program failed
+        else:
+            notes = [_describe_verdict(verdict) for verdict in failed]
         return row | {
             "digest": run.digest,
             "verdicts": dict(sorted(Counter[str](verdict.outcome for verdict in result.verdicts).items())),
@@ -102,7 +123,7 @@ class ExampleTarget(SweepTarget):
         }
 
     def trace(self, row: SweepRow) -> Iterable[str]:
-        """Return the events of the run, as a bundle has them."""
+        """Return the run's events as JSON lines."""
         example = self._example_of(row)
         again = partial(simulate, example.scenario, KINDS, limits=example.limits, catch_abort=True)
         run = from_recording(_recording_of(example), again)
@@ -135,7 +156,8 @@ class ExampleTarget(SweepTarget):
             try:
                 with using_snapshots():
                     shrunk = shrinker.run()
-                with using_recording(recording := Recording()):
+                recording = Recording()
+                with using_recording(recording):
                     shrinker.confirm()
             except KeyboardInterrupt:
                 raise ShrinkInterrupted(self._file(row, shrinker.so_far().scenario)) from None
@@ -154,14 +176,14 @@ class ExampleTarget(SweepTarget):
         return compare_processes(example.scenario, example.limits, has_failed=_is_shown_by_file(row))
 
     def _session(self) -> AbstractContextManager[object]:
-        """Strategies take the bugs and options from the current session, also when the shrinker draws again."""
+        """Return a context in which strategies see our bugs and options. Shrinking needs it too, as it redraws."""
         return session_options.using(session_options.Options(overrides=self.overrides))
 
     def _example_of(self, row: SweepRow) -> DrawnExample:
-        """Draw the example of a row again, but only once: a property with rules must run to be drawn."""
-        if self._last is None or self._last[:2] != (row["seed"], row["case"]):
-            self._last = row["seed"], row["case"], self._draw_again(row)
-        return self._last[2]
+        """Return a row's example. It is cached, because drawing a stateful property takes a whole run."""
+        if self._cached is None or (self._cached.seed, self._cached.case) != (row["seed"], row["case"]):
+            self._cached = _CachedExample(row["seed"], row["case"], self._draw_again(row))
+        return self._cached.example
 
     def _draw_again(self, row: SweepRow) -> DrawnExample:
         return self.example(row["seed"], row["case"])
@@ -179,11 +201,11 @@ def _recording_of(example: DrawnExample) -> Recording | None:
 
 
 def _is_shown_by_file(row: SweepRow) -> bool:
-    """Tell whether a run of the file shows the failure. It shows no difference between two runs."""
+    """Return whether a single replay of the scenario file shows the failure. It cannot show nondeterminism."""
     return row["outcome"] in ("Fail", "Abort") and bool(row.get("failed"))
 
 
-def _note(verdict: Verdict) -> str:
+def _describe_verdict(verdict: Verdict) -> str:
     peer = verdict.parameters.get("peer")
     about = "" if peer is None else f" about {peer}"
     when = f" (at {verdict.failing.virtual_time_ns} ns)" if verdict.failing else ""
@@ -196,7 +218,8 @@ class FileTarget(ExampleTarget):
 
     def __init__(self, name: str, overrides: Overrides, scenario: Scenario) -> None:
         super().__init__(name, overrides)
-        self._scenario, self.warnings = scenario, option_warnings(scenario)
+        self._scenario = scenario
+        self.warnings = option_warnings(scenario)
 
     def draw(self, seed: int, case: Case) -> DrawnExample:
         """Return the file's scenario with another seed."""
@@ -208,7 +231,9 @@ class LoadedTest(NamedTuple):
     """The test behind a test id or a registered property name."""
 
     value: Any
+    """The test function or property class."""
     files_with_setup: tuple[Path, ...] = ()
+    """The test's files with set-up code that only pytest can run; see `pytest_setup.py`."""
 
 
 def load_test(name: str, overrides: Overrides) -> LoadedTest:
@@ -221,14 +246,18 @@ def load_test(name: str, overrides: Overrides) -> LoadedTest:
         return LoadedTest(property_named(name))
     with session_options.using(session_options.Options(overrides=overrides)):
         files = _files_of_test(name)
-        # Each `conftest.py` comes first, as under pytest, since it may change the code under test.
-        conftests = [*filter(_has_setup, files[:-1])]
-        value = load_reference(name.replace(SEPARATOR, ":", 1).partition(SEPARATOR)[0])
-        return LoadedTest(value, (*conftests, *filter(_has_setup, files[-1:])))
+        # `_has_setup` imports a file. As under pytest, each `conftest.py` must be imported before
+        # the test module, since it may patch the code under test.
+        files_with_setup = [conftest for conftest in files[:-1] if _has_setup(conftest)]
+        module, test_name, *_ = name.split(SEPARATOR)
+        value = load_reference(f"{module}:{test_name}")
+        if files and _has_setup(files[-1]):
+            files_with_setup.append(files[-1])
+        return LoadedTest(value, tuple(files_with_setup))
 
 
 class SearchableTarget(ExampleTarget):
-    """A property or a service test."""
+    """The common base of properties and service tests. A subclass sets `_test` in its constructor."""
 
     _test: Searchable
 
@@ -246,7 +275,8 @@ class SearchableTarget(ExampleTarget):
 
     def coverage_gaps(self, totals: Totals) -> list[str]:
         """Return the counters that `--sim-fail-unreached` requires and that stayed zero."""
-        return [f"no {name}" for name in self._test.required(totals.faults) if not totals.counters[""][name]]
+        counters = totals.counters[""]  # these targets have a single, unnamed case
+        return [f"no {name}" for name in self._test.required(totals.faults) if not counters[name]]
 
 
 class PropertyTarget(SearchableTarget):
@@ -273,9 +303,14 @@ def _has_setup(file: Path) -> bool:
 
 
 def _files_of_test(test_id: str) -> list[Path]:
-    """Return each `conftest.py` from the working directory down, then the test module. Nothing if it is not a test id."""
-    module, here = Path(test_id.partition(SEPARATOR)[0]), Path.cwd()
-    if SEPARATOR not in test_id or not module.is_file():
+    """Return each `conftest.py` from the working directory down, then the test module.
+
+    The list is empty if the test id does not start with the path of a file.
+    """
+    module = Path(test_id.partition(SEPARATOR)[0])
+    if not module.is_file():
         return []
-    folders = [folder for folder in reversed(module.resolve().parents) if folder.is_relative_to(here)]
-    return [*[file for folder in folders if (file := folder.joinpath("conftest.py")).is_file()], module]
+    working_directory = Path.cwd()
+    folders = [folder for folder in reversed(module.resolve().parents) if folder.is_relative_to(working_directory)]
+    conftests = [folder.joinpath("conftest.py") for folder in folders]
+    return [*(conftest for conftest in conftests if conftest.is_file()), module]

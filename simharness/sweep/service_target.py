@@ -1,4 +1,4 @@
-"""Sweeps a service test. Its seeds are the examples of one search, which the command plans as pytest does (ruling SV14).
+"""Sweeps a service test. Its seeds are the examples of one search, which the command plans as pytest does.
 
 A worker judges its own run and returns only a row, because whole runs are too large to send through a cluster. The row holds the
 example and its findings. So a row from a file serves the planner as well as a new one, and a sweep can be resumed.

@@ -1,4 +1,11 @@
-"""The target of a sweep turns a seed into a row, and shrinks a row. `Totals` adds the rows up."""
+"""Defines what `simharness sweep` can run, and adds up the results.
+
+A sweep runs a target with many seeds. A seed may have several runs, one for each case (a combination
+of option values). The result of a run is a row: a small JSON object that can be sent between processes
+and saved in a file. `Totals` accumulates the rows for the final verdict.
+
+`SweepTarget` is the base class of all targets. The built-in ones are in `scenario_targets.py`.
+"""
 
 import shlex
 from collections import Counter, defaultdict
@@ -37,7 +44,7 @@ _MAX_FAILING_ROWS: Final = 10
 
 
 class RowForm(msgspec.Struct, kw_only=True):
-    """The fields of a row that a sweep reads. A target may add others."""
+    """The schema against which saved rows are validated. A target may add further fields."""
 
     seed: Annotated[int, msgspec.Meta(ge=0)]
     case: dict[str, str]
@@ -47,11 +54,12 @@ class RowForm(msgspec.Struct, kw_only=True):
     failed: list[str] = []
     """The checks that failed, or the rule that aborted the run."""
     notes: list[str] = []
-    """The same in words."""
+    """Descriptions of those failures for the user."""
     verdicts: dict[Literal["Pass", "Inconclusive", "Fail"], _Count] = {}
     faults: dict[str, _Count] = {}
     """For each kind of fault in the run, how many had an effect."""
     goals: dict[Annotated[str, msgspec.Meta(pattern=KEY_PATTERN)], bool] = {}
+    """Whether the run reached each goal. A sweep is inconclusive if no run reaches a goal."""
     counters: dict[str, _Count] = {}
     """Counters of the run, for `--fail-unreached`."""
     sums: dict[str, _Count] = {}
@@ -59,8 +67,9 @@ class RowForm(msgspec.Struct, kw_only=True):
     maxima: dict[str, _Count] = {}
     """Figures of which the sweep reports the maximum."""
     trial: PlannedExample | None = None
+    """For a service test: the example that the planner chose for this run."""
     findings: Findings | None = None
-    """For a service test: what earlier rows have decided about the run, and what it tells later ones."""
+    """For a service test: what the planner learns from this run."""
 
 
 class RunFile(NamedTuple):
@@ -68,9 +77,9 @@ class RunFile(NamedTuple):
 
     text: str
     faults: int
-    """The number of mutations without commands, or of entries if the target has its own schedules."""
+    """The number of faults in the file. Commands to hosts do not count."""
     scenario: Scenario | None = None
-    """The scenario; None if the target has its own schedules."""
+    """The parsed scenario, or None if the target has its own file format."""
     is_complete: bool = True
     """False if shrinking stopped at a limit."""
 
@@ -110,15 +119,11 @@ class SweepTarget:
     coverage_from_seeds: ClassVar[int | None] = None
     """Sweeps of at least this many seeds check coverage even without `--fail-unreached`."""
 
-    def requires_effect(self, kind: str) -> bool:
-        """Return whether a sweep is inconclusive if this fault kind is injected but never has an effect."""
-        del kind
-        return True
-
     def __init__(
         self, name: str, overrides: Overrides = _NO_OVERRIDES, chosen: Mapping[str, Sequence[str]] = _NO_OPTIONS
     ) -> None:
-        self.name, self.overrides = name, overrides
+        self.name = name
+        self.overrides = overrides
         self.warnings = overrides.warnings()
         """A line for each option that weakens the verdicts."""
         self.settings = {option: chosen.get(option, values)[0] for option, values in self.options.items()}
@@ -149,6 +154,11 @@ class SweepTarget:
         if twice and self.run(seed, case)["digest"] != row["digest"]:
             row["outcome"] = "Diverged"
         return row
+
+    def requires_effect(self, kind: str) -> bool:
+        """Return whether a sweep is inconclusive if this fault kind is injected but never has an effect."""
+        del kind
+        return True
 
     def coverage_gaps(self, totals: "Totals") -> list[str]:
         """Return what the runs should have reached and did not, each in a few words."""
@@ -207,7 +217,8 @@ class SweepTarget:
         title = ", ".join([f"{row['seed']} of {self.name}", *row["case"].values()])
         expected = "fail-until-fix" if fails else "pass-now"
         lines = [f"{FILE_MARK}{title}.", "#", f"# reproduces: {describe(row)}", f"# expected: {expected}"]
-        lines += [f"# failure: {label}"] if label else []
+        if label:
+            lines.append(f"# failure: {label}")
         return "".join([f"{printable(line)}\n" for line in lines]) + "# extends: none\n\n"
 
 
@@ -219,11 +230,19 @@ def case_name(case: Case) -> str:
 def describe(row: SweepRow) -> str:
     """Return the first failure of a row in words, or else its outcome."""
     outcomes = {"Diverged": "two runs of it differ", "Inconclusive": "an Inconclusive verdict", "Pass": "a passing run"}
-    return printable(outcomes.get(row["outcome"]) or (row.get("notes") or row.get("failed") or [row["outcome"]])[0])
+    if row["outcome"] in outcomes:
+        return outcomes[row["outcome"]]
+    for field in ("notes", "failed"):
+        if row.get(field):
+            return printable(row[field][0])
+    return printable(row["outcome"])
 
 
 class Totals:
-    """The results of a sweep so far. Rows are added in the order of seeds."""
+    """The results of a sweep so far. Most attributes add up the `RowForm` field of the same name.
+
+    Rows must be added in seed order, because `seeds` counts how often the seed changes.
+    """
 
     def __init__(
         self, rows: Iterable[SweepRow] = (), *, requires_effect: Callable[[str], bool] = lambda _: True
@@ -242,6 +261,7 @@ class Totals:
         self.sums: Counter[str] = Counter()
         self.maxima: dict[str, int] = {}
         self.first: SweepRow | None = None
+        """The first row that was not rejected, or the latest row if all were."""
         self.failing: list[SweepRow] = []
         """The first few rows that are worse than Inconclusive."""
         self.undecided: SweepRow | None = None
@@ -253,9 +273,12 @@ class Totals:
 
     def add(self, row: SweepRow) -> None:
         """Count one row."""
-        seed, case, outcome = row["seed"], case_name(row["case"]), row["outcome"]
+        seed = row["seed"]
+        case = case_name(row["case"])
+        outcome = row["outcome"]
         self.runs += 1
-        self.seeds += seed != self._last_seed
+        if seed != self._last_seed:
+            self.seeds += 1
         self._last_seed = seed
         self.outcomes[outcome] += 1
         self.verdicts.update(row.get("verdicts", {}))
@@ -269,8 +292,8 @@ class Totals:
         self._digest += int.from_bytes(blake2b(f"{case} {seed} {row['digest']}".encode(), digest_size=16).digest())
         if self.first is None or self.first["outcome"] == REJECTED:
             self.first = row
-        if outcome == "Inconclusive":
-            self.undecided = self.undecided or row
+        if outcome == "Inconclusive" and self.undecided is None:
+            self.undecided = row
         if outcome in FAILING and len(self.failing) < _MAX_FAILING_ROWS:
             self.failing.append(row)
 
