@@ -1,7 +1,12 @@
 """The messages between a process of a live run and its coordinator, over the standard input and output of the process.
 
-A message is a line of JSON. The coordinator sends `SetupCommand`, then `StartCommand`, then nothing. The process ends when the
-coordinator's end of the pipe closes, for whatever reason.
+Each process runs one peer or relay, called its subject. A message is a line of JSON. The exchange is:
+
+1. The coordinator sends `SetupCommand`, and the process answers with `ReadyReport`.
+2. The coordinator sends `StartCommand`, and nothing after that.
+3. The process sends reports as things happen, and ends with `FinalReport` or `FailureReport`.
+
+A process also exits as soon as the coordinator's end of the pipe closes.
 """
 
 import os
@@ -108,7 +113,7 @@ class FinalReport(msgspec.Struct, frozen=True, tag=True):
     """The run is over, and this is the last report."""
 
     late_ns: int
-    """How late the latest tick was. A busy machine delays ticks."""
+    """The longest delay of any tick. A busy machine delays ticks."""
     foreign_datagrams: int
     """Number of datagrams that did not belong to this run. They were dropped."""
 
@@ -154,6 +159,6 @@ class ReportReader:
         self._decode = msgspec.json.Decoder(NodeReport).decode
 
     def feed(self, data: bytes) -> list[NodeReport]:
-        """Return every complete report. An incomplete one of a killed process is never returned."""
+        """Return the reports that `data` completes. A partial line is kept for the next call."""
         *lines, self._rest = (self._rest + data).split(b"\n")
         return [self._decode(line) for line in lines]

@@ -1,4 +1,12 @@
-"""Starts the processes of a live run, applies the mutations of the timeline to them, and collects their reports."""
+"""The parent process of a live run, which executes a scenario in real time.
+
+Each node (a peer or a relay) runs in a child process. The nodes exchange UDP datagrams directly, and
+apply network faults themselves (`node_process.py`). The coordinator starts them, applies the mutations
+(scheduled faults) that kill, pause or restart a process, and collects their reports (`channel.py`).
+Every restart of a node uses a new process, called an instance.
+
+Times are nanoseconds since the common start, unless stated otherwise.
+"""
 
 import asyncio
 import os
@@ -52,6 +60,8 @@ _READ_BYTES: Final = 1 << 16
 _MAX_ERROR_CHARS: Final = 500
 _SendKey = tuple[str, str, int]
 """Sender, receiver and time of sending."""
+_UNKNOWN_CALL: Final = 0
+"""A placeholder for the number of a host call in a `Message`. A live run does not number its calls."""
 _LEAD_NS: Final = 100 * NS_PER_MS
 """Time from sending `StartCommand` to the common start."""
 
@@ -77,9 +87,17 @@ class NodeHandle:
         bound: socket.socket,
         on_report: Callable[["NodeHandle", NodeReport | None], object],
     ) -> None:
-        self.subject, self.instance = setup.subject, setup.instance
-        self.ready = self.done = self.expected_to_die = False
-        self._loop, self._on_report, self._reports = loop, on_report, ReportReader()
+        self.subject = setup.subject
+        """The id of the peer or relay."""
+        self.ready = False
+        """Whether the process has sent `ReadyReport`."""
+        self.done = False
+        """Whether the process has sent `FinalReport`."""
+        self.expected_to_die = False
+        """Whether we have killed the process. An exit is an error unless this or `done` is true."""
+        self._loop = loop
+        self._on_report = on_report
+        self._reports = ReportReader()
         self._process = ChildProcess(
             [sys.executable, "-c", _BOOT, own_package.IMPORT_ROOT, *sys.path],
             grace_s=_CLEANUP_S,
@@ -90,16 +108,17 @@ class NodeHandle:
         )
         assert self._process.stdin is not None
         assert self._process.stdout is not None
-        self._in_fd, self._out_fd = self._process.stdin.fileno(), self._process.stdout.fileno()
+        self._in_fd = self._process.stdin.fileno()
+        self._out_fd = self._process.stdout.fileno()
         loop.add_reader(self._out_fd, self._on_output)
         self._send(encode_message(setup))
 
     def start(self, start_command: StartCommand) -> None:
-        """Start its part of the run."""
+        """Tell the process to join the run. Call this once, when it is `ready`."""
         self._send(encode_message(start_command))
 
     def signal(self, number: signal.Signals) -> None:
-        """Send it a signal, if it still runs."""
+        """Send a signal to the process, if it is still running."""
         self._process.send_signal(number)
 
     def kill(self) -> None:
@@ -115,22 +134,24 @@ class NodeHandle:
         self._process.stop()
 
     def describe_exit(self) -> str:
-        """Return how a process ended by itself."""
+        """Describe an unexpected exit by its code and the last line of standard error."""
         code = self._process.wait()
         assert self._process.stderr is not None
-        os.set_blocking(self._process.stderr.fileno(), False)  # a worker process of it may keep the pipe open
+        os.set_blocking(self._process.stderr.fileno(), False)  # a grandchild may keep the pipe open
         text = (self._process.stderr.read() or b"").decode(errors="replace").strip()
         return f"the process ended with {code}" + (f": {text.splitlines()[-1][:_MAX_ERROR_CHARS]}" if text else "")
 
     def _send(self, data: bytes) -> None:
-        with suppress(BrokenPipeError):  # the process has ended, and the end of its reports shows that
+        with suppress(BrokenPipeError):  # `_on_output` will notice that the process has died
             write_all(self._in_fd, data)
 
     def _on_output(self) -> None:
         data = os.read(self._out_fd, _READ_BYTES)
         for report in self._reports.feed(data):
-            self.ready = self.ready or isinstance(report, ReadyReport)
-            self.done = self.done or isinstance(report, FinalReport)
+            if isinstance(report, ReadyReport):
+                self.ready = True
+            elif isinstance(report, FinalReport):
+                self.done = True
             self._on_report(self, report)
         if not data:
             self._loop.remove_reader(self._out_fd)
@@ -160,11 +181,16 @@ def bound_sockets(address: str, nodes: list[str]) -> dict[str, socket.socket]:
 
 
 class Traffic:
-    """Collects the frames that hosts have sent and received."""
+    """Matches the frames that hosts have sent with their arrivals and losses.
+
+    Frames have no ids, so they are matched by `_SendKey`, first in first out. Call `add` during the run,
+    and `messages` once afterwards: it consumes the arrivals.
+    """
 
     def __init__(self) -> None:
         self._sent: list[ActivityReport] = []
         self._received: defaultdict[_SendKey, deque[int]] = defaultdict(deque)
+        """The arrival times."""
 
     def add(self, activity: ActivityReport) -> None:
         """Note a frame. Other inputs of hosts are ignored."""
@@ -188,9 +214,13 @@ class Traffic:
                 lost[send_key].append((event["reason"], report.at_ns))
         for activity in sorted(self._sent, key=lambda activity: activity.at_ns):
             send_key = activity.host_id, activity.other, activity.at_ns
-            reason, ended_at_ns, received_by = "", end_ns, None
+            # A message that neither arrived nor was lost is still in flight at the end.
+            reason = ""
+            ended_at_ns = end_ns
+            received_by = None
             if arrivals := self._received.get(send_key):
-                ended_at_ns, received_by = arrivals.popleft(), 0
+                ended_at_ns = arrivals.popleft()
+                received_by = _UNKNOWN_CALL
             elif losses := lost.get(send_key):
                 reason, ended_at_ns = losses.popleft()
             yield Message(
@@ -199,7 +229,7 @@ class Traffic:
                 wire=Wire(*unframe(activity.frame)),
                 kind=kinds[activity.other],
                 sent_at_ns=activity.at_ns,
-                sent_by=0,
+                sent_by=_UNKNOWN_CALL,
                 ended_at_ns=ended_at_ns,
                 lost=reason,
                 received_by=received_by,
@@ -215,9 +245,10 @@ class _Restart(NamedTuple):
 
 
 class Coordinator:
-    """One live run.
+    """One live run. Await `run` once, then read `records` and `messages`, which also work after an error.
 
-    The processes of later instances are started with the others and wait, so that a restart takes no time.
+    The processes for all restarts are spawned up front and wait on standby, so that a restart is not
+    delayed by Python's start-up. The coordinator owns the sockets, so a node keeps its port across restarts.
 
     Args:
         scenario: The scenario to run. It has passed `check_scenario`.
@@ -233,21 +264,34 @@ class Coordinator:
         tap: Callable[[ActivityReport], object] | None,
         watch: Callable[[int], object],
     ) -> None:
-        self._scenario, self._address, self._tap, self._watch = scenario, address, tap, watch
+        self._scenario = scenario
+        self._address = address
+        self._tap = tap
+        self._watch = watch
+
+        self._children: list[NodeHandle] = []
+        """Every process that was spawned, for the final cleanup."""
+        self._current: dict[str, NodeHandle] = {}
+        """The latest started instance of each node, even if it has been killed."""
+        self._standby: dict[int, NodeHandle] = {}
+        """The instances that have not started yet, by the index of the mutation that starts them."""
+        self._killed_ns: dict[str, int] = {}
+        """The nodes that are down now, with the time of the kill."""
+        self._halted: set[str] = set()
+        """The nodes whose host has stopped itself. A halt does not end the process."""
+        self._paused_until_ns: dict[str, int] = {}
+        """The nodes that are paused now. None of them is in `_killed_ns`."""
+        self._start_ns = 0
+        """The common start on the monotonic clock, or 0 while the processes boot."""
+        self._timers: list[asyncio.TimerHandle] = []
+        self._failure: Exception | None = None
+        """The first error from a callback. `_wait_until` raises it."""
+
         self._events: list[EventReport] = []
         self._snapshots: list[tuple[str, SnapshotReport]] = []
         self._traffic = Traffic()
-        self._children: list[NodeHandle] = []
-        self._current: dict[str, NodeHandle] = {}
-        self._standby: dict[int, NodeHandle] = {}
-        self._killed_ns: dict[str, int] = {}
-        self._halted: dict[str, None] = {}
-        self._paused_until_ns: dict[str, int] = {}
-        self._start_ns = 0
-        self._timers: list[asyncio.TimerHandle] = []
-        self._failure: Exception | None = None
         self.late_ns = 0
-        """How late the latest tick of all peers was."""
+        """The longest delay of any peer's tick."""
         self.foreign_datagrams = 0
         """Number of datagrams that did not belong to this run, over all processes that lived to the end."""
 
@@ -362,11 +406,10 @@ class Coordinator:
             return
         self._current[node].kill()
         self._current[node] = successor
-        self._halted.pop(node, None)
+        self._halted.discard(node)
+        down_since_ns = self._killed_ns.pop(node, at_ns)
         successor.start(
-            StartCommand(
-                start_ns=self._start_ns, instance_start_ns=at_ns, drop_sent_before_ns=self._killed_ns.pop(node, at_ns)
-            ),
+            StartCommand(start_ns=self._start_ns, instance_start_ns=at_ns, drop_sent_before_ns=down_since_ns)
         )
 
     def _pause(self, node: str, until_ns: int) -> None:
@@ -399,7 +442,7 @@ class Coordinator:
                 if self._tap is not None:
                     self._tap(report)
             case HaltReport():
-                self._halted[child.subject] = None
+                self._halted.add(child.subject)
             case FinalReport():
                 self.late_ns = max(self.late_ns, report.late_ns)
                 self.foreign_datagrams += report.foreign_datagrams
@@ -413,7 +456,8 @@ class Coordinator:
         self._fail(context.get("exception") or RuntimeError(context["message"]))
 
     def _fail(self, failure: Exception) -> None:
-        self._failure = self._failure or failure
+        if self._failure is None:
+            self._failure = failure
 
     # --- afterwards ------------------------------------------------------------------------------------------------
 
@@ -429,8 +473,8 @@ class Coordinator:
 
     def messages(self, kinds: KindRegistry, end_ns: int) -> Iterator[Message] | None:
         """Return the messages of a run that ended at `end_ns`, or None if there are too many for a bundle."""
-        by_peer = kinds_of(self._scenario, kinds)
-        kind_of_peer = {peer.id: by_peer[peer.kind] for peer in self._scenario.peers}
+        kinds_by_name = kinds_of(self._scenario, kinds)
+        kind_of_peer = {peer.id: kinds_by_name[peer.kind] for peer in self._scenario.peers}
         return None if self._traffic.is_too_long else self._traffic.messages(self._events, kind_of_peer, end_ns)
 
     def records(self, end_ns: int) -> Iterator[Record]:
@@ -446,7 +490,7 @@ class Coordinator:
 
 
 def _restarts(scenario: Scenario) -> Iterator[_Restart]:
-    """Yield every instance that may start during the run. A peer that nothing has killed may have halted by itself."""
+    """Yield every restart that may happen. Even one without an earlier kill counts, since the host may halt."""
     instances: dict[str, int] = {}
     for index, mutation in sorted(enumerate(scenario.mutations), key=lambda item: item[1].at_ns):
         match mutation:

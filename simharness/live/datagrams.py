@@ -1,8 +1,12 @@
 """The datagrams of a live run: one for each message, over UDP.
 
-A datagram is an envelope, a frame and a signature. The envelope describes the path of a message through simulated links. The frame
-is `u32 big-endian tag length | tag | payload`, with exactly production's bytes. The signature is a hash with a random key of
-the run, because any program can send to a loopback socket. A datagram with a wrong signature does not belong to this run.
+A datagram has three parts:
+
+1. The envelope, which says where the message goes and when the simulated link delivers it.
+2. The frame, `u32 big-endian tag length | tag | payload`. The tag names the message type. These are
+   exactly the bytes that production would send.
+3. A signature, keyed with a random secret of the run. Any local program can send to a loopback socket,
+   so receivers drop datagrams with a wrong signature.
 """
 
 import asyncio
@@ -24,6 +28,7 @@ MAX_DATAGRAM: Final = 65_507
 _LENGTH_BYTES: Final = 4
 
 _HEADER: Final = struct.Struct(">BHHQQ")
+"""The packed envelope: the index in `REFUSALS` (or `_NO_REFUSAL`), source, target, `sent_ns` and `due_ns`."""
 
 REFUSALS: Final[tuple[DropReason, ...]] = ("relay_queue_full", "lossy")
 """The reasons for which a relay may refuse a message."""
@@ -49,15 +54,15 @@ class Envelope(NamedTuple):
     """Why a relay refused the message. The frame is then empty, and the datagram goes back to the source."""
 
     def pack(self, frame: bytes) -> bytes:
-        """Return the datagram of a frame."""
-        kind = _NO_REFUSAL if self.refusal is None else REFUSALS.index(self.refusal)
-        return _HEADER.pack(kind, *self[:4]) + frame
+        """Return the envelope followed by a frame, ready for `sign`."""
+        refusal_code = _NO_REFUSAL if self.refusal is None else REFUSALS.index(self.refusal)
+        return _HEADER.pack(refusal_code, self.source, self.target, self.sent_ns, self.due_ns) + frame
 
 
 def unpack_envelope(datagram: bytes) -> tuple[Envelope, bytes]:
-    """Return the header and the frame of a datagram."""
-    kind, source, target, sent_ns, due_ns = _HEADER.unpack_from(datagram)
-    refusal = None if kind == _NO_REFUSAL else REFUSALS[kind]
+    """Split a result of `verify` into its envelope and its frame."""
+    refusal_code, source, target, sent_ns, due_ns = _HEADER.unpack_from(datagram)
+    refusal = None if refusal_code == _NO_REFUSAL else REFUSALS[refusal_code]
     return Envelope(source, target, sent_ns, due_ns, refusal), datagram[HEADER_BYTES:]
 
 
@@ -67,7 +72,7 @@ def sign(data: bytes, key: bytes) -> bytes:
 
 
 def verify(datagram: bytes, key: bytes) -> bytes | None:
-    """Return a datagram without its signature, or None if it does not belong to the run of this key or was changed."""
+    """Return a datagram without its signature, or None if the signature is wrong."""
     data = datagram[:-_SIGNATURE_BYTES]
     return data if compare_digest(sign(data, key), datagram) else None
 
@@ -85,7 +90,7 @@ def unframe(data: bytes) -> tuple[str, bytes]:
         ValueError: If it is not a frame.
     """
     start = _LENGTH_BYTES + int.from_bytes(data[:_LENGTH_BYTES], "big")
-    if len(data) < max(start, _LENGTH_BYTES):
+    if len(data) < start:
         raise ValueError(f"{len(data)} bytes are not a frame")
     try:
         return data[_LENGTH_BYTES:start].decode(), data[start:]

@@ -1,9 +1,19 @@
-"""Common code of the processes of peers and relays: clock, socket, links, timeline, records."""
+"""The base class of the child processes of a live run: `PeerProcess` and `RelayProcess`.
+
+A live run has no central network simulator. Each process has its own copy of the simulator's link model,
+and applies the scenario's mutations (scheduled faults) to that copy by its own clock. The model decides
+whether an outgoing message is lost, and when it is due. The datagram is sent at once, and the receiver
+holds it until that time.
+
+Times are nanoseconds since the common start of all processes. An instance is one life of a peer or
+relay, from its start or restart to its kill. Each instance is a separate process.
+"""
 
 import asyncio
 import time
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterable
+from socket import socket
 from typing import Any, Final
 
 import msgspec
@@ -21,11 +31,12 @@ from simharness.live.datagrams import MAX_DATAGRAM, Envelope, UdpSocket, sign, u
 from simharness.simulator.network.in_flight import InFlight
 from simharness.simulator.network.link_network import LinkNetwork, Relayed
 from simharness.simulator.network.results import Arrive, Drop, Notice, SendOutcome
-from simharness.simulator.scenario.mutations import Mutation, Partition, PeerKill, PeerResurrect, RelayKill
+from simharness.simulator.scenario.mutations import Mutation, PeerKill, PeerResurrect, RelayKill
 from simharness.support.errors import EngineAbort
 from simharness.support.units import NS_PER_S
 
 _MAX_DETAIL_CHARS: Final = 500
+_NEVER_NS: Final = 1 << 64
 
 
 class OutgoingLinks(LinkNetwork):
@@ -62,8 +73,8 @@ class OutgoingLinks(LinkNetwork):
     def _forward(
         self, route: Relayed, source: str, target: str, byte_len: int, sent_at_ns: int, tag: str, late_ns: int
     ) -> SendOutcome:
-        """Send over the first leg of a relayed route. A live run has no faults of single kinds of messages."""
-        del tag, late_ns
+        """Override the simulator's relaying, to cover only the leg from the source to the relay."""
+        del tag, late_ns  # these serve faults that target a message type, which live runs do not support
         refused = self._refused(route.relay, source, target, byte_len, sent_at_ns)
         if refused is not None:
             return refused
@@ -74,45 +85,53 @@ class OutgoingLinks(LinkNetwork):
 
 
 class NodeProcess(ABC):
-    """One process of the run, from `StartCommand` to its end.
+    """One instance of a peer or relay. Construct it after `StartCommand`, then await `run` once.
 
-    Every process knows the scenario and the common start, and follows the mutations by its own clock. Before it sends or records
-    anything, it applies all mutations of the links up to that time. A process that the timeline kills stops all activity at that
-    time and waits for the signal.
+    Everything happens in event loop callbacks. Mutations are applied lazily, so a callback must call
+    `advance` before it uses the links. It must also check `ended`: the coordinator's SIGKILL arrives a
+    little late, and the instance must not act after its scheduled death.
     """
 
     def __init__(self, setup: SetupCommand, start_command: StartCommand, out_fd: int) -> None:
-        self._scenario, self._start_command, self._out_fd = setup.scenario, start_command, out_fd
         self.id = setup.subject
+        self._scenario = setup.scenario
+        self._start_command = start_command
+        self._out_fd = out_fd
+        self._key = setup.key
         self._links = OutgoingLinks(setup.scenario)
         self._peer_ids = tuple(peer.id for peer in setup.scenario.peers)
         self._peer_index = {peer_id: index for index, peer_id in enumerate(self._peer_ids)}
         self._addresses = {node: (setup.address, port) for node, port in setup.ports.items()}
-        self._now_ns = start_command.instance_start_ns
+
         self._timeline = sorted(setup.scenario.mutations, key=lambda mutation: mutation.at_ns)
         self._next_mutation = 0
-        self._partitions = tuple(mutation for mutation in setup.scenario.mutations if isinstance(mutation, Partition))
-        self._dead: dict[str, None] = {}
-        self._end_ns = min(
-            _killed_ns(self._timeline, self.id, start_command.instance_start_ns), setup.scenario.duration_ns
-        )
-        self.over = asyncio.Event()
+        """`_links` and `_dead_peers` reflect the mutations of `_timeline` before this index."""
+        self._dead_peers: set[str] = set()
+        self._now_ns = start_command.instance_start_ns
+        """The latest clock reading. It never decreases."""
+        killed_ns = _killed_ns(self._timeline, self.id, start_command.instance_start_ns)
+        self._will_be_killed = killed_ns <= setup.scenario.duration_ns
+        self._end_ns = min(killed_ns, setup.scenario.duration_ns)
+
+        self._finished = asyncio.Event()
         self.late_ns = 0
-        self._key, self._foreign_datagrams = setup.key, 0
+        """The longest delay of a tick so far."""
+        self._foreign_datagrams = 0
+        # Set by `run`.
         self._socket: UdpSocket
         self._loop: asyncio.AbstractEventLoop
 
-    async def run(self, bound: Any) -> None:
+    async def run(self, bound: socket) -> None:
         """Take part in the run until its end. A process that will be killed waits for the signal."""
         self._loop = asyncio.get_running_loop()
         self._loop.set_exception_handler(self._on_exception)
         self._socket = await UdpSocket.open(bound, self._on_datagram)
         self._start()
         self.at(self._end_ns, self._finish)
-        await self.over.wait()
+        await self._finished.wait()
         self._socket.close()
 
-    # --- what the two kinds of process do ----------------------------------------------------------------------------
+    # --- implemented by subclasses ---------------------------------------------------------------------------------
 
     @abstractmethod
     def _start(self) -> None:
@@ -156,16 +175,16 @@ class NodeProcess(ABC):
             mutation = timeline[self._next_mutation]
             self._next_mutation += 1
             if isinstance(mutation, PeerKill):
-                if mutation.peer in self._dead:
+                if mutation.peer in self._dead_peers:
                     continue
-                self._dead[mutation.peer] = None
+                self._dead_peers.add(mutation.peer)
             elif isinstance(mutation, PeerResurrect):
-                self._dead.pop(mutation.peer, None)
+                self._dead_peers.discard(mutation.peer)
             effect = self._links.apply_mutation(mutation, mutation.at_ns)
             for lost in effect.invalidated:
                 if lost.reason == "host_killed":  # all other losses are recorded by the process that drops the message
-                    self.lost(mutation.at_ns, lost.source, lost.target, lost.reason, lost.sent_at_ns)
-            self.notices(effect.notices)
+                    self.record_loss(mutation.at_ns, lost.source, lost.target, lost.reason, lost.sent_at_ns)
+            self.record_notices(effect.notices)
             self._on_mutation(mutation)
 
     # --- records ---------------------------------------------------------------------------------------------------
@@ -175,11 +194,11 @@ class NodeProcess(ABC):
         write_all(self._out_fd, encode_message(value))
 
     def record(self, at_ns: int, host_id: str | None, kind_tag: str, event: dict[str, Any]) -> None:
-        """Record an event, unless it happens after the end of the run."""
+        """Record an event, unless it happens after the end of this instance."""
         if not self.ended(at_ns):
             self.report(EventReport(at_ns, host_id, kind_tag, event))
 
-    def notices(self, notices: Iterable[Notice]) -> None:
+    def record_notices(self, notices: Iterable[Notice]) -> None:
         """Record events of the links. Events in the future are recorded at their time."""
         for notice in notices:
             operands = (notice.at_ns, notice.host_id, notice.kind_tag, notice.event)
@@ -188,7 +207,7 @@ class NodeProcess(ABC):
             else:
                 self.at(notice.at_ns, self.record, *operands)
 
-    def lost(self, at_ns: int, source: str, target: str, reason: str, sent_ns: int) -> None:
+    def record_loss(self, at_ns: int, source: str, target: str, reason: str, sent_ns: int) -> None:
         """Record a message that is lost on its way."""
         event = {"kind": "DropOnDelivery", "from": source, "to": target, "reason": reason, "sent_at_ns": sent_ns}
         self.record(at_ns, target, "engine", event)
@@ -207,14 +226,14 @@ class NodeProcess(ABC):
         if len(datagram) > MAX_DATAGRAM:
             raise EngineAbort(rule="live-message-too-large", detail=f"{len(frame)} bytes", host_id=self.id)
         self._socket.send(datagram, self._addresses[hop])
-        if hop in self._dead:
+        if hop in self._dead_peers:
             self.at(envelope.due_ns, self._lose_at_dead_peer, envelope, hop)
 
     def _lose_at_dead_peer(self, envelope: Envelope, target: str) -> None:
         """Record a message that arrives at a dead peer."""
         self.advance(self.time_at_least(envelope.due_ns))
-        if target in self._dead:
-            self.lost(envelope.due_ns, self._peer_ids[envelope.source], target, "host_killed", envelope.sent_ns)
+        if target in self._dead_peers:
+            self.record_loss(envelope.due_ns, self._peer_ids[envelope.source], target, "host_killed", envelope.sent_ns)
 
     def _on_datagram(self, datagram: bytes) -> None:
         """Hold a message until it is due. Drop datagrams that do not belong to this run, and messages for an earlier instance."""
@@ -223,36 +242,33 @@ class NodeProcess(ABC):
             self._foreign_datagrams += 1
             return
         envelope, frame = unpack_envelope(message)
-        if (
-            envelope.sent_ns >= self._start_command.drop_sent_before_ns
-            and envelope.due_ns >= self._start_command.instance_start_ns
-        ):
-            if envelope.due_ns <= self.now():
-                self._on_message(envelope, frame)
-            else:
-                self.at(envelope.due_ns, self._on_message, envelope, frame)
+        if envelope.sent_ns < self._start_command.drop_sent_before_ns:
+            return
+        if envelope.due_ns < self._start_command.instance_start_ns:  # it arrived while this node was down
+            return
+        if envelope.due_ns <= self.now():
+            self._on_message(envelope, frame)
+        else:
+            self.at(envelope.due_ns, self._on_message, envelope, frame)
 
     # --- the end ---------------------------------------------------------------------------------------------------
 
     def _finish(self) -> None:
         if self._end_ns == self._scenario.duration_ns:
-            self.advance(self._end_ns)
-        if not self._is_killed_at_end():
+            self.advance(self._end_ns)  # record the effects of the remaining mutations
+        if not self._will_be_killed:
             self._send_last_reports()
             self.report(FinalReport(self.late_ns, self._foreign_datagrams))
-            self.over.set()
-
-    def _is_killed_at_end(self) -> bool:
-        return _killed_ns(self._timeline, self.id, self._start_command.instance_start_ns) <= self._end_ns
+            self._finished.set()
 
     def _on_exception(self, _: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
         """Report an unexpected error in the event loop, and end the process."""
         self.report(failure_report(context.get("exception"), context["message"], self._now_ns))
-        self.over.set()
+        self._finished.set()
 
 
 def failure_report(error: BaseException | None, message: str, at_ns: int) -> FailureReport:
-    """Return the report of an error. For an abort, it contains the rule; for others, the name and the line that raised it."""
+    """Describe an error for the coordinator. `message` is used only if there is no exception."""
     if isinstance(error, EngineAbort):
         return FailureReport(error.rule, error.detail, at_ns)
     if error is None:
@@ -265,15 +281,11 @@ def failure_report(error: BaseException | None, message: str, at_ns: int) -> Fai
 
 
 def _killed_ns(timeline: Iterable[Mutation], subject: str, instance_start_ns: int) -> int:
-    """Return when the timeline kills the instance that started at `instance_start_ns`. The first one may be killed at 0."""
+    """Return when the timeline kills the instance that started at `instance_start_ns`, or `_NEVER_NS`."""
     for mutation in timeline:
-        victim = (
-            mutation.peer
-            if isinstance(mutation, PeerKill)
-            else mutation.relay
-            if isinstance(mutation, RelayKill)
-            else None
-        )
-        if victim == subject and (mutation.at_ns > instance_start_ns or not instance_start_ns):
-            return mutation.at_ns
-    return 1 << 64
+        match mutation:
+            case PeerKill(peer=victim) | RelayKill(relay=victim) if victim == subject:
+                # A kill at the very time of a restart hit the previous instance. At time 0 there is none.
+                if mutation.at_ns > instance_start_ns or instance_start_ns == 0:
+                    return mutation.at_ns
+    return _NEVER_NS

@@ -1,4 +1,10 @@
-"""The process of one peer. It runs one host on one socket, as the engine does for simulated hosts."""
+"""The process that runs one peer of a live run.
+
+A host is the peer's state machine. It does no networking itself: each call of `start`, `tick` or `recv`
+returns actions, such as sending a message or setting a timer. `PeerProcess` plays the part of the
+simulator's engine, with real timers and a real socket, and records the same events. A host kind can
+name a subclass in `Kind.live_process`. `node_process.py` provides the clock and the network.
+"""
 
 from collections.abc import Sequence
 from pathlib import Path
@@ -27,7 +33,7 @@ from simharness.simulator.hosts.host import (
 from simharness.simulator.hosts.kind import Kind, describe_invalid_host
 from simharness.simulator.network.results import Arrive, DropReason
 from simharness.simulator.rng.streams import Root
-from simharness.simulator.scenario.mutations import Mutation, PeerPause, PeerSlow
+from simharness.simulator.scenario.mutations import Mutation, Partition, PeerPause, PeerSlow
 from simharness.simulator.scenario.scenario import PeerDecl
 from simharness.support.errors import EngineAbort
 
@@ -41,7 +47,7 @@ def peer_declaration(setup: SetupCommand) -> PeerDecl:
 
 
 def lateness_ns(due_ns: int, now_ns: int, pauses: Sequence[tuple[int, int]]) -> int:
-    """Return how late a tick was. If it was due in a pause, or delayed by one, the end of the pause counts as its due time."""
+    """Return how late a tick was. A delay by one of the `(start, end)` pauses does not count."""
     ends = [end_ns for start_ns, end_ns in pauses if start_ns <= now_ns and due_ns < end_ns]
     return max(0, now_ns - max([due_ns, *ends]))
 
@@ -53,10 +59,16 @@ class PeerProcess(NodeProcess):
         super().__init__(setup, start_command, out_fd)
         decl = peer_declaration(setup)
         root = Root(setup.scenario.seed)
-        ticked = kind.ticks
-        self._period_ns = setup.scenario.tick_period_ns(decl) if ticked else 0
-        self._first_tick_ns = root.host(self.id, "tick_offset").u64() % self._period_ns if ticked else 0
-        self._tag, self._codec, self._evidence = kind.kind_tag, kind.codec, kind.evidence_tags
+        self._period_ns = 0
+        """The tick period, or 0 for a host without ticks."""
+        self._first_tick_ns = 0
+        if kind.ticks:
+            self._period_ns = setup.scenario.tick_period_ns(decl)
+            self._first_tick_ns = root.host(self.id, "tick_offset").u64() % self._period_ns  # as in the simulator
+        self._tag = kind.kind_tag
+        self._codec = kind.codec
+        self._evidence_tags = kind.evidence_tags
+        """The message types whose delivery is recorded as an event."""
         self._records_sizes = records_sizes(setup.scenario, kind)
         self._host = kind.new(
             HostContext(
@@ -68,33 +80,40 @@ class PeerProcess(NodeProcess):
                 peers=setup.scenario.peers,
                 disk=RealDisk(Path(setup.disks, str(self._peer_index[self.id]))),
                 instance=setup.instance,
-                clock=Clock(lambda: self.time_at_least(0)),
+                clock=Clock(self.now),
             )
         )
-        mistake = describe_invalid_host(self._host, ticked=ticked)
+        mistake = describe_invalid_host(self._host, ticked=kind.ticks)
         if mistake is not None:
             raise EngineAbort(rule="kind-contract", detail=f"kind {self._tag}: {mistake}", host_id=self.id)
-        self._halted = self._recv_halted = False
+        self._halted = False
+        """Whether the host has returned `Halt`, which stops its ticks."""
+        self._recv_halted = False
+        """Whether it returned `Halt` from `recv`, which also stops all deliveries."""
+        self._partitions = [item for item in setup.scenario.mutations if isinstance(item, Partition)]
         pauses = [item for item in self._timeline if isinstance(item, PeerPause) and item.peer == self.id]
         self._pauses = [(item.at_ns, item.at_ns + item.duration_ns) for item in pauses]
         self._slowdowns = [item for item in self._timeline if isinstance(item, PeerSlow) and item.peer == self.id]
         self._notified_x100 = _NORMAL_SPEED_X100
+        """The slowdown factor that the host was last told, in percent."""
         self._tap = setup.tap
-        self._snapshots = sorted(
+        self._snapshot_times = sorted(
             item.at_ns for item in setup.scenario.snapshots if item.at_ns >= start_command.instance_start_ns
         )
+        """The times of the snapshots that are still to be taken."""
 
     def _start(self) -> None:
         instance_start_ns = self._start_command.instance_start_ns
         if hasattr(self._host, "start"):
             self.at(instance_start_ns, self._start_host, instance_start_ns)
         if self._period_ns:
-            first_ns = instance_start_ns + self._period_ns if instance_start_ns else self._first_tick_ns
+            is_restart = instance_start_ns > 0
+            first_ns = instance_start_ns + self._period_ns if is_restart else self._first_tick_ns
             self.at(first_ns, self._tick, first_ns)
         for slowdown in self._slowdowns:
             for at_ns in (slowdown.at_ns, slowdown.at_ns + slowdown.duration_ns):
                 self.at(at_ns, self._notify_slowdown, max(at_ns, instance_start_ns))
-        for at_ns in self._snapshots:
+        for at_ns in self._snapshot_times:
             self.at(at_ns, self._take_snapshots, at_ns)
 
     # --- calls of the host -----------------------------------------------------------------------------------------
@@ -102,7 +121,7 @@ class PeerProcess(NodeProcess):
     def _start_host(self, due_ns: int) -> None:
         """Make the first call of the host."""
         now_ns = self.time_at_least(due_ns)
-        self.perform(self._host.start(now_ns), now_ns, in_recv=False)  # type: ignore[attr-defined]  # it is there
+        self.perform(self._host.start(now_ns), now_ns, in_recv=False)  # type: ignore[attr-defined]  # `_start` checks
 
     def _tick(self, due_ns: int) -> None:
         """Tick the host, then wait for the next tick time. Missed ticks are skipped."""
@@ -112,11 +131,12 @@ class PeerProcess(NodeProcess):
         self.late_ns = max(self.late_ns, lateness_ns(due_ns, now_ns, self._pauses))
         self._report_activity(now_ns, "tick")
         self.perform(self._host.tick(now_ns), now_ns, in_recv=False)
-        next_ns = due_ns + ((now_ns - due_ns) // self._period_ns + 1) * self._period_ns
+        missed_ticks = (now_ns - due_ns) // self._period_ns
+        next_ns = due_ns + (missed_ticks + 1) * self._period_ns
         self.at(next_ns, self._tick, next_ns)
 
     def deliver(self, message: HostMessage, now_ns: int) -> None:
-        """Pass a message or an envelope to the host, unless the host does not receive at this time."""
+        """Call the host's `recv` and execute its actions, unless the host has stopped receiving."""
         if not (self.ended(now_ns) or self._recv_halted):
             self.perform(self._host.recv(message, now_ns), now_ns, in_recv=True)
 
@@ -136,12 +156,13 @@ class PeerProcess(NodeProcess):
         if envelope.refusal is not None:
             self._drop(self._peer_ids[envelope.target], envelope.refusal, now_ns)
             return
-        source, sent_ns = self._peer_ids[envelope.source], envelope.sent_ns
+        source = self._peer_ids[envelope.source]
+        sent_ns = envelope.sent_ns
         cut_ns = self._cut_ns(source, sent_ns, envelope.due_ns)
         if cut_ns is not None:
-            self.lost(cut_ns, source, self.id, "partition", sent_ns)
+            self.record_loss(cut_ns, source, self.id, "partition", sent_ns)
         elif self._recv_halted:
-            self.lost(now_ns, source, self.id, "host_halted", sent_ns)
+            self.record_loss(now_ns, source, self.id, "host_halted", sent_ns)
         elif not self.ended(now_ns):
             self._report_activity(now_ns, "received", source, data, sent_ns)
             try:
@@ -150,25 +171,29 @@ class PeerProcess(NodeProcess):
             except ValueError as error:
                 detail = f"{len(data)} bytes from {source}: {error}"
                 raise EngineAbort(rule="undecodable-message", detail=detail, host_id=self.id, at_ns=now_ns) from None
-            if wire.tag in self._evidence:
+            if wire.tag in self._evidence_tags:
                 byte_len = len(wire.payload) + self._codec.frame_overhead(wire.tag)
                 self.record(now_ns, self.id, "engine", delivered_event(source, self.id, wire, byte_len, sent_ns))
             self.deliver(Received(message, source), now_ns)
 
     def _cut_ns(self, source: str, sent_ns: int, due_ns: int) -> int | None:
-        """Return when a partition cut off a message on its way (§5.5), or None."""
+        """Return when a partition cut off a message in flight, or None.
+
+        The receiver has to check this, because the datagram left the sender before the partition began.
+        """
         pair = {source, self.id}
         for cut in self._partitions:
-            if sent_ns < cut.at_ns <= due_ns and all(
-                len(pair.intersection(side)) == 1 for side in (cut.peers_a, cut.peers_b)
-            ):
+            if not sent_ns < cut.at_ns <= due_ns:
+                continue
+            separates_pair = all(len(pair.intersection(side)) == 1 for side in (cut.peers_a, cut.peers_b))
+            if separates_pair:
                 return cut.at_ns
         return None
 
     # --- actions (§4.6) --------------------------------------------------------------------------------------------
 
     def perform(self, actions: Sequence[Action], now_ns: int, *, in_recv: bool) -> None:
-        """Execute the actions of one call."""
+        """Execute the actions that a host call has returned. `in_recv` says whether that call was `recv`."""
         for action in actions:
             match action:
                 case Send():
@@ -179,7 +204,8 @@ class PeerProcess(NodeProcess):
                     self.schedule(action)
                 case Halt():
                     self._halted = True
-                    self._recv_halted = self._recv_halted or in_recv
+                    if in_recv:
+                        self._recv_halted = True
                     self.report(HaltReport())
 
     def record_host_event(self, event: dict[str, Any], now_ns: int) -> None:
@@ -203,7 +229,7 @@ class PeerProcess(NodeProcess):
         self._report_activity(now_ns, "sent", send.to, data)
         self.advance(now_ns)
         outcome = self._links.send(self.id, send.to, len(data), now_ns)
-        self.notices(outcome.notices)
+        self.record_notices(outcome.notices)
         if isinstance(outcome, Arrive):
             envelope = Envelope(self._peer_index[self.id], self._peer_index[send.to], now_ns, outcome.at_ns)
             self.transmit(envelope, data, self._links.next_hop(self.id, send.to))
@@ -211,11 +237,11 @@ class PeerProcess(NodeProcess):
             self._drop(send.to, outcome.reason, now_ns)
 
     def _drop(self, to: str, reason: DropReason, now_ns: int) -> None:
-        """Record a refused send, and report it to the host with the next call."""
+        """Record a refused send. The host is told later, once its current actions have been executed."""
         self.record(now_ns, self.id, "engine", {"kind": "DropOnSend", "from": self.id, "to": to, "reason": reason})
-        self._loop.call_soon(self._report_failure, to, reason)
+        self._loop.call_soon(self._deliver_send_failure, to, reason)
 
-    def _report_failure(self, to: str, reason: str) -> None:
+    def _deliver_send_failure(self, to: str, reason: str) -> None:
         now_ns = self.now()
         if self._recv_halted:
             return
@@ -225,17 +251,18 @@ class PeerProcess(NodeProcess):
         self.deliver(SendFailed(to, reason), now_ns)
 
     def _report_activity(self, now_ns: int, kind: str, other: str = "", data: bytes = b"", sent_at_ns: int = 0) -> None:
+        # The coordinator always needs the frames, for the message list of the bundle.
         if self._tap or kind in ("sent", "received"):
             self.report(ActivityReport(now_ns, self.id, kind, other, data, sent_at_ns))
 
     # --- snapshots -------------------------------------------------------------------------------------------------
 
     def _take_snapshots(self, due_ns: int) -> None:
-        """Take every snapshot that is due. One that is due at the end of the run is included (ruling E12)."""
+        """Take every snapshot that is due, even at the very end of the run or after a halt, but not after a kill."""
         now_ns = self.time_at_least(due_ns)
-        while self._snapshots and self._snapshots[0] <= min(now_ns, self._scenario.duration_ns):
-            self._snapshots.pop(0)
-            if now_ns < self._end_ns or not self._is_killed_at_end():
+        while self._snapshot_times and self._snapshot_times[0] <= min(now_ns, self._scenario.duration_ns):
+            self._snapshot_times.pop(0)
+            if now_ns < self._end_ns or not self._will_be_killed:
                 at_ns = min(now_ns, self._scenario.duration_ns)
                 self.report(SnapshotReport(at_ns, self._tag, self._host.snapshot()))
 

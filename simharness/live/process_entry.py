@@ -1,4 +1,9 @@
-"""The entry point of every child process of a live run. It reads its configuration, builds its peer or relay, and runs it."""
+"""The entry point of every child process of a live run.
+
+The coordinator (`coordinator.py`) starts `main` in a new interpreter, and talks to it over standard
+input and output (`channel.py`). If the coordinator dies, the children exit and remove the run's
+temporary disk directory on its behalf.
+"""
 
 import asyncio
 import os
@@ -34,7 +39,7 @@ def main() -> None:
         try:
             _run_node(setup, start_command, out_fd)
         except BrokenPipeError:
-            raise
+            raise  # the coordinator is gone, so the error cannot be reported
         except Exception as error:  # noqa: BLE001  # the coordinator reports every error
             write_all(out_fd, encode_message(failure_report(error, "", 0)))
     except (EOFError, BrokenPipeError):  # the coordinator has ended, maybe by SIGKILL

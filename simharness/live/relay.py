@@ -1,4 +1,8 @@
-"""The process of one relay. It receives messages, queues them within its limits, and forwards them (§5A)."""
+"""The process that runs one relay of a live run.
+
+A relay forwards messages between peers that have no direct route. This is the real-time counterpart of
+the simulator's relay model (§5A). `node_process.py` provides the clock and the network.
+"""
 
 from simharness.live.channel import SetupCommand, StartCommand
 from simharness.live.datagrams import Envelope
@@ -10,9 +14,11 @@ from simharness.support.units import transmission_ns
 
 
 class RelayProcess(NodeProcess):
-    """One shared input link, one output link per destination, and one bounded queue. All messages keep the order of arrival.
+    """A store-and-forward relay with a bounded queue.
 
-    A message occupies the queue from its arrival until its last byte was sent. If a message is refused, its sender gets a report.
+    A message first crosses the ingress link, which all senders share, and then the egress link of its
+    destination. Each link transmits one message at a time, in order of arrival. A message occupies the
+    queue from its arrival until its last byte is sent. If it does not fit, its sender gets a refusal.
     """
 
     def __init__(self, setup: SetupCommand, start_command: StartCommand, out_fd: int) -> None:
@@ -22,10 +28,14 @@ class RelayProcess(NodeProcess):
         self._egress_bps = decl.egress_capacity_bps_per_link
         self._depth_bytes = decl.queue_depth_bytes
         self._cold_start_ns = decl.cold_start_penalty_ns
-        self._cold = False  # a run starts with relays that have been up for long; only a boot makes one cold
+        self._cold = False
+        """Whether the next message is the first since a `RelayBoot`. Relays are warm when a run starts."""
         self._held_bytes = 0
+        """The total size of the messages that are accepted but not yet forwarded."""
         self._ingress_free_ns = 0
+        """When the ingress link will have finished all accepted messages."""
         self._egress_free_ns: dict[str, int] = {}
+        """The same for the egress link of each destination."""
 
     def _start(self) -> None:
         self.advance(self._start_command.instance_start_ns)
@@ -54,18 +64,19 @@ class RelayProcess(NodeProcess):
         source, target = self._pair(envelope)
         size = len(frame)
         if self._held_bytes + size > self._depth_bytes:
-            self.notices((relay_drop(now_ns, self.id, source, target, size, "queue_full"),))
+            self.record_notices((relay_drop(now_ns, self.id, source, target, size, "queue_full"),))
             self._refuse(envelope, "relay_queue_full", now_ns)
             return
         self._held_bytes += size
         event = relay_enqueue(now_ns, self.id, source, target, size).event
         self.record(now_ns, None, "relay", event | {"enqueued_bytes": self._held_bytes})
-        cold_ns, self._cold = self._cold_start_ns if self._cold else 0, False
+        penalty_ns = self._cold_start_ns if self._cold else 0
+        self._cold = False
         self._ingress_free_ns = max(now_ns, self._ingress_free_ns) + transmission_ns(size, self._ingress_bps)
-        free_ns = max(self._ingress_free_ns, self._egress_free_ns.get(target, 0))
-        free_ns += cold_ns + transmission_ns(size, self._egress_bps)
-        self._egress_free_ns[target] = free_ns
-        self.at(free_ns, self._forward, envelope, frame, free_ns)
+        egress_start_ns = max(self._ingress_free_ns, self._egress_free_ns.get(target, 0)) + penalty_ns
+        egress_end_ns = egress_start_ns + transmission_ns(size, self._egress_bps)
+        self._egress_free_ns[target] = egress_end_ns
+        self.at(egress_end_ns, self._forward, envelope, frame, egress_end_ns)
 
     def _forward(self, envelope: Envelope, frame: bytes, due_ns: int) -> None:
         """Forward a message whose last byte was sent."""
@@ -79,13 +90,13 @@ class RelayProcess(NodeProcess):
         event = relay_dequeue(now_ns, self.id, source, target, size).event
         self.record(now_ns, None, "relay", event | {"enqueued_bytes": self._held_bytes})
         if self._links.is_down_for(self.id, source, target, now_ns):
-            self.lost(now_ns, source, target, "relay_peer_conn_down", envelope.sent_ns)
+            self.record_loss(now_ns, source, target, "relay_peer_conn_down", envelope.sent_ns)
             return
         crossing = self._links.onward(self.id, source, target, size, envelope.sent_ns, now_ns)
         if crossing is None:
             self._refuse(envelope, "lossy", now_ns)
             return
-        self.notices(crossing.notices)
+        self.record_notices(crossing.notices)
         self.transmit(envelope._replace(due_ns=crossing.at_ns), frame, target)
 
     def _refuse(self, envelope: Envelope, reason: DropReason, now_ns: int) -> None:

@@ -1,4 +1,9 @@
-"""The entry point of live runs. It checks and runs a loaded scenario, and writes a bundle with verdicts."""
+"""Runs a scenario with real processes in real time, for `simharness live`.
+
+`run_live` first refuses features that only the simulator has. It then lets a `Coordinator` execute the
+scenario, and writes the records to a bundle: an output directory in the same format as for a simulated
+run. The scenario's assertions are evaluated on that bundle. A live run is not deterministic.
+"""
 
 import asyncio
 from collections.abc import Callable, Container, Iterator
@@ -43,7 +48,7 @@ class LiveResult(msgspec.Struct, frozen=True, kw_only=True):
     bundle_digest: str
     """SHA-256 over events, snapshots and verdicts."""
     late_ns: int
-    """How late the latest tick of any peer was, without declared pauses."""
+    """The longest delay of any peer's tick, not counting the scenario's pauses."""
     tick_period_ns: int
     """The shortest tick period of any peer that is ticked; 0 if there is none."""
     foreign_datagrams: int
@@ -100,13 +105,14 @@ def run_live(
     except OSError as error:
         raise OperationalError(f"the live run failed: {error.strerror or error}") from None
     verdicts = _write_bundle(loaded, coordinator, out, termination)
+    tick_periods = [scenario.tick_period_ns(peer) for peer in scenario.peers]
     return LiveResult(
         bundle=out,
         verdicts=verdicts,
         termination=termination,
         bundle_digest=bundle_digest(out),
         late_ns=coordinator.late_ns,
-        tick_period_ns=min(filter(None, map(scenario.tick_period_ns, scenario.peers)), default=0),
+        tick_period_ns=min((period_ns for period_ns in tick_periods if period_ns), default=0),
         foreign_datagrams=coordinator.foreign_datagrams,
     )
 
@@ -172,7 +178,8 @@ def _check_address(address: str) -> None:
 
 
 def _unsupported_features(scenario: Scenario, kinds: KindRegistry) -> Iterator[tuple[str, str]]:
-    rebuilt = set()
+    """Yield the scenario field and the error message for each feature that a live run lacks."""
+    rebuilt = set()  # the peers for which `preserve_state` makes no difference
     for index, peer in enumerate(scenario.peers):
         kind = kinds.get(peer.kind)
         assert kind is not None, "the scenario was loaded with these kinds"
