@@ -90,9 +90,10 @@ def failure_history(timeline: Timeline, samples: SampledStates, failure: FailedC
     rows.update(_restart_rows(samples, failed_ns))
 
     names = peer_names(run.trace.scenario)
+    named_rows = [_rename_peers(row, names) for row in sorted(rows)]
     total_count = len(requests) + _count_records(timeline, failed_ns)
-    listed_count = sum(row.records for row in rows if row.at_ns <= failed_ns)
-    return History([_rename_peers(row, names) for row in sorted(rows)], left_out=total_count - listed_count)
+    listed_count = sum(row.records for row in named_rows if row.at_ns <= failed_ns)
+    return History(named_rows, left_out=total_count - listed_count)
 
 
 def _choose_influences(timeline: Timeline, failed_ns: int, *, has_requests: bool) -> list[Influence]:
