@@ -1,1 +1,1 @@
-"""Selects and describes the events that led to a failure. Start with `run_report.py`, then `failure_history.py`."""
+"""Selects and describes the events that led to a failure. Start with `run_report.py`, then `history_builder.py`."""

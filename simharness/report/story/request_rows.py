@@ -14,10 +14,7 @@ from typing import Final, NamedTuple
 from simharness.report.story.failure_history import HistoryRow
 from simharness.report.story.relevance import Ranked, Relevance, rank_requests
 from simharness.report.story.requests import MIN_REPEATS, Group, abbreviated, groups_of
-from simharness.report.story.run_report import (
-    describe_event,
-    seconds,
-)
+from simharness.report.story.run_report import describe_event, seconds
 from simharness.report.story.timeline import Timeline, distance_ns
 from simharness.search.program_report import is_routine
 from simharness.simulator.engine.call_trace import Request
