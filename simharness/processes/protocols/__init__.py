@@ -1,1 +1,1 @@
-"""Readers of the protocols that services speak. Each cuts the two byte streams of a TCP connection into requests and replies."""
+"""Parse the protocols that services speak into requests and replies. Start with `exchange.py`."""

@@ -1,6 +1,11 @@
-"""Reads AMQP 0-9-1, the protocol of RabbitMQ (https://www.rabbitmq.com/amqp-0-9-1-reference).
+"""Read AMQP 0-9-1, the protocol of RabbitMQ, for fault injection and for reports.
 
-Both ends send requests: a delivery is a request of the broker. A confirm is the reply to a publish. An ack has no reply.
+`amqp_frames.py` parses the bytes into *methods*, AMQP's term for commands, and `_Session` pairs
+requests with replies. `_Reader` uses both during the run, and `_exchanges` uses them for a report.
+`exchange.py` explains these two passes.
+
+Both ends send requests: a delivery counts as a request from the broker. A publisher confirm is the
+reply to a publish, and a consumer's ack gets no reply. See https://www.rabbitmq.com/amqp-0-9-1-reference.
 """
 
 import re
@@ -27,16 +32,16 @@ _READS: Final = ("basic.consume", "basic.cancel", "basic.return", "connection.bl
 """All other methods are routine. That includes declarations, which clients repeat for each connection."""
 _LOGIN: Final = ("protocol header", "connection.start-ok", "connection.secure-ok")
 _LOGIN_REPLIES: Final = ("connection.start", "connection.secure", "connection.tune")
-"""By the specification, the broker asks during a login. It is shown like other handshakes, in which the client asks."""
+"""In AMQP, the broker sends the requests of a login. We show them as replies, like other handshakes."""
 _HANDSHAKE: Final = (*_LOGIN, "connection.tune-ok", "connection.open")
 _CLOSES: Final = ("channel.close", "connection.close")
 _SUCCESS: Final = (0, 200)
 _PERSISTENT: Final = 2
-_VALUE: Final = re.compile(r"(?<![^./])(?:amq\.(?:gen-|rabbitmq\.reply-to\.).*|(?!v\d(?![^./]))[^./]*[\d@][^./]*)")
-"""A name that the broker has drawn, or a part of a name that looks like an id. A version such as `v1` is none."""
+_ID_IN_NAME: Final = re.compile(r"(?<![^./])(?:amq\.(?:gen-|rabbitmq\.reply-to\.).*|(?!v\d(?![^./]))[^./]*[\d@][^./]*)")
+"""A name that the broker generated, or a part of a name with a digit or `@`, except a version like `v1`."""
 _SHOWN_FLAGS: Final = ("redelivered", "multiple", "requeue", "no_ack", "mandatory", "passive", "durable", "exclusive")
 _SHOWN_PROPERTIES: Final = re.compile(r"^(message_id|correlation_id|expiration|task)$|idempoten|deduplication")
-"""They say which message it is, and whether it can expire. Celery has the name of a task in a header."""
+"""Properties that identify a message or let it expire. Celery puts the task name in the header `task`."""
 
 
 @dataclass(eq=False)
@@ -51,7 +56,7 @@ class _Call:
 
     @property
     def effect(self) -> RequestEffect:
-        """Its effect, whatever the reply is."""
+        """The effect as far as it is known without the reply."""
         name = self.method.name
         if name in _WRITES:
             return RequestEffect.WRITE
@@ -59,11 +64,11 @@ class _Call:
 
     @property
     def intent(self) -> Intent:
-        """Its intent. Routine requests have no target in it, so that each declaration is not a site of its own."""
+        """The intent. A routine request omits its target, so that all declarations share one fault site."""
         name = self.method.name
         if self.effect is RequestEffect.ROUTINE:
             return Intent("start a session" if name in _HANDSHAKE else name, RequestEffect.ROUTINE)
-        return Intent(f"{name} {_VALUE.sub('*', self.target)}".strip(), self.effect)
+        return Intent(f"{name} {_ID_IN_NAME.sub('*', self.target)}".strip(), self.effect)
 
 
 @dataclass
@@ -73,13 +78,19 @@ class _ChannelState:
     published: int | None = None
     """How many messages the client has published since it asked for confirms; None if it has not asked."""
     unconfirmed: dict[int, _Call] = field(default_factory=dict)
+    """The publishes that await a confirm, by their sequence number, which starts at 1."""
     queue_of_consumer: dict[str, str] = field(default_factory=dict)
     deliveries: dict[int, tuple[str, Method]] = field(default_factory=dict)
     """By delivery tag: the queue and the message."""
 
 
 class _Session:
-    """Pairs the methods of both ends. The result is the same if all methods of the client come first."""
+    """Pairs the requests and replies of one connection.
+
+    Pass the client's methods to `sent` and the broker's methods to `received`, each in order. The two
+    directions may be interleaved, or all client methods may come first. Call `resolve_ack` for an
+    ack only after the delivery has been passed to `received`.
+    """
 
     def __init__(self) -> None:
         self._channels = defaultdict[AmqpChannel, _ChannelState](_ChannelState)
@@ -90,19 +101,21 @@ class _Session:
         call = _Call(method, _target(method), method.is_synchronous or method.name in _LOGIN)
         if call.expects_reply:
             channel.waiting.append(call)
-        if method.name == "confirm.select":
-            channel.published = channel.published or 0
+        if method.name == "confirm.select" and channel.published is None:
+            channel.published = 0
         elif method.name == "basic.publish" and channel.published is not None:
             channel.published += 1
-            channel.unconfirmed[channel.published], call.expects_reply = call, True
+            channel.unconfirmed[channel.published] = call
+            call.expects_reply = True
         elif method.name == "basic.consume":
             channel.queue_of_consumer[method.fields["consumer_tag"]] = call.target
         return call
 
     def received(self, method: Method) -> list[_Call]:
         """Note a method of the broker. Return the requests that it answers, or else the method as a request."""
-        channel, fields = self._channels[method.channel], method.fields
-        calls = _answered(channel, method)
+        channel = self._channels[method.channel]
+        fields = method.fields
+        calls = _pop_answered_calls(channel, method)
         for call in calls:
             call.reply = method
         target = calls[0].target if calls else _target(method)
@@ -114,8 +127,11 @@ class _Session:
             channel.deliveries[fields["delivery_tag"]] = target, method
         return calls or [_Call(method, target)]
 
-    def acknowledged(self, call: _Call) -> Method | None:
-        """Return the message that an ack of the client names, and make its queue the target. Return None for other requests."""
+    def resolve_ack(self, call: _Call) -> Method | None:
+        """Return the message that a client's ack refers to, and set `call.target` to its queue.
+
+        Return None if `call` is not an ack, or if the delivery is unknown.
+        """
         if call.method.name not in _ACKS:
             return None
         deliveries = self._channels[call.method.channel].deliveries
@@ -127,9 +143,11 @@ def _target(method: Method) -> str:
     return "/".join(filter(None, (method.fields.get(name) for name in ("queue", "exchange", "routing_key"))))
 
 
-def _answered(channel: _ChannelState, method: Method) -> list[_Call]:
-    """Return the requests that a method of the broker answers. They no longer wait."""
-    fields, waiting, unconfirmed = method.fields, channel.waiting, channel.unconfirmed
+def _pop_answered_calls(channel: _ChannelState, method: Method) -> list[_Call]:
+    """Remove and return the waiting requests that a method of the broker answers."""
+    fields = method.fields
+    waiting = channel.waiting
+    unconfirmed = channel.unconfirmed
     if method.name in _ACKS:
         last = fields["delivery_tag"]
         tags = [*takewhile(lambda tag: tag <= last, unconfirmed)] if fields.get("multiple") else [last]
@@ -146,23 +164,25 @@ def _answered(channel: _ChannelState, method: Method) -> list[_Call]:
 
 
 class _Reader:
-    """Reads the methods of both ends while the run goes on. A heartbeat is no request."""
+    """The `TwoWayReader` for AMQP. It skips heartbeats."""
 
     def __init__(self) -> None:
-        self._session, self._sent, self._received = _Session(), MethodReader(), MethodReader()
+        self._session = _Session()
+        self._client_reader = MethodReader()
+        self._broker_reader = MethodReader()
 
     def take(self, data: bytes) -> tuple[Intent | None, int]:
         """Return the first frame of the client. A publish is a request once its body is complete."""
-        method, length = self._sent.take(data)
+        method, length = self._client_reader.take(data)
         if method is None or method.name == "heartbeat":
             return None, length
         call = self._session.sent(method)
-        self._session.acknowledged(call)
+        self._session.resolve_ack(call)
         return call.intent, length
 
     def take_from_server(self, data: bytearray) -> tuple[ServerMessage | None, int]:
         """Return the first frame of the broker. A confirm of several messages is the reply to the last one."""
-        method, length = self._received.take(data)
+        method, length = self._broker_reader.take(data)
         if method is None or method.name == "heartbeat":
             return None, length
         call = self._session.received(method)[-1]
@@ -171,50 +191,56 @@ class _Reader:
 
 def _exchanges(sent: bytes, received: bytes, describe: Describe) -> Iterator[Exchange]:
     """Yield the requests of the client with their replies, and then the requests of the broker."""
-    session, pushed, replies = _Session(), list[Exchange](), dict[_Call, PayloadFrame]()
-    calls = [(frame, session.sent(method)) for frame, method in _methods(sent)]
-    for frame, method in _methods(received):
+    session = _Session()
+    broker_requests: list[Exchange] = []
+    replies: dict[_Call, PayloadFrame] = {}
+    calls = [(frame, session.sent(method)) for frame, method in _split_methods(sent)]
+    for frame, method in _split_methods(received):
         answered = session.received(method)
         if answered[0].reply:
             replies |= dict.fromkeys(answered, frame._replace(text=_reply_text(method, describe)))
         else:
-            pushed.append(_exchange(frame, answered[0], method, describe)._replace(is_from_server=True))
+            broker_requests.append(_build_exchange(frame, answered[0], method, describe)._replace(is_from_server=True))
     for frame, call in calls:
-        exchange = _exchange(frame, call, session.acknowledged(call) or call.method, describe)
+        exchange = _build_exchange(frame, call, session.resolve_ack(call) or call.method, describe)
         yield exchange._replace(reply=replies.get(call))
-    yield from pushed
+    yield from broker_requests
 
 
-def _methods(data: bytes) -> Iterator[tuple[PayloadFrame, Method]]:
+def _split_methods(data: bytes) -> Iterator[tuple[PayloadFrame, Method]]:
     """Yield the methods of a stream, up to a frame that is cut off or malformed.
 
-    The frames of channels may alternate. So each method gets the bytes since the end of the one before it.
+    Frames of different channels may be interleaved, so a method need not be contiguous. Its byte range
+    is taken to start where the previous method ended.
     """
-    reader, start, at, length = MethodReader(), 0, 0, 1
+    reader = MethodReader()
+    start = at = 0
     with suppress(ValueError):
-        while length:
+        while True:
             method, length = reader.take(data, at)
+            if not length:
+                return
             at += length
             if method:
                 yield PayloadFrame(start, at, ""), method
                 start = at
 
 
-def _exchange(frame: PayloadFrame, call: _Call, message: Method, describe: Describe) -> Exchange:
-    """Return a request without its reply. `message` has the content that it carries or acknowledges."""
-    method, outcome = call.method, call.reply or call.method
-    content = _content(message, describe) if message is method else describe(message.body)
-    text = " ".join(filter(None, (method.name, call.target, _details(method), content)))
-    keys = (
-        (call.target, _target(message if message.header else outcome))
-        if call.effect is not RequestEffect.ROUTINE
-        else ()
-    )
+def _build_exchange(frame: PayloadFrame, call: _Call, message: Method, describe: Describe) -> Exchange:
+    """Build an exchange without its reply. `message` is the request itself, or the delivery that it acks."""
+    method = call.method
+    outcome = call.reply or call.method
+    content = _format_content(message, describe) if message is method else describe(message.body)
+    text = " ".join(filter(None, (method.name, call.target, _format_details(method), content)))
+    keys: tuple[str, ...] = ()
+    if call.effect is not RequestEffect.ROUTINE:
+        keys = (call.target, _target(message if message.header else outcome))
+    is_refused = call.reply is not None and call.reply.name == "basic.nack"
     return Exchange(
         frame._replace(text=text),
         None,
         RequestEffect.READ if outcome.name == "basic.get-empty" else call.effect,
-        is_error=_is_error(outcome) or (call.reply is not None and call.reply.name == "basic.nack"),
+        is_error=_is_error(outcome) or is_refused,
         expects_reply=call.expects_reply,
         touches=tuple(dict.fromkeys(filter(None, keys))),
     )
@@ -230,28 +256,34 @@ def _reply_text(method: Method, describe: Describe) -> str:
     count = method.fields.get("message_count")
     if count is not None and not method.header:
         return f"{count} {'message' if count == 1 else 'messages'}"
-    details = " ".join(filter(None, (_details(method), _content(method, describe))))
+    details = " ".join(filter(None, (_format_details(method), _format_content(method, describe))))
     return details or ("empty" if method.name == "basic.get-empty" else "OK")
 
 
-def _details(method: Method) -> str:
+def _format_details(method: Method) -> str:
     """Return the delivery tag of a method, its flags and its error."""
     fields = method.fields
     words = [f"#{fields['delivery_tag']}"] if "delivery_tag" in fields else []
     words += [f"[{flag}]" for flag in _SHOWN_FLAGS if fields.get(flag)]
-    words += [f"prefetch {fields['prefetch_count']}"] if "prefetch_count" in fields else []
-    words += [f"ERROR {fields['reply_code']}: {fields['reply_text']}"] if _is_error(method) else []
-    return " ".join([*words, fields["reason"]] if "reason" in fields else words)
+    if "prefetch_count" in fields:
+        words.append(f"prefetch {fields['prefetch_count']}")
+    if _is_error(method):
+        words.append(f"ERROR {fields['reply_code']}: {fields['reply_text']}")
+    if "reason" in fields:
+        words.append(fields["reason"])
+    return " ".join(words)
 
 
-def _content(method: Method, describe: Describe) -> str:
-    """Return the message of a method; an empty text if it has none. A restart of the broker loses a transient message."""
+def _format_content(method: Method, describe: Describe) -> str:
+    """Format the properties and the body of a method's message, if it carries a message."""
     if not method.header:
         return ""
     properties = method.properties()
     words = [f"[{name}: {value}]" for name, value in properties.items() if value and _SHOWN_PROPERTIES.search(name)]
-    is_transient = method.name == "basic.publish" and properties.get("delivery_mode") != _PERSISTENT
-    return " ".join([*words, *(["[transient]"] if is_transient else []), describe(method.body)])
+    if method.name == "basic.publish" and properties.get("delivery_mode") != _PERSISTENT:
+        words.append("[transient]")  # worth showing, because a broker restart loses the message
+    words.append(describe(method.body))
+    return " ".join(words)
 
 
 PROTOCOL: Final = WireProtocol(_START, _Reader, _exchanges)

@@ -1,11 +1,21 @@
-"""Describes the packets of programs. The data of each TCP connection is put together first: a message may need several segments."""
+"""Describe the recorded packets of a run, for reports and diagrams.
+
+The engine records each packet as a `Message`. `read_packets` gives every message a `Reading`: a line
+of text, and the requests that the packet completes. It works in three steps:
+
+1. Group TCP segments into connections, and reassemble the byte stream of each direction.
+2. Parse the streams into *frames* (application messages). For a known protocol, the frames come as
+   *exchanges*, which pair a request with its reply.
+3. Describe each segment by the frames that it overlaps.
+
+A packet is *minor* if diagrams may omit it, like a bare acknowledgement or a driver's handshake.
+"""
 
 import struct
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
-from operator import itemgetter
-from typing import Final
+from typing import Final, NamedTuple
 
 from simharness.processes.net.names import ADDRESS_LENGTH
 from simharness.processes.net.segments import ACK, FIN, PSH, RST, SYN, Segment, unwrap
@@ -24,27 +34,51 @@ from simharness.processes.protocols.registry import PROTOCOLS, protocol_of
 from simharness.simulator.engine.call_trace import Message, Reading, Request
 from simharness.simulator.process_formats.interactions import RequestEffect
 
-_FLAGS: Final = {RST: "resets the connection", SYN: "opens the connection", FIN: "closes the connection"}
+_FLAG_TEXTS: Final = {RST: "resets the connection", SYN: "opens the connection", FIN: "closes the connection"}
+
+
+class _DataSegment(NamedTuple):
+    """A packet that carries the bytes [start, end) of a stream."""
+
+    message: Message
+    start: int
+    end: int
+    is_retransmission: bool
+
+
+class _Arrival(NamedTuple):
+    """The receiver acknowledged the stream up to the offset `end`."""
+
+    end: int
+    at_ns: int
+
+
+class _Description(NamedTuple):
+    text: str
+    is_minor: bool
 
 
 class _Stream:
-    """The data that one side of a TCP connection has sent, in the order of its bytes."""
+    """One direction of a TCP connection, reassembled. All offsets are indices into `data`.
 
-    def __init__(self, own_decoder: Decoder | None) -> None:
+    Call `add` and `acknowledge` in the order in which the packets were sent. Then fill `frames` if the
+    protocol is known, and finally call `describe_segments`.
+    """
+
+    def __init__(self, custom_decoder: Decoder | None) -> None:
         self.start: int | None = None
-        """The sequence number of the first byte."""
+        """The sequence number of the first byte, or None until the SYN is seen."""
         self.data = bytearray()
         self.frames: list[PayloadFrame] = []
         self.shows_only_frames = False
-        """Whether other data is described by its size alone."""
-        self.decoders = DECODERS if own_decoder is None else (own_decoder, *DECODERS)
-        self._segments: list[tuple[Message, int, int, bool]] = []
-        """Each with the indices of its data, and whether all of that was sent before."""
-        self._sent: list[tuple[int, Message]] = []
-        """The segments with new data, each with the index after that."""
-        self._acknowledged = [(0, 0)]
-        """How many bytes had arrived at which time."""
+        """Whether data outside of `frames` is shown only by its size, because it may hold credentials."""
+        self.decoders = DECODERS if custom_decoder is None else (custom_decoder, *DECODERS)
+        self._segments: list[_DataSegment] = []
+        # These three lists are sorted by offset, for bisection.
+        self._first_transmissions: list[_DataSegment] = []
+        self._arrivals = [_Arrival(end=0, at_ns=0)]
         self._write_ends = [0]
+        """The offsets at which a write of the sender ended (PSH), or a large segment of a bulk transfer."""
 
     def add(self, message: Message, segment: Segment) -> None:
         """Add the data of a segment."""
@@ -52,113 +86,132 @@ class _Stream:
         end = start + len(segment.data)
         if self.start is None or not 0 <= start <= len(self.data):  # it belongs to an earlier connection
             return
-        self._segments.append((message, start, end, end <= len(self.data)))
-        if end > len(self.data):
-            self._sent.append((end, message))
+        data_segment = _DataSegment(message, start, end, is_retransmission=end <= len(self.data))
+        self._segments.append(data_segment)
+        if not data_segment.is_retransmission:
+            self._first_transmissions.append(data_segment)
         self.data[start:end] = segment.data
         if end > self._write_ends[-1] and (segment.flags & PSH or len(segment.data) > ETHERNET_DATA):
             self._write_ends.append(end)
 
     def acknowledge(self, number: int, at_ns: int) -> None:
         """Note an acknowledgement of the other side."""
-        if (
-            self.start is not None
-            and (count := unwrap(number - self.start, len(self.data))) > self._acknowledged[-1][0]
-        ):
-            self._acknowledged.append((count, at_ns))
+        if self.start is None:
+            return
+        end = unwrap(number - self.start, len(self.data))
+        if end > self._arrivals[-1].end:
+            self._arrivals.append(_Arrival(end, at_ns))
 
-    def last_segment(self, frame: PayloadFrame) -> Message:
-        """Return the first segment with the last byte of a frame."""
-        return self._sent[bisect_left(self._sent, frame.end, key=itemgetter(0))][1]
+    def completing_packet(self, frame: PayloadFrame) -> Message:
+        """Return the packet that first carried the last byte of a frame."""
+        index = bisect_left(self._first_transmissions, frame.end, key=lambda segment: segment.end)
+        return self._first_transmissions[index].message
 
     def arrival_ns(self, frame: PayloadFrame) -> int | None:
-        """Return when all of a frame had arrived; None if it never did."""
-        index = bisect_left(self._acknowledged, frame.end, key=itemgetter(0))
-        return self._acknowledged[index][1] if index < len(self._acknowledged) else None
+        """Return when the receiver acknowledged the whole frame, or None if it never did."""
+        index = bisect_left(self._arrivals, frame.end, key=lambda arrival: arrival.end)
+        return self._arrivals[index].at_ns if index < len(self._arrivals) else None
 
     @property
     def first_segment(self) -> bytes:
         """The data of the first segment."""
-        return bytes(self.data[: self._sent[0][0]]) if self._sent else b""
+        return bytes(self.data[: self._first_transmissions[0].end]) if self._first_transmissions else b""
 
     def hide_credentials(self) -> None:
-        """Overwrite the credentials in the data. Its length stays, because segments and frames have indices into it."""
+        """Overwrite credentials with as many asterisks, so that all offsets stay valid."""
         for pattern in filter(None, (protocol.credentials for protocol in PROTOCOLS)):
-            for found in pattern.finditer(bytes(self.data)):
-                self.data[found.start(1) : found.end(1)] = b"*" * len(found[1])
+            for match in pattern.finditer(bytes(self.data)):
+                self.data[match.start(1) : match.end(1)] = b"*" * len(match[1])
 
     def describe_segments(self) -> None:
-        """Set the text of each segment with data. Messages of other binary protocols may have their length before them."""
-        self.frames = sorted(
-            dict.fromkeys(self.frames)
-        )  # replies may be out of order, and one may answer several requests
+        """Set the text of each packet that carries data."""
+        # Replies may be out of order, and one reply may answer several requests.
+        self.frames = sorted(dict.fromkeys(self.frames))
         if not (self.frames or self.shows_only_frames) and decode(self.first_segment, self.decoders) is None:
+            # An unknown binary protocol may consist of length-prefixed messages.
             self.frames = cut_frames(bytes(self.data), self.decoders)
-        for message, start, end, is_repeated in self._segments:
+        for message, start, end, is_retransmission in self._segments:
             assert message.reading is not None
             text, is_minor = self._describe(start, end)
             message.reading = message.reading._replace(
-                text=f"again: {text}" if is_repeated else text,
-                is_minor=is_minor and not is_repeated and not message.lost,
+                text=f"again: {text}" if is_retransmission else text,
+                is_minor=is_minor and not is_retransmission and not message.lost,
             )
 
-    def _describe(self, start: int, end: int) -> tuple[str, bool]:
-        """Describe the messages that a segment completes, or else the one that it has a part of.
-
-        Return also whether the segment is minor: its messages are, or a later segment completes its part.
-        """
+    def _describe(self, start: int, end: int) -> _Description:
+        """Describe the frames that a segment completes, or else the frame that it is part of."""
         first = bisect_right(self.frames, start, key=lambda frame: frame.end)
-        inside = self.frames[first : bisect_left(self.frames, end, key=lambda frame: frame.start)]
-        if not inside:
-            return (f"{end - start} bytes", False) if self.shows_only_frames else self._describe_write(start, end)
-        if complete := [frame for frame in inside if frame.end <= end]:
-            return "; ".join(frame.text for frame in complete), all(frame.is_minor for frame in complete)
-        return f"part of {inside[0].text}", inside[0].end <= len(self.data)
+        stop = bisect_left(self.frames, end, key=lambda frame: frame.start)
+        overlapping = self.frames[first:stop]
+        if completed := [frame for frame in overlapping if frame.end <= end]:
+            text = "; ".join(frame.text for frame in completed)
+            return _Description(text, is_minor=all(frame.is_minor for frame in completed))
+        if overlapping:
+            is_completed_later = overlapping[0].end <= len(self.data)
+            return _Description(f"part of {overlapping[0].text}", is_minor=is_completed_later)
+        if self.shows_only_frames:
+            return _Description(f"{end - start} bytes", is_minor=False)
+        return self._describe_write(start, end)
 
-    def _describe_write(self, start: int, end: int) -> tuple[str, bool]:
-        """Describe a segment of a stream without frames, together with the other small segments of the same write."""
+    def _describe_write(self, start: int, end: int) -> _Description:
+        """Describe a segment outside of any frame, by decoding the whole write that it belongs to."""
         index = bisect_left(self._write_ends, end)
-        if index == len(self._write_ends):
-            return describe_payload(bytes(self.data[start:end]), self.decoders), False
-        first, last = min(start, self._write_ends[index - 1]), self._write_ends[index]
-        text = describe_payload(bytes(self.data[first:last]), self.decoders)
-        return (text, False) if end == last else (f"part of {text}", True)
+        if index == len(self._write_ends):  # the rest of the write was never sent
+            return _Description(describe_payload(bytes(self.data[start:end]), self.decoders), is_minor=False)
+        write_start = min(start, self._write_ends[index - 1])
+        write_end = self._write_ends[index]
+        text = describe_payload(bytes(self.data[write_start:write_end]), self.decoders)
+        if end == write_end:
+            return _Description(text, is_minor=False)
+        return _Description(f"part of {text}", is_minor=True)
 
 
 class _Connection:
-    """Both directions of a TCP connection, from its first packet on."""
+    """A TCP connection. `opening` is its SYN, and `sent` and `received` are seen from the client."""
 
-    def __init__(self, number: int, opening: Message, port: int, own_decoders: Mapping[str, Decoder]) -> None:
-        self.number, self.opening, self.address = number, opening, (opening.target, port)
-        self.sent, self.received = _Stream(own_decoders.get(opening.source)), _Stream(own_decoders.get(opening.target))
+    def __init__(self, number: int, opening: Message, port: int, custom_decoders: Mapping[str, Decoder]) -> None:
+        self.number = number
+        self.opening = opening
+        self.address = (opening.target, port)
+        self.sent = _Stream(custom_decoders.get(opening.source))
+        self.received = _Stream(custom_decoders.get(opening.target))
         self.messages: list[Message] = []
         self.closed: tuple[int, str] | None = None
-        self._own_decoders = [own_decoders[peer] for peer in (opening.source, opening.target) if peer in own_decoders]
+        """The time and the description of the first FIN or RST."""
+        self._custom_decoders = [
+            custom_decoders[peer] for peer in (opening.source, opening.target) if peer in custom_decoders
+        ]
 
     def add(self, message: Message, segment: Segment, *, is_from_client: bool) -> None:
         """Add a packet."""
-        own, other = (self.sent, self.received) if is_from_client else (self.received, self.sent)
+        stream = self.sent if is_from_client else self.received
+        reverse_stream = self.received if is_from_client else self.sent
         self.messages.append(message)
-        if segment.flags & SYN and not own.data:
-            own.start = segment.sequence + 1
+        if segment.flags & SYN and not stream.data:
+            stream.start = segment.sequence + 1
         if segment.flags & (FIN | RST) and self.closed is None:
-            self.closed = message.sent_at_ns, f"{message.source} {_FLAGS[RST if segment.flags & RST else FIN]}"
-        if (
-            segment.flags & ACK
-        ):  # also of a reset: a process may die after it has read a request, before any other packet
-            other.acknowledge(segment.acknowledgement, message.sent_at_ns)
+            self.closed = message.sent_at_ns, f"{message.source} {_FLAG_TEXTS[RST if segment.flags & RST else FIN]}"
+        if segment.flags & ACK:
+            # This includes resets: a process may read a request and die before it sends anything else.
+            reverse_stream.acknowledge(segment.acknowledgement, message.sent_at_ns)
         if segment.data:
-            own.add(message, segment)
+            stream.add(message, segment)
 
     def read_exchanges(self) -> list[Exchange]:
-        """Return the requests and replies, if the protocol is known, and hide credentials. A peer's own decoder comes first."""
-        if decode(self.sent.first_segment, self._own_decoders) is not None:
+        """Parse the streams and hide their credentials. Call this once, after adding all packets.
+
+        There are no exchanges if the protocol is unknown. If a custom decoder understands the first
+        segment, the connection is left to that decoder, unchanged.
+        """
+        if decode(self.sent.first_segment, self._custom_decoders) is not None:
             return []
-        sent, received, exchanges = bytes(self.sent.data), bytes(self.received.data), list[Exchange]()
+        sent = bytes(self.sent.data)
+        received = bytes(self.received.data)
+        exchanges = list[Exchange]()
         self.sent.hide_credentials()
         if protocol := protocol_of(sent, received):
             self.sent.shows_only_frames = not protocol.can_upgrade
-            decoders = (*self._own_decoders, *DECODERS)
+            decoders = (*self._custom_decoders, *DECODERS)
             with suppress(ValueError, struct.error, RecursionError):  # the rest is malformed, and is shown as bytes
                 exchanges += protocol.exchanges(sent, received, lambda data: describe_payload(data, decoders))
         return exchanges
@@ -169,8 +222,10 @@ class _Connection:
 
     def request_of(self, exchange: Exchange, frame: PayloadFrame) -> Request:
         """Return the request of an exchange, with its times."""
-        stream, reply = self.stream_of(exchange), exchange.reply
-        last, arrived_at_ns = stream.last_segment(frame), stream.arrival_ns(frame)
+        stream = self.stream_of(exchange)
+        reply = exchange.reply
+        last = stream.completing_packet(frame)
+        arrived_at_ns = stream.arrival_ns(frame)
         replied_at_ns = self.received.arrival_ns(reply) if reply else None
         return Request(
             client=last.source,
@@ -193,47 +248,57 @@ class _Connection:
         """Return the attempt to connect, if the server has not accepted it."""
         if self.received.start is not None:
             return ()
-        opening, text = self.opening, f"connect to port {self.address[1]}"
+        opening = self.opening
+        text = f"connect to port {self.address[1]}"
         attempt = Request(
             opening.source, opening.target, opening.sent_at_ns, text, RequestEffect.ROUTINE, connection=self.number
         )
         if self.closed is None:
             return (attempt,)
-        return (
-            attempt._replace(
-                reply="refused", is_error=True, arrived_at_ns=self.closed[0], replied_at_ns=self.closed[0]
-            ),
-        )
+        refused_ns, _ = self.closed
+        return (attempt._replace(reply="refused", is_error=True, arrived_at_ns=refused_ns, replied_at_ns=refused_ns),)
+
+    def add_exchange(self, exchange: Exchange, transaction: int) -> None:
+        """Add an exchange's frames to the streams, and attach its request to the packet that completes it."""
+        is_minor = False
+        if frame := exchange.request:
+            stream = self.stream_of(exchange)
+            request = self.request_of(exchange, frame)._replace(transaction=transaction)
+            _add_requests(stream.completing_packet(frame), (request,))
+            is_minor = request.effect is RequestEffect.ROUTINE and not request.has_failed
+            text = f"tx{transaction} {frame.text}" if transaction else frame.text
+            stream.frames.append(frame._replace(text=text, is_minor=is_minor))
+        if reply := exchange.reply:
+            self.received.frames.append(reply._replace(is_minor=is_minor or reply.is_minor))
 
 
-def read_packets(messages: Iterable[Message], own_decoders: Mapping[str, Decoder]) -> None:
-    """Set the `reading` of each message. `own_decoders` has the setting `decoder` of the peers that have one."""
-    connections = {connection: connection.read_exchanges() for connection in _connections(messages, own_decoders)}
-    services = {connection.address for connection, exchanges in connections.items() if exchanges}
-    begins = {
-        (connection, exchange.transaction): connection.sent.last_segment(exchange.request).sent_at_ns
-        for connection, exchanges in connections.items()
-        for exchange in reversed(exchanges)
-        if exchange.transaction and exchange.request
-    }
-    numbers = {key: number for number, key in enumerate(sorted(begins, key=lambda key: (begins[key], key[1])), 1)}
+def read_packets(messages: Iterable[Message], custom_decoders: Mapping[str, Decoder]) -> None:
+    """Set the `reading` of each message. `custom_decoders` maps peers to their `decoder` setting, if any."""
+    connections = {connection: connection.read_exchanges() for connection in _connections(messages, custom_decoders)}
+    known_servers = {connection.address for connection, exchanges in connections.items() if exchanges}
+    transaction_numbers = _number_transactions(connections)
     for connection, exchanges in connections.items():
-        if exchanges or (connection.address in services and not connection.sent.data):
+        # A connection without data, such as a refused one, is recognised by its server's address.
+        if exchanges or (connection.address in known_servers and not connection.sent.data):
             for message in connection.messages:
-                _add_requests(message, ())
+                _add_requests(message, ())  # replaces None, which stands for an unknown protocol
             _add_requests(connection.opening, connection.failed_attempt())
         for exchange in exchanges:
-            number, is_minor = numbers.get((connection, exchange.transaction), 0), False
-            if frame := exchange.request:
-                request = connection.request_of(exchange, frame)._replace(transaction=number)
-                _add_requests(connection.stream_of(exchange).last_segment(frame), (request,))
-                is_minor = request.effect is RequestEffect.ROUTINE and not request.has_failed
-                text = f"tx{number} {frame.text}" if number else frame.text
-                connection.stream_of(exchange).frames.append(frame._replace(text=text, is_minor=is_minor))
-            if exchange.reply:
-                connection.received.frames.append(exchange.reply._replace(is_minor=is_minor or exchange.reply.is_minor))
+            connection.add_exchange(exchange, transaction_numbers.get((connection, exchange.transaction), 0))
         connection.sent.describe_segments()
         connection.received.describe_segments()
+
+
+def _number_transactions(connections: Mapping[_Connection, list[Exchange]]) -> dict[tuple[_Connection, int], int]:
+    """Map each connection's own transaction numbers to numbers for the whole run, ordered by start time."""
+    sort_keys = {}
+    for connection, exchanges in connections.items():
+        for exchange in reversed(exchanges):  # so that the first request of a transaction wins
+            if exchange.transaction and exchange.request:
+                sent_at_ns = connection.sent.completing_packet(exchange.request).sent_at_ns
+                sort_keys[connection, exchange.transaction] = (sent_at_ns, exchange.transaction)
+    in_order = sorted(sort_keys, key=lambda transaction: sort_keys[transaction])
+    return {transaction: number for number, transaction in enumerate(in_order, 1)}
 
 
 def _add_requests(message: Message, requests: Sequence[Request]) -> None:
@@ -241,22 +306,24 @@ def _add_requests(message: Message, requests: Sequence[Request]) -> None:
     message.reading = message.reading._replace(requests=(*(message.reading.requests or ()), *requests))
 
 
-def _connections(messages: Iterable[Message], own_decoders: Mapping[str, Decoder]) -> list[_Connection]:
-    """Describe datagrams and the flags of segments. Return the connections."""
-    current: dict[tuple[str, str], _Connection] = {}
+def _connections(messages: Iterable[Message], custom_decoders: Mapping[str, Decoder]) -> list[_Connection]:
+    """Group segments into connections. Give each message a first `reading`, which is final for datagrams."""
+    current: dict[tuple[str, str], _Connection] = {}  # the latest connection for each (client, server)
     connections: list[_Connection] = []
     for message in messages:
         packet = decode_packet(message.wire.tag.encode() + message.wire.payload[ADDRESS_LENGTH:])
         ends = f"{message.source}:{packet.source_port}", f"{message.target}:{packet.target_port}"
         if not isinstance(packet, Segment):
-            own = own_decoders.get(message.source)
-            message.reading = Reading(*ends, describe_payload(packet.data, (own, *DECODERS) if own else DECODERS))
+            custom_decoder = custom_decoders.get(message.source)
+            decoders = (custom_decoder, *DECODERS) if custom_decoder else DECODERS
+            message.reading = Reading(*ends, describe_payload(packet.data, decoders))
             continue
-        text = next((text for flag, text in _FLAGS.items() if packet.flags & flag), "acknowledges")
+        text = next((text for flag, text in _FLAG_TEXTS.items() if packet.flags & flag), "acknowledges")
         message.reading = Reading(*ends, text, is_minor=not packet.flags & RST)
         is_opening = packet.flags & (SYN | ACK) == SYN
+        # A retransmitted SYN has the same sequence number. A different number means that the port was reused.
         if is_opening and (ends not in current or current[ends].sent.start != packet.sequence + 1):
-            connections.append(_Connection(len(connections) + 1, message, packet.target_port, own_decoders))
+            connections.append(_Connection(len(connections) + 1, message, packet.target_port, custom_decoders))
             current[ends] = connections[-1]
         if connection := current.get(ends) or current.get((ends[1], ends[0])):
             is_closing = bool(packet.flags & (FIN | RST))

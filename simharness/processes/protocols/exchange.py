@@ -1,8 +1,15 @@
-"""What the module of a protocol provides.
+"""The interface that each protocol module implements, as a `WireProtocol` in `registry.py`.
 
-A connection is read twice. During each run, a fault needs the site of a request as soon as it is sent: that is its `Intent`.
-Only a run that is shown needs values and replies, which are slow to format: that is its `Exchange`.
-Both passes use one parser and take the `RequestEffect` from one function. A reply can then show that a write has changed nothing.
+A connection is read in up to two passes:
+
+1. During every run, `interactions.py` feeds new bytes to a `RequestReader`, which gives each request
+   an `Intent`. Faults are aimed at *sites*, which are classes of requests such as "api sends
+   `UPDATE orders` to db". So the intent must be known as soon as the request is sent.
+2. For a run that is reported, `connections.py` passes the complete streams to `exchanges`. An
+   `Exchange` includes values and the reply, which are too slow to format in every run.
+
+A protocol shares its parser and its `RequestEffect` rules between both passes. The second pass may
+lower an effect, when the reply shows that a write changed nothing.
 """
 
 import re
@@ -13,7 +20,7 @@ from simharness.processes.protocols.payloads import PayloadFrame
 from simharness.simulator.process_formats.interactions import RequestEffect
 
 HIDDEN: Final = "***"
-"""Is shown in place of a credential."""
+"""The placeholder that reports show instead of a credential."""
 
 Describe = Callable[[bytes], str]
 """Returns the text of a value inside a message, such as a body."""
@@ -30,33 +37,42 @@ class Exchange(NamedTuple):
     """The number of its transaction in this connection, from 1 on; 0 outside of one."""
     expects_reply: bool = True
     touches: tuple[str, ...] = ()
-    """This and the next field are those of `Request`."""
+    """The tables, rows, keys or paths that the request reads or writes."""
     keeps_locks: bool = False
+    """Whether an SQL transaction is still open after the request."""
     is_from_server: bool = False
     """Whether the server sends the request, as a broker does with a delivery. Such a request has no reply."""
 
 
 class Intent(NamedTuple):
-    """What a request asks for. It is known as soon as the request is sent. See `Interaction` for the fields."""
+    """What a request asks for, as far as that is known without the reply."""
 
     summary: str
+    """The request without its values, such as `UPDATE orders` or `PUT /orders/*`."""
     effect: RequestEffect
     summary_effect: RequestEffect | None = None
-    """The effect of the part that the summary names, if the rest can do more: `SELECT id, claim(id) FROM jobs` is `SELECT jobs`."""
+    """The effect that the summary suggests, which can be weaker than `effect`.
+
+    For example, `SELECT id, claim(id) FROM jobs` may write, but its summary `SELECT jobs` is a read.
+    """
 
     @property
     def precedence(self) -> RequestEffect:
-        """Decides which request names a commit or the reply to a pipeline. Saved files have these names, so it must not change."""
+        """The rank that decides which summary names a commit, or the reply to a pipeline.
+
+        Saved scenarios refer to these names, so the ranking must not change.
+        """
         return self.summary_effect or self.effect
 
 
 class RequestReader(Protocol):
-    """Reads what the client of one connection sends, while the run goes on."""
+    """Parses the client's side of one connection incrementally, during the run."""
 
     def take(self, data: bytes) -> tuple[Intent | None, int]:
-        """Return the first message of some data, and its length.
+        """Parse the first message in `data`, and return its intent and its length in bytes.
 
-        The length is 0 if the message is incomplete. The intent is None if the message only prepares a later one.
+        The caller drops that many bytes before the next call. The length is 0 if the message is still
+        incomplete. The intent is None if the message is not a request by itself.
 
         Raises:
             ValueError: If the client has left the protocol, as after an upgrade to TLS or WebSocket.
@@ -72,7 +88,7 @@ class ServerMessage(NamedTuple):
 
 @runtime_checkable
 class TwoWayReader(RequestReader, Protocol):
-    """Also reads what the server sends. With other readers, all of that is the reply to the last request."""
+    """Also parses the server's side. With a plain reader, all server data counts as the reply to the last request."""
 
     def take_from_server(self, data: bytearray) -> tuple[ServerMessage | None, int]:
         """Return the first message of the server, as `take` does for the client."""
@@ -85,12 +101,16 @@ class WireProtocol(NamedTuple):
     """Matches the first bytes of a connection."""
     new_reader: Callable[[], RequestReader]
     exchanges: Callable[[bytes, bytes, Describe], Iterable[Exchange]]
-    """Pairs all that a client has sent with all that it has received. The texts have no credentials."""
+    """Pairs the bytes that a client sent with the bytes that it received. It must hide credentials."""
     server_starts: bool = False
+    """Whether the server speaks first, so that `start` applies to the server's bytes."""
     can_upgrade: bool = False
-    """Whether another protocol can follow. If not, client data outside of the exchanges is hidden: it may be half of a login."""
+    """Whether the connection can switch to another protocol, such as WebSocket.
+
+    If not, reports hide any client data that was not parsed, because it may be part of a login.
+    """
     credentials: re.Pattern[bytes] | None = None
-    """Its first group is hidden wherever a stream is shown as plain text, even if `start` has not matched."""
+    """A pattern whose first group is hidden in raw client data, even if `start` did not match."""
 
 
 def combined(intents: Sequence[Intent]) -> Intent:

@@ -1,4 +1,9 @@
-"""Reads HTTP/1.0 and HTTP/1.1 (RFC 9112)."""
+"""Read HTTP/1.0 and HTTP/1.1 (RFC 9112), for fault injection and for reports.
+
+`_Reader` summarises each request during the run, as in `PUT /orders/*`. `_exchanges` pairs requests
+with responses for a report. `exchange.py` explains both passes. The public functions serve the
+consistency check, which replays recorded requests.
+"""
 
 import re
 from collections.abc import Iterator
@@ -8,8 +13,8 @@ from simharness.processes.protocols.exchange import HIDDEN, Describe, Exchange, 
 from simharness.processes.protocols.payloads import PayloadFrame
 from simharness.simulator.process_formats.interactions import RequestEffect
 
-_START: Final = re.compile(rb"([A-Z]+) (\S+) HTTP/1\.[01]\r\n")
-_STATUS: Final = re.compile(rb"HTTP/1\.[01] (\d{3}) ?([^\r\n]*)\r\n")
+_REQUEST_LINE: Final = re.compile(rb"([A-Z]+) (\S+) HTTP/1\.[01]\r\n")
+_STATUS_LINE: Final = re.compile(rb"HTTP/1\.[01] (\d{3}) ?([^\r\n]*)\r\n")
 _HOST: Final = re.compile(rb"\r\nhost: *([^:\r\n]*)", re.IGNORECASE)
 _CHUNK: Final = re.compile(rb"([0-9a-fA-F]{1,8})[^\r\n]*\r\n")
 _SAFE_METHODS: Final = (b"GET", b"HEAD", b"OPTIONS")
@@ -19,20 +24,25 @@ _CREDENTIALS: Final = re.compile(rb"\n(?:(?:proxy-)?authorization|cookie): ?([^\
 _USER_INFO: Final = re.compile(r"(?<=://)[^/?#\s]+(?=@)")
 """The user and the password in a URL."""
 _UNFINISHED_LINE: Final = re.compile(rb"[A-Z]+( [ -~]*\r?)?")
-_VALUE: Final = re.compile(r"(?<=/)(?!v\d\w{0,6}(?:/|$))[^/]*[\d%@][^/]*")
-"""A part of a path that looks like an id. A version such as `v1` is none."""
+_ID_IN_PATH: Final = re.compile(r"(?<=/)(?!v\d\w{0,6}(?:/|$))[^/]*[\d%@][^/]*")
+"""A path segment that looks like an id: it has a digit, `%` or `@`, and is not a version such as `v1`."""
+_CRLF: Final = b"\r\n"
+_BLANK_LINE: Final = b"\r\n\r\n"
+_SWITCHING_PROTOCOLS: Final = b"101"
 
 
 class _Reader:
-    """Reads the requests of a client while the run goes on."""
+    """The `RequestReader` for HTTP."""
 
     def take(self, data: bytes) -> tuple[Intent | None, int]:
         """Return the first request, once its body is complete: only then can it take effect."""
-        line = _START.match(data)
-        if line is None and not _UNFINISHED_LINE.fullmatch(data):
-            raise ValueError("not HTTP")
-        request = line and _message(data, line, lambda _: "")
-        if not line or not request or request.is_last:
+        line = _REQUEST_LINE.match(data)
+        if line is None:
+            if not _UNFINISHED_LINE.fullmatch(data):
+                raise ValueError("not HTTP")
+            return None, 0
+        request = _parse_message(data, line, describe=lambda _: "")
+        if request is None or request.is_truncated:
             return None, 0
         return Intent(" ".join(method_and_path(data)), _effect(line[1])), request.frame.end
 
@@ -40,7 +50,7 @@ class _Reader:
 def method_and_path(request: bytes) -> tuple[str, str]:
     """Return the method of a request, and its path without the query and without ids."""
     method, target, _ = request.split(b" ", 2)
-    return method.decode(), _VALUE.sub("*", target.decode("latin-1").partition("?")[0])
+    return method.decode(), _ID_IN_PATH.sub("*", target.decode("latin-1").partition("?")[0])
 
 
 def host_of(request: bytes) -> str:
@@ -50,7 +60,7 @@ def host_of(request: bytes) -> str:
 
 
 def as_get(request: bytes, path: str) -> bytes:
-    """Return a GET of a path at the host of a request."""
+    """Build a GET request for `path`, addressed to the same host as `request`."""
     return f"GET {path} HTTP/1.1\r\nHost: {host_of(request)}\r\n\r\n".encode("latin-1")
 
 
@@ -60,64 +70,105 @@ def _effect(method: bytes) -> RequestEffect:
 
 class _Message(NamedTuple):
     frame: PayloadFrame
-    is_last: bool
-    """Whether the rest of the stream is not HTTP, or belongs to a body that does not end."""
+    is_truncated: bool
+    """Whether the stream ends before the body does."""
+
+
+class _Response(NamedTuple):
+    frame: PayloadFrame | None
+    """None if the server has not sent the headers of a final response."""
+    next_offset: int
+    is_error: bool = False
+    is_tunnel: bool = False
+    """Whether the rest of the connection is no longer HTTP."""
 
 
 def _exchanges(sent: bytes, received: bytes, describe: Describe) -> Iterator[Exchange]:
-    """Yield the exchanges of a connection, as far as it speaks HTTP."""
-    request_at = reply_at = 0
-    while (line := _START.match(sent, request_at)) and (request := _message(sent, line, describe)):
-        reply, code = None, b""
-        while (status := _STATUS.match(received, reply_at)) and code[:1] in (b"", b"1") and code != b"101":
-            code = status[1]
-            is_tunnel = code == b"101" or (line[1] == b"CONNECT" and code[:1] == b"2")
-            has_body = not (is_tunnel or line[1] == b"HEAD" or code[:1] == b"1" or code in (b"204", b"304"))
-            if (reply := _message(received, status, describe, has_body=has_body)) is None:
-                break
-            reply_at = len(received) if is_tunnel or reply.is_last else reply.frame.end
-            request = request._replace(is_last=request.is_last or is_tunnel)
-        is_final = code[:1] != b"1" or code == b"101"  # `100 Continue` only asks for the body
-        yield Exchange(
-            request.frame,
-            reply.frame if reply and is_final else None,
-            _effect(line[1]),
-            is_error=code >= b"500",
-            touches=(_USER_INFO.sub(HIDDEN, line[2].decode("latin-1")).partition("?")[0],),
-        )
-        request_at = len(sent) if request.is_last else request.frame.end
+    """Yield the exchanges of a connection, for as long as it speaks HTTP."""
+    request_offset = response_offset = 0
+    while line := _REQUEST_LINE.match(sent, request_offset):
+        request = _parse_message(sent, line, describe)
+        if request is None:
+            return
+        method, target = line.groups()
+        response = _read_response(received, response_offset, method, describe)
+        path = _USER_INFO.sub(HIDDEN, target.decode("latin-1")).partition("?")[0]
+        yield Exchange(request.frame, response.frame, _effect(method), response.is_error, touches=(path,))
+        if request.is_truncated or response.is_tunnel:
+            return
+        request_offset = request.frame.end
+        response_offset = response.next_offset
 
 
-def _message(data: bytes, line: re.Match[bytes], describe: Describe, *, has_body: bool = True) -> _Message | None:
-    """Return the message that begins with a line; None if its headers are cut off."""
-    head_end = data.find(b"\r\n\r\n", line.end() - 2)
+def _read_response(received: bytes, offset: int, method: bytes, describe: Describe) -> _Response:
+    """Read the final response to a request, skipping interim responses such as `100 Continue`."""
+    while status_line := _STATUS_LINE.match(received, offset):
+        code = status_line[1]
+        is_error = code >= b"500"
+        is_tunnel = code == _SWITCHING_PROTOCOLS or (method == b"CONNECT" and code.startswith(b"2"))
+        is_interim = code.startswith(b"1") and not is_tunnel
+        has_body = not (is_tunnel or is_interim or method == b"HEAD" or code in (b"204", b"304"))
+        message = _parse_message(received, status_line, describe, has_body=has_body)
+        if message is None:
+            return _Response(None, offset, is_error)
+        offset = len(received) if message.is_truncated else message.frame.end
+        if not is_interim:
+            return _Response(message.frame, offset, is_error, is_tunnel)
+    return _Response(None, offset)
+
+
+def _parse_message(data: bytes, line: re.Match[bytes], describe: Describe, *, has_body: bool = True) -> _Message | None:
+    """Parse the message whose request line or status line is `line`. Return None if its headers are incomplete."""
+    head_end = data.find(_BLANK_LINE, line.end() - len(_CRLF))
     if head_end < 0:
         return None
-    fields = (field.partition(":") for field in data[line.end() : head_end].decode("latin-1").split("\r\n"))
-    headers, start = {name.lower(): value.strip() for name, _, value in fields}, head_end + 4
-    body, end = _body(data, start, headers, is_reply=line.re is _STATUS) if has_body else (b"", start)
-    words = [
-        b" ".join(line.groups()).decode("latin-1").strip(),
-        *(f"[{name}: {value}]" for name, value in headers.items() if _SHOWN_HEADERS.search(name)),
-        "(its body does not end)" if end is None else describe(body) if body else "",
-    ]
+    headers = {}
+    for field in data[line.end() : head_end].decode("latin-1").split("\r\n"):
+        name, _, value = field.partition(":")
+        headers[name.lower()] = value.strip()
+    body_start = head_end + len(_BLANK_LINE)
+    body, end = (
+        _read_body(data, body_start, headers, is_reply=line.re is _STATUS_LINE) if has_body else (b"", body_start)
+    )
+
+    words = [b" ".join(line.groups()).decode("latin-1").strip()]
+    words += [f"[{name}: {value}]" for name, value in headers.items() if _SHOWN_HEADERS.search(name)]
+    if end is None:
+        words.append("(its body does not end)")
+    elif body:
+        words.append(describe(body))
     text = _USER_INFO.sub(HIDDEN, " ".join(filter(None, words)))
-    return _Message(PayloadFrame(line.start(), end or start, text), end is None)
+    return _Message(PayloadFrame(line.start(), end or body_start, text), is_truncated=end is None)
 
 
-def _body(data: bytes, at: int, headers: dict[str, str], *, is_reply: bool) -> tuple[bytes, int | None]:
-    """Return a body and its end, which is None if the stream ends first (section 6.3)."""
+def _read_body(data: bytes, start: int, headers: dict[str, str], *, is_reply: bool) -> tuple[bytes, int | None]:
+    """Return a body and its end offset, which is None if the body is incomplete (RFC 9112 section 6.3)."""
     if "chunked" in headers.get("transfer-encoding", "").lower():
-        chunks: list[bytes] = []
-        while size := _CHUNK.match(data, at):
-            if not (length := int(size[1], 16)):
-                end = data.find(b"\r\n\r\n", size.end() - 2)  # after the trailers
-                return b"".join(chunks), None if end < 0 else end + 4
-            chunks.append(data[size.end() : size.end() + length])
-            at = size.end() + length + 2
+        return _read_chunked_body(data, start)
+    if "content-length" in headers:
+        end = start + int(headers["content-length"])
+    elif is_reply:
+        end = len(data)  # the body lasts until the server closes the connection
+    else:
+        end = start
+    if not start <= end <= len(data):
         return b"", None
-    end = at + int(headers["content-length"]) if "content-length" in headers else len(data) if is_reply else at
-    return data[at:end], end if at <= end <= len(data) else None
+    return data[start:end], end
 
 
-PROTOCOL: Final = WireProtocol(_START, _Reader, _exchanges, can_upgrade=True, credentials=_CREDENTIALS)
+def _read_chunked_body(data: bytes, offset: int) -> tuple[bytes, int | None]:
+    chunks: list[bytes] = []
+    while size_line := _CHUNK.match(data, offset):
+        length = int(size_line[1], 16)
+        start = size_line.end()
+        if length == 0:
+            trailers_end = data.find(_BLANK_LINE, start - len(_CRLF))
+            if trailers_end < 0:
+                break
+            return b"".join(chunks), trailers_end + len(_BLANK_LINE)
+        chunks.append(data[start : start + length])
+        offset = start + length + len(_CRLF)
+    return b"", None
+
+
+PROTOCOL: Final = WireProtocol(_REQUEST_LINE, _Reader, _exchanges, can_upgrade=True, credentials=_CREDENTIALS)

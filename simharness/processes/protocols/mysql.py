@@ -1,4 +1,9 @@
-"""Reads the protocol of MySQL and MariaDB. A request is one query, or one execution of a prepared statement."""
+"""Read the MySQL and MariaDB protocol, for fault injection and for reports.
+
+A request is one query or one execution of a prepared statement. `MysqlSession` parses the packets
+and pairs commands with replies. This module turns its commands into an `Intent` during the run
+(`_Reader`), and into an `Exchange` for a report (`_exchanges`). `exchange.py` explains both passes.
+"""
 
 import re
 from collections.abc import Iterator
@@ -26,7 +31,7 @@ from simharness.processes.protocols.sql import (
 from simharness.simulator.process_formats.interactions import RequestEffect
 
 _START: Final = re.compile(rb"..\0\0\x0a\d+\.\d+\.\d", re.DOTALL)
-"""The first bytes of a server, which sends first: version 10 of the protocol, and its own version."""
+"""The start of the server's greeting: a packet header, protocol version 10, and the server version."""
 _QUOTED: Final = r"""'(?:[^'\\]++|\\.|'')*+'?|"(?:[^"\\]++|\\.|"")*+"?|`[^`]*+`?"""
 _SPACE: Final = re.compile(rf"({_QUOTED})|(?:\s|(?:--(?=\s)|#)[^\n]*|/\*M?!\d*|/\*.*?(?:\*/|$)|\*/)+", re.DOTALL)
 """Spaces and comments outside of quotes. The text inside `/*! */` stays, because the server runs it."""
@@ -36,119 +41,147 @@ _CHANGES_ROWS: Final = re.compile(r"(INSERT|UPDATE|DELETE|REPLACE)\b", re.IGNORE
 
 
 class _Reader:
-    """Reads the statements of a client while the run goes on. Only the server says which id a prepared statement has."""
+    """A `TwoWayReader`. It needs the replies because the server assigns the ids of prepared statements."""
 
     def __init__(self) -> None:
-        self._session, self._transaction = MysqlSession(), Transaction()
+        self._session = MysqlSession()
+        self._transaction = Transaction()
         self._intents: dict[MysqlCommand, Intent] = {}
-        """Those of the commands that wait for a reply."""
+        """The intent of each command that is waiting for its reply."""
 
     def take(self, data: bytes) -> tuple[Intent | None, int]:
         """Return the first command of the client."""
-        packet, length = self._packet(data)
+        packet, length = self._next_packet(data)
         command = self._session.sent(packet) if length else None
         if command is None:
             return None, length
-        if (
-            SessionStatus.AUTOCOMMIT not in self._session.status
-        ):  # each statement begins a transaction, unless one is open
+        if SessionStatus.AUTOCOMMIT not in self._session.status:
+            # Without autocommit, a statement implicitly begins a transaction unless one is open.
             self._transaction.intent_of("BEGIN")
-        intent = _routine(command) if command.name else self._transaction.intent_of(_standard(_one_line(command.sql)))
+        if command.name:
+            intent = _routine_intent(command)
+        else:
+            intent = self._transaction.intent_of(_with_standard_quotes(_one_line(command.sql)))
         if command.expects_reply:
             self._intents[command] = intent
         return intent, length
 
     def take_from_server(self, data: bytearray) -> tuple[ServerMessage | None, int]:
-        """Return the first packet of the server. The last packet of a reply stands for all of it."""
-        packet, length = self._packet(data)
+        """Consume the server's next packet. A reply is reported when its last packet arrives."""
+        packet, length = self._next_packet(data)
         command = self._session.received(packet) if length else None
         if command is None:
             return None, length
-        intent = self._intents.pop(command, None) or _routine(command)
+        intent = self._intents.pop(command, None) or _routine_intent(command)
         return ServerMessage("reply" if command.expects_reply else "request", intent), length
 
-    def _packet(self, data: bytes | bytearray) -> tuple[bytes, int]:
+    def _next_packet(self, data: bytes | bytearray) -> tuple[bytes, int]:
         if not self._session.is_readable:
             raise ValueError("encrypted or compressed")
         return packet_at(data)
 
 
-def _routine(command: MysqlCommand) -> Intent:
+def _routine_intent(command: MysqlCommand) -> Intent:
     return Intent(command.name, RequestEffect.ROUTINE)
 
 
+def _packets(session: MysqlSession, stream: bytes) -> Iterator[tuple[bytes, int, int]]:
+    """Yield the payload, start and end of each complete packet, while the session is readable."""
+    start = 0
+    while session.is_readable:
+        payload, length = packet_at(stream, start)
+        if not length:
+            return
+        yield payload, start, start + length
+        start += length
+
+
+def _replies(session: MysqlSession, received: bytes) -> Iterator[PayloadFrame]:
+    """Yield the server's replies. Pass each command to `session` before asking for its reply."""
+    start = 0
+    for payload, _, end in _packets(session, received):
+        if command := session.received(payload):
+            yield PayloadFrame(start, end, _reply_text(command))
+            start = end
+
+
 def _exchanges(sent: bytes, received: bytes, describe: Describe) -> Iterator[Exchange]:
-    """Yield the commands of a session with their results. An encrypted or compressed session has only its start."""
+    """Yield the commands of a session with their results, until encryption or compression begins."""
     del describe
-    session, at, reply_at, transactions = MysqlSession(), 0, 0, 0
+    session = MysqlSession()
+    replies = _replies(session, received)
+    transaction_count = 0
 
-    def next_reply() -> PayloadFrame | None:
-        nonlocal reply_at
-        start = reply_at
-        while session.is_readable and (packet := packet_at(received, reply_at))[1]:
-            reply_at += packet[1]
-            if command := session.received(packet[0]):
-                return PayloadFrame(start, reply_at, _reply_text(command))
-        return None
-
-    if greeting := next_reply():
+    if greeting := next(replies, None):
         yield Exchange(None, greeting._replace(text="greeting", is_minor=True))
-    while session.is_readable and (packet := packet_at(sent, at))[1]:
-        start, at = at, at + packet[1]
+    for payload, start, end in _packets(session, sent):
         was_open = SessionStatus.IN_TRANSACTION in session.status
-        if (command := session.sent(packet[0])) is None:
+        command = session.sent(payload)
+        if command is None:
             continue
-        reply = next_reply() if command.expects_reply else None
-        text = _text(command)
-        sql = "" if command.name else _standard(text)
+        reply = next(replies, None) if command.expects_reply else None
+        text = _command_text(command)
+        sql = "" if command.name else _with_standard_quotes(text)
         effect = _effect(sql, command)
         is_error = any(result.error for result in command.results)
-        if (
-            (is_error or reply is None)
-            and effect not in (RequestEffect.ROUTINE, RequestEffect.END)
-            and SessionStatus.AUTOCOMMIT not in session.status
-        ):
-            session.status |= SessionStatus.IN_TRANSACTION  # no status says that the statement has begun one
-        is_open = SessionStatus.IN_TRANSACTION in session.status and not (effect is RequestEffect.END and reply is None)
-        transactions += is_open and not was_open
+
+        # Only a successful reply carries the status flags. Otherwise, infer the transaction state.
+        if (is_error or reply is None) and _begins_transaction_implicitly(effect, session.status):
+            session.status |= SessionStatus.IN_TRANSACTION
+        is_unanswered_end = effect is RequestEffect.END and reply is None
+        is_open = SessionStatus.IN_TRANSACTION in session.status and not is_unanswered_end
+        if is_open and not was_open:
+            transaction_count += 1
+
         yield Exchange(
-            PayloadFrame(start, at, without_passwords(text)),
+            PayloadFrame(start, end, without_passwords(text)),
             reply,
             effect,
             is_error,
-            transactions if was_open or is_open else 0,
-            command.expects_reply,
-            touched_by(sql),
+            transaction=transaction_count if was_open or is_open else 0,
+            expects_reply=command.expects_reply,
+            touches=touched_by(sql),
             keeps_locks=is_open,
         )
-    if last := next_reply():  # the error with which the server ends a session
-        yield Exchange(None, last)
+    if closing_error := next(replies, None):
+        yield Exchange(None, closing_error)
+
+
+def _begins_transaction_implicitly(effect: RequestEffect, status: SessionStatus) -> bool:
+    return SessionStatus.AUTOCOMMIT not in status and effect not in (RequestEffect.ROUTINE, RequestEffect.END)
 
 
 def _one_line(sql: str) -> str:
     return _SPACE.sub(lambda match: match[1] or " ", sql).strip().removesuffix(";")
 
 
-def _standard(sql: str) -> str:
-    """Return a query with the quotes of standard SQL: double ones around names, and single ones around texts without any."""
+def _with_standard_quotes(sql: str) -> str:
+    """Convert MySQL's quoting to what `sql.py` expects: "names", and 'strings' without escapes."""
 
     def requoted(match: re.Match[str]) -> str:
-        mark, inside = match[0][0], match[0][1:-1]
-        return mark if mark == "?" else f'"{inside}"' if mark == "`" else f"'{_ESCAPE.sub('_', inside)}'"
+        matched = match[0]
+        if matched == "?":
+            return matched
+        content = matched[1:-1]
+        if matched.startswith("`"):
+            return f'"{content}"'
+        return f"'{_ESCAPE.sub('_', content)}'"
 
     return _QUOTED_OR_PARAMETER.sub(requoted, sql)
 
 
-def _text(command: MysqlCommand) -> str:
-    """Return a command, with its parameters in place."""
+def _command_text(command: MysqlCommand) -> str:
+    """Format a command for a report, with each `?` replaced by its parameter."""
     values = iter(command.parameters)
     sql = _QUOTED_OR_PARAMETER.sub(
         lambda match: next(values, "?") if match[0] == "?" else match[0], _one_line(command.sql)
     )
-    return f"{'connect' if command.name == LOGIN else command.name} {sql}".strip() or "(empty statement)"
+    name = "connect" if command.name == LOGIN else command.name
+    return f"{name} {sql}".strip() or "(empty statement)"
 
 
 def _effect(sql: str, command: MysqlCommand) -> RequestEffect:
+    """Return the effect for a report, where a write that affected no rows counts as a read."""
     is_unchanged = _CHANGES_ROWS.match(sql) and command.results == [MysqlResult()] and len(statements_of(sql)) == 1
     return RequestEffect.READ if is_unchanged else effect_of(sql)
 
@@ -162,11 +195,17 @@ def _result_text(result: MysqlResult, command: MysqlCommand) -> str:
     if result.error:
         return result.error
     if not result.columns:
-        changed = [f"{rows} affected"] if result.row_count or _CHANGES_ROWS.match(command.sql.lstrip()) else []
-        return ", ".join(["OK", *changed, *([f"id {result.insert_id}"] if result.insert_id else [])])
+        parts = ["OK"]
+        if result.row_count or _CHANGES_ROWS.match(command.sql.lstrip()):
+            parts.append(f"{rows} affected")
+        if result.insert_id:
+            parts.append(f"id {result.insert_id}")
+        return ", ".join(parts)
     names = [column.name for column in result.columns]
     shown = [row_text(names, row_values(row, result.columns, is_binary=command.is_binary)) for row in result.rows]
-    return " ".join([rows, *shown, *(["..."] if result.row_count > len(shown) else [])])
+    if result.row_count > len(shown):
+        shown.append("...")
+    return " ".join([rows, *shown])
 
 
 PROTOCOL: Final = WireProtocol(_START, _Reader, _exchanges, server_starts=True)

@@ -1,4 +1,8 @@
-"""Pairs the commands of a client of MySQL or MariaDB with their replies.
+"""Parse a MySQL or MariaDB connection, and pair each command with its reply.
+
+`mysql.py` feeds the packets of both directions to a `MysqlSession`. A reply can span many packets,
+and its layout depends on the command. So each command gets a generator (`_ReplyParser`) that
+receives one packet at each `yield`, and returns when the reply is complete.
 
 See https://dev.mysql.com/doc/dev/mysql-server/latest/PAGE_PROTOCOL.html and https://mariadb.com/kb/en/clientserver-protocol/.
 """
@@ -15,18 +19,35 @@ from simharness.processes.protocols.sql import MAX_ROWS
 
 _MAX_PAYLOAD: Final = 0xFFFFFF
 """A packet of this size continues in the next one."""
-_OK, _ASKS_FOR_FILE, _EOF, _ERROR = b"\x00", b"\xfb", b"\xfe", b"\xff"
+_HEADER_BYTES: Final = 4
+"""A packet starts with three bytes of payload size and a sequence number."""
+
+# The first bytes of the server's packets.
+_OK: Final = b"\x00"
+_ASKS_FOR_FILE: Final = b"\xfb"
+_EOF: Final = b"\xfe"
+_ERROR: Final = b"\xff"
 _PROGRESS: Final = b"\xff\xff\xff"
+"""MariaDB's progress report, which looks like an error with the code 0xFFFF."""
 _FAST_LOGIN: Final = b"\x01\x03"
 """`caching_sha2_password` sends this before its OK."""
 _LAST_PREPARED: Final = 0xFFFFFFFF
-"""MariaDB takes this id for the statement that was prepared last, so that a client need not wait for the real one."""
+"""MariaDB's alias for the most recently prepared statement. It lets clients pipeline an execution."""
 _HAS_PARAMETER_COUNT: Final = 0x08
 
-_QUERY, _CHANGE_USER, _PREPARE, _EXECUTE, _LONG_DATA, _CLOSE, _FETCH, _BULK = 3, 17, 22, 23, 24, 25, 28, 250
+# Command codes (COM_QUERY and so on): the first byte of a client's packet.
+_QUERY: Final = 3
+_CHANGE_USER: Final = 17
+_PREPARE: Final = 22
+_EXECUTE: Final = 23
+_LONG_DATA: Final = 24
+_CLOSE: Final = 25
+_FETCH: Final = 28
+_BULK: Final = 250
 _ONE_WAY: Final[Mapping[int, str]] = MappingProxyType(
     {1: "disconnect", _LONG_DATA: "part of a parameter", _CLOSE: "close a statement"}
 )
+"""The names of commands that get no reply."""
 _SIMPLE: Final[Mapping[int, str]] = MappingProxyType(
     {2: "USE", 9: "statistics", 14: "ping", 26: "reset a statement", 27: "set an option", 31: "reset the session"}
 )
@@ -62,19 +83,19 @@ class MysqlResult(NamedTuple):
     insert_id: int = 0
     columns: Sequence[Column] = ()
     rows: Sequence[bytes] = ()
-    """The first `MAX_ROWS`."""
+    """The raw packets of the first `MAX_ROWS` rows."""
 
 
 @dataclass
 class PreparedStatement:
-    """A prepared statement. An execution may leave out what the one before has said about its types and columns."""
+    """A prepared statement. Types and columns are remembered because later executions may omit them."""
 
     sql: str
     parameter_count: int = 0
     types: Sequence[Column] = ()
     columns: Sequence[Column] = ()
     long_parameters: list[int] = field(default_factory=list)
-    """The parameters of the next execution that were sent ahead."""
+    """The indices of parameters that COM_STMT_SEND_LONG_DATA has sent for the next execution."""
 
 
 @dataclass(eq=False)
@@ -82,7 +103,7 @@ class MysqlCommand:
     """A request of the client."""
 
     name: str = ""
-    """What a routine command does. It is empty if the command runs SQL."""
+    """A label such as "ping" or "prepare". It is empty if the command runs SQL."""
     sql: str = ""
     parameters: Sequence[str] = ()
     is_binary: bool = False
@@ -91,62 +112,83 @@ class MysqlCommand:
     results: list[MysqlResult] = field(default_factory=list)
 
 
-_Reply = Generator[None, bytes, None]
-"""Is sent the packets of one reply, and returns after the last."""
+_ReplyParser = Generator[None, bytes, None]
 
 
 def packet_at(data: bytes | bytearray, at: int = 0) -> tuple[bytes, int]:
-    """Return the payload of the packet at an index, and its length in the stream; 0 if it is incomplete."""
-    parts, end = [], at
+    """Return the payload of the packet at offset `at`, and how many bytes of `data` it occupies.
+
+    Continuation packets are joined. The length is 0 if the packet is incomplete.
+    """
+    spans = []
+    end = at
     while True:
-        start, size = end + 4, int.from_bytes(data[end : end + 3], "little")
-        if (end := start + size) > len(data):
+        size = int.from_bytes(data[end : end + 3], "little")
+        start = end + _HEADER_BYTES
+        end = start + size
+        if end > len(data):
             return b"", 0
-        parts.append((start, end))
+        spans.append((start, end))
         if size < _MAX_PAYLOAD:
-            return b"".join(data[start:end] for start, end in parts), end - at
+            return b"".join(data[start:end] for start, end in spans), end - at
 
 
 class MysqlSession:
-    """Follows one connection. Each method raises `ValueError` on a packet that it cannot read, as after the start of TLS."""
+    """The protocol state of one connection.
+
+    Pass the server's packets to `received`, starting with its greeting, and the client's packets to
+    `sent`. A command must be passed before its reply. Stop once `is_readable` is false. Both methods
+    raise `ValueError` for a packet that they cannot parse.
+    """
 
     def __init__(self) -> None:
         self.status = SessionStatus.AUTOCOMMIT
         self.is_readable = True
         """Whether the next packets are neither encrypted nor compressed."""
         self._capabilities = _Capability(0)
-        self._is_logging_in, self._has_capabilities, self._sends_file = True, False, False
+        """What the server offers, and after the client's first packet, what both sides support."""
+        self._has_client_capabilities = False
+        self._is_logging_in = True
+        self._sends_file = False
+        """Whether the client is sending a file for LOAD DATA LOCAL. An empty packet ends the file."""
         self._statements: dict[int, PreparedStatement] = {}
-        self._waiting: deque[tuple[MysqlCommand, _Reply]] = deque()
-        self._expect(MysqlCommand(LOGIN), self._greeting())
+        self._waiting: deque[tuple[MysqlCommand, _ReplyParser]] = deque()
+        """Unanswered commands, oldest first. The server's next packet belongs to the first entry."""
+        self._expect_reply(MysqlCommand(LOGIN), self._read_greeting())
 
     def sent(self, packet: bytes) -> MysqlCommand | None:
-        """Return the command in a packet of the client; None for a part of a file."""
+        """Parse a client packet and return its command, or None if it is part of a file upload."""
         if self._sends_file:
             self._sends_file = bool(packet)
             return None
         if not self._is_logging_in:
-            return self._command(Body(packet))
-        if not self._has_capabilities:
-            self._has_capabilities, body = True, Body(packet)
-            low, _, high = body.number(4), body.exactly(24), body.number(4)
-            self._capabilities &= low | high << 32
+            return self._read_command(Body(packet))
+        if not self._has_client_capabilities:
+            self._has_client_capabilities = True
+            body = Body(packet)
+            low_bits = body.read_int(4)
+            body.read_exactly(24)  # maximum packet size, character set, filler
+            high_bits = body.read_int(4)
+            self._capabilities &= low_bits | high_bits << 32
             if _Capability.PROTOCOL_41 not in self._capabilities:
                 raise ValueError("not a client of MySQL")
             if _Capability.SSL in self._capabilities:
                 self.is_readable = False
                 return MysqlCommand("ask for encryption", expects_reply=False)
-        return self._expect(MysqlCommand(LOGIN), self._login())
+        return self._expect_reply(MysqlCommand(LOGIN), self._read_login_step())
 
     def received(self, packet: bytes) -> MysqlCommand | None:
-        """Return the command whose reply a packet of the server completes. An error without a command ends the session."""
+        """Parse a server packet. If it completes a reply, return the command with its `results`.
+
+        An unsolicited error ends the session, and is returned as a "disconnect" command.
+        """
         if packet.startswith(_PROGRESS):
             return None
         if not self._waiting:
-            return MysqlCommand("disconnect", expects_reply=False, results=[_error(packet)])
+            return MysqlCommand("disconnect", expects_reply=False, results=[_read_error(packet)])
         command, reply = self._waiting[0]
         if packet.startswith(_ERROR):  # it ends any reply, and no other packet begins with this byte
-            command.results.append(_error(packet))
+            command.results.append(_read_error(packet))
         else:
             try:
                 reply.send(packet)
@@ -156,152 +198,189 @@ class MysqlSession:
                 return None
         return self._waiting.popleft()[0]
 
-    def _expect(self, command: MysqlCommand, reply: _Reply) -> MysqlCommand:
-        next(reply)
+    def _expect_reply(self, command: MysqlCommand, reply: _ReplyParser) -> MysqlCommand:
+        next(reply)  # run the parser up to its first `yield`
         self._waiting.append((command, reply))
         return command
 
-    def _command(self, body: Body) -> MysqlCommand:
-        code = body.number(1)
+    def _read_command(self, body: Body) -> MysqlCommand:
+        code = body.read_int(1)
         if code == _QUERY:
             if _Capability.QUERY_ATTRIBUTES in self._capabilities:
-                count, _ = body.count(), body.count()
-                self._parameters(body, PreparedStatement(""), count)
+                # Skip the attributes, which precede the SQL and are encoded like parameters.
+                count = body.read_varint()
+                body.read_varint()  # the number of parameter sets
+                self._read_parameters(body, PreparedStatement(""), count)
             command = MysqlCommand(sql=body.read().decode(errors="replace"))
-            return self._expect(command, self._results(command, PreparedStatement("")))
+            return self._expect_reply(command, self._read_results(command, PreparedStatement("")))
         if code == _PREPARE:
             statement = self._statements[_LAST_PREPARED] = PreparedStatement(body.read().decode(errors="replace"))
-            return self._expect(MysqlCommand("prepare", statement.sql), self._prepared(statement))
+            return self._expect_reply(MysqlCommand("prepare", statement.sql), self._read_prepare_reply(statement))
         if code == _CHANGE_USER:
             self._is_logging_in = True
-            return self._expect(MysqlCommand(LOGIN), self._login())
+            return self._expect_reply(MysqlCommand(LOGIN), self._read_login_step())
         if code in _SIMPLE:
-            return self._expect(MysqlCommand(_SIMPLE[code]), self._one_packet())
+            return self._expect_reply(MysqlCommand(_SIMPLE[code]), self._read_single_packet())
         if code in (_EXECUTE, _BULK, _FETCH, _LONG_DATA, _CLOSE):
-            return self._statement_command(code, body)
+            return self._read_statement_command(code, body)
         if code in _ONE_WAY:
             return MysqlCommand(_ONE_WAY[code], expects_reply=False)
         raise ValueError("not a known command of MySQL")  # such as those of replication
 
-    def _statement_command(self, code: int, body: Body) -> MysqlCommand:
-        number = body.number(4)
-        statement = self._statements.get(number) or PreparedStatement("EXECUTE an unknown statement")
+    def _read_statement_command(self, code: int, body: Body) -> MysqlCommand:
+        statement_id = body.read_int(4)
+        statement = self._statements.get(statement_id) or PreparedStatement("EXECUTE an unknown statement")
         if code == _CLOSE:
-            self._statements.pop(number, None)
+            self._statements.pop(statement_id, None)
         elif code == _LONG_DATA:
-            statement.long_parameters.append(body.number(2))
+            statement.long_parameters.append(body.read_int(2))
         if code in _ONE_WAY:
             return MysqlCommand(_ONE_WAY[code], expects_reply=False)
         command = MysqlCommand(sql="FETCH" if code == _FETCH else statement.sql, is_binary=True)
         if code == _FETCH:
-            return self._expect(command, self._rows(command, statement.columns))
+            return self._expect_reply(command, self._read_rows(command, statement.columns))
         if code == _EXECUTE:
-            flags, _, count = body.number(1), body.exactly(4), statement.parameter_count
+            flags = body.read_int(1)
+            body.read_exactly(4)  # iteration count
+            count = statement.parameter_count
             if _Capability.QUERY_ATTRIBUTES in self._capabilities and (count or flags & _HAS_PARAMETER_COUNT):
-                count = body.count()
-            command.parameters = self._parameters(body, statement, count)
-        return self._expect(command, self._results(command, statement))
+                count = body.read_varint()
+            command.parameters = self._read_parameters(body, statement, count)
+        return self._expect_reply(command, self._read_results(command, statement))
 
-    def _parameters(self, body: Body, statement: PreparedStatement, count: int) -> list[str]:
+    def _read_parameters(self, body: Body, statement: PreparedStatement, count: int) -> list[str]:
         """Return the parameters of a command as literals."""
         if not count:
             return []
-        nulls = body.nulls(count)
-        if body.number(1):
-            statement.types = [*self._types(body, count)]
-        ahead, statement.long_parameters = statement.long_parameters, []
-        return [
-            "'...'" if index in ahead else "NULL" if is_null else body.binary_value(type_)
-            for index, (type_, is_null) in enumerate(zip(statement.types, nulls, strict=False))
-        ]
+        nulls = body.read_null_bitmap(count)
+        has_new_types = body.read_int(1)
+        if has_new_types:
+            statement.types = [*self._read_types(body, count)]
+        sent_ahead = statement.long_parameters
+        statement.long_parameters = []
+        literals = []
+        for index, (type_, is_null) in enumerate(zip(statement.types, nulls, strict=False)):
+            if index in sent_ahead:
+                literals.append("'...'")
+            elif is_null:
+                literals.append("NULL")
+            else:
+                literals.append(body.binary_value(type_))
+        return literals
 
-    def _types(self, body: Body, count: int) -> Iterator[Column]:
+    def _read_types(self, body: Body, count: int) -> Iterator[Column]:
         for _ in range(count):
-            yield Column(body.number(1), is_unsigned=bool(body.number(1)))
+            yield Column(body.read_int(1), is_unsigned=bool(body.read_int(1)))
             if _Capability.QUERY_ATTRIBUTES in self._capabilities:
-                body.string()  # its name
+                body.read_string()  # its name
 
-    def _greeting(self) -> _Reply:
-        body = Body((yield).partition(b"\0")[2])  # after the version
-        _, low, _, self.status = body.exactly(13), body.number(2), body.exactly(1), SessionStatus(body.number(2))
-        middle, _, high = body.number(2), body.exactly(7), body.number(4)
-        self._capabilities = _Capability(low | middle << 16 | high << 32)
+    def _read_greeting(self) -> _ReplyParser:
+        packet = yield
+        _version, _, fields = packet.partition(b"\0")
+        body = Body(fields)
+        body.read_exactly(13)  # connection id, start of the scramble, filler
+        low_bits = body.read_int(2)
+        body.read_exactly(1)  # character set
+        self.status = SessionStatus(body.read_int(2))
+        middle_bits = body.read_int(2)
+        body.read_exactly(7)  # length of the scramble, filler
+        high_bits = body.read_int(4)
+        self._capabilities = _Capability(low_bits | middle_bits << 16 | high_bits << 32)
 
-    def _login(self) -> _Reply:
-        """Read one step of a login. Each other packet than OK asks the client for more."""
-        while (packet := (yield)) == _FAST_LOGIN:
-            pass
+    def _read_login_step(self) -> _ReplyParser:
+        """Read one step of a login. Any packet other than OK asks the client for another step."""
+        packet = yield
+        while packet == _FAST_LOGIN:
+            packet = yield
         if packet.startswith(_OK):
-            self._ok(packet)
+            self._read_ok(packet)
             self._is_logging_in = False
             self.is_readable = not self._capabilities & (_Capability.COMPRESS | _Capability.ZSTD)
 
-    def _one_packet(self) -> _Reply:
-        if (packet := (yield)).startswith(_OK):
-            self._ok(packet)
+    def _read_single_packet(self) -> _ReplyParser:
+        packet = yield
+        if packet.startswith(_OK):
+            self._read_ok(packet)
 
-    def _prepared(self, statement: PreparedStatement) -> _Reply:
-        body = Body((yield)[1:])
-        number, columns, statement.parameter_count = body.number(4), body.number(2), body.number(2)
-        self._statements[number] = statement
+    def _read_prepare_reply(self, statement: PreparedStatement) -> _ReplyParser:
+        packet = yield
+        body = Body(packet[1:])
+        statement_id = body.read_int(4)
+        column_count = body.read_int(2)
+        statement.parameter_count = body.read_int(2)
+        self._statements[statement_id] = statement
         if statement.parameter_count:
-            yield from self._columns(statement.parameter_count)
-        if columns:
-            statement.columns = yield from self._columns(columns)
+            yield from self._read_columns(statement.parameter_count)
+        if column_count:
+            statement.columns = yield from self._read_columns(column_count)
 
-    def _results(self, command: MysqlCommand, statement: PreparedStatement) -> _Reply:
+    def _read_results(self, command: MysqlCommand, statement: PreparedStatement) -> _ReplyParser:
         """Read the results of a query. Several statements, or a stored procedure, have more than one."""
         while True:
-            if (packet := (yield)).startswith(_ASKS_FOR_FILE):
+            packet = yield
+            if packet.startswith(_ASKS_FOR_FILE):
                 self._sends_file = True
                 continue
             if packet.startswith(_OK):
-                command.results.append(self._ok(packet))
+                command.results.append(self._read_ok(packet))
             else:
-                body, self.status = Body(packet), self.status & ~SessionStatus.HAS_CURSOR
-                count, is_cached = body.count(), _Capability.CACHE_METADATA in self._capabilities and not body.number(1)
-                columns = yield from self._columns(0 if is_cached else count)
-                statement.columns = statement.columns if is_cached else columns
+                self.status &= ~SessionStatus.HAS_CURSOR
+                body = Body(packet)
+                column_count = body.read_varint()
+                is_cached = _Capability.CACHE_METADATA in self._capabilities and not body.read_int(1)
+                if is_cached:
+                    yield from self._read_columns(0)  # an EOF packet may still follow
+                else:
+                    statement.columns = yield from self._read_columns(column_count)
                 if SessionStatus.HAS_CURSOR in self.status:
-                    return
-                yield from self._rows(command, statement.columns)
+                    return  # the client asks for the rows with COM_STMT_FETCH
+                yield from self._read_rows(command, statement.columns)
             if SessionStatus.MORE_RESULTS not in self.status:
                 return
 
-    def _columns(self, count: int) -> Generator[None, bytes, list[Column]]:
+    def _read_columns(self, count: int) -> Generator[None, bytes, list[Column]]:
         columns: list[Column] = []
         while len(columns) < count:
             columns.append(column_of((yield)))
         if _Capability.DEPRECATE_EOF not in self._capabilities:
-            self._end((yield))
+            self._read_eof((yield))
         return columns
 
-    def _rows(self, command: MysqlCommand, columns: Sequence[Column]) -> _Reply:
-        rows, count = list[bytes](), 0
-        while not ((packet := (yield)).startswith(_EOF) and len(packet) < _MAX_PAYLOAD):  # or a value of 16 MB begins
+    def _read_rows(self, command: MysqlCommand, columns: Sequence[Column]) -> _ReplyParser:
+        rows = []
+        count = 0
+        while True:
+            packet = yield
+            # A row whose first value has 16 MiB or more starts with the same byte as EOF.
+            if packet.startswith(_EOF) and len(packet) < _MAX_PAYLOAD:
+                break
             count += 1
-            rows += [packet] if count <= MAX_ROWS else []
-        self._end(packet)
+            if count <= MAX_ROWS:
+                rows.append(packet)
+        self._read_eof(packet)
         command.results.append(MysqlResult(row_count=count, columns=columns, rows=rows))
 
-    def _end(self, packet: bytes) -> None:
+    def _read_eof(self, packet: bytes) -> None:
         """Note the status in the packet that ends a list of columns or rows."""
         if _Capability.DEPRECATE_EOF in self._capabilities:
-            self._ok(packet)
+            self._read_ok(packet)
         else:
-            self.status = SessionStatus(Body(packet[3:]).number(2))
+            self.status = SessionStatus(Body(packet[3:]).read_int(2))
 
-    def _ok(self, packet: bytes) -> MysqlResult:
+    def _read_ok(self, packet: bytes) -> MysqlResult:
+        """Update `status` from an OK packet, and return the packet's result."""
         body = Body(packet[1:])
-        result = MysqlResult(row_count=body.count(), insert_id=body.count())
-        self.status = SessionStatus(body.number(2))
+        result = MysqlResult(row_count=body.read_varint(), insert_id=body.read_varint())
+        self.status = SessionStatus(body.read_int(2))
         return result
 
 
-def _error(packet: bytes) -> MysqlResult:
+def _read_error(packet: bytes) -> MysqlResult:
     if not packet.startswith(_ERROR):
         raise ValueError("a packet of MySQL without a command")
     body = Body(packet[1:])
-    code, text = body.number(2), body.read().decode(errors="replace")
-    state = f" ({text[1:6]})" if text.startswith("#") else ""
-    return MysqlResult(error=f"ERROR {code}{state}: {text[6:] if state else text}")
+    code = body.read_int(2)
+    text = body.read().decode(errors="replace")
+    if text.startswith("#"):  # a five-character SQLSTATE follows
+        return MysqlResult(error=f"ERROR {code} ({text[1:6]}): {text[6:]}")
+    return MysqlResult(error=f"ERROR {code}: {text}")

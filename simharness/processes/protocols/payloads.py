@@ -1,4 +1,10 @@
-"""Describes the payloads of programs for the picture of a run. Nothing in a payload is executed."""
+"""Turn the bytes that programs send into short, readable descriptions for reports.
+
+`describe_payload` tries a list of decoders: text and JSON, zlib and gzip, pickle, and MessagePack.
+`cut_frames` splits a TCP stream of an unknown protocol into length-prefixed messages.
+
+Payloads are untrusted. A pickle is never loaded: its opcodes are interpreted on placeholder objects.
+"""
 
 import json
 import pickletools
@@ -20,32 +26,37 @@ Decoder = Callable[[bytes], str | None]
 _WORDS: Final = re.compile(rb"[ -~]{4,}")
 _COMPRESSED: Final = (b"\x78\x01", b"\x78\x5e", b"\x78\x9c", b"\x78\xda", b"\x1f\x8b")
 """The first bytes of zlib and gzip (RFC 1950, RFC 1952)."""
+_ZLIB_OR_GZIP: Final = zlib.MAX_WBITS + 32
+"""The `wbits` value with which zlib detects the header itself."""
 _MAX_UNPACKED: Final = 1 << 24
+_MAX_SCANNED_BYTES: Final = 1_000
+
+# Limits that keep a description short.
 _MAX_TEXT_CHARS: Final = 40
 _MAX_DEPTH: Final = 4
-_MAX_ITEMS: Final = 3
+_MAX_OBJECT_ARGUMENTS: Final = 3
 _MAX_LIST_ITEMS: Final = 8
 _MAX_FIELDS: Final = 12
-_LENGTHS: Final = (struct.Struct(">I"), struct.Struct("<I"), struct.Struct(">H"), struct.Struct("<H"))
+_LENGTH_PREFIXES: Final = (struct.Struct(">I"), struct.Struct("<I"), struct.Struct(">H"), struct.Struct("<H"))
 
 
 class PayloadFrame(NamedTuple):
-    """A message in a stream of bytes."""
+    """A message that occupies the bytes [start, end) of a stream, and its description."""
 
     start: int
     end: int
     text: str
     is_minor: bool = False
-    """Whether pictures leave it out."""
+    """Whether diagrams omit the message."""
 
 
 def describe_payload(data: bytes, decoders: Sequence[Decoder]) -> str:
-    """Return the text of a payload, or else its size with the words that it contains."""
+    """Describe a payload. If no decoder knows its format, give its size and its printable strings."""
     text = decode(data, decoders)
-    if text is None:
-        words = " ".join(word.decode() for word in _WORDS.findall(data[:1_000]))
-        text = f"{len(data)} bytes" + (f" with {words!r}" if words else "")
-    return text
+    if text is not None:
+        return text
+    words = " ".join(word.decode() for word in _WORDS.findall(data[:_MAX_SCANNED_BYTES]))
+    return f"{len(data)} bytes with {words!r}" if words else f"{len(data)} bytes"
 
 
 def decode(data: bytes, decoders: Sequence[Decoder]) -> str | None:
@@ -61,64 +72,67 @@ def decode(data: bytes, decoders: Sequence[Decoder]) -> str | None:
 
 
 def cut_frames(stream: bytes, decoders: Sequence[Decoder]) -> list[PayloadFrame]:
-    """Return the frames of a stream if each has its length before it, and the first one can be decoded."""
-    for length in _LENGTHS:
-        if len(stream) > length.size:
-            end = length.size + length.unpack_from(stream)[0]
-            if length.size < end <= len(stream) and decode(stream[length.size : end], decoders) is not None:
-                return list(_frames(stream, length, decoders))
+    """Split a stream into frames that each start with their size. Return [] if that does not fit.
+
+    The format of the size is guessed: the first format that yields a decodable first frame wins.
+    """
+    for prefix in _LENGTH_PREFIXES:
+        if len(stream) > prefix.size:
+            end = prefix.size + prefix.unpack_from(stream)[0]
+            if prefix.size < end <= len(stream) and decode(stream[prefix.size : end], decoders) is not None:
+                return list(_frames(stream, prefix, decoders))
     return []
 
 
-def _frames(stream: bytes, length: struct.Struct, decoders: Sequence[Decoder]) -> Iterator[PayloadFrame]:
+def _frames(stream: bytes, prefix: struct.Struct, decoders: Sequence[Decoder]) -> Iterator[PayloadFrame]:
     start = 0
-    while start + length.size < len(stream):
-        body = start + length.size
-        end = body + length.unpack_from(stream, start)[0]
+    while start + prefix.size < len(stream):
+        body_start = start + prefix.size
+        end = body_start + prefix.unpack_from(stream, start)[0]
         if end > len(stream):
-            yield PayloadFrame(start, end, f"{end - body} bytes, whose end is missing")
+            yield PayloadFrame(start, end, f"{end - body_start} bytes, whose end is missing")
         else:
-            yield PayloadFrame(start, end, describe_payload(stream[body:end], decoders))
+            yield PayloadFrame(start, end, describe_payload(stream[body_start:end], decoders))
         start = end
 
 
-def _text(data: bytes) -> str | None:
-    """Return text, and the fields of JSON. The last character may be incomplete."""
+def _decode_text(data: bytes) -> str | None:
+    """Decode printable UTF-8, including JSON. A segment may end in the middle of a character."""
     text = getincrementaldecoder("utf-8")().decode(data)
     if not all(char.isprintable() or char in "\r\n\t" for char in text):
         return None
     if text.startswith(("{", "[")):
         try:
-            return _fields(json.loads(text))
+            return _format_fields(json.loads(text))
         except ValueError:
             pass
     return shown(text)
 
 
-def _compressed(data: bytes) -> str | None:
+def _decode_compressed(data: bytes) -> str | None:
     if not data.startswith(_COMPRESSED):
         return None
     try:
-        return describe_payload(zlib.decompressobj(47).decompress(data, _MAX_UNPACKED), DECODERS)
+        return describe_payload(zlib.decompressobj(_ZLIB_OR_GZIP).decompress(data, _MAX_UNPACKED), DECODERS)
     except zlib.error:
         return None
 
 
-def _msgpack(data: bytes) -> str | None:
+def _decode_msgpack(data: bytes) -> str | None:
     value = msgspec.msgpack.decode(data, strict=False)
-    return _fields(value) if isinstance(value, dict | list) and value else None
+    return _format_fields(value) if isinstance(value, dict | list) and value else None
 
 
 class _Pairs(list[Any]):
-    """The keys and values of a dictionary in a pickle, one after another. A key may be unhashable."""
+    """A pickled dictionary as [key, value, key, value, ...], because placeholder keys may be unhashable."""
 
 
 class _Object(list[Any]):
-    """An object in a pickle, which is never built: its class, then its arguments, state and items."""
+    """A placeholder for a pickled object: its class name, then its arguments, state and items."""
 
 
 _MARK: Final = pickletools.markobject
-_NEW: Final = {"EMPTY_DICT": _Pairs, "EMPTY_LIST": list, "EMPTY_SET": list, "EMPTY_TUPLE": tuple}
+_EMPTY_CONTAINER_OPCODES: Final = {"EMPTY_DICT": _Pairs, "EMPTY_LIST": list, "EMPTY_SET": list, "EMPTY_TUPLE": tuple}
 _CONSTANTS: Final = {"NONE": None, "NEWTRUE": True, "NEWFALSE": False}
 _APPEND_OPCODES: Final = ("APPEND", "APPENDS", "SETITEM", "SETITEMS", "ADDITEMS")
 _CONTAINER_OPCODES: Final = {"DICT": _Pairs, "LIST": list, "FROZENSET": tuple} | dict.fromkeys(
@@ -126,9 +140,9 @@ _CONTAINER_OPCODES: Final = {"DICT": _Pairs, "LIST": list, "FROZENSET": tuple} |
 )
 
 
-def _pickle(data: bytes) -> str | None:
-    """Read the opcodes of a pickle. `pickletools` says what each takes from the stack, and loads nothing."""
-    if not data.startswith(b"\x80") or not data.endswith(b"."):
+def _decode_pickle(data: bytes) -> str | None:
+    """Describe a pickle by running its stack machine, using the stack effects that `pickletools` lists."""
+    if not data.startswith(b"\x80") or not data.endswith(b"."):  # the opcodes PROTO and STOP
         return None
     stack: list[Any] = []
     memo: dict[Any, Any] = {}
@@ -141,14 +155,14 @@ def _pickle(data: bytes) -> str | None:
             elif opcode.name.endswith("GET"):
                 stack.append(memo[argument])
             elif opcode.stack_after:
-                stack.append(_result(opcode.name, argument, _take(stack, opcode.stack_before)))
-        return _fields(stack[-1])
+                stack.append(_apply_opcode(opcode.name, argument, _pop_operands(stack, opcode.stack_before)))
+        return _format_fields(stack[-1])
     except (LookupError, AttributeError, TypeError):
         return None  # malformed
 
 
-def _take(stack: list[Any], before: Sequence[Any]) -> list[Any]:
-    """Take from the stack what an opcode needs. A mark on the stack starts the items of a container."""
+def _pop_operands(stack: list[Any], before: Sequence[Any]) -> list[Any]:
+    """Pop the operands that `before` describes. If it has a mark, that includes all items above the mark."""
     start = len(stack) - len(before)
     if _MARK in before:
         mark = len(stack) - 1 - stack[::-1].index(_MARK)
@@ -156,34 +170,37 @@ def _take(stack: list[Any], before: Sequence[Any]) -> list[Any]:
         start = mark - before.index(_MARK)
     if start < 0:
         raise IndexError(start)
-    taken = stack[start:]
+    operands = stack[start:]
     del stack[start:]
-    return taken
+    return operands
 
 
-def _result(name: str, argument: Any, taken: list[Any]) -> Any:
+def _apply_opcode(name: str, argument: Any, operands: list[Any]) -> Any:
     """Return what an opcode puts on the stack."""
     if name == "MARK":
         return _MARK
     if name in _CONSTANTS:
         return _CONSTANTS[name]
-    if name in _NEW:
-        return _NEW[name]()
+    if name in _EMPTY_CONTAINER_OPCODES:
+        return _EMPTY_CONTAINER_OPCODES[name]()
     if name in _APPEND_OPCODES:
-        taken[0].extend(taken[1:])
-        return taken[0]
+        operands[0].extend(operands[1:])
+        return operands[0]
     if name in _CONTAINER_OPCODES:
-        return _CONTAINER_OPCODES[name](taken)
-    if name == "REDUCE" and taken[0] == ["encode"]:
-        return taken[1][0].encode("latin-1")  # the bytes of protocol 2
+        return _CONTAINER_OPCODES[name](operands)
+    if name == "REDUCE" and operands[0] == ["encode"]:
+        return operands[1][0].encode("latin-1")  # protocol 2 stores bytes as a call of `codecs.encode`
     if name.endswith("GLOBAL"):
-        return _Object(taken[1:] or [argument.rpartition(" ")[2]])
-    if taken and isinstance(taken[0], _Object):
-        return _Object([*taken[0], *taken[1:]][: _MAX_ITEMS + 2])  # one more than is shown, for the ellipsis
-    return _Object(taken) if taken else argument
+        # Keep only the name. STACK_GLOBAL pops the module and the name, while GLOBAL has "module name".
+        return _Object(operands[1:] or [argument.rpartition(" ")[2]])
+    if operands and isinstance(operands[0], _Object):  # a call, or BUILD
+        return _Object(
+            [*operands[0], *operands[1:]][: _MAX_OBJECT_ARGUMENTS + 2]
+        )  # one more than is shown, for the ellipsis
+    return _Object(operands) if operands else argument
 
 
-def _fields(value: Any) -> str:
+def _format_fields(value: Any) -> str:
     """Return the fields of a dictionary as `name=value` words, like those of events. Other values keep their brackets."""
     pairs = _pairs_of(value)
     if pairs is None:
@@ -197,7 +214,8 @@ def _fields(value: Any) -> str:
 
 def _format_pairs(pairs: Sequence[tuple[Any, Any]], format_pair: Callable[[Any, Any], str]) -> list[str]:
     """Format the first and last fields of a dictionary, and count those between them."""
-    half, omitted = _MAX_FIELDS // 2, len(pairs) - _MAX_FIELDS
+    half = _MAX_FIELDS // 2
+    omitted = len(pairs) - _MAX_FIELDS
     if omitted <= 0:
         return list(starmap(format_pair, pairs))
     return [*starmap(format_pair, pairs[:half]), f"... {omitted} more ...", *starmap(format_pair, pairs[-half:])]
@@ -222,16 +240,21 @@ def _format_value(value: Any, depth: int) -> str:
         fields = _format_pairs(pairs, lambda *pair: ": ".join(_format_value(part, depth + 1) for part in pair))
         return "{" + ", ".join(fields) + "}"
     if isinstance(value, _Object):
-        arguments = ", ".join(_format_value(item, depth + 1) for item in value[1 : _MAX_ITEMS + 1])
-        return f"{_format_value(value[0], depth + 1)}({arguments}{', ...' * (len(value) > _MAX_ITEMS + 1)})"
-    few = len(value) <= _MAX_LIST_ITEMS
-    shortened = value if few else (value[0], value[-1])
-    items = [_format_value(item, depth + 1) for item in shortened]
-    if not few:
-        items.insert(1, f"... {len(value) - 2} more ...")
+        arguments = ", ".join(_format_value(item, depth + 1) for item in value[1 : _MAX_OBJECT_ARGUMENTS + 1])
+        if len(value) > _MAX_OBJECT_ARGUMENTS + 1:
+            arguments += ", ..."
+        return f"{_format_value(value[0], depth + 1)}({arguments})"
+    if len(value) <= _MAX_LIST_ITEMS:
+        items = [_format_value(item, depth + 1) for item in value]
+    else:
+        items = [
+            _format_value(value[0], depth + 1),
+            f"... {len(value) - 2} more ...",
+            _format_value(value[-1], depth + 1),
+        ]
     opening, closing = "[]" if isinstance(value, list) else "()"
     return f"{opening}{', '.join(items)}{closing}"
 
 
-DECODERS: Final[tuple[Decoder, ...]] = (_text, _compressed, _pickle, _msgpack)
+DECODERS: Final[tuple[Decoder, ...]] = (_decode_text, _decode_compressed, _decode_pickle, _decode_msgpack)
 """The formats that are recognised, in the order in which they are tried."""
