@@ -1,4 +1,8 @@
-"""The number of each system call of Linux, on each processor. `tests/processes/executable/test_abi.py` checks both columns."""
+"""Linux system call numbers, for the seccomp filters and the tracer.
+
+Each row has one number per entry of `ARCHITECTURES`. None means that the architecture lacks the call.
+`tests/processes/executable/test_abi.py` checks both columns.
+"""
 
 from typing import Final
 
@@ -383,7 +387,7 @@ _NUMBERS: Final[dict[str, tuple[int, int | None]]] = {
     "listxattrat": (465, 465),
     "removexattrat": (466, 466),
 }
-"""One column for each of `ARCHITECTURES`. ARM64 lacks the calls that newer ones replace, such as `open` and `fork`."""
+"""ARM64 lacks the calls that newer ones replace, such as `open` and `fork`."""
 
 
 def numbers_on(architecture: str) -> dict[str, int]:

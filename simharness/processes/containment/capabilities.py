@@ -1,4 +1,10 @@
-"""Takes from root the capabilities that override the modes of files. A peer is an ordinary user, also if root runs the test."""
+"""Make file permissions apply to simulated processes, even when root runs the tests.
+
+A simulated process is meant to be an ordinary user. Root bypasses permission checks through three
+Linux capabilities, called *overrides* here (capabilities(7)). A process drops them for good with
+`drop_overrides`. The tracer suspends them with `without_overrides` while it acts for a process.
+Both functions do nothing if we did not have the overrides at import time.
+"""
 
 import ctypes
 import os
@@ -14,40 +20,47 @@ from typing import Final
 from simharness.processes.containment.confinement import IS_SUPPORTED, LIBC
 from simharness.processes.containment.write_access import exists
 
-_NUMBERS: Final = (1, 2, 3)
+_OVERRIDE_CAPABILITIES: Final = (1, 2, 3)
 """CAP_DAC_OVERRIDE, CAP_DAC_READ_SEARCH and CAP_FOWNER."""
-_OVERRIDES: Final = sum(1 << number for number in _NUMBERS)
+_OVERRIDE_MASK: Final = sum(1 << number for number in _OVERRIDE_CAPABILITIES)
 _PR_CAPBSET_DROP: Final = 24
 _HEADER: Final = (ctypes.c_uint32 * 2)(0x20080522, 0)
-"""Version 3 of the interface, and the calling thread."""
+"""The header for `capget` and `capset`: _LINUX_CAPABILITY_VERSION_3, and pid 0 for the calling thread."""
 _Sets: Final = ctypes.c_uint32 * 6
-"""The effective, permitted and inheritable set: first their lower halves, then their upper ones."""
-_EFFECTIVE, _PERMITTED, _INHERITABLE = 0, 1, 2
-_AT_START: Final = _Sets()
+"""The low 32 bits of the effective, permitted and inheritable sets, followed by their high 32 bits."""
+_EFFECTIVE: Final = 0
+_PERMITTED: Final = 1
+_INHERITABLE: Final = 2
+_INITIAL_SETS: Final = _Sets()
 if IS_SUPPORTED:
-    LIBC.capget(_HEADER, _AT_START)
-_HAS_OVERRIDES: Final = bool(_AT_START[_EFFECTIVE] & _OVERRIDES)
+    LIBC.capget(_HEADER, _INITIAL_SETS)
+_HAS_OVERRIDES: Final = bool(_INITIAL_SETS[_EFFECTIVE] & _OVERRIDE_MASK)
 _REAL_USER: Final = os.geteuid()
 
 
 def drop_overrides(project: Iterable[str], writable: Iterable[str]) -> None:
-    """Let the modes of files apply to this thread, and to all that it starts.
+    """Permanently drop the overrides of this thread, and of all threads and processes that it starts.
 
-    Nothing changes if the thread needs the capabilities to reach Python or these real paths, as under `sudo` in a private home.
+    Keep them if they are needed to read Python or the `project` directories, or to write the `writable`
+    paths. That happens under `sudo` in another user's private home directory.
     """
     if not _HAS_OVERRIDES:
         return
-    readable = all(_allows(path, stat.S_IROTH) for path in (realpath(sys.base_prefix), *project))
-    if not (readable and all(_allows(path, stat.S_IWOTH) for path in writable)):
+    if not all(_is_accessible(path, stat.S_IROTH) for path in (realpath(sys.base_prefix), *project)):
         return
-    # Root regains its bounding set at `execve`. Linux then turns random addresses on again, even under `no_new_privs`.
-    if all(LIBC.prctl(_PR_CAPBSET_DROP, *map(ctypes.c_ulong, (number, 0, 0, 0))) == 0 for number in _NUMBERS):
-        _set_without_overrides(_EFFECTIVE, _PERMITTED, _INHERITABLE)
+    if not all(_is_accessible(path, stat.S_IWOTH) for path in writable):
+        return
+    # Drop them from the bounding set first. Otherwise `execve` counts as gaining privileges, and Linux
+    # turns address randomisation back on, even under `no_new_privs`.
+    for capability in _OVERRIDE_CAPABILITIES:
+        if LIBC.prctl(_PR_CAPBSET_DROP, *map(ctypes.c_ulong, (capability, 0, 0, 0))) != 0:
+            return
+    _set_without_overrides(_EFFECTIVE, _PERMITTED, _INHERITABLE)
 
 
 @contextmanager
 def without_overrides() -> Iterator[None]:
-    """Let the modes of files apply in a block, in which the tracer makes a call for a guest."""
+    """Suspend the overrides of this thread for the duration of a block."""
     if not _HAS_OVERRIDES:
         yield
         return
@@ -55,17 +68,22 @@ def without_overrides() -> Iterator[None]:
     try:
         yield
     finally:
-        _set_without_overrides()
+        LIBC.capset(_HEADER, _INITIAL_SETS)
 
 
 def _set_without_overrides(*indices: int) -> None:
-    sets = _Sets(*_AT_START)
+    """Set this thread's capabilities to the initial sets, minus the overrides in the sets at `indices`."""
+    sets = _Sets(*_INITIAL_SETS)
     for index in indices:
-        sets[index] &= ~_OVERRIDES
+        sets[index] &= ~_OVERRIDE_MASK
     LIBC.capset(_HEADER, sets)
 
 
-def _allows(path: str, right: int) -> bool:
-    """Tell whether the real user owns a path or has the right of others to it, and can pass its parents in the same way."""
-    needs = [(path, right), *[(str(parent), stat.S_IXOTH) for parent in PurePath(path).parents]]
-    return all(lstat(name).st_uid == _REAL_USER or lstat(name).st_mode & bit for name, bit in needs if exists(name))
+def _is_accessible(path: str, right: int) -> bool:
+    """Return whether we can traverse the parents of `path` and use `right` on it, without overrides."""
+    return _permits(path, right) and all(_permits(str(parent), stat.S_IXOTH) for parent in PurePath(path).parents)
+
+
+def _permits(path: str, right: int) -> bool:
+    """Return whether `path` is missing, belongs to us, or has the mode bit `right`. Groups are ignored."""
+    return not exists(path) or lstat(path).st_uid == _REAL_USER or bool(lstat(path).st_mode & right)

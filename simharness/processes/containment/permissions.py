@@ -1,10 +1,14 @@
-"""Decides whether Linux itself would refuse a change of a file to the ordinary user of a simulated machine.
+"""Decide whether Linux would refuse a file change to an ordinary user, and with which errno.
 
-Libraries try such changes and expect the error: libuuid first opens `/var/lib/libuuid/clock.txt`. So the call fails as it would
-in production, and is recorded. A change that the user could make gets no error, because that could hide a bug behind an
-`except`. It ends the run (`write_access.py`).
+A simulated process may not change files outside its own directories (`write_access.py`). When it
+tries, there are two cases:
 
-Paths decide, not real owners or modes. So the answer is the same for root, and on macOS.
+- Linux would refuse the change anyway. Libraries expect such errors: libuuid, for example, first tries
+  `/var/lib/libuuid/clock.txt`. The call fails as in production, and the `Refusal` is recorded.
+- Linux would allow the change. The run is aborted, because an invented error could hide a bug behind
+  an `except`.
+
+We go by the path and ignore real owners and modes, so the answer is the same under root and on macOS.
 """
 
 import enum
@@ -18,21 +22,21 @@ from typing import Any, Final, NamedTuple
 from simharness.processes.containment.write_access import exists, without_peer_directories
 from simharness.simulator.process_formats.program_events import PROGRAM_WRITE_REFUSED
 
-_OPEN_TO_ALL: Final = (
+_USER_WRITABLE: Final = (
     *("/tmp", "/var/tmp", "/var/folders", "/run/lock", "/run/user"),  # noqa: S108  # they are only compared
     *("/dev/shm", "/dev/mqueue", "/dev/pts", "/dev/ptmx", "/dev/tty"),  # noqa: S108  # as above
 )
-_SOFTWARE: Final = ("/usr", "/bin", "/sbin", "/lib", "/lib32", "/lib64", "/opt")
-"""Root's directories with installed files. A run needs the same ones on each machine, so the real ones tell what exists."""
-_STATE: Final = ("/etc", "/var", "/run", "/srv", "/boot", "/dev", "/sys", "/proc/sys")
-"""Root's directories whose content differs between machines. Only `_STANDARD` exists in them."""
-_STANDARD: Final = (
-    *_STATE,
+_SOFTWARE_DIRECTORIES: Final = ("/usr", "/bin", "/sbin", "/lib", "/lib32", "/lib64", "/opt")
+"""Root's directories for installed software. A run needs the same software everywhere, so we check the real files."""
+_STATE_DIRECTORIES: Final = ("/etc", "/var", "/run", "/srv", "/boot", "/dev", "/sys", "/proc/sys")
+"""Root's directories whose content varies between machines. We pretend that only `_STANDARD_PATHS` exist in them."""
+_STANDARD_PATHS: Final = (
+    *_STATE_DIRECTORIES,
     *[f"/var/{name}" for name in ("cache", "lib", "local", "log", "mail", "opt", "run", "spool")],
     *[f"/etc/{name}" for name in ("group", "hostname", "hosts", "localtime", "machine-id", "passwd", "resolv.conf")],
 )
 _TOP_LEVELS: Final = ("/", "/home", "/mnt", "/media")
-"""Only root adds a name to these directories. Those below them may belong to anyone."""
+"""Only root can add entries to these directories, but their subdirectories may belong to anyone."""
 _HOME_OF_ROOT: Final = ("/root",)
 
 
@@ -55,16 +59,19 @@ class Refusal(NamedTuple):
     """The errno."""
 
     def event(self) -> dict[str, Any]:
-        """Return the event that records it."""
+        """Return the event that records this refusal in the run."""
         path = without_peer_directories(self.path)
         return {"kind": PROGRAM_WRITE_REFUSED, "path": path, "error": errno.errorcode[self.code]}
 
 
 def project_directories(config: Mapping[str, Any]) -> tuple[str, ...]:
-    """Return the real directories that belong to the user, even if they lie among root's, as `/usr/src/app` does in a container."""
+    """Return the working directory, the peer's `python_path` and the virtual environment, as real paths.
+
+    They count as the user's even below a system directory, like `/usr/src/app` in a container.
+    """
     environment = (sys.prefix,) if sys.prefix != sys.base_prefix else ()
     paths = [os.path.realpath(path) for path in (os.curdir, *config["python_path"], *environment)]
-    return tuple([path for path in paths if path not in (*_TOP_LEVELS, *_SOFTWARE, *_STANDARD)])
+    return tuple([path for path in paths if path not in (*_TOP_LEVELS, *_SOFTWARE_DIRECTORIES, *_STANDARD_PATHS)])
 
 
 def refusal_of(path: str, target: str, need: Need, project: tuple[str, ...]) -> Refusal | None:
@@ -72,28 +79,40 @@ def refusal_of(path: str, target: str, need: Need, project: tuple[str, ...]) -> 
 
     Args:
         path: The absolute path of the call.
-        target: The same without symbolic links.
-        need: What the call needs of it.
+        target: `path` with its symbolic links resolved.
+        need: What the call requires of the path.
         project: The result of `project_directories`.
     """
     # On macOS, /etc, /tmp and /var are links into /private.
-    plain = target.removeprefix("/private") if sys.platform == "darwin" else target
-    is_roots = not _is_below(target, project) and _belongs_to_root(plain)
-    named = posixpath.normpath(path)
-    if is_roots and _belongs_to_root(named):
-        plain = named  # links such as /etc/localtime lead to other places on other machines
-    if is_roots and _is_below(plain, _HOME_OF_ROOT):
-        return Refusal(plain, errno.EACCES)  # the user cannot even look into it
-    needed = posixpath.dirname(plain) if need is Need.CREATE else plain
-    if not (needed in _STANDARD if is_roots and _is_below(needed, _STATE) else exists(needed)):
-        return Refusal(plain, errno.ENOENT)
-    return Refusal(plain, errno.EPERM if need is Need.OWN else errno.EACCES) if is_roots else None
+    checked_path = target.removeprefix("/private") if sys.platform == "darwin" else target
+    is_root_owned = not _is_below(target, project) and _belongs_to_root(checked_path)
+    if is_root_owned:
+        unresolved_path = posixpath.normpath(path)
+        if _belongs_to_root(unresolved_path):
+            checked_path = unresolved_path  # the targets of links such as /etc/localtime vary between machines
+        if _is_below(checked_path, _HOME_OF_ROOT):
+            return Refusal(checked_path, errno.EACCES)  # the user cannot even see what exists there
+
+    required_path = posixpath.dirname(checked_path) if need is Need.CREATE else checked_path
+    if is_root_owned and _is_below(required_path, _STATE_DIRECTORIES):
+        is_present = required_path in _STANDARD_PATHS
+    else:
+        is_present = exists(required_path)
+
+    if not is_present:
+        return Refusal(checked_path, errno.ENOENT)
+    if is_root_owned:
+        return Refusal(checked_path, errno.EPERM if need is Need.OWN else errno.EACCES)
+    return None
 
 
 def _belongs_to_root(path: str) -> bool:
-    if _is_below(path, _OPEN_TO_ALL):
+    if _is_below(path, _USER_WRITABLE):
         return False
-    return _is_below(path, (*_SOFTWARE, *_STATE, *_HOME_OF_ROOT)) or posixpath.dirname(path) in _TOP_LEVELS
+    return (
+        _is_below(path, (*_SOFTWARE_DIRECTORIES, *_STATE_DIRECTORIES, *_HOME_OF_ROOT))
+        or posixpath.dirname(path) in _TOP_LEVELS
+    )
 
 
 def _is_below(path: str, directories: tuple[str, ...]) -> bool:

@@ -1,6 +1,11 @@
-"""The system calls of Linux that can have an effect outside the simulation.
+"""A table of the Linux system calls that can affect the world outside the simulation.
 
-The seccomp filter of `program/guest/sandbox.py` passes these calls to `call_monitor.py`, which decides about each one.
+`program/guest/sandbox.py` compiles the table into a seccomp filter, which suspends the calling thread.
+`program/call_monitor.py` then reads the arguments through a `CallingThread`, and allows or refuses the
+call. The tracer of executables uses the same table for file calls.
+
+The integers in the table are zero-based argument positions, as in each call's manual page. A new call
+also needs its number in `call_numbers.py`.
 """
 
 import enum
@@ -15,7 +20,8 @@ from simharness.processes.containment.write_access import Change
 WRITE_FLAGS: Final = os.O_WRONLY | os.O_RDWR | os.O_CREAT | os.O_TRUNC
 MAX_PATH: Final = 4096
 _AT_FDCWD: Final = -100
-_MAP_SHARED, _MS_SYNC = 1, 4
+_MAP_SHARED: Final = 1
+_MS_SYNC: Final = 4
 _CLONE_THREAD: Final = 0x10000
 _ANY_BIT: Final = 0xFFFF_FFFF
 
@@ -46,7 +52,7 @@ class PathArgument(NamedTuple):
 
 
 class Condition(NamedTuple):
-    """Selects calls by the bits of one argument. All other calls run without a check."""
+    """Intercept a call only if `bool(arguments[argument] & mask) == is_set`."""
 
     argument: int
     mask: int
@@ -54,7 +60,7 @@ class Condition(NamedTuple):
 
 
 class SystemCall(NamedTuple):
-    """One system call."""
+    """A row of the table: what a call affects, and which arguments name its target."""
 
     name: str
     resource: Resource
@@ -64,8 +70,11 @@ class SystemCall(NamedTuple):
     condition: Condition | None = None
 
     def need_of(self, path: PathArgument, arguments: Sequence[int]) -> Need:
-        """Return what a call needs of one of its paths. For `open` that depends on its flags, which its condition names."""
-        return path.need if self.condition is None else need_of_open(arguments[self.condition.argument])
+        """Return what the call requires of one of its paths."""
+        if self.condition is None:
+            return path.need
+        # The only file calls with a condition are `open` and `openat`, and it tests their flags.
+        return need_of_open(arguments[self.condition.argument])
 
 
 def need_of_open(flags: int) -> Need:
@@ -83,7 +92,7 @@ class CallingThread(NamedTuple):
     """False for a thread that a C library has started in a program. It runs in real time."""
 
     def integer(self, index: int) -> int:
-        """Return an argument of the C type `int`."""
+        """Return an argument as a C `int`: the low 32 bits of its register, with a sign."""
         return (self.arguments[index] + 2**31) % 2**32 - 2**31
 
     def read(self, address: int, size: int) -> bytes:
@@ -98,9 +107,11 @@ class CallingThread(NamedTuple):
         """Return a path as it was given, and as an absolute path."""
         address = 0 if argument.path is None else self.arguments[argument.path]
         raw_path = os.fsdecode(self.read(address, MAX_PATH).partition(b"\0")[0]) if address else ""
+        if raw_path.startswith("/"):
+            return raw_path, raw_path
         descriptor = _AT_FDCWD if argument.directory is None else self.integer(argument.directory)
         start = "cwd" if descriptor == _AT_FDCWD else f"fd/{descriptor}"
-        return raw_path, raw_path if raw_path.startswith("/") else f"/proc/{self.pid}/{start}/{raw_path}"
+        return raw_path, f"/proc/{self.pid}/{start}/{raw_path}"
 
 
 def _file(name: str, *paths: PathArgument, when: Condition | None = None) -> SystemCall:
@@ -108,10 +119,12 @@ def _file(name: str, *paths: PathArgument, when: Condition | None = None) -> Sys
 
 
 def _path(index: int, change: Change = Change.CONTENT, need: Need = Need.WRITE) -> PathArgument:
+    """Describe a plain path argument, as in `open`."""
     return PathArgument(None, index, change, None, need)
 
 
 def _at(index: int, change: Change = Change.CONTENT, flags: int | None = None, need: Need = Need.WRITE) -> PathArgument:
+    """Describe a directory descriptor at `index` that is followed by a path, as in `openat`."""
     return PathArgument(index, index + 1, change, flags, need)
 
 
@@ -214,6 +227,6 @@ HIDDEN_CALLS: Final = ("io_uring_setup", "clone3", "openat2", "setxattrat", "rem
 
 
 def calls_by_number(architecture: str) -> dict[int, SystemCall]:
-    """Return the calls that a processor has."""
+    """Index the table by call number, omitting calls that the architecture lacks."""
     numbers = numbers_on(architecture)
     return {numbers[call.name]: call for call in SYSTEM_CALLS if call.name in numbers}

@@ -1,12 +1,14 @@
-"""Decides whether a program may change a file, and words the report of a call that would leave the simulation.
+"""Decide whether a simulated process may change a real file, and explain why a call was stopped.
 
-The audit hook in the process of a program and the monitor of system calls in the engine both use this module.
+An *escape* is a call that would affect the world outside the simulation. It aborts the run with an
+*objection*: a message that says what is wrong and how to fix it. The audit hook inside a Python
+program, the system call monitor and the tracer all use this module, so they apply the same rule.
 """
 
 import enum
 import re
 import sys
-from os import readlink  # programs get replacements for most functions of `os`, but not for this one
+from os import readlink  # unlike most of `os`, this is not patched in simulated programs
 from posix import lstat
 from typing import Final
 
@@ -26,18 +28,19 @@ _FILE_REMEDY: Final = (
     "or name the real file or directory in the setting `writable`. "
     'For a file of your project, `sim.system(directory=".")` keeps the change on the disk of the peer'
 )
-_MAC_GETPATH: Final = 50
-_MAX_LINKS: Final = 40
+_MAC_GETPATH: Final = 50  # F_GETPATH
+_MAX_LINKS: Final = 40  # Linux follows at most this many symbolic links in a path
 _OWN_PROCESS: Final = ("/proc/self", "/proc/thread-self")
 _PEER_DIRECTORY: Final = re.compile(r"/[^ '\"]*/simharness-\w+/peer-\w+(/files)?")
 
 
 class EscapeError(Exception):
-    """A process has made a call that would leave the simulation. `describe_escape` words the report."""
+    """A process made a call that would leave the simulation. `describe_escape` formats the report."""
 
     def __init__(self, call: str, objection: str) -> None:
         super().__init__(call, objection)
-        self.call, self.objection = call, objection
+        self.call = call
+        self.objection = objection
 
 
 class Change(enum.Enum):
@@ -62,35 +65,45 @@ class WriteAccess:
     """
 
     def __init__(self, pid: int, paths: tuple[str, ...]) -> None:
-        self._process = f"/proc/{pid}"
-        self._prefixes = tuple(f"{path.rstrip('/')}/" for path in (*paths, *DEVICES, self._process))
+        self._proc_directory = f"/proc/{pid}"
+        self._writable_prefixes = tuple(f"{path.rstrip('/')}/" for path in (*paths, *DEVICES, self._proc_directory))
 
     def objection(self, path: str, change: Change) -> str:
-        """Return why a change of an absolute path is not allowed, or an empty text."""
+        """Return why changing this absolute path is forbidden, or "" if it is allowed."""
         return self.objection_to_resolved(self.resolve(path, follow=change is Change.CONTENT), change)
 
     def objection_to_resolved(self, target: str, change: Change) -> str:
         """Like `objection`, for a result of `resolve`."""
+        # Adding or removing a name changes the parent directory.
         changed = target if change in {Change.CONTENT, Change.LINK} else target.rpartition("/")[0]
-        if f"{changed}/".startswith(self._prefixes) or (change is Change.NEW_DIRECTORY and exists(target)):
+        if f"{changed}/".startswith(self._writable_prefixes) or (change is Change.NEW_DIRECTORY and exists(target)):
             return ""
         return _FILE_REMEDY.format(path=target)
 
     def resolve(self, path: str, *, follow: bool) -> str:
-        """Return a path without symbolic links. Unlike `os.path.realpath`, this works for `/proc/self` of another process."""
-        pending, resolved, links = path.rstrip("/").split("/")[::-1], "", 0
+        """Resolve the symbolic links in an absolute path. A link at its end is only resolved with `follow`.
+
+        Unlike in `os.path.realpath`, `/proc/self` means the monitored process rather than the caller.
+        """
+        pending = path.rstrip("/").split("/")[::-1]  # a stack, with the next component on top
+        resolved = ""
+        links_followed = 0
         while pending:
             name = pending.pop()
+            if name in {"", "."}:
+                continue
             if name == "..":
                 resolved = resolved.rpartition("/")[0]
-            elif name not in {"", "."}:
-                parent, resolved = resolved, f"{resolved}/{name}"
-                if resolved in _OWN_PROCESS:
-                    resolved = self._process
-                elif (pending or follow) and links < _MAX_LINKS and (target := _link_target(resolved)):
-                    if target.startswith("/memfd:"):  # a file in the memory of the process
-                        continue
-                    links += 1
+                continue
+            parent = resolved
+            resolved = f"{parent}/{name}"
+            if resolved in _OWN_PROCESS:
+                resolved = self._proc_directory
+            elif (pending or follow) and links_followed < _MAX_LINKS:
+                target = _link_target(resolved)
+                # A memfd is only in the process's memory, so it keeps its writable path in /proc.
+                if target and not target.startswith("/memfd:"):
+                    links_followed += 1
                     resolved = "" if target.startswith("/") else parent
                     pending += target.split("/")[::-1]
         return resolved or "/"
@@ -102,12 +115,13 @@ def path_of(descriptor: int) -> str:
         import fcntl  # noqa: PLC0415  # Linux has no use for it
 
         return fcntl.fcntl(descriptor, _MAC_GETPATH, bytes(1024)).rstrip(b"\0").decode()
-    return readlink(f"/proc/self/fd/{descriptor}")  # noqa: PTH115  # the path stays a text
+    return readlink(f"/proc/self/fd/{descriptor}")  # noqa: PTH115  # callers need a string
 
 
 def _link_target(path: str) -> str:
+    """Return the target of a symbolic link, or "" if `path` is not a link."""
     try:
-        return readlink(path)  # noqa: PTH115  # the path stays a text
+        return readlink(path)  # noqa: PTH115  # callers need a string
     except (OSError, ValueError):
         return ""
 
@@ -122,10 +136,10 @@ def exists(path: str) -> bool:
 
 
 def describe_escape(call: str, where: str, objection: str) -> str:
-    """Return the report of a stopped call."""
+    """Format the report of an escape. `where` locates the call, and includes its leading separator."""
     return without_peer_directories(f"{call} was stopped{where}: {objection}")
 
 
 def without_peer_directories(text: str) -> str:
-    """Return a text without the random names of the peers' directories, so that it is reproducible."""
+    """Replace the random names of peer directories with a placeholder, to make `text` reproducible."""
     return _PEER_DIRECTORY.sub("<directory of a peer>", text)
