@@ -1,1 +1,4 @@
-"""The network stack of a program's machine: UDP, TCP and names. Sans-IO; integers only."""
+"""The simulated network stack of a machine: sockets, TCP, UDP and host names. Start with `stack.py`.
+
+It performs no I/O and uses no floats, so that it is deterministic.
+"""

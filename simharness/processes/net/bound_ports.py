@@ -1,4 +1,8 @@
-"""The bound ports of a program: TCP listeners and UDP ports."""
+"""The ports of a simulated machine.
+
+`PortTable` decides which socket may bind which port. `Listener` and `DatagramPort` are the queues
+behind a bound port: `stack.py` fills them, and the sockets in `socket_files.py` drain them.
+"""
 
 import errno
 from collections import deque
@@ -19,8 +23,10 @@ class Listener:
     """A port that accepts connections. `waiting` holds those that the program has not accepted yet."""
 
     def __init__(self, local: Endpoint, backlog: int) -> None:
-        self.local, self.backlog = local, backlog
+        self.local = local
+        self.backlog = backlog
         self.arrivals = 0
+        """How many connections were ever queued. Edge-triggered epoll watches this count."""
         self.waiting: deque[Connection] = deque()
 
 
@@ -30,6 +36,7 @@ class DatagramPort:
     def __init__(self, local: Endpoint) -> None:
         self.local = local
         self.arrivals = 0
+        """How many datagrams were ever queued. Edge-triggered epoll watches this count."""
         self.capacity = _DATAGRAM_BUFFER
         self.remote: Endpoint | None = None
         """If set, datagrams from other addresses are dropped."""
@@ -54,7 +61,8 @@ class PortTable:
 
     def __init__(self, now_ns: int) -> None:
         self._bindings: dict[int, list[Binding]] = {}
-        self._next = now_ns // 1_000_000 % _EPHEMERAL_PORTS  # a restarted machine starts with another port than before
+        # Start from the time in milliseconds, so that a restarted machine picks different ports.
+        self._next_ephemeral_offset = now_ns // 1_000_000 % _EPHEMERAL_PORTS
 
     def bind(self, local: Endpoint, *, shared: bool) -> Binding:
         """Bind to a port. Port 0 means any free one.
@@ -80,8 +88,8 @@ class PortTable:
 
     def _free_port(self) -> int:
         for _ in range(_EPHEMERAL_PORTS):
-            port = _FIRST_EPHEMERAL_PORT + self._next
-            self._next = (self._next + 1) % _EPHEMERAL_PORTS
+            port = _FIRST_EPHEMERAL_PORT + self._next_ephemeral_offset
+            self._next_ephemeral_offset = (self._next_ephemeral_offset + 1) % _EPHEMERAL_PORTS
             if port not in self._bindings:
                 return port
         raise failure(errno.EADDRINUSE)

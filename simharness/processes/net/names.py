@@ -1,4 +1,8 @@
-"""The address of each peer. It is derived from the peer's name, so that removing one peer does not change the others."""
+"""Host names and IP addresses in the simulated network. Addresses are strings.
+
+Each peer (a simulated machine) has an address in 10.0.0.0/8. The address is a hash of the peer's name,
+so that removing one peer from a scenario does not renumber the others.
+"""
 
 import hashlib
 import re
@@ -12,15 +16,16 @@ ANY: Final = "0.0.0.0"  # noqa: S104  # the wildcard address, compared with and 
 LOOPBACK6: Final = "::1"
 """The only IPv6 address of a machine. IPv6 sockets reach all other addresses as mapped IPv4 addresses (RFC 4291)."""
 ANY_OF_BOTH: Final = "::"
+"""The wildcard address of an IPv6 socket that also accepts IPv4."""
 ANY6: Final = "::0"
-"""The wildcard of an IPv6 socket, without and with IPV6_V6ONLY."""
+"""The wildcard with IPV6_V6ONLY. It is the same address, spelled differently so that we can tell them apart."""
 WILDCARDS: Final = (ANY, ANY6, ANY_OF_BOTH)
 MAPPED_PREFIX: Final = "::ffff:"
 BROADCAST: Final = "255.255.255.255"
-_REPLICA: Final = re.compile(r"(?<=.)-[0-9]+$")
-_MULTICAST: Final = range(224, 240)
+_REPLICA_SUFFIX: Final = re.compile(r"(?<=.)-[0-9]+$")
+_MULTICAST_FIRST_BYTES: Final = range(224, 240)
 _FIRST_ADDRESS: Final = 10 << 24
-_ADDRESSES: Final = 1 << 24
+_ADDRESS_COUNT: Final = 1 << 24
 
 
 class HostNames:
@@ -29,23 +34,24 @@ class HostNames:
     def __init__(self, peers: Iterable[str]) -> None:
         self.address_of: dict[str, str] = {}
         self.peer_at: dict[str, str] = {}
-        self._lookups: Counter[str] = Counter()
+        self._lookup_counts: Counter[str] = Counter()
         for peer in sorted(peers):
             number = int.from_bytes(hashlib.sha256(peer.encode()).digest()[:3], "big")
-            while number % 256 in {0, 255} or _dotted(number) in self.peer_at:
-                number = (number + 1) % _ADDRESSES
-            self.address_of[peer] = _dotted(number)
-            self.peer_at[_dotted(number)] = peer
+            # Skip collisions, and addresses that end in .0 or .255.
+            while number % 256 in {0, 255} or _peer_address(number) in self.peer_at:
+                number = (number + 1) % _ADDRESS_COUNT
+            self.address_of[peer] = _peer_address(number)
+            self.peer_at[_peer_address(number)] = peer
 
     def resolve(self, host: str) -> list[str]:
-        """Return the addresses of a name; none if it is unknown. An IPv4 address is returned unchanged.
+        """Return the addresses of a name, or [] if it is unknown. An IPv4 address resolves to itself.
 
-        `api` has the addresses of the replicas `api-1`, `api-2` and so on. As with round-robin DNS, each lookup begins with the
-        next one (ruling SV6).
+        A service name such as `api` resolves to its replicas `api-1`, `api-2` and so on. As with
+        round-robin DNS, each lookup rotates the list by one.
         """
         addresses = self._addresses(host)
-        first = self._lookups[host] % (len(addresses) or 1)
-        self._lookups[host] += 1
+        first = self._lookup_counts[host] % (len(addresses) or 1)
+        self._lookup_counts[host] += 1
         return addresses[first:] + addresses[:first]
 
     def knows(self, host: str) -> bool:
@@ -60,13 +66,15 @@ class HostNames:
         name = host.lower()
         if name == "localhost":
             return [LOOPBACK]
-        own = [address for peer, address in self.address_of.items() if peer.lower() == name]
-        return own[:1] or [address for peer, address in self.address_of.items() if service_of(peer).lower() == name]
+        for peer, address in self.address_of.items():
+            if peer.lower() == name:
+                return [address]
+        return [address for peer, address in self.address_of.items() if service_of(peer).lower() == name]
 
 
 def service_of(peer: str) -> str:
     """Return the name of a peer without the number of a replica: `api` for `api-2`."""
-    return _REPLICA.sub("", peer)
+    return _REPLICA_SUFFIX.sub("", peer)
 
 
 def is_address(host: str) -> bool:
@@ -79,7 +87,9 @@ def is_address(host: str) -> bool:
 
 def as_ipv6(address: str) -> str:
     """Return an address as an IPv6 socket shows it."""
-    return ANY_OF_BOTH if address in {ANY, ANY6} else address if ":" in address else MAPPED_PREFIX + address
+    if address in {ANY, ANY6}:
+        return ANY_OF_BOTH
+    return address if ":" in address else MAPPED_PREFIX + address
 
 
 def is_loopback(address: str) -> bool:
@@ -98,8 +108,8 @@ def overlap(first: str, second: str) -> bool:
 
 
 def is_multicast(address: str) -> bool:
-    """Return whether `address` is that of a multicast group."""
-    return ":" not in address and int(address.partition(".")[0]) in _MULTICAST
+    """Return whether `address` is an IPv4 multicast address."""
+    return ":" not in address and int(address.partition(".")[0]) in _MULTICAST_FIRST_BYTES
 
 
 def is_to_all(address: str) -> bool:
@@ -117,5 +127,5 @@ def unpack_address(data: bytes) -> str:
     return ".".join(map(str, data[:ADDRESS_LENGTH]))
 
 
-def _dotted(number: int) -> str:
+def _peer_address(number: int) -> str:
     return unpack_address((_FIRST_ADDRESS + number).to_bytes(ADDRESS_LENGTH, "big"))

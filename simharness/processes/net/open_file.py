@@ -1,4 +1,8 @@
-"""An open file of a simulated kernel, and its readiness."""
+"""The base class of what a simulated file descriptor refers to, such as a socket or a pipe.
+
+Python programs and traced executables share it. No method blocks: the simulated kernel checks
+`readiness`, and suspends the calling thread until the file is ready.
+"""
 
 import errno
 from typing import Final
@@ -8,22 +12,24 @@ from simharness.processes.net.multicast import MulticastGroups
 from simharness.processes.net.socket_options import pair_of, set_option, value_of
 from simharness.processes.net.tcp_options import SECOND
 
-READABLE: Final = 0x001
-URGENT: Final = 0x002
-WRITABLE: Final = 0x004
-FAILED: Final = 0x008
-HUNG_UP: Final = 0x010
-INVALID: Final = 0x020
-ENDED: Final = 0x2000
-"""Readiness flags of descriptors, with the values of EPOLLIN, EPOLLPRI, EPOLLOUT, EPOLLERR, EPOLLHUP, POLLNVAL, EPOLLRDHUP."""
+# Readiness flags, with the values that Linux uses.
+READABLE: Final = 0x001  # EPOLLIN
+URGENT: Final = 0x002  # EPOLLPRI
+WRITABLE: Final = 0x004  # EPOLLOUT
+FAILED: Final = 0x008  # EPOLLERR
+HUNG_UP: Final = 0x010  # EPOLLHUP
+INVALID: Final = 0x020  # POLLNVAL
+ENDED: Final = 0x2000  # EPOLLRDHUP
+
 _TIMEOUTS: Final = {"SO_RCVTIMEO": READABLE, "SO_SNDTIMEO": WRITABLE}
 
 
 class OpenFile:
-    """An open file. One or several descriptors refer to it."""
+    """An open file description. Subclasses implement `readiness`, and the operations that they support."""
 
     def __init__(self) -> None:
         self.references = 0
+        """The reference count. The simulated kernel maintains it, and calls `close` when it drops to 0."""
         self.is_blocking = True
         self.options: dict[str, int | bytes] = {}
         """The socket options that the program has set, by name."""
@@ -31,7 +37,7 @@ class OpenFile:
         """How long a blocking call waits for `READABLE` or `WRITABLE` (SO_RCVTIMEO, SO_SNDTIMEO); 0 for no limit."""
 
     def set_option(self, name: str, value: int | bytes, groups: MulticastGroups) -> None:
-        """Set a socket option. `groups` are those of the machine.
+        """Set a socket option. Multicast options change `groups`, the memberships of the machine.
 
         Raises:
             OSError: If Linux refuses the value.
@@ -43,7 +49,7 @@ class OpenFile:
         self.apply_options()
 
     def apply_options(self) -> None:
-        """Let a change of `options` take effect."""
+        """React to a change of `options`. Subclasses override this hook."""
 
     def option(self, name: str) -> int | bytes:
         """Return the value of a socket option."""
@@ -58,11 +64,14 @@ class OpenFile:
         return 0
 
     def progress(self) -> tuple[int, int] | None:
-        """Return two numbers that change when data arrives, and when room is freed. None if the file does not count that."""
+        """Return two counters for edge-triggered epoll, or None if the file keeps none.
+
+        The first changes when data arrives, and the second when space is freed for writing.
+        """
         return None
 
     def is_quiet(self) -> bool:
-        """Tell quickly that a reader has nothing to learn from `readiness`. False if in doubt."""
+        """Return True only if there is certainly no data, EOF or error. This is cheaper than `readiness`."""
         return False
 
     def readiness(self) -> int:

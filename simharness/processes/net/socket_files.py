@@ -1,4 +1,9 @@
-"""Open sockets of a machine: the state of each descriptor, on the simulated network."""
+"""TCP and UDP sockets with the semantics of Linux, on top of the simulated network `Stack`.
+
+These classes hold the state behind a descriptor, and decide which errno a call gets. Python programs
+reach them through `program/guest/sockets.py`, and executables through `tracer/calls/sockets.py`.
+No method blocks: an operation that would block raises EAGAIN, and the caller waits for `readiness`.
+"""
 
 import _socket as real
 import errno
@@ -80,31 +85,32 @@ class InternetSocket(OpenFile):
         return 0
 
     def set_option(self, name: str, value: int | bytes, groups: MulticastGroups) -> None:
-        """Set an option, unless it is one of another protocol."""
-        is_foreign = (
-            self.family != real.AF_INET6
-            if name.startswith("IPV6_")
-            else name.startswith("TCP_") and not isinstance(self, StreamSocket)
-        )
-        if is_foreign:
+        """Set an option. Options of another protocol fail with ENOPROTOOPT."""
+        if name.startswith("IPV6_") and self.family != real.AF_INET6:
+            raise failure(errno.ENOPROTOOPT)
+        if name.startswith("TCP_") and not isinstance(self, StreamSocket):
             raise failure(errno.ENOPROTOOPT)
         super().set_option(name, value, groups)
 
     def option(self, name: str) -> int | bytes:
-        """Return the value of an option, also of one that describes the socket."""
-        if name == "SO_ERROR":
-            return self.take_error()
+        """Return the value of an option, including read-only options such as SO_TYPE."""
         is_stream = isinstance(self, StreamSocket)
-        return {
-            "SO_TYPE": int(real.SOCK_STREAM if is_stream else real.SOCK_DGRAM),
-            "SO_DOMAIN": self.family,
-            "SO_PROTOCOL": 0
-            if self.family == real.AF_UNIX
-            else int(real.IPPROTO_TCP if is_stream else real.IPPROTO_UDP),
-            "SO_ACCEPTCONN": int(isinstance(self, StreamSocket) and self.listener is not None),
-        }.get(name, super().option(name))
+        match name:
+            case "SO_ERROR":
+                return self.take_error()
+            case "SO_TYPE":
+                return int(real.SOCK_STREAM if is_stream else real.SOCK_DGRAM)
+            case "SO_DOMAIN":
+                return self.family
+            case "SO_PROTOCOL" if self.family == real.AF_UNIX:
+                return 0
+            case "SO_PROTOCOL":
+                return int(real.IPPROTO_TCP if is_stream else real.IPPROTO_UDP)
+            case "SO_ACCEPTCONN":
+                return int(isinstance(self, StreamSocket) and self.listener is not None)
+        return super().option(name)
 
-    def _bound(self) -> Endpoint:
+    def _ensure_bound(self) -> Endpoint:
         if self._binding is None:
             self.bind(UNBOUND)
         return self.local
@@ -118,41 +124,43 @@ class InternetSocket(OpenFile):
 
 
 class StreamSocket(InternetSocket):
-    """A TCP socket: new, listening or connected."""
+    """A TCP socket. The Unix stream sockets of Python programs are built on it too.
+
+    A new socket has neither a `listener` nor a `connection`, and no socket has both. Connecting takes
+    two steps: `connect` starts the handshake, and `finish_connect` collects its result. After each
+    change to the connection, the stack must be notified, so that it sends the resulting segments.
+    """
 
     def __init__(self, stack: Stack, connection: Connection | None = None) -> None:
         super().__init__(stack, stack.tcp_ports)
         self.connection = connection
         self.listener: Listener | None = None
         self.is_connect_pending = False
-        """Whether no call of `connect` has yet told how the last attempt ended. Reading SO_ERROR does not count."""
-        self._reads_no_more = False
+        """True from `connect` until `finish_connect` has reported the result. Reading SO_ERROR does not clear it."""
+        self._is_read_shut_down = False
         self._forwarded_from: str | None = None
-        """The address of this machine that the program has connected to, if the connection goes to another machine."""
+        """The local address that the program connected to, if that port is forwarded to another machine."""
 
     @property
     def local(self) -> Endpoint:
         """The socket's own address."""
-        return super().local if self.connection is None else self._shown(self.connection.local)
+        return super().local if self.connection is None else self._as_seen_by_program(self.connection.local)
 
     @property
     def remote(self) -> Endpoint:
         """The address of the other side."""
         if self.connection is None or self.connection.state is not TcpState.OPEN:
             raise failure(errno.ENOTCONN)
-        return self._shown(self.connection.remote)
+        return self._as_seen_by_program(self.connection.remote)
 
-    def _shown(self, end: Endpoint) -> Endpoint:
+    def _as_seen_by_program(self, end: Endpoint) -> Endpoint:
         """Return an end of the connection as the program sees it."""
         return end if self._forwarded_from is None else Endpoint(self._forwarded_from, end.port)
 
     def bind(self, local: Endpoint) -> None:
-        """Bind to a port. One that an earlier connection still has needs SO_REUSEADDR."""
-        if (
-            local.port
-            and not (self.options.get("SO_REUSEADDR") or self._shares_port())
-            and self.stack.is_port_busy(local)
-        ):
+        """Bind to a port. If a connection still uses the port, this needs SO_REUSEADDR or SO_REUSEPORT."""
+        may_reuse = bool(self.options.get("SO_REUSEADDR")) or self._shares_port()
+        if local.port and not may_reuse and self.stack.is_port_busy(local):
             raise failure(errno.EADDRINUSE)
         super().bind(local)
 
@@ -178,7 +186,7 @@ class StreamSocket(InternetSocket):
 
     def is_quiet(self) -> bool:
         """Tell whether the connection is idle, as most connections of a server are."""
-        return self.connection is not None and not self._reads_no_more and self.connection.is_quiet()
+        return self.connection is not None and not self._is_read_shut_down and self.connection.is_quiet()
 
     def readiness(self) -> int:
         """Return the readiness flags, as Linux reports them."""
@@ -192,7 +200,7 @@ class StreamSocket(InternetSocket):
         if connection.state is TcpState.CLOSED:
             return READABLE | WRITABLE | ENDED | HUNG_UP | (FAILED if connection.error else 0)
         flags = READABLE if connection.unread else 0
-        if connection.ended or self._reads_no_more:
+        if connection.fin_received or self._is_read_shut_down:
             flags |= READABLE | ENDED | (0 if connection.can_write else HUNG_UP)
         if connection.has_room or not connection.can_write:
             flags |= WRITABLE
@@ -203,7 +211,7 @@ class StreamSocket(InternetSocket):
         if self.connection is not None:
             raise failure(errno.EINVAL)
         if self.listener is None:
-            self.listener = self.stack.listen(self._bound(), backlog)
+            self.listener = self.stack.listen(self._ensure_bound(), backlog)
         self.listener.backlog = max(backlog, 0)
 
     def accept(self) -> Self:
@@ -230,16 +238,17 @@ class StreamSocket(InternetSocket):
         if self.listener is not None or self.connection is not None:
             raise failure(errno.EISCONN)
         remote = _destination(remote)
-        self.connection = self.stack.connect(self._bound(), remote)
+        self.connection = self.stack.connect(self._ensure_bound(), remote)
         self._forwarded_from = None if self.connection.remote == remote else remote.address
         self.is_connect_pending = True
         self.apply_options()
         self.stack.on_change()
 
     def finish_connect(self) -> int:
-        """Return how the pending attempt has ended: 0, an errno, or EALREADY if it goes on. After a failure the socket is new.
+        """Return the result of the pending `connect`: 0, an errno, or EALREADY while it is in progress.
 
-        So on Linux a second non-blocking `connect` returns 0 or the error of the first, and only a third one EISCONN.
+        After a failure, the socket can connect again. As on Linux, a second non-blocking `connect`
+        returns the result of the first call, and only a third call fails with EISCONN.
         """
         connection = self.connection
         if connection is not None and connection.state is TcpState.CONNECTING:
@@ -247,8 +256,9 @@ class StreamSocket(InternetSocket):
         self.is_connect_pending = False
         if connection is not None and connection.state is not TcpState.CLOSED:
             return 0
-        error, self.connection = self.take_error(), None
-        return error or errno.ECONNABORTED  # the program has taken the error, or another thread has
+        error = self.take_error()
+        self.connection = None
+        return error or errno.ECONNABORTED  # SO_ERROR or another thread may have consumed the error
 
     def take_error(self) -> int:
         """Return the pending errno and clear it (SO_ERROR)."""
@@ -256,32 +266,32 @@ class StreamSocket(InternetSocket):
 
     def read(self, size: int, *, keep: bool = False) -> bytes:
         """Return received bytes. They stay in the buffer if `keep` is true. An empty result means the end of the stream."""
-        connection = self._connected()
+        connection = self._require_connection()
         if not connection.unread:
-            if connection.ended:  # the end of the stream came before any error
+            if connection.fin_received:  # the end of the stream came before any error
                 return b""
             error = connection.take_error()
             if error:
                 raise failure(error)
-            if connection.state is TcpState.OPEN and not self._reads_no_more:
+            if connection.state is TcpState.OPEN and not self._is_read_shut_down:
                 raise failure(errno.EAGAIN)
             return b""
         if keep:
             return connection.peek(size)
         data = connection.read(size)
-        self._changed(connection)
+        self._notify_stack(connection)
         return data
 
     def write(self, data: memoryview) -> int:
         """Send bytes, and return how many fitted into the buffer."""
-        connection = self._connected()
+        connection = self._require_connection()
         error = connection.take_error()
         if error or not connection.can_write:
             raise failure(error or errno.EPIPE)
         count = connection.write(data)
         if data and not count:
             raise failure(errno.EAGAIN)
-        self._changed(connection)
+        self._notify_stack(connection)
         return count
 
     def shut_down(self, *, reading: bool, writing: bool) -> None:
@@ -289,13 +299,13 @@ class StreamSocket(InternetSocket):
         if self.listener is not None and reading:
             self._stop_listening()
             return
-        connection = self._connected()
+        connection = self._require_connection()
         if connection.state is TcpState.CLOSED and self.family != real.AF_UNIX:
             raise failure(errno.ENOTCONN)
-        self._reads_no_more |= reading
+        self._is_read_shut_down |= reading
         if writing:
             connection.finish()
-        self._changed(connection)
+        self._notify_stack(connection)
 
     def close(self) -> None:
         """Close the connection. Bytes that were already written still arrive."""
@@ -303,11 +313,11 @@ class StreamSocket(InternetSocket):
             self._stop_listening()
         if self.connection is not None:
             self.connection.close(discard=self.linger_seconds() == 0)
-            self._changed(self.connection)
+            self._notify_stack(self.connection)
         super().close()
 
     def linger_seconds(self) -> int | None:
-        """Return how long closing waits for data to be acknowledged (SO_LINGER). With 0 it resets the connection."""
+        """Return the SO_LINGER timeout, or None if it is off. With 0, closing resets the connection."""
         is_on, seconds = pair_of(self.options, "SO_LINGER")
         return seconds if is_on else None
 
@@ -316,12 +326,12 @@ class StreamSocket(InternetSocket):
         self.stack.close_listener(self.listener)
         self.listener = None
 
-    def _connected(self) -> Connection:
+    def _require_connection(self) -> Connection:
         if self.connection is None or self.connection.state is TcpState.CONNECTING:
             raise failure(errno.ENOTCONN)
         return self.connection
 
-    def _changed(self, connection: Connection) -> None:
+    def _notify_stack(self, connection: Connection) -> None:
         self.stack.update(connection)
         self.stack.on_change()
 
@@ -336,7 +346,7 @@ class DatagramSocket(InternetSocket):
 
     @property
     def local(self) -> Endpoint:
-        """The socket's own address. The C library connects a socket only to learn it."""
+        """The local address. Connecting resolves a wildcard, which libc uses to find its source address."""
         bound = super().local
         if self._remote is None or bound.address not in WILDCARDS:
             return bound
@@ -372,17 +382,21 @@ class DatagramSocket(InternetSocket):
 
     def unread(self) -> int:
         """Return the size of the oldest datagram."""
-        return len(self._port.waiting[0][0]) if self._port is not None and self._port.waiting else 0
+        if self._port is None or not self._port.waiting:
+            return 0
+        data, _sender = self._port.waiting[0]
+        return len(data)
 
     def port(self) -> DatagramPort:
         """Return the socket's port. It is bound now if it has none."""
-        self._bound()
+        self._ensure_bound()
         assert self._port is not None
         return self._port
 
     def connect(self, remote: Endpoint | None) -> None:
         """Send only to `remote`, and receive only from it. None removes this restriction."""
-        self._remote = self.port().remote = None if remote is None else _destination(remote)
+        self._remote = None if remote is None else _destination(remote)
+        self.port().remote = self._remote
 
     def receive(self, *, keep: bool = False) -> tuple[bytes, Endpoint]:
         """Return the oldest datagram and its sender."""

@@ -1,4 +1,14 @@
-"""The options of sockets. An option that no table here names is refused (ruling NW2)."""
+"""Validate and store socket options, for the simulated `setsockopt` and `getsockopt`.
+
+`name_of` turns the numbers of a call into a name such as "SO_LINGER", which the other functions take.
+An option that can be set is in one of three tables:
+
+- `SIMULATED` options work as on Linux.
+- `UNOBSERVABLE` options are only stored, because what they control never happens in this network.
+- `ONLY_DEFAULT` options accept no value but their default.
+
+Any other option is refused rather than silently ignored.
+"""
 
 import _socket as real
 import errno
@@ -10,7 +20,7 @@ from simharness.processes.net.multicast import MulticastGroups
 from simharness.processes.net.names import pack_address
 from simharness.processes.net.tcp_options import SECOND, TcpOptions
 
-_PREFIXES: Final = {
+_LEVEL_BY_PREFIX: Final = {
     "SO_": real.SOL_SOCKET,
     "TCP_": real.IPPROTO_TCP,
     "IP_": real.IPPROTO_IP,
@@ -20,7 +30,7 @@ _UNNAMED: Final = {"IP_RECVERR": 11, "IPV6_RECVERR": 25}
 """Numbers on Linux that not every Python has a name for."""
 _MAX_BUFFER: Final = 212_992
 _MIN_BUFFERS: Final = {"SO_SNDBUF": 4_608, "SO_RCVBUF": 2_304}
-_RANGES: Final = {
+_VALID_RANGES: Final = {
     **dict.fromkeys(("TCP_KEEPIDLE", "TCP_KEEPINTVL"), range(1, 32_768)),
     "TCP_KEEPCNT": range(1, 128),
     "TCP_USER_TIMEOUT": range(1 << 31),
@@ -36,17 +46,20 @@ _INT: Final = struct.Struct("i")
 _MEMBERSHIPS: Final = ("IP_ADD_MEMBERSHIP", "IP_DROP_MEMBERSHIP")
 
 SIMULATED: Final = (
-    *(
-        "SO_REUSEADDR",
-        "SO_REUSEPORT",
-        "SO_BROADCAST",
-        "SO_KEEPALIVE",
-        "TCP_NODELAY",
-        "TCP_CORK",
-        "IPV6_V6ONLY",
-        "IPV6_RECVPKTINFO",
-    ),
-    *("IP_MULTICAST_LOOP", "IP_MULTICAST_IF", *_MEMBERSHIPS, *_MIN_BUFFERS, *_RANGES, *_STRUCTS),
+    "SO_REUSEADDR",
+    "SO_REUSEPORT",
+    "SO_BROADCAST",
+    "SO_KEEPALIVE",
+    "TCP_NODELAY",
+    "TCP_CORK",
+    "IPV6_V6ONLY",
+    "IPV6_RECVPKTINFO",
+    "IP_MULTICAST_LOOP",
+    "IP_MULTICAST_IF",
+    *_MEMBERSHIPS,
+    *_MIN_BUFFERS,
+    *_VALID_RANGES,
+    *_STRUCTS,
 )
 UNOBSERVABLE: Final = {
     "no router is between two machines": ("IP_TTL", "IPV6_UNICAST_HOPS"),
@@ -55,20 +68,32 @@ UNOBSERVABLE: Final = {
     "no acknowledgement is delayed": ("TCP_QUICKACK",),
     "urgent data is refused": ("SO_OOBINLINE",),
     "an IPv6 group is refused as an address": (
-        *("IPV6_JOIN_GROUP", "IPV6_LEAVE_GROUP", "IPV6_MULTICAST_IF", "IPV6_MULTICAST_HOPS", "IPV6_MULTICAST_LOOP"),
+        "IPV6_JOIN_GROUP",
+        "IPV6_LEAVE_GROUP",
+        "IPV6_MULTICAST_IF",
+        "IPV6_MULTICAST_HOPS",
+        "IPV6_MULTICAST_LOOP",
     ),
 }
-"""Options without an effect in this network, by the reason. docs/reference/programs.md has the same table."""
+"""Grouped by the reason why they have no effect. docs/reference/programs.md has the same table."""
 ONLY_DEFAULT: Final = {"TCP_DEFER_ACCEPT": 0, "TCP_LINGER2": 60, "TCP_SYNCNT": 6, "TCP_WINDOW_CLAMP": 0}
-"""Options that cannot be changed. Celery's client of AMQP reads each option of TCP, and sets it to the same value."""
-_STORED: Final = (*[name for names in UNOBSERVABLE.values() for name in names], *ONLY_DEFAULT)
+"""These are needed because Celery's AMQP client reads each TCP option and writes the same value back."""
+_ONLY_STORED: Final = (*[name for names in UNOBSERVABLE.values() for name in names], *ONLY_DEFAULT)
+_READ_ONLY: Final = ("SO_TYPE", "SO_ERROR", "SO_ACCEPTCONN", "SO_DOMAIN", "SO_PROTOCOL")
 
-_NAMES: Final = {
-    (int(level), number): name
-    for name in (*SIMULATED, *_STORED, "SO_TYPE", "SO_ERROR", "SO_ACCEPTCONN", "SO_DOMAIN", "SO_PROTOCOL")
-    for prefix, level in _PREFIXES.items()
-    if name.startswith(prefix) and (number := getattr(real, name, _UNNAMED.get(name))) is not None
-}
+
+def _index_names() -> dict[tuple[int, int], str]:
+    """Map (level, number) to the name of each supported option that this platform defines."""
+    names = {}
+    for name in (*SIMULATED, *_ONLY_STORED, *_READ_ONLY):
+        number = getattr(real, name, _UNNAMED.get(name))
+        if number is not None:
+            prefix = name.partition("_")[0] + "_"
+            names[int(_LEVEL_BY_PREFIX[prefix]), number] = name
+    return names
+
+
+_NAMES: Final = _index_names()
 _DEFAULTS: Final[dict[str, int | bytes]] = {
     **dict.fromkeys(_MIN_BUFFERS, _MAX_BUFFER),
     **{name: bytes(layout.size) for name, layout in _STRUCTS.items()},
@@ -100,34 +125,36 @@ def name_of(level: int, option: int, value: int | bytes | None = None) -> str:
     """
     name = _NAMES.get((level, option))
     if name is None:
-        prefixes = tuple([prefix for prefix, number in _PREFIXES.items() if number == level])
-        known = [name for name in dir(real) if name.startswith(prefixes) and getattr(real, name) == option]
-        text = known[0] if known else f"{option} of level {level}"
+        prefixes = tuple([prefix for prefix, number in _LEVEL_BY_PREFIX.items() if number == level])
+        matching_names = [name for name in dir(real) if name.startswith(prefixes) and getattr(real, name) == option]
+        text = matching_names[0] if matching_names else f"{option} of level {level}"
         raise UnknownOptionError(text)
-    if name in ONLY_DEFAULT and value is not None and _number(value) != ONLY_DEFAULT[name]:
+    if name in ONLY_DEFAULT and value is not None and _as_int(value) != ONLY_DEFAULT[name]:
         raise UnknownOptionError(name)
     return name
 
 
 def set_option(socket: object, options: OptionValues, name: str, value: int | bytes, groups: MulticastGroups) -> None:
-    """Set an option of a socket, whose machine has these `groups`.
+    """Store an option in `options`, or apply a multicast membership of `socket` to `groups`.
 
     Raises:
         OSError: If Linux refuses the value, or ENOPROTOOPT if the option can only be read.
     """
     if name not in (*_MEMBERSHIPS, "IP_MULTICAST_IF"):
-        options[name] = _checked(name, value)
+        options[name] = _validate_value(name, value)
         return
     request = _INT.pack(value) if isinstance(value, int) else value
     if name in _MEMBERSHIPS:
         groups.change(socket, request, joins=name == "IP_ADD_MEMBERSHIP")
-    else:
-        options[name] = pack_address(groups.interface_of(request, errno.EADDRNOTAVAIL)) if any(request) else 0
+    elif any(request):
+        options[name] = pack_address(groups.interface_of(request, errno.EADDRNOTAVAIL))
+    else:  # all zeros select the default interface
+        options[name] = 0
 
 
-def _checked(name: str, value: int | bytes) -> int | bytes:
+def _validate_value(name: str, value: int | bytes) -> int | bytes:
     """Return the value that Linux stores for an option."""
-    if name in _STORED:
+    if name in _ONLY_STORED:
         return value
     if name not in SIMULATED:
         raise failure(errno.ENOPROTOOPT)
@@ -135,14 +162,16 @@ def _checked(name: str, value: int | bytes) -> int | bytes:
         if isinstance(value, int) or len(value) < _STRUCTS[name].size:
             raise failure(errno.EINVAL)
         return value[: _STRUCTS[name].size]
-    number = _number(value)
-    if name in _RANGES and number not in _RANGES[name]:
+    number = _as_int(value)
+    if name in _VALID_RANGES and number not in _VALID_RANGES[name]:
         raise failure(errno.EINVAL)
-    # Linux doubles the size of a buffer, to have room for its own data.
-    return max(2 * min(number, _MAX_BUFFER), _MIN_BUFFERS[name]) if name in _MIN_BUFFERS else number
+    if name in _MIN_BUFFERS:
+        # Linux doubles the requested size, to leave room for its bookkeeping.
+        return max(2 * min(number, _MAX_BUFFER), _MIN_BUFFERS[name])
+    return number
 
 
-def _number(value: int | bytes) -> int:
+def _as_int(value: int | bytes) -> int:
     return int(value if isinstance(value, int) else _INT.unpack_from(value.ljust(_INT.size, b"\0"))[0])
 
 
@@ -152,7 +181,7 @@ def value_of(options: OptionValues, name: str) -> int | bytes:
 
 
 def pair_of(options: OptionValues, name: str) -> tuple[int, ...]:
-    """Return the two numbers of a timeout or of SO_LINGER."""
+    """Return (seconds, microseconds) for a timeout, or (is on, seconds) for SO_LINGER."""
     return _STRUCTS[name].unpack(bytes(value_of(options, name)))
 
 

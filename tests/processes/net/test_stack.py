@@ -24,7 +24,7 @@ def exchange(link: Link, there: bytes, back: bytes, options: TcpOptions | None =
     stacks = link.stacks
     senders = [Sender(stacks["a"], client, there), Sender(stacks["b"], server, back)]
     arrived, returned = bytearray(), bytearray()
-    while not (client.ended and server.ended and not client.unread and not server.unread):
+    while not (client.fin_received and server.fin_received and not client.unread and not server.unread):
         for sender in senders:
             sender.go_on()
         drain(stacks["b"], server, arrived)
@@ -171,7 +171,7 @@ def test_the_end_of_a_process_closes_its_connections(unread: bytes, error: int) 
     link.run()
     link.stacks["b"].process_ended()
     link.run()
-    assert (client.ended, client.take_error()) == (not error, error)
+    assert (client.fin_received, client.take_error()) == (not error, error)
     refused = link.connect()
     link.run()
     assert refused.take_error() == errno.ECONNREFUSED
@@ -185,13 +185,13 @@ def test_half_of_a_connection_can_be_closed() -> None:
     client.write(b"question")
     client.finish()
     link.stacks["a"].update(client)
-    link.run(lambda: server.ended)
+    link.run(lambda: server.fin_received)
     assert server.read(100) == b"question"
     server.write(b"answer")
     server.close()
     link.stacks["b"].update(server)
     link.run()
-    assert (client.read(100), client.ended, client.error) == (b"answer", True, 0)
+    assert (client.read(100), client.fin_received, client.error) == (b"answer", True, 0)
 
 
 def test_a_full_receiver_stops_the_sender_until_it_reads() -> None:
@@ -205,7 +205,7 @@ def test_a_full_receiver_stops_the_sender_until_it_reads() -> None:
     drain(link.stacks["b"], server, arrived)
     link.collect()
     link.loss = 0
-    link.run(lambda: sender.go_on() or drain(link.stacks["b"], server, arrived) or server.ended)
+    link.run(lambda: sender.go_on() or drain(link.stacks["b"], server, arrived) or server.fin_received)
     assert len(arrived) == BUFFER * 2 + 1000
 
 
@@ -304,7 +304,7 @@ def test_loopback_takes_no_time_and_no_packets() -> None:
     assert far.unread == 100_000
     near.close()
     stack.update(near)
-    assert far.ended
+    assert far.fin_received
     assert (stack.take_outgoing(), stack.next_timer_ns()) == ([], None)
 
 
