@@ -194,9 +194,8 @@ def _apply_opcode(name: str, argument: Any, operands: list[Any]) -> Any:
         # Keep only the name. STACK_GLOBAL pops the module and the name, while GLOBAL has "module name".
         return _Object(operands[1:] or [argument.rpartition(" ")[2]])
     if operands and isinstance(operands[0], _Object):  # a call, or BUILD
-        return _Object(
-            [*operands[0], *operands[1:]][: _MAX_OBJECT_ARGUMENTS + 2]
-        )  # one more than is shown, for the ellipsis
+        # Keep the name, and one more argument than is shown, for the ellipsis.
+        return _Object([*operands[0], *operands[1:]][: _MAX_OBJECT_ARGUMENTS + 2])
     return _Object(operands) if operands else argument
 
 

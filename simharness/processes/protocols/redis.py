@@ -198,9 +198,8 @@ def _command_text(name: str, arguments: list[Any], describe: Describe) -> str:
     if name not in _SCRIPTS:
         return " ".join((name, *_format_items(arguments, describe)))
     keys = _find_keys(name, arguments)
-    script = (
-        [] if name.startswith("EVALSHA") else _format_items(arguments[:1], describe)
-    )  # a hash tells a reader nothing
+    # The hash of a script tells a reader nothing.
+    script = [] if name.startswith("EVALSHA") else _format_items(arguments[:1], describe)
     return " ".join(
         (name, *script, _format_value(keys, describe), *_format_items(arguments[2 + len(keys) :], describe))
     )
