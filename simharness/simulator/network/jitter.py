@@ -1,8 +1,13 @@
-"""Jitter without floats: a checked-in integer table that approximates the standard normal distribution (§5.2, §7.4)."""
+"""Approximately normal latency jitter, computed with integers only (§5.2, §7.4).
+
+Floating-point results can differ between platforms, which would make runs irreproducible. A `Link`
+therefore draws a random byte and uses it as an index into a table of normal quantiles.
+"""
 
 from typing import Final
 
-# Entry i is 1024 times the normal quantile of (i + 1/2) / 256, rounded; the table is antisymmetric, so jitter is symmetric.
+# Entry i is 1024 times the normal quantile of (i + 1/2) / 256, rounded; the table is antisymmetric,
+# so jitter is symmetric.
 # fmt: off
 TABLE: Final[tuple[int, ...]] = (
     -2955, -2581, -2391, -2260, -2157, -2073, -2000, -1937, -1880, -1828, -1781, -1737, -1696, -1658, -1622, -1587,
@@ -25,7 +30,11 @@ TABLE: Final[tuple[int, ...]] = (
 def sample_ns(index: int, stddev_ns: int) -> int:
     """Return the jitter of table entry `index` for one standard deviation, rounded to the nearest nanosecond.
 
-    Halves are rounded away from zero, so that the entries i and 255 - i add up to exactly zero. No sample exceeds 2.886 deviations.
+    Halves are rounded away from zero, so that the entries i and 255 - i add up to exactly zero. No
+    sample exceeds 2.886 deviations.
     """
     scaled = TABLE[index] * stddev_ns
-    return (scaled + 512) >> 10 if scaled >= 0 else -((512 - scaled) >> 10)
+    # Undo the table's scale: add half of 1024 to round, and shift by 10 bits to divide.
+    if scaled >= 0:
+        return (scaled + 512) >> 10
+    return -((-scaled + 512) >> 10)

@@ -1,4 +1,10 @@
-"""The notices that the network passes to the engine for recording (§4.7, §9.1). Their keys have the order of the event schema."""
+"""Constructors for notices, the network events that the engine records but hosts never see (§4.7).
+
+Links report on their connection cache: a *cold* link has no connection, and must be *dialled*.
+Relays report on their queue. `host_id` is the sending host, or None if the link starts at a relay.
+
+Keep the keys of each event in the order of the event schema (§9.1).
+"""
 
 from simharness.simulator.network.results import Notice
 
@@ -9,7 +15,7 @@ def dial_start(at_ns: int, host_id: str | None, source: str, target: str) -> Not
 
 
 def dial_outcome(at_ns: int, host_id: str | None, source: str, target: str) -> Notice:
-    """Return the notice that a dial succeeded; this is when its first message arrives (ruling N12)."""
+    """Return the notice that a dial succeeded; this is when its first message arrives."""
     return Notice(at_ns, host_id, "engine", {"kind": "DialOutcome", "from": source, "to": target, "warm": True})
 
 

@@ -1,10 +1,18 @@
-"""The answers of the network to the engine (§3.2)."""
+"""The values that the network returns to the engine (§3.2).
 
-from typing import Any, Literal, NamedTuple
+The network neither delivers nor records anything itself. A send returns `Arrive` or `Drop`, and a
+fault returns a `MutationEffect`. The engine then queues or cancels deliveries, and records the
+attached notices.
+"""
+
+from typing import Any, Final, Literal, NamedTuple
 
 import msgspec
 
 from simharness.simulator.scenario.links import NO_DELAY, Delay
+
+NO_MESSAGE_ID: Final = -1
+"""A message id that matches no message, for notices that can never be cancelled."""
 
 DropReason = Literal[
     "no_route",
@@ -23,12 +31,10 @@ LostReason = Literal["host_halted", "host_killed", "partition", "relay_down", "r
 
 
 class Notice(msgspec.Struct, gc=False):
-    """A network event that hosts do not see (§4.7): one future or past record of the bundle.
+    """A network event that is recorded, but that hosts do not see (§4.7).
 
-    If `at_ns` is in the future, the engine queues the notice and writes it at that time unless it was cancelled (ruling E3). Only
-    `CacheStateChange` may lie in the past (ruling V6). `relay_delta` changes the relay's running total of bytes when the notice is
-    written. The engine writes the new total as `enqueued_bytes` into `RelayEnqueue` and `RelayDequeue`: the notices with a `relay`
-    and without a reason.
+    The engine queues a future notice, and records it at `at_ns` unless a fault has cancelled it.
+    Only a `CacheStateChange` may lie in the past, because a link detects those changes lazily.
     """
 
     at_ns: int
@@ -36,14 +42,16 @@ class Notice(msgspec.Struct, gc=False):
     kind_tag: str
     event: dict[str, Any]
     relay: str | None = None
+    """The relay that reports the event, or None if a link does."""
     relay_delta: int = 0
+    """The change in the relay's queued bytes. The engine records the running total as `enqueued_bytes`."""
 
 
 class Arrive(msgspec.Struct, gc=False):
     """The message is on its way. `message_id` rises with every send accepted for routing.
 
-    `duplicate` is the result for the second copy of the message, if there was one (`DuplicateBurst`). The copy has a separate id,
-    notices and delay. It cannot be duplicated again.
+    `duplicate` is the result for the second copy of the message, if there was one (`DuplicateBurst`).
+    The copy has a separate id, notices and delay. It cannot be duplicated again.
     """
 
     at_ns: int
@@ -55,10 +63,10 @@ class Arrive(msgspec.Struct, gc=False):
 
 
 class Drop(msgspec.Struct, gc=False):
-    """The message was refused. If a relay has seen it, `message_id` can cancel the relay's notices; else it is -1."""
+    """The message will not arrive. It has an id only if it reaches a relay, whose notices may be cancelled."""
 
     reason: DropReason
-    message_id: int = -1
+    message_id: int = NO_MESSAGE_ID
     notices: tuple[Notice, ...] = ()
 
 
@@ -66,7 +74,7 @@ SendOutcome = Arrive | Drop
 
 
 class Dial(NamedTuple):
-    """A dial that a sender waits for until `until_ns`."""
+    """A connection attempt, which blocks the sender until `until_ns`."""
 
     until_ns: int
     succeeds: bool
@@ -84,14 +92,12 @@ class InvalidatedDelivery(NamedTuple):
 
 
 class MutationEffect(NamedTuple):
-    """The effect of a mutation on the network.
-
-    `invalidated` is sorted by (at_ns, message_id), which is queue-key order: the engine drops these deliveries and their
-    pending notices other than relay ones. `killed_messages` names every message whose pending *relay* notices are cancelled
-    too, and `relay_emptied` the relay whose running total becomes 0 (`RelayKill`).
-    """
+    """What the engine must cancel and record after the network has applied a mutation."""
 
     invalidated: tuple[InvalidatedDelivery, ...] = ()
+    """The deliveries to cancel, along with their pending link notices. Sorted by (time, id), like the queue."""
     notices: tuple[Notice, ...] = ()
     killed_messages: tuple[int, ...] = ()
+    """After a `RelayKill`, the ids of the messages whose pending relay notices are cancelled."""
     relay_emptied: str | None = None
+    """After a `RelayKill`, the relay whose count of queued bytes returns to 0."""

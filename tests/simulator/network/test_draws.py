@@ -103,7 +103,7 @@ def test_skipped_draws_are_made_when_first_needed(sends: int) -> None:
     network, eager = LinkNetwork(scenario()), Root(1).link("a", "b")
     for at_ns in range(sends):
         arrive(network.send("a", "b", 0, at_ns))
-    leg = network._named(LossBurst(at_ns=0, links=refs("a>b"), prob_ppm=0, duration_ns=0))[0]
+    leg = network._legs_named_by(LossBurst(at_ns=0, links=refs("a>b"), prob_ppm=0, duration_ns=0))[0]
     assert leg._stream is None
     draws = [eager.u32() for _ in range(3 * sends + 1)]
     network.apply_mutation(LossBurst(at_ns=50, links=refs("a>b"), prob_ppm=draws[-1] % 10**6, duration_ns=9), 50)

@@ -145,7 +145,7 @@ def test_only_peers_are_reachable(target: str) -> None:
 
 
 def _state(leg: Link) -> tuple[int, ...]:
-    return leg._last_send_ns, leg._last_arrive_ns, leg._wire_free_ns, leg._state, leg._since_ns
+    return leg._last_send_ns, leg._last_arrive_ns, leg._wire_free_ns, leg._cache_state, leg._last_dial_ns
 
 
 @pytest.mark.spec("§5.7", "Reachability")

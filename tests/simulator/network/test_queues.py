@@ -1,10 +1,10 @@
-"""Tail and Occupancy against plain lists, over arrivals in any order (rulings R1, R2)."""
+"""PortSchedule and Occupancy against plain lists, over arrivals in any order (rulings R1, R2)."""
 
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from simharness.simulator.network.queues import BufferedBytes, Tail
+from simharness.simulator.network.queues import BufferedBytes, PortSchedule
 
 STEPS = st.lists(st.tuples(st.integers(0, 3), st.integers(0, 20), st.integers(0, 9), st.integers(1, 9)), max_size=25)
 
@@ -13,16 +13,16 @@ STEPS = st.lists(st.tuples(st.integers(0, 3), st.integers(0, 20), st.integers(0,
 @given(steps=STEPS, probe=st.integers(0, 30))
 def test_tail_sees_the_latest_end_of_earlier_arrivals(steps: list[tuple[int, int, int, int]], probe: int) -> None:
     """A message waits for every slot whose message arrives no later, and for no other; slots given stay (ruling R1)."""
-    tail, slots, now = Tail(), [(0, 0)], 0
+    tail, slots, now = PortSchedule(), [(0, 0)], 0
     for gap, ahead, span, _ in steps:
         now += gap
         arrival = now + ahead
         seen = max(end for earlier, end in slots if earlier <= arrival)
-        assert tail.seen_from(arrival) == seen
+        assert tail.busy_until(arrival) == seen
         end = max(arrival, seen) + span
-        tail.give(arrival, end, now)
+        tail.reserve(arrival, end, now)
         slots.append((arrival, end))
-        assert tail.seen_from(now + probe) == max(end for earlier, end in slots if earlier <= now + probe)
+        assert tail.busy_until(now + probe) == max(end for earlier, end in slots if earlier <= now + probe)
 
 
 @settings(max_examples=80)
@@ -46,15 +46,15 @@ def test_past_entries_are_dropped(spread: int) -> None:
 
     Every message is told to wait for a slot that ends long after it came, so the last settled step goes on counting.
     """
-    tail, occupancy, given, longest = Tail(), BufferedBytes(), [(0, 0)], 0
+    tail, occupancy, given, longest = PortSchedule(), BufferedBytes(), [(0, 0)], 0
     for now in range(0, 9_000, 3):
         arrival = now + 500 + now * 7919 % spread
-        end = max(arrival, tail.seen_from(arrival)) + 2
-        tail.give(arrival, end, now)
+        end = max(arrival, tail.busy_until(arrival)) + 2
+        tail.reserve(arrival, end, now)
         given.append((arrival, end))
         occupancy.peak(arrival, arrival + 40)
         occupancy.add(arrival, arrival + 40, 5, now)
         longest = max(longest, len(tail._arrivals), len(occupancy._changes))
         recent = given[-1000:]
-        assert tail.seen_from(now) == max((end for earlier, end in recent if earlier <= now), default=0)
+        assert tail.busy_until(now) == max((end for earlier, end in recent if earlier <= now), default=0)
     assert longest < 2 * 2 * (500 + spread + 40) // 3 + 64
