@@ -1,1 +1,1 @@
-"""Virtual clock, scheduling queue, dispatch and actions (§4). It is independent of host kinds and systems."""
+"""The discrete-event loop, which knows no particular host kind or system (§4). Start with `engine.py`."""

@@ -1,4 +1,12 @@
-"""The calls and messages of a run, as the engines of `traced_engine` note them."""
+"""The trace of a run's messages and host calls, from which reports and diagrams are built.
+
+The engines in `traced_engine.py` fill a `CallTrace` during the run. Calls are identified by their
+index in `CallTrace.calls`. Messages stay encoded until they are shown, in one of two ways:
+
+- `decoded_content` decodes a self-contained message.
+- `read_messages` handles messages that only make sense together, such as the packets of a TCP
+  connection. It gives each message a `Reading`.
+"""
 
 import sys
 from collections.abc import Callable, Sequence
@@ -13,74 +21,83 @@ from simharness.simulator.scenario.scenario import Scenario
 from simharness.support.safe_repr import describe_exception, shown
 
 UNDECODABLE: Final = object()
-"""The content of a message that its codec refuses."""
+"""What `decoded_content` returns for a message that its codec cannot decode."""
 
 
 class HostCall(NamedTuple):
-    """A call of a host that had a cause or an effect."""
+    """A call into a host that handled a message or a timer, or that returned actions."""
 
     host: str
     at_ns: int
     after: tuple[int, ...]
-    """The calls that it directly follows: the one that sent its message or set its timer, and the previous one of its host."""
+    """Its causal predecessors: the call that sent its message or set its timer, and the host's previous call."""
 
 
 class Request(NamedTuple):
-    """A request of a protocol with a reader, and its outcome. Times of arrival are those of the acknowledgements of TCP."""
+    """A request in a protocol that we can parse, such as HTTP, together with its outcome.
+
+    Arrival times are taken from TCP acknowledgements.
+    """
 
     client: str
-    """Its sender. For a delivery of AMQP, that is the broker."""
+    """The sender. For an AMQP delivery, the sender is the broker."""
     server: str
     sent_at_ns: int
     text: str
     effect: RequestEffect
     reply: str = ""
-    """Empty if the server has sent none."""
+    """Empty if the server sent no reply."""
     is_error: bool = False
     transaction: int = 0
-    """The number of its transaction in the run, from 1 on; 0 outside of one."""
+    """Transactions are numbered from 1 within a run. 0 outside a transaction."""
     arrived_at_ns: int | None = None
     replied_at_ns: int | None = None
-    """When the reply arrived. If the request needs none, when the request arrived."""
+    """When the reply arrived or, if no reply is expected, when the request arrived."""
     closed: tuple[int, str] | None = None
-    """The time of the first end of its connection, and who has closed or reset it."""
+    """When the connection was first closed or reset, and by which side."""
     touches: tuple[str, ...] = ()
-    """The tables, rows, keys or paths that it reads or writes."""
+    """The tables, rows, keys or paths that the request reads or writes."""
     keeps_locks: bool = False
-    """Whether a transaction of SQL is open after it."""
+    """Whether the request leaves an SQL transaction open."""
     connection: int = 0
-    """The number of its connection, as in `Reading`."""
+    """See `Reading.connection`."""
 
     @property
     def end_ns(self) -> int | None:
-        """When its reply arrived, or else its connection ended; None if neither happened."""
-        return self.closed[0] if self.replied_at_ns is None and self.closed else self.replied_at_ns
+        """When the reply arrived or, failing that, the connection closed. None if neither happened."""
+        if self.replied_at_ns is None and self.closed:
+            closed_at_ns, _ = self.closed
+            return closed_at_ns
+        return self.replied_at_ns
 
     @property
     def has_failed(self) -> bool:
-        """Whether its reply is an error, or has not arrived."""
+        """Whether the reply is an error or never arrived."""
         return self.is_error or self.replied_at_ns is None
 
 
 class Reading(NamedTuple):
-    """The content of a message whose codec reads all messages of a run together."""
+    """What a message means in the context of the other messages on its connection."""
 
     source: str
     """The sending end of the connection, such as `a:55328`."""
     target: str
     text: str
     is_minor: bool = False
-    """Whether pictures leave it out: it carries no data, a part of a message that a later one completes, or a routine request."""
+    """Whether diagrams omit the message, because it is empty, an incomplete fragment or a routine request."""
     requests: tuple[Request, ...] | None = None
-    """The requests that it completes, or the failed attempt to connect that it begins. None outside of the known protocols."""
+    """The requests that the message completes, or the failed connection attempt that it begins.
+
+    None if the protocol is unknown.
+    """
     connection: int = 0
-    """The number of its TCP connection, from 1 on; 0 for a datagram."""
+    """TCP connections are numbered from 1 within a run. 0 for a datagram."""
     is_closing: bool = False
-    """Whether it closes or resets its connection."""
+    """Whether the message closes or resets its connection."""
 
 
 class Message(msgspec.Struct, gc=False):
-    """One message, from its sending to its arrival or loss."""
+    """One message and what became of it. The engine updates it until it is received or lost."""
 
     source: str
     target: str
@@ -93,28 +110,29 @@ class Message(msgspec.Struct, gc=False):
     ended_at_ns: int
     """The time of its arrival or loss."""
     stops: tuple[tuple[str, int], ...] = ()
-    """The relays on its way, with the times at which it entered and left them."""
+    """A (relay id, time) pair for the message's arrival at a relay, and another for its departure."""
     lost: str = ""
-    """The reason of its loss; empty if it was not lost."""
+    """Why the message was lost. Empty if it was not."""
     received_by: int | None = None
     """The call that received it; None if it was lost, or was still on its way at the end."""
     crashed_receiver: bool = False
     """Whether a disk fault crashed the receiver during that call."""
     reading: Reading | None = None
-    """Its content, if `read_messages` has found it."""
+    """Set by `read_messages` after the run, if the codec supports that."""
 
 
 class CallTrace:
     """The calls and messages of a run, in order.
 
     Args:
-        max_messages: Note no calls, and at most so many messages; a run with more has an empty trace. None: note everything.
+        max_messages: If set, only messages are traced, and a run that exceeds this number gets an
+            empty trace. With None, all messages and calls are traced.
     """
 
     def __init__(self, max_messages: int | None = None) -> None:
         self.max_messages = max_messages
         self.is_too_long = False
-        """Whether the run had more messages."""
+        """Whether the run exceeded `max_messages`."""
         self.calls: list[HostCall] = []
         self.messages: list[Message] = []
         self.call_of_record: dict[int, int] = {}
@@ -122,24 +140,34 @@ class CallTrace:
 
 
 def read_messages(messages: Sequence[Message], scenario: Scenario) -> Sequence[Message]:
-    """Set the `reading` of the messages whose codec has a method `read_messages`. Return all messages."""
+    """Fill in `Message.reading` wherever the codec has a `read_messages` method, and return `messages`."""
     configs = {peer.id: peer.kind_config for peer in scenario.peers}
-    # By class, not by kind: a program and an executable each receive only one direction of their connection.
-    for codec_class, codec in {type(message.kind.codec): message.kind.codec for message in messages}.items():
-        if hasattr(codec, "read_messages"):
-            of_class = [message for message in messages if type(message.kind.codec) is codec_class]
-            error = _guarded(codec.read_messages, of_class, configs)
-            for message in of_class if isinstance(error, str) else ():
-                message.reading = message.reading or Reading(message.source, message.target, error)
+    # Group by codec class rather than by host kind. When a Python program talks to an executable,
+    # each kind receives only one direction of the connection, but the codec needs both.
+    codecs_by_class = {type(message.kind.codec): message.kind.codec for message in messages}
+    for codec_class, codec in codecs_by_class.items():
+        if not hasattr(codec, "read_messages"):
+            continue
+        codec_messages = [message for message in messages if type(message.kind.codec) is codec_class]
+        error = _call_guarded(codec.read_messages, codec_messages, configs)
+        if isinstance(error, str):
+            for message in codec_messages:
+                if message.reading is None:
+                    message.reading = Reading(message.source, message.target, error)
     return messages
 
 
 def decoded_content(message: Message, peers: Sequence[str]) -> Any:
-    """Return the text of the codec's `describe`, or else the message as plain data. An error of the codec becomes text."""
-    return _guarded(_decoded, message.kind.codec, message.wire, peers)
+    """Decode a message for display.
+
+    Returns:
+        The result of the codec's `describe` if it has that method, otherwise the message as plain
+        data. `UNDECODABLE` if the codec rejects the bytes, and an error message if it crashes.
+    """
+    return _call_guarded(_decode_for_display, message.kind.codec, message.wire, peers)
 
 
-def _decoded(codec: Any, wire: Wire, peers: Sequence[str]) -> Any:
+def _decode_for_display(codec: Any, wire: Wire, peers: Sequence[str]) -> Any:
     try:
         decoded = codec.decode(wire)
     except ValueError:
@@ -148,13 +176,18 @@ def _decoded(codec: Any, wire: Wire, peers: Sequence[str]) -> Any:
         return codec.describe(decoded, peers)
     try:
         return msgspec.to_builtins(decoded, builtin_types=(bytes,), order="deterministic", enc_hook=shown)
-    except TypeError:  # keys of several types have no order
+    except TypeError:  # keys of mixed types cannot be sorted
         return shown(decoded)
 
 
-def _guarded(call: Callable[..., Any], *arguments: Any) -> Any:
-    """Call code of a codec that only shows messages. It must change neither the verdict nor the output of a command."""
-    stdout, sys.stdout = sys.stdout, sys.stderr  # `redirect_stdout` costs as much as the call
+def _call_guarded(call: Callable[..., Any], *arguments: Any) -> Any:
+    """Call a codec's display code, and return its result or a description of its exception.
+
+    Showing a message must not change a verdict or a command's output, so prints go to stderr.
+    """
+    # `contextlib.redirect_stdout` would cost as much as the call itself.
+    stdout = sys.stdout
+    sys.stdout = sys.stderr
     try:
         return call(*arguments)
     except (Exception, SystemExit) as error:  # noqa: BLE001  # code of the user

@@ -1,4 +1,15 @@
-"""The engine: takes entries from the queue, dispatches them, and processes actions (§4). Only a new entry advances the clock."""
+"""The discrete-event loop that runs a scenario (§4).
+
+`simulator/run.py` builds one `Engine` per run. The engine repeatedly pops the earliest entry from
+its queue, sets the virtual clock to that entry's time, and dispatches it. No time passes while a
+host runs. `queue.py` describes the entries and their order.
+
+A *peer* is a simulated machine, and its *host* is the code that runs there. A *mutation* is a
+fault, a repair or a command. It either has a fixed time or is *triggered* by an event.
+
+This module holds the loop and applies mutations. Calling hosts and carrying out their actions is
+the job of the base class, `HostRuntime`.
+"""
 
 from collections import Counter, deque
 from collections.abc import Mapping
@@ -14,7 +25,6 @@ from simharness.simulator.engine.peer_state import NEVER, DiskFaults, PeerState
 from simharness.simulator.engine.queue import (
     DELIVER,
     END,
-    ENVELOPE,
     FAILED,
     MACHINE_FAULTS,
     MUTATE,
@@ -26,11 +36,13 @@ from simharness.simulator.engine.queue import (
     TERMINATE,
     TICK,
     TIMER,
+    UNDECLARED,
     WAKE,
     QueueEntry,
     Tick,
     band,
     deliveries,
+    envelope_entry,
     mutations_in,
     start_entry,
 )
@@ -47,6 +59,7 @@ from simharness.simulator.hosts.host import (
     WorkerExited,
 )
 from simharness.simulator.hosts.kind import Kind
+from simharness.simulator.network.results import NO_MESSAGE_ID
 from simharness.simulator.process_formats.program_events import PROCESS_KINDS
 from simharness.simulator.rng.streams import Root
 from simharness.simulator.scenario.mutations import (
@@ -79,10 +92,10 @@ from simharness.support.interrupts import is_interrupt
 from simharness.support.process_state import rare_collections, side_effects_limited
 
 SAME_INSTANT_LIMIT: Final = 1_000_000
-"""Dispatches at one instant before a run counts as a zero-delay loop (ruling E20)."""
+"""Dispatches at one instant before a run counts as a zero-delay loop."""
 
-_LIMIT_CHECK_MASK: Final = 4095
-"""The length of the queue is checked once in 4096 dispatches."""
+_QUEUE_CHECK_INTERVAL: Final = 4096
+"""The number of dispatches between two checks of the queue's length."""
 
 
 def _envelope_of(mutation: WorkerExit | ProcessExit | ProcessSignal) -> HostMessage:
@@ -99,8 +112,14 @@ def _envelope_of(mutation: WorkerExit | ProcessExit | ProcessSignal) -> HostMess
 class Engine(HostRuntime):
     """One run of one scenario.
 
-    Drive it with `run()`, or step by step: `run_until(t)` stops before the first entry at `t`, `inject` adds a mutation or a
-    snapshot dated at `t` or later, `finish(T)` ends the run at `T`. Both ways give the same records.
+    Call `run()`, or drive the run step by step. Both ways produce the same records.
+
+    1. `run_until(t)` stops before the first entry at time `t`.
+    2. `inject` adds a mutation or a snapshot at `t` or later. Repeat these two steps as needed.
+    3. `finish(end_ns)` ends the run. To abandon the run instead, call `close`.
+
+    The queue has two parts: the heap, and a deque that spares most ticks the cost of heap
+    operations. Both are ordered by (time, sequence number), and the loop merges them.
 
     Args:
         scenario: The validated scenario; its declared mutations and snapshots are enqueued at once.
@@ -108,12 +127,13 @@ class Engine(HostRuntime):
         kinds: A host kind for every kind that the scenario names.
         disks: A disk for every peer.
         sink: Takes every record.
-        evaluator: The streaming evaluator; it sees every record, and decides early termination if the scenario allows it.
-        observer: Sees the delay decomposition of each delivery.
-        root: The source of random numbers; None for that of the scenario's seed.
-        wanted_events: Record only these kinds of the events of hosts; None for all (ruling H7).
+        evaluator: Sees every record, and ends the run early if the scenario allows that.
+        observer: Sees the delay breakdown of each delivery.
+        root: The source of random numbers. By default it is built from the scenario's seed.
+        wanted_events: The kinds of host events to record, or None for all.
         max_dispatches: Abort after this many dispatches in total; None for no limit.
-        max_pending: Abort when more entries than this are queued; checked every 4096 dispatches. None for no limit.
+        max_pending: Abort when more entries than this are queued; checked every 4096 dispatches. None
+            for no limit.
         max_same_instant: Abort after this many dispatches at one virtual instant.
 
     Raises:
@@ -140,27 +160,32 @@ class Engine(HostRuntime):
             super().__init__(scenario, network, kinds, disks, sink, evaluator, observer, root, wanted_events)
         self._duration_ns = scenario.duration_ns
         self.interrupted_calls: list[tuple[str, int]] = []
-        """The peer and the time of each call in which a fault of its disk has crashed a host."""
-        self._early = evaluator is not None and scenario.early_terminate_on_all_assertions_resolved
-        self._max_dispatches, self._max_same_instant, self._max_pending = max_dispatches, max_same_instant, max_pending
-        self._by_id = tuple(self._peers[peer_id] for peer_id in sorted(self._peers))
-        self._mutation_seq, self._snapshot_seq = band(MUTATIONS), band(SNAPSHOTS)
-        self._machine_fault_seq, self._end_seq = band(MACHINE_FAULTS), band(TERMINATE)
-        self._mutations = 0
-        self._declared: list[Mutation] = []
-        self._reached_ns = 0
+        """The peer and time of each host call that a disk fault interrupted."""
+        self._may_end_early = evaluator is not None and scenario.early_terminate_on_all_assertions_resolved
+        self._max_dispatches = max_dispatches
+        self._max_same_instant = max_same_instant
+        self._max_pending = max_pending
+        self._sorted_peers = tuple(self._peers[peer_id] for peer_id in sorted(self._peers))
+        self._mutation_seq = band(MUTATIONS)
+        self._snapshot_seq = band(SNAPSHOTS)
+        self._machine_fault_seq = band(MACHINE_FAULTS)
+        self._end_seq = band(TERMINATE)
+        self._declared: list[Mutation] = []  # a mutation's record holds its index in this list
+        self._reached_ns = 0  # the latest `run_until` time; nothing may be injected before it
         self._dispatches = 0
-        self._before_this_instant = 0  # the number of dispatches before the current instant
+        self._dispatches_before_instant = 0
         self._termination: Termination | None = None
         self._ticks: deque[Tick] = deque()
-        """Ticks that were enqueued in the order of their keys, as nearly all are. They need no heap."""
-        self._last_tick_ns = 0  # the time of the last of them
+        self._last_tick_ns = 0  # of the tick last appended to `_ticks`; earlier ticks must use the heap
+
         start_seq = band(STARTS)
-        for peer in [peer for peer in self._peers.values() if peer.starts]:
-            peer.held.append(start_entry(peer, 0))
-            heappush(self._heap, (0, next(start_seq), WAKE, peer))
-        for peer in [peer for peer in self._peers.values() if peer.ticked]:
-            heappush(self._heap, Tick(peer.first_tick_ns(), next(start_seq), peer).entry())
+        for peer in self._peers.values():
+            if peer.starts:
+                peer.held.append(start_entry(peer, 0))
+                heappush(self._heap, (0, next(start_seq), WAKE, peer))
+        for peer in self._peers.values():
+            if peer.ticked:
+                heappush(self._heap, Tick(peer.first_tick_ns(), next(start_seq), peer).entry())
         for mutation in scenario.mutations:
             self.inject(mutation)
         for triggered in scenario.triggered:
@@ -188,15 +213,17 @@ class Engine(HostRuntime):
     @property
     def next_ns(self) -> int:
         """The time of the next entry, which may turn out to be cancelled."""
-        return min(self._heap[0][0] if self._heap else NEVER, self._ticks[0].at_ns if self._ticks else NEVER)
+        next_in_heap_ns = self._heap[0][0] if self._heap else NEVER
+        next_tick_ns = self._ticks[0].at_ns if self._ticks else NEVER
+        return min(next_in_heap_ns, next_tick_ns)
 
     def running_hosts(self) -> dict[str, Host]:
-        """Return the hosts of the peers that are not killed, by id, as their kinds have built them."""
+        """Return the unwrapped host of every peer that is not dead, by peer id."""
         return {peer.id: peer.bare_host for peer in self._peers.values() if not peer.dead}
 
     def dead_peers(self) -> tuple[str, ...]:
         """Return the killed peers that have not restarted, in id order."""
-        return tuple(peer.id for peer in self._by_id if peer.dead)
+        return tuple(peer.id for peer in self._sorted_peers if peer.dead)
 
     def run(self) -> Termination:
         """Run to the scenario's `duration_ns`."""
@@ -212,7 +239,8 @@ class Engine(HostRuntime):
         """Enqueue a mutation or a snapshot request as if the scenario had declared it.
 
         Raises:
-            EngineAbort: If the run is over, or if `item` is dated before the last `run_until` or names an unknown peer.
+            EngineAbort: If the run is over, or if `item` is dated before the last `run_until` or
+                names an unknown peer.
         """
         if self._termination is not None:
             raise EngineAbort(rule="inject-after-end", detail="the run is over", at_ns=self._now_ns)
@@ -224,10 +252,12 @@ class Engine(HostRuntime):
             return
         if isinstance(item, PeerMutation) and item.peer not in self._peers:
             raise EngineAbort(rule="unknown-peer", detail=f"mutation names {item.peer!r}", at_ns=self._now_ns)
-        is_first = isinstance(item, MachineFault) and self._peers[item.peer].tag in PROCESS_KINDS
-        sequence = next(self._machine_fault_seq if is_first else self._mutation_seq)
-        heappush(self._heap, (item.at_ns, sequence, MUTATE, item, self._mutations))
-        self._mutations += 1
+        if isinstance(item, MachineFault) and self._peers[item.peer].tag in PROCESS_KINDS:
+            # This band sorts before starts, so a fault at time 0 also affects a program's start-up.
+            sequence = next(self._machine_fault_seq)
+        else:
+            sequence = next(self._mutation_seq)
+        heappush(self._heap, (item.at_ns, sequence, MUTATE, item, len(self._declared)))
         self._declared.append(item)
 
     def declared_mutations(self) -> tuple[Mutation, ...]:
@@ -235,11 +265,11 @@ class Engine(HostRuntime):
         return tuple(self._declared)
 
     def inject_now(self, mutation: Mutation) -> None:
-        """Enqueue a mutation that the scenario does not declare, during the call of a host. It is dated now or later."""
+        """Enqueue an undeclared mutation from within a host call. Its time must not be in the past."""
         self._mutate_later(mutation)
 
     def keep_off(self, peer_id: str, *, is_off: bool) -> None:
-        """Drop every resurrect of a peer from now on, or stop doing so."""
+        """Set whether `PeerResurrect` mutations for this peer are ignored."""
         self._peers[peer_id].is_kept_off = is_off
 
     def end_now(self) -> None:
@@ -247,61 +277,69 @@ class Engine(HostRuntime):
         heappush(self._heap, (self._now_ns, next(self._end_seq), END))
 
     def inject_after(self, triggered: Triggered) -> None:
-        """Add a mutation that follows an event: a future one, or the latest of its kind.
+        """Add a mutation that is triggered by a future event, or by the latest event of its kind.
 
         Raises:
             EngineAbort: If the mutation is due before the last `run_until`.
         """
+        # Reserve sequence numbers now, so that triggers sort in the order in which they were added.
+        # A trigger expands to at most one mutation per peer.
         first = next(self._triggered_seq)
-        numbers = range(first, first + len(self._peers))
-        self._triggered_seq = count(numbers.stop)
-        self._triggers.append((triggered, numbers))
+        sequences = range(first, first + len(self._peers))
+        self._triggered_seq = count(sequences.stop)
+        self._triggers.append((triggered, sequences))
         after = triggered.after
         if after.nth == self.event_counts.number(after.counted, after.peers):
             event_ns, host_id = self.event_counts.latest(after.counted, after.peers)
             if event_ns + after.delay_ns < self._reached_ns:
                 self._abort("inject-in-the-past", f"{after} is over")
-            self._aim(triggered, numbers, event_ns, host_id)
+            self._fire_trigger(triggered, sequences, event_ns, host_id)
 
     def forget_triggered(self) -> tuple[Triggered, ...]:
-        """Drop the mutations whose event has not occurred, and return those whose event has."""
-        number = self.event_counts.number
+        """Drop the triggers whose event has not occurred yet, and return the remaining triggers."""
         self._triggers = [
             (triggered, sequences)
             for triggered, sequences in self._triggers
-            if triggered.after.nth <= number(triggered.after.counted, triggered.after.peers)
+            if triggered.after.nth <= self._count_occurrences(triggered)
         ]
         return tuple([triggered for triggered, _ in self._triggers])
 
     def applied_triggers(self) -> tuple[Triggered, ...]:
-        """Return the mutations that have followed their event so far."""
-        return tuple([triggered for triggered, mutation in self._aimed if mutation.at_ns <= self._now_ns])
+        """Return the trigger of each triggered mutation that has become due so far."""
+        return tuple([triggered for triggered, mutation in self._fired_triggers if mutation.at_ns <= self._now_ns])
 
     def aimed_triggers(self) -> tuple[tuple[Triggered, Mutation], ...]:
-        """Return each mutation whose event has occurred, with its form that has a time and targets. One may have several."""
-        return tuple(self._aimed)
+        """Return a (trigger, concrete mutation) pair for each mutation that a trigger has enqueued."""
+        return tuple(self._fired_triggers)
 
     def not_applied(self) -> tuple[str, ...]:
-        """Return a sentence for each mutation that was to follow an event and was not applied."""
-        reasons = [(triggered, "the peers on its two sides are the same") for triggered in self._without_target]
-        for triggered, _ in self._triggers:
-            number = self.event_counts.number(triggered.after.counted, triggered.after.peers)
-            if number < triggered.after.nth:
-                reasons.append((triggered, f"the event occurred {'once' if number == 1 else f'{number} times'}"))
-            elif triggered not in self._without_target and all(triggered is not other for other, _ in self._aimed):
-                reasons.append((triggered, "the event occurred after its until_ns"))
-        waiting = mutations_in(self._heap)
-        reasons += [
-            (triggered, "it was due after the end of the run")
-            for triggered, mutation in self._aimed
-            if any(other is mutation for other in waiting)
+        """Explain each triggered mutation that was never applied, in one sentence each."""
+        reasons = [
+            (triggered, "the peers on its two sides are the same") for triggered in self._triggers_without_target
         ]
+        for triggered, _ in self._triggers:
+            occurrences = self._count_occurrences(triggered)
+            if occurrences < triggered.after.nth:
+                how_often = "once" if occurrences == 1 else f"{occurrences} times"
+                reasons.append((triggered, f"the event occurred {how_often}"))
+            elif not self._has_fired(triggered):
+                reasons.append((triggered, "the event occurred after its until_ns"))
+        still_queued = mutations_in(self._heap)
+        for triggered, mutation in self._fired_triggers:
+            if any(queued is mutation for queued in still_queued):
+                reasons.append((triggered, "it was due after the end of the run"))
         return tuple(
-            [
-                f"{kind_of(triggered.mutation)} after event {triggered.after.nth} of kind {triggered.after.counted} "
-                f"was not applied: {reason}"
-                for triggered, reason in reasons
-            ]
+            f"{kind_of(triggered.mutation)} after event {triggered.after.nth} of kind {triggered.after.counted} "
+            f"was not applied: {reason}"
+            for triggered, reason in reasons
+        )
+
+    def _count_occurrences(self, triggered: Triggered) -> int:
+        return self.event_counts.number(triggered.after.counted, triggered.after.peers)
+
+    def _has_fired(self, triggered: Triggered) -> bool:
+        return triggered in self._triggers_without_target or any(
+            triggered is fired for fired, _ in self._fired_triggers
         )
 
     def finish(self, at_ns: int) -> Termination:
@@ -315,10 +353,7 @@ class Engine(HostRuntime):
         return self._termination
 
     def _run_and_close_on_error(self, before_ns: int | None) -> None:
-        """Run the loop. Turn exceptions of hosts into aborts, and record every abort (ruling E21).
-
-        Hosts are closed when the run is over, however it ended.
-        """
+        """Run the loop, and close the hosts if it raises."""
         try:
             self._run_and_record_abort(before_ns)
         except BaseException:
@@ -327,6 +362,7 @@ class Engine(HostRuntime):
             raise
 
     def _run_and_record_abort(self, before_ns: int | None) -> None:
+        """Run the loop. Turn a host's exception into an `EngineAbort`, and store any abort in `termination`."""
         try:
             with side_effects_limited(), rare_collections():
                 while not self._run_until_disk_crash(before_ns):
@@ -339,36 +375,50 @@ class Engine(HostRuntime):
         except BaseException as error:  # `sys.exit()` in a host ends the run, not the program
             if isinstance(error, SimharnessError) or is_interrupt(error):
                 raise
-            wrapped = host_raised(error, None if self._current is None else self._current.id, self._now_ns)
+            wrapped = host_raised(error, None if self._current_peer is None else self._current_peer.id, self._now_ns)
             self._termination = Termination(reason="aborted", at_ns=self._now_ns, detail=str(wrapped))
             raise wrapped from error
 
     def _run_until_disk_crash(self, before_ns: int | None) -> bool:
-        """Run the loop. Kill a peer that a fault of its disk crashes, and return False: the loop has to go on."""
+        """Run the loop, and return whether it finished.
+
+        A disk fault that a host does not handle unwinds the loop as an exception. In that case,
+        kill the peer, schedule its restart and return False, so that the caller re-enters the loop.
+        """
         try:
             self._loop(before_ns)
         except DISK_FAULT_ERRORS:
-            peer = self._current
+            peer = self._current_peer
             assert peer is not None, "only hosts change disks"
             assert peer.disk_faults is not None, "without a fault no change is refused"
-            self._engine_event(peer.id, {"kind": CALL_INTERRUPTED})
+            self._record_engine_event(peer.id, {"kind": CALL_INTERRUPTED})
             if peer.tag not in PROCESS_KINDS:  # a program loses none of its earlier events
                 self.interrupted_calls.append((peer.id, self._now_ns))
-            self._mutate(PeerKill(at_ns=self._now_ns, peer=peer.id), -1)
+            self._mutate(PeerKill(at_ns=self._now_ns, peer=peer.id), UNDECLARED)
             self._mutate_later(PeerResurrect(at_ns=peer.disk_faults.restart_ns, peer=peer.id))
             return False
         return True
 
     def _loop(self, before_ns: int | None) -> None:  # noqa: C901, PLR0912, PLR0915  # the hot loop: calls cost more than branches
-        heap, ticks, lost = self._heap, self._ticks, self._lost
-        evaluator = self._evaluator if self._early else None
-        now_ns, dispatches = self._now_ns, self._dispatches
-        # The dispatch at which the run is aborted if the clock has not advanced by then (ruling E20).
-        per_instant, check_at = self._max_same_instant + 1, self._next_limit_check()
-        stop_at = self._before_this_instant + per_instant
+        """Dispatch entries until the run ends, the queue is empty, or the next entry is not before `before_ns`.
+
+        For speed, attributes are cached in local variables, and entries are plain tuples of
+        (time, sequence number, operation, *operands). `QueueEntry` lists the operands.
+        """
+        heap = self._heap
+        ticks = self._ticks
+        lost = self._lost_messages
+        evaluator = self._evaluator if self._may_end_early else None
+        now_ns = self._now_ns
+        dispatches = self._dispatches
+        # The dispatch at which the run is aborted if the clock has not advanced by then.
+        per_instant = self._max_same_instant + 1
+        limit_check_at = self._next_limit_check()
+        livelock_at = self._dispatches_before_instant + per_instant
         first_tick = ticks[0] if ticks else None
         entry: QueueEntry = ()
         while True:  # CPython 3.11 does not specialise a running loop that has a condition
+            # Pop the earlier of the two queue heads. `tick` becomes None if that is the heap's `entry`.
             tick = first_tick
             if heap:
                 entry = heap[0]
@@ -387,31 +437,37 @@ class Engine(HostRuntime):
             else:
                 ticks.popleft()
                 operation = TICK
+
+            # Advance the clock, and check the limits.
             if at_ns != now_ns:
                 self._now_ns = now_ns = at_ns
-                self._before_this_instant = dispatches
-                stop_at = dispatches + per_instant
+                self._dispatches_before_instant = dispatches
+                livelock_at = dispatches + per_instant
             self._dispatches = dispatches = dispatches + 1
-            if dispatches >= stop_at or dispatches == check_at:
+            if dispatches >= livelock_at or dispatches == limit_check_at:
                 self._abort_if_over_limits(entry if tick is None else tick.entry())
-                check_at = self._next_limit_check()
+                limit_check_at = self._next_limit_check()
+
+            # Dispatch, testing for the most frequent operations first.
             if operation == DELIVER:
-                if not lost or entry[6].message_id not in lost:
+                if not lost or entry[6].message_id not in lost:  # entry[6] is `DeliveryEntry.arrival`
                     self._deliver(entry)
             elif operation == TICK:
                 if tick is None:
                     tick = cast("Tick", entry[4])
                 peer = tick.peer
-                if peer.life == tick.life:
+                if peer.life == tick.life:  # otherwise a kill or a restart has ended this chain of ticks
                     if peer.may_skip and at_ns < peer.idle_ticks.checked_until_ns:
                         peer.idle_ticks.skipped += 1
                     elif at_ns >= peer.no_ticks_before_ns:
-                        self._current, peer.may_skip = peer, True
+                        self._current_peer = peer
+                        peer.may_skip = True
                         actions = peer.host.tick(at_ns)
                         if actions != ():  # most ticks do nothing
                             self._perform(peer, actions, in_recv=False)
                     elif not peer.halted:
-                        self._suppressed(peer)
+                        self._report_suppressed_call(peer)
+                    # Reuse the object for the peer's next tick.
                     tick.at_ns = next_ns = at_ns + peer.period_ns
                     tick.sequence = self._sequence = self._sequence + 1
                     if next_ns < self._last_tick_ns:  # peers have different periods
@@ -421,20 +477,23 @@ class Engine(HostRuntime):
                         self._last_tick_ns = next_ns
                 first_tick = ticks[0] if ticks else None
             elif operation == TIMER:
-                peer = entry[3]
-                if peer.instance == entry[4]:
-                    self._deliver_envelope(peer, TimerFired(entry[5]), entry)
+                _, _, _, peer, instance, token = entry
+                if peer.instance == instance:
+                    self._deliver_envelope(peer, TimerFired(token), entry)
             elif operation == NOTICE:
-                self._fire_notice(entry[3], entry[4])
+                _, _, _, notice, message_id = entry
+                self._fire_notice(notice, message_id)
             elif operation == FAILED:
                 self._report_failure(entry)
             elif operation == MUTATE:
-                self._mutate(entry[3], entry[4])
+                _, _, _, mutation, index = entry
+                self._mutate(mutation, index)
             elif operation == SNAPSHOT:
                 self._take_snapshots()
             elif operation == WAKE:
-                self._wake(entry[3])
-            else:
+                _, _, _, peer = entry
+                self._wake(peer)
+            else:  # END
                 self._end("duration")
                 return
             if evaluator is not None and evaluator.all_final(at_ns):
@@ -443,43 +502,46 @@ class Engine(HostRuntime):
 
     def _end(self, reason: Literal["duration", "early"]) -> None:
         """End the run now."""
-        for peer in self._by_id:
+        for peer in self._sorted_peers:
             self._record_last_events(peer, is_killed=False)
         self._termination = Termination(reason=reason, at_ns=self._now_ns)
 
     def _record_last_events(self, peer: PeerState, *, is_killed: bool) -> None:
-        """Record what a host knows only when it is stopped from outside (ruling H8)."""
+        """Let a host record its final events before it is killed or the run ends."""
         if not peer.dead and hasattr(peer.host, "last_events"):
-            self._current = peer
+            self._current_peer = peer
             self._perform(peer, peer.host.last_events(self._now_ns, is_killed=is_killed))
 
     def _next_limit_check(self) -> int:
-        """Return the dispatch before which the limits are checked next. It does not depend on how the caller drives the run."""
+        """Return the dispatch count at which to check the limits next.
+
+        Checks fall on fixed counts, so a run aborts at the same point however the caller steps it.
+        """
         budget = NEVER if self._max_dispatches is None else self._max_dispatches
-        return budget if self._max_pending is None else min(budget, (self._dispatches | _LIMIT_CHECK_MASK) + 1)
+        if self._max_pending is None:
+            return budget
+        next_queue_check = (self._dispatches // _QUEUE_CHECK_INTERVAL + 1) * _QUEUE_CHECK_INTERVAL
+        return min(budget, next_queue_check)
 
     def _abort_if_over_limits(self, entry: QueueEntry) -> None:
-        """Abort a run that makes no progress or exceeds its limits (rulings E20, E26). The error names the host of `entry`."""
-        if self._dispatches - self._before_this_instant > self._max_same_instant:
-            rule, detail = "same-instant-loop", f"{self._max_same_instant} dispatches without the clock moving"
+        """Abort a run that makes no progress or exceeds its limits. The error names the host of `entry`."""
+        if self._dispatches - self._dispatches_before_instant > self._max_same_instant:
+            rule = "same-instant-loop"
+            detail = f"{self._max_same_instant} dispatches without the clock moving"
         elif self._dispatches == self._max_dispatches:
-            rule, detail = (
-                "dispatch-budget",
-                f"{self._max_dispatches} dispatches used up{self._queue_summary('max-dispatches')}",
-            )
+            rule = "dispatch-budget"
+            detail = f"{self._max_dispatches} dispatches used up{self._queue_summary('max-dispatches')}"
         elif self._max_pending is not None and len(self._heap) + len(self._ticks) > self._max_pending:
-            rule, detail = (
-                "pending-budget",
-                f"over {self._max_pending} entries are queued{self._queue_summary('max-pending')}",
-            )
+            rule = "pending-budget"
+            detail = f"over {self._max_pending} entries are queued{self._queue_summary('max-pending')}"
         else:
             return
-        suspect = next((operand for operand in entry if isinstance(operand, PeerState)), self._current)
+        suspect = next((operand for operand in entry if isinstance(operand, PeerState)), self._current_peer)
         host_id = None if suspect is None else suspect.id
         raise EngineAbort(rule=rule, detail=detail, host_id=host_id, at_ns=self._now_ns)
 
     def _queue_summary(self, option: str) -> str:
-        """Return the most frequent messages in the queue, which cause the flood, and the option that raises the limit."""
+        """Return the end of a budget error: the most common queued message, and how to raise the limit."""
         attribute = option.replace("-", "_")
         hint = f"; --{option} raises the limit, in a property `{attribute}`"
         waiting = Counter([(delivery.wire.tag, delivery.target.id) for delivery in deliveries(self._heap)])
@@ -491,19 +553,23 @@ class Engine(HostRuntime):
     # --- mutations and snapshots (§4.5) ----------------------------------------------------------------------------
 
     def _mutate(self, mutation: Mutation, index: int) -> None:  # noqa: C901  # the order of its steps is the point
-        """Record a mutation, then apply it: first dropped messages, then link notices, then the effect on the host."""
-        if isinstance(mutation, RequestLoss | GraceExpired):  # the fault that it is part of has the record
+        """Record a mutation and apply it.
+
+        Its effects are recorded in a fixed order: dropped messages, network notices, and then
+        whatever the host does. `index` is the position in `declared_mutations`, or `UNDECLARED`.
+        """
+        if isinstance(mutation, RequestLoss | GraceExpired):  # steps of a fault that is already recorded
             self._apply_to_peer(self._peers[mutation.peer], mutation, index)
             return
         peer = self._peers[mutation.peer] if isinstance(mutation, PeerMutation) else None
         if peer is not None:
-            self._check_aim(mutation, index, peer)
+            self._validate_mutation(mutation, index, peer)
             if peer.is_kept_off and isinstance(mutation, PeerResurrect):
-                return  # without a record, because reports take one as a start
-        self._write(MutationRecord(self._now_ns, self._records, index, mutation))
+                return  # write no record, because reports would show it as a restart
+        self._write(MutationRecord(self._now_ns, self._record_count, index, mutation))
         if isinstance(mutation, PeerKill) and peer is not None:
             if peer.dead:
-                return  # a second kill of a dead peer changes nothing (ruling E8)
+                return  # a second kill of a dead peer changes nothing
             for delivery in deliveries(peer.held):
                 self._drop_on_delivery(delivery.source, peer.id, "host_killed", delivery.sent_at_ns)
         if isinstance(mutation, Restart):
@@ -511,17 +577,20 @@ class Engine(HostRuntime):
                 self._mutate_later(step)
         effect = self._network.apply_mutation(mutation, self._now_ns)
         for lost in effect.invalidated:
-            self._lost.add(lost.message_id)
+            self._lost_messages.add(lost.message_id)
             self._drop_on_delivery(lost.source, lost.target, lost.reason, lost.sent_at_ns)
-        self._killed.update(effect.killed_messages)
+        self._lost_at_relay.update(effect.killed_messages)
         if effect.relay_emptied is not None:
             self._relay_bytes[effect.relay_emptied] = 0
-        self._take_notices(effect.notices, -1)
+        self._schedule_notices(effect.notices, NO_MESSAGE_ID)
         if isinstance(mutation, PeerMutation):
             self._apply_to_peer(self._peers[mutation.peer], mutation, index)
 
-    def _check_aim(self, mutation: Mutation, index: int, peer: PeerState) -> None:
-        """Abort on a mutation that the scenario loader would refuse (rulings E15, M1, M3)."""
+    def _validate_mutation(self, mutation: Mutation, index: int, peer: PeerState) -> None:
+        """Abort on a mutation that the scenario loader would reject.
+
+        Not all mutations pass through the loader.
+        """
         if kind_of(mutation) not in peer.accepts:
             detail = f"mutation {index} aims a {kind_of(mutation)} at a peer of kind {peer.tag!r}"
             self._abort(f"{type(mutation).__name__}OnWrongKind", detail, peer)
@@ -535,22 +604,19 @@ class Engine(HostRuntime):
         match mutation:
             case PeerKill():
                 self._record_last_events(peer, is_killed=True)
-                self._current = peer
+                self._current_peer = peer
                 peer.kill()
             case PeerResurrect(preserve_state=preserve_state):
                 self._resurrect(peer, preserve_state=preserve_state)
             case GraceExpired(instance=instance) if peer.halted or peer.instance != instance:
                 pass  # the process has stopped in time
             case WorkerExit() | ProcessExit() | ProcessSignal():
-                envelope = _envelope_of(mutation)
-                peer.ended = peer.ended or not (peer.dead or isinstance(envelope, ChildKilled))
-                if isinstance(mutation, ProcessSignal) and mutation.grace_ns is not None:
-                    kill_ns = now_ns + mutation.grace_ns
-                    self._mutate_later(GraceExpired(at_ns=kill_ns, peer=peer.id, instance=peer.instance))
-                self._deliver_envelope(peer, envelope, (now_ns, 0, ENVELOPE, peer, peer.instance, envelope))
-            case PeerPause(duration_ns=duration_ns, last_sender_first=order):
-                if not (peer.dead or peer.recv_halted) and now_ns + duration_ns > max(now_ns, peer.paused_until_ns):
-                    self._pause(peer, now_ns + duration_ns, last_sender_first=bool(order))
+                self._stop_process(peer, mutation)
+            case PeerPause():
+                until_ns = now_ns + mutation.duration_ns
+                is_running = not (peer.dead or peer.recv_halted)
+                if is_running and until_ns > max(now_ns, peer.paused_until_ns):  # never shorten a pause
+                    self._pause(peer, until_ns, last_sender_first=bool(mutation.last_sender_first))
             case PeerSlow(factor_x100=factor_x100, duration_ns=duration_ns):
                 peer.slow(now_ns + duration_ns, factor_x100)
                 self._notify_slowdown(peer)
@@ -558,33 +624,43 @@ class Engine(HostRuntime):
             case HostFault():
                 peer.host_faults.append(mutation)
             case ClockOffset(offset_ns=offset_ns):
-                peer.set_clock(peer.clock.set_off(now_ns, offset_ns))
+                peer.set_clock(peer.clock.with_offset(now_ns, offset_ns))
             case ClockDrift(drift_ppm=drift_ppm):
-                peer.set_clock(peer.clock.drifting(now_ns, drift_ppm))
+                peer.set_clock(peer.clock.with_drift(now_ns, drift_ppm))
             case DiskCrash() | DiskFull() | DiskSyncFailure():
                 self._disk_faults(peer).add(mutation)
             case ConnectionReset() | ConnectionDrop():
-                self._deliver_envelope(peer, mutation, (now_ns, 0, ENVELOPE, peer, peer.instance, mutation))
+                self._deliver_envelope(peer, mutation, envelope_entry(peer, mutation, now_ns))
             case GiveCommand():
                 self._give_command(peer, mutation, index)
             case _:
                 assert_never(mutation)
 
+    def _stop_process(self, peer: PeerState, mutation: WorkerExit | ProcessExit | ProcessSignal) -> None:
+        """Tell a host that one of its processes has died or received SIGTERM."""
+        envelope = _envelope_of(mutation)
+        if not peer.dead and not isinstance(envelope, ChildKilled):
+            peer.ended = True
+        if isinstance(mutation, ProcessSignal) and mutation.grace_ns is not None:
+            kill_ns = self._now_ns + mutation.grace_ns
+            self._mutate_later(GraceExpired(at_ns=kill_ns, peer=peer.id, instance=peer.instance))
+        self._deliver_envelope(peer, envelope, envelope_entry(peer, envelope, self._now_ns))
+
     def _disk_faults(self, peer: PeerState) -> DiskFaults:
-        """Return the faults of a peer's disk. Without any, its disk has no checks."""
+        """Return a peer's `DiskFaults`, hooking them into its disk on first use."""
         if peer.disk_faults is None:
 
             def report(change: str, reason: str) -> None:
-                self._engine_event(peer.id, {"kind": "DiskFault", "change": change, "reason": reason})
+                self._record_engine_event(peer.id, {"kind": "DiskFault", "change": change, "reason": reason})
 
             peer.disk_faults = DiskFaults(lambda: self._now_ns, report)
             peer.disk.before_change = peer.disk_faults.before_change
         return peer.disk_faults
 
     def _resurrect(self, peer: PeerState, *, preserve_state: bool) -> None:
-        """Restart a dead or halted peer, with exactly one chain of ticks. A live peer does not change (rulings E8, E9)."""
+        """Restart a dead or halted peer, and begin a new chain of ticks."""
         if peer.dead or peer.halted:
-            self._current = peer
+            self._current_peer = peer
             rebuilt = peer.resurrect(self._now_ns, preserve_state=preserve_state)
             if peer.ticked:
                 heappush(self._heap, Tick(self._now_ns + peer.period_ns, self._next_sequence(), peer).entry())
@@ -592,12 +668,13 @@ class Engine(HostRuntime):
                 peer.held.insert(0, start_entry(peer, self._now_ns))
             self._wake(peer)
         else:
-            peer.restarts_at_halt = peer.ended  # as a service manager does, wait for a graceful shutdown (ruling M8)
+            # Like a service manager, let a graceful shutdown finish first. A healthy peer is left alone.
+            peer.restarts_at_halt = peer.ended
 
     def _take_snapshots(self) -> None:
-        """Record one snapshot of every peer that is not dead, in id order (ruling E12)."""
-        for peer in self._by_id:
+        """Record one snapshot of every peer that is not dead, in id order."""
+        for peer in self._sorted_peers:
             if not peer.dead:
-                self._current = peer
+                self._current_peer = peer
                 state = peer.host.snapshot()
-                self._write(SnapshotRecord(self._now_ns, self._records, peer.id, peer.tag, state))
+                self._write(SnapshotRecord(self._now_ns, self._record_count, peer.id, peer.tag, state))

@@ -1,4 +1,8 @@
-"""Counts the events of a run, for the faults that wait for one."""
+"""Event counters for triggered faults, such as "crash the peer that wins the third election".
+
+The engine counts every event that a host records under the event's kind. In a service test it also
+counts each interaction under its `Site`, so that a fault can follow one particular request.
+"""
 
 from collections.abc import Container
 
@@ -12,14 +16,17 @@ class _PeerCount:
         self.number = 0
         self.latest_ns = 0
         self.latest_index = 0
-        """The index of its latest event among all events."""
+        """The position of the latest event among all counted events. Unlike times, positions never tie."""
 
 
 class EventCounts:
-    """How often each peer has recorded each kind of event and visited each site, and when last."""
+    """How often, and how recently, each peer has recorded each event kind or visited each site.
+
+    Queries take an optional `peers` filter, where None means all peers.
+    """
 
     def __init__(self) -> None:
-        self._events = 0
+        self._total_events = 0
         self._by_kind: dict[str | Site, dict[str, _PeerCount]] = {}
 
     def add(self, kind: str | Site, peer: str, at_ns: int) -> None:
@@ -27,23 +34,29 @@ class EventCounts:
         by_peer = self._by_kind.get(kind)
         count = None if by_peer is None else by_peer.get(peer)
         if count is None:
-            count = self._by_kind.setdefault(kind, {})[peer] = _PeerCount()
+            count = _PeerCount()
+            self._by_kind.setdefault(kind, {})[peer] = count
+        self._total_events += 1
         count.number += 1
         count.latest_ns = at_ns
-        count.latest_index = self._events = self._events + 1
+        count.latest_index = self._total_events
 
     def kinds(self) -> tuple[str, ...]:
-        """Return the kinds of events that have occurred."""
+        """Return the event kinds that have occurred, without the sites."""
         return tuple([kind for kind in self._by_kind if isinstance(kind, str)])
 
     def number(self, kind: str | Site, peers: Container[str] | None = None) -> int:
-        """Return how many events of a kind these peers have recorded, or all."""
-        return sum(count.number for _, count in self._counts(kind, peers))
+        """Return how many events of this kind `peers` have recorded."""
+        return sum(count.number for count in self._counts_by_peer(kind, peers).values())
 
     def latest(self, kind: str | Site, peers: Container[str] | None = None) -> tuple[int, str]:
-        """Return time and peer of the latest event of a kind that these peers have recorded, or any."""
-        peer, count = max(self._counts(kind, peers), key=lambda pair: pair[1].latest_index)
-        return count.latest_ns, peer
+        """Return the time and peer of the latest event of this kind among `peers`. There must be one."""
+        counts = self._counts_by_peer(kind, peers)
+        latest_peer = max(counts, key=lambda peer: counts[peer].latest_index)
+        return counts[latest_peer].latest_ns, latest_peer
 
-    def _counts(self, kind: str | Site, peers: Container[str] | None) -> list[tuple[str, _PeerCount]]:
-        return [pair for pair in self._by_kind.get(kind, {}).items() if peers is None or pair[0] in peers]
+    def _counts_by_peer(self, kind: str | Site, peers: Container[str] | None) -> dict[str, _PeerCount]:
+        counts = self._by_kind.get(kind, {})
+        if peers is None:
+            return counts
+        return {peer: count for peer, count in counts.items() if peer in peers}

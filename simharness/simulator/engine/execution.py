@@ -1,4 +1,9 @@
-"""The limits of a run (ruling E26), how it ends, and the protocols of the components that the engine calls."""
+"""The types that the engine shares with its callers: limits, termination and collaborators.
+
+The engine knows its network, record sink, evaluator and observer only through the protocols here.
+`simulator/run.py` supplies the implementations. A *dispatch* is the handling of one queue entry,
+such as a tick or a message delivery.
+"""
 
 from typing import Final, Literal, NamedTuple, Protocol
 
@@ -20,19 +25,21 @@ class Limits(NamedTuple):
 
 
 MAX_MESSAGES: Final = 20_000
-"""The most messages that a bundle holds, if its command has no other limit."""
+"""The default limit on the number of traced messages in a bundle (the saved output of a run)."""
 BUDGET_RULES: Final = ("dispatch-budget", "pending-budget")
-"""The rules of the aborts at these limits."""
-DEFAULT_LIMITS: Final = Limits(100_000_000, 1_000_000)
-UNLIMITED: Final = Limits(None, None)
+"""The values of `EngineAbort.rule` for a run that exceeds its `Limits`."""
+DEFAULT_LIMITS: Final = Limits(dispatches=100_000_000, pending=1_000_000)
+UNLIMITED: Final = Limits(dispatches=None, pending=None)
 
 
 class Termination(msgspec.Struct, frozen=True, kw_only=True):
-    """How a run ended (ruling B6)."""
+    """How a run ended."""
 
     reason: Literal["duration", "early", "aborted"]
+    """`early` means that every assertion was decided before the scenario's duration was up."""
     at_ns: int
     detail: str = ""
+    """The error message, if the run was aborted."""
 
 
 class RecordSink(Protocol):
@@ -53,10 +60,13 @@ class LiveEvaluator(Protocol):
 
 
 class DeliveryObserver(Protocol):
-    """Receives the delay parts of every delivery (§11.3), and the host calls that mutations suppress or change (K2)."""
+    """Sees the delay breakdown of every delivery, and the host calls that a fault affects (§11.3)."""
 
     def delivered(self, source: str, target: str, tag: str, sent_at_ns: int, at_ns: int, delay: Delay) -> None:
-        """Handle one delivery, just before the host's `recv`. `at_ns` is its arrival, which is earlier if the host was paused."""
+        """Handle one delivery, just before the host's `recv`.
+
+        `at_ns` is its arrival, which is earlier if the host was paused.
+        """
 
     def duplicated(self, source: str, target: str, at_ns: int) -> None:
         """Handle a delivery that is a duplicate (`DuplicateBurst`), just after `delivered`."""
@@ -65,27 +75,31 @@ class DeliveryObserver(Protocol):
         """Handle a tick that a pause suppresses, or a message or envelope that it delays."""
 
     def skewed(self, host_id: str, at_ns: int, shown_ns: int) -> None:
-        """Handle a call of a host at `at_ns` whose clock shows another time."""
+        """Handle a host seeing the wrong wall time `shown_ns` at the virtual time `at_ns`."""
 
 
 class Network(Protocol):
     """A directed graph of links and relays that answers send queries deterministically (§5)."""
 
     def send(self, source: str, target: str, byte_len: int, sent_at_ns: int, tag: str = "") -> SendOutcome:
-        """Route one message of `byte_len` bytes on the wire, with its type tag. Times never decrease from call to call."""
+        """Route one message of `byte_len` bytes on the wire, with its type tag.
+
+        Times never decrease from call to call.
+        """
 
     def dial(self, source: str, target: str, now_ns: int, *, generation: int, is_gone: bool) -> Dial | Drop | None:
-        """Connect two hosts before a message is sent (ruling N27). It is called only if the dials of some link can fail.
+        """Connect two hosts before a message is sent. It is called only if the dials of some link can fail.
 
         Args:
             source: The host that sends.
             target: The host to reach.
-            now_ns: The clock.
+            now_ns: The current virtual time.
             generation: A number that changes whenever one of the two processes starts again.
             is_gone: Whether the target's process has ended.
 
         Returns:
-            None if the message can be sent, else a dial to wait for before the next call, or a `Drop` after the last retry.
+            None if the message can be sent, else a dial to wait for before the next call, or a `Drop`
+            after the last retry.
         """
 
     def apply_mutation(self, mutation: Mutation, at_ns: int) -> MutationEffect:

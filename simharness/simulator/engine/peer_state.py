@@ -1,10 +1,15 @@
-"""The state of one peer in the engine: its instance, its clock, and whether it is dead, halted, paused or slow (E8, K2)."""
+"""The engine's state for one peer.
+
+A *peer* is a simulated machine with a disk and a wall clock. Its *host* is the code that runs on
+the machine, and a restart usually replaces the host with a new *instance*. `PeerState` builds the
+hosts and tracks whether they may be called. Queueing and recording are left to the engine.
+"""
 
 from collections.abc import Callable
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 from simharness.simulator.disk.interface import CrashableDisk, DiskFullError, PowerLostError, SyncFailedError
-from simharness.simulator.engine.clocks import TRUE, WallClock, WallClockHost
+from simharness.simulator.engine.clocks import ACCURATE_CLOCK, WallClock, WallClockHost
 from simharness.simulator.engine.execution import DeliveryObserver
 from simharness.simulator.engine.records import records_sizes
 from simharness.simulator.hosts.host import Clock, Host, HostContext
@@ -17,22 +22,23 @@ from simharness.support.errors import EngineAbort
 
 
 class DiskFaults:
-    """Refuses changes of a disk, as `CrashableDisk.before_change` does.
+    """The active faults of one disk. The engine installs `before_change` as the disk's hook.
 
     Args:
         read_now: Returns the virtual time.
-        report: Is called with the name of the refused change and the reason.
+        report: Called with the name of each refused operation and the reason.
     """
 
     def __init__(self, read_now: Callable[[], int], report: Callable[[str, str], object]) -> None:
-        self._read_now, self._report = read_now, report
+        self._read_now = read_now
+        self._report = report
         self._crash: DiskCrash | None = None
-        self._changes = 0
+        self._changes = 0  # disk operations since `_crash` began
         self._full_until_ns = self._syncs_fail_until_ns = 0
         self.restart_ns = 0
-        """When the peer restarts, if the last refusal has crashed it."""
+        """When the peer should restart if it crashes on the error that was raised last."""
         self.kept_ppm = 0
-        """The share of unsynced bytes that the next loss of power keeps."""
+        """The fraction of unsynced bytes that survive the next power loss."""
 
     def add(self, fault: DiskCrash | DiskFull | DiskSyncFailure) -> None:
         """Begin a fault."""
@@ -41,26 +47,31 @@ class DiskFaults:
         elif isinstance(fault, DiskSyncFailure):
             self._syncs_fail_until_ns = max(self._syncs_fail_until_ns, fault.at_ns + fault.duration_ns)
         else:
-            self._crash, self._changes = fault, 0
+            self._crash = fault
+            self._changes = 0
 
     def end_crash(self) -> int:
-        """Let changes happen again, because the machine has lost its power. Return the share of unsynced bytes to keep."""
-        kept_ppm, self.kept_ppm, self._crash = self.kept_ppm, 0, None
+        """Clear any `DiskCrash` once the machine is off, and return the fraction of unsynced bytes to keep."""
+        kept_ppm = self.kept_ppm
+        self.kept_ppm = 0
+        self._crash = None
         return kept_ppm
 
     def before_change(self, change: str) -> None:
-        """Check one change.
+        """Raise if a fault hits the operation `change`, which is the name of a `Disk` method.
 
         Raises:
             PowerLostError: If the machine loses its power now.
             DiskFullError: If it is a write, and the disk is full.
             SyncFailedError: If it is a sync, and syncs fail.
         """
-        now_ns, crash = self._read_now(), self._crash
+        now_ns = self._read_now()
+        crash = self._crash
         if crash is not None and now_ns < crash.at_ns + crash.duration_ns:
             self._changes += 1
             if self._changes >= crash.nth:  # also if the host catches the error and continues
-                self.restart_ns, self.kept_ppm = crash.at_ns + crash.duration_ns, crash.kept_ppm
+                self.restart_ns = crash.at_ns + crash.duration_ns
+                self.kept_ppm = crash.kept_ppm
                 if self._changes == crash.nth:
                     self._report(change, "power_lost")
                 raise PowerLostError(crash.kept_ppm)
@@ -78,17 +89,29 @@ NEVER: Final = 1 << 80
 """Later than every virtual time."""
 
 FULL_SPEED: Final = 100
-"""The slowdown factor of a peer at normal speed."""
+"""The slowdown factor of a peer at normal speed, in percent."""
+
+
+class _Slowdown(NamedTuple):
+    until_ns: int
+    factor_x100: int
 
 
 class PeerState:
     """One peer of the run.
 
-    Each queued tick stores `life`. A kill or a restart raises it, so that older ticks are discarded. In the same way timers and
-    `SendFailed` store `instance`, which rises when the host is rebuilt.
+    A peer runs normally until one of these methods is called:
 
-    The host gets no tick before `no_ticks_before_ns`, and no other call before `no_calls_before_ns`. Each is 0, `NEVER`, or the end
-    of its pause.
+    - `pause`: ticks are skipped, and other input waits in `held` until the pause ends.
+    - `halt`: the host has stopped itself. It gets no ticks, and perhaps no input, until `resurrect`.
+    - `kill`: the machine is off, and its host is not called until `resurrect`.
+
+    The hot loop reads this state from two derived fields, `no_ticks_before_ns` and
+    `no_calls_before_ns`. Each is 0, `NEVER` or the end of a pause. Call `_update_call_times` after
+    changing `dead`, `halted`, `recv_halted` or `paused_until_ns`.
+
+    Two counters invalidate stale queue entries. Ticks carry `life`, which every kill and restart
+    increments. Timers and failed sends carry `instance`, which changes only when the host is rebuilt.
     """
 
     def __init__(
@@ -106,42 +129,52 @@ class PeerState:
         self.decl = decl
         self.kind = kind
         self.tag = kind.kind_tag
-        self.codec = codec = kind.codec
-        _ = codec.encode, codec.decode, codec.frame_overhead  # a codec that lacks one is refused now (ruling C8)
+        self.codec = kind.codec
+        _ = self.codec.encode, self.codec.decode, self.codec.frame_overhead  # fail early if a method is missing
         self.ticked = kind.ticks
         self.period_ns = scenario.tick_period_ns(decl)
         if self.ticked and not self.period_ns:
             detail = f"kind {self.tag} needs ticks, and the scenario has no tick period"
             raise EngineAbort(rule="no-tick-period", detail=detail, host_id=self.id, at_ns=0)
+
         self.life = 0
         self.instance = 0
         self.dead = False
         self.halted = False  # no ticks: `Halt` came from `tick` or from `recv`
-        self.recv_halted = False  # no `recv` either: `Halt` came from `recv` (ruling E5)
+        self.recv_halted = False  # no `recv` either: `Halt` came from `recv`
         self.ended = False  # a fault has ended the process, or told it to end
-        self.is_kept_off = False  # whether every resurrect is dropped
-        self.restarts_at_halt = False  # a resurrect came while the process was still ending
-        self.no_ticks_before_ns = self.no_calls_before_ns = self.paused_until_ns = 0
-        self.held: list[tuple[Any, ...]] = []  # entries that a pause has delayed, in queue order
-        self.last_sender_first = False
-        self.notified_x100 = FULL_SPEED  # the factor of the last notification
-        self._slowings: list[tuple[int, int]] = []  # (end, factor), in the order of application
-        self.clock = TRUE
+        self.is_kept_off = False  # whether `PeerResurrect` is ignored
+        self.restarts_at_halt = False  # a restart was requested while the process was shutting down
+        self.paused_until_ns = 0
+        self.no_ticks_before_ns = 0
+        self.no_calls_before_ns = 0
+        self.held: list[tuple[Any, ...]] = []  # queue entries that wait for a pause to end, in order
+        self.last_sender_first = False  # see `PeerPause.last_sender_first`
+        self.notified_x100 = FULL_SPEED  # the slowdown factor that the host was last told
+        self._slowdowns: list[_Slowdown] = []  # oldest first
+
+        self.clock = ACCURATE_CLOCK
         self.accepts = accepted_mutations(kind)
         self.evidence = kind.evidence_tags
         self.sizes_wanted = records_sizes(scenario, kind)
-        self._observer, self._read_now, self._wanted_events = observer, read_now, wanted_events
+        self._observer = observer
+        self._read_now = read_now
+        self._wanted_events = wanted_events
         self._peers = scenario.peers
         self._root = root
         self.disk = disk
         self.disk_faults: DiskFaults | None = None
         self.host_faults: list[Mutation] = []
-        self.host = self.bare_host = self._build(0)
-        self.idle_ticks = _idle_ticks_of(self.host)
-        self.may_skip = False  # whether the host had a tick since the last pause, restart or change of its clock
 
-    def _build(self, now_ns: int) -> Host:
-        """Build an instance. The result of `new` is checked here, so that the error names the right call (ruling C8)."""
+        self.closed = False  # whether `close` was called on the current instance
+        self.bare_host = self._build_host(0)
+        self.host = self.bare_host  # what the engine calls; `set_clock` may wrap it
+        self.idle_ticks = _idle_ticks_of(self.host)
+        # The first tick after a start, a pause or a clock change is never skipped, even if the host is idle.
+        self.may_skip = False
+
+    def _build_host(self, now_ns: int) -> Host:
+        """Build a host instance. Validate it at once, so that an error blames `new` and not a later call."""
         host = self.kind.new(
             HostContext(
                 host_id=self.id,
@@ -158,9 +191,9 @@ class PeerState:
             )
         )
         self.closed = False
-        wrong = describe_invalid_host(host, ticked=self.ticked)
-        if wrong is not None:
-            raise EngineAbort(rule="kind-contract", detail=f"kind {self.tag}: {wrong}", host_id=self.id, at_ns=now_ns)
+        problem = describe_invalid_host(host, ticked=self.ticked)
+        if problem is not None:
+            raise EngineAbort(rule="kind-contract", detail=f"kind {self.tag}: {problem}", host_id=self.id, at_ns=now_ns)
         return host
 
     def _read_wall(self) -> int:
@@ -187,10 +220,11 @@ class PeerState:
             self.bare_host.close()
 
     def kill(self) -> None:
-        """Stop the machine: queued ticks become invalid, a pause ends (ruling K2), and unsynced data is lost (K3)."""
+        """Power off the machine. This cancels its ticks, ends any pause and loses unsynced data."""
         kept_ppm = 0 if self.disk_faults is None else self.disk_faults.end_crash()
         self.close()
-        self.dead, self.restarts_at_halt = True, False
+        self.dead = True
+        self.restarts_at_halt = False
         self.life += 1
         self.paused_until_ns = 0
         self.held = []
@@ -198,20 +232,22 @@ class PeerState:
         self._update_call_times()
 
     def halt(self, *, recv_halted: bool) -> None:
-        """Stop the ticks; with `recv_halted`, stop `recv` too (ruling E5)."""
+        """Stop the ticks; with `recv_halted`, stop `recv` too."""
         self.halted = True
         self.recv_halted = self.recv_halted or recv_halted
         self._update_call_times()
 
     def pause(self, until_ns: int, *, last_sender_first: bool) -> None:
-        """Pause the host until `until_ns`. Its messages then come in the order of arrival, or first those of the last sender."""
-        self.paused_until_ns, self.last_sender_first = until_ns, last_sender_first
+        """Pause the host until `until_ns`."""
+        self.paused_until_ns = until_ns
+        self.last_sender_first = last_sender_first
         self._update_call_times()
 
     def resurrect(self, now_ns: int, *, preserve_state: bool) -> bool:
-        """Start the process again. Returns whether it is a fresh instance, which some kinds always need (ruling E25).
+        """Start the process again, and return whether a new host instance was built.
 
-        A closed instance is never used again, nor is one that was told to end.
+        `preserve_state` is ignored if the old instance was closed or told to end, or if its kind
+        is always rebuilt.
         """
         self.life += 1
         self.dead = self.halted = self.recv_halted = False
@@ -222,7 +258,7 @@ class PeerState:
             self.close()
             self.instance += 1
             self.notified_x100 = FULL_SPEED
-            self.bare_host = self._build(now_ns)
+            self.bare_host = self._build_host(now_ns)
             self.set_clock(self.clock)
         return rebuilt
 
@@ -232,22 +268,24 @@ class PeerState:
         self.no_ticks_before_ns = NEVER if self.halted else self.no_calls_before_ns
 
     def slow(self, until_ns: int, factor_x100: int) -> None:
-        """Slow the peer down until `until_ns`; the last applied of the active factors wins (ruling K2)."""
-        self._slowings.append((until_ns, factor_x100))
+        """Slow the peer down until `until_ns`. Where slowdowns overlap, the newest applies."""
+        self._slowdowns.append(_Slowdown(until_ns, factor_x100))
 
     def factor_x100(self, now_ns: int) -> int:
         """Return the current slowdown factor."""
-        self._slowings = [slowing for slowing in self._slowings if now_ns < slowing[0]]
-        return self._slowings[-1][1] if self._slowings else FULL_SPEED
+        self._slowdowns = [slowdown for slowdown in self._slowdowns if now_ns < slowdown.until_ns]
+        return self._slowdowns[-1].factor_x100 if self._slowdowns else FULL_SPEED
 
     def set_clock(self, clock: WallClock) -> None:
-        """Set the machine's wall clock. It outlives the process (ruling M3)."""
+        """Set the machine's wall clock. It outlives the process."""
         self.clock = clock
-        skewed = self.kind.uses_wall_clock and not clock.is_true
+        skewed = self.kind.uses_wall_clock and not clock.is_accurate
         self.host = WallClockHost(self.bare_host, clock, self._observer) if skewed else self.bare_host
-        self.idle_ticks, self.may_skip = _idle_ticks_of(self.host), False
+        self.idle_ticks = _idle_ticks_of(self.host)
+        self.may_skip = False
 
 
 def _idle_ticks_of(host: Host) -> IdleTicks:
-    own = getattr(host, "idle_ticks", None)
-    return own if isinstance(own, IdleTicks) else IdleTicks()
+    """Return the host's `IdleTicks`, or a stand-in that never skips a tick."""
+    idle_ticks = getattr(host, "idle_ticks", None)
+    return idle_ticks if isinstance(idle_ticks, IdleTicks) else IdleTicks()

@@ -1,9 +1,12 @@
-"""Keys and entries of the scheduling queue (§4.1, ruling E1).
+"""The entries of the engine's event queue, and their order (§4.1).
 
-The key of an entry is (virtual time, sequence). Sequence numbers come from bands, and lower bands are dispatched first. So an input
-that is injected during a run sorts exactly like the same input in a scenario file. Inside a band the numbers follow the order of
-enqueueing. A pause ends after the mutations of its last instant and before the messages that reach its peer in that instant (ruling
-M2).
+Entries are sorted by virtual time and then by sequence number. Each category of entry takes its
+numbers from a separate range, called a *band*. Within one instant, lower bands therefore run
+first, and the entries of one band run in the order in which they were enqueued.
+
+With a single counter, the order would depend on when an entry was enqueued. With bands, a fault
+that is injected during a run sorts exactly like the same fault in a scenario file, so the file
+reproduces the run.
 """
 
 from collections.abc import Iterable, Iterator
@@ -11,54 +14,64 @@ from itertools import count
 from typing import Any, Final, NamedTuple
 
 from simharness.simulator.engine.peer_state import PeerState
-from simharness.simulator.hosts.host import Wire
+from simharness.simulator.hosts.host import HostMessage, Wire
 from simharness.simulator.network.results import Arrive
 from simharness.simulator.scenario.mutations import Mutation
 
-_WIDTH: Final = 1 << 40
+_BAND_WIDTH: Final = 1 << 40
 
+# The bands, in dispatch order.
 RELAY_DEQUEUES: Final = 0
 MACHINE_FAULTS: Final = 1
-"""Faults of the machine of a program. They cover a start at the same time."""
+"""Faults of a real program's machine. They precede `STARTS`, so that they can affect start-up."""
 STARTS: Final = 2
-"""First calls, then first ticks."""
+"""The `start` calls at time 0, and then each peer's first tick."""
 MUTATIONS: Final = 3
+"""Faults and commands with a fixed time."""
 TRIGGERED: Final = 4
+"""Mutations that follow an event."""
 CONSEQUENCES: Final = 5
-"""Mutations that another mutation or a full disk causes."""
+"""Mutations that arise during the run, such as the steps of a `Restart`."""
 SNAPSHOTS: Final = 6
 TERMINATE: Final = 7
 WAKES: Final = 8
+"""The ends of pauses and slowdowns. They precede `RUNTIME`, so held messages arrive before new ones."""
 RUNTIME: Final = 9
+"""Everything else, such as deliveries, timers and later ticks."""
 
-# The operation of an entry. The engine tests for them in this order, the most frequent first.
+# The operations. The engine tests for them in this order, the most frequent first.
 DELIVER: Final = 0
 TICK: Final = 1
 TIMER: Final = 2
-NOTICE: Final = 3
-FAILED: Final = 4
+NOTICE: Final = 3  # record a network event
+FAILED: Final = 4  # tell a sender that its message was refused
 MUTATE: Final = 5
 SNAPSHOT: Final = 6
-WAKE: Final = 7
+WAKE: Final = 7  # release a peer's held entries
 END: Final = 8
 START: Final = 9
-DIAL: Final = 10
-ENVELOPE: Final = 11
+DIAL: Final = 10  # resume a host that was waiting to connect
+ENVELOPE: Final = 11  # pass a command or a fault to a host's `recv`
+
+UNDECLARED: Final = -1
+"""The index of a mutation that is not among the scenario's timed mutations."""
 
 QueueEntry = tuple[Any, ...]
-"""(virtual time in ns, sequence, operation, operands...): plain tuples, because heap comparisons take most of the time.
+"""A tuple of (virtual time in ns, sequence number, operation, *operands).
 
-Two entries never share a sequence number, so no comparison reaches the operands. These are:
+Entries are plain tuples because heap comparisons dominate the run time. Sequence numbers are
+unique, so a comparison never reaches the operands, which are:
 
     DELIVER   see `DeliveryEntry`
     TICK      peer, `Tick`
     TIMER     peer, instance, token
     NOTICE    notice, message id
     FAILED    peer, instance, target, reason
-    MUTATE    mutation, its index in the scenario or -1
+    MUTATE    mutation, its index in the scenario or `UNDECLARED`
     WAKE      peer
 
-SNAPSHOT and END have none. The last three operations are only among the entries that a pause holds back:
+SNAPSHOT and END have no operands. Three more operations occur only in `PeerState.held`, where input
+waits while a peer is paused. They never enter the heap, so their sequence number is just 0:
 
     START     peer
     DIAL      peer, the event of its outcome, the remaining actions, whether they came from `recv`
@@ -80,21 +93,32 @@ class DeliveryEntry(NamedTuple):
 
 
 class Tick:
-    """The next tick of one life of a peer, with its key in the queue. The same object stands for each later tick."""
+    """A peer's next tick. To avoid allocations, the engine updates and re-enqueues the same object.
+
+    The tick is stale once `life` differs from `peer.life`, which happens at a kill or a restart.
+    """
 
     __slots__ = ("at_ns", "life", "peer", "sequence")
 
     def __init__(self, at_ns: int, sequence: int, peer: PeerState) -> None:
-        self.at_ns, self.sequence, self.peer, self.life = at_ns, sequence, peer, peer.life
+        self.at_ns = at_ns
+        self.sequence = sequence
+        self.peer = peer
+        self.life = peer.life
 
     def entry(self) -> QueueEntry:
-        """Return its entry for the heap."""
+        """Return a heap entry for this tick."""
         return self.at_ns, self.sequence, TICK, self.peer, self
 
 
 def start_entry(peer: PeerState, now_ns: int) -> QueueEntry:
     """Return the entry of a host's `start`."""
     return now_ns, 0, START, peer
+
+
+def envelope_entry(peer: PeerState, envelope: HostMessage, now_ns: int) -> QueueEntry:
+    """Return the entry that passes `envelope` to the peer's current host instance."""
+    return now_ns, 0, ENVELOPE, peer, peer.instance, envelope
 
 
 def operation_of(entry: QueueEntry) -> int:
@@ -120,4 +144,4 @@ def mutations_in(entries: Iterable[QueueEntry]) -> list[Mutation]:
 
 def band(number: int) -> Iterator[int]:
     """Return the sequence numbers of one band, in order."""
-    return count(number * _WIDTH)
+    return count(number * _BAND_WIDTH)

@@ -1,4 +1,8 @@
-"""The records that the engine passes to the bundle writer and the live evaluator (§3.2)."""
+"""The records that make up the output of a run: events, host snapshots and applied mutations (§3.2).
+
+The engine passes each record to the evaluator, which judges assertions, and to a sink such as the
+writer of the bundle (the files saved for a run).
+"""
 
 from typing import Any, Final
 
@@ -10,35 +14,39 @@ from simharness.simulator.scenario.mutations import Mutation, as_table
 from simharness.simulator.scenario.scenario import Scenario
 
 CALL_INTERRUPTED: Final = "CallInterrupted"
-"""A fault of its disk has crashed a host in the middle of a call (ruling M11)."""
+"""The event kind for a host that a disk fault crashed in the middle of a call."""
 OPERATION: Final = "Operation"
 """The start or the end of an operation. The engine records those of commands, and hosts record their own."""
 COMMAND_ID: Final = "command "
-"""How the id of a command's operation begins."""
+"""The prefix of the operation id that the engine gives to a command."""
 ENGINE_EVENTS: Final = (
-    *(
-        "CacheStateChange",
-        CALL_INTERRUPTED,
-        "Delivered",
-        "DialOutcome",
-        "DialStart",
-        "DiskFault",
-        "DropOnDelivery",
-        "DropOnSend",
-        "MessageSent",
-    ),
-    *("Mutation", "RelayDequeue", "RelayDrop", "RelayEnqueue", "SendFailed"),
+    "CacheStateChange",
+    CALL_INTERRUPTED,
+    "Delivered",
+    "DialOutcome",
+    "DialStart",
+    "DiskFault",
+    "DropOnDelivery",
+    "DropOnSend",
+    "MessageSent",
+    "Mutation",
+    "RelayDequeue",
+    "RelayDrop",
+    "RelayEnqueue",
+    "SendFailed",
 )
-"""The event kinds that hosts do not record: those of the engine, the network and mutations."""
+"""The event kinds that the simulator records by itself."""
 
 
 class EventRecord(msgspec.Struct, gc=False):
-    """One event line. `sequence` is the run-wide order of emission; it orders the lines of one instant and is not written."""
+    """One event, which becomes a line of `events.ndjson`."""
 
     virtual_time_ns: int
     sequence: int
+    """The order of emission in the run. It breaks ties between records of one instant, and is not saved."""
     host_id: str | None
     kind_tag: str
+    """The source of the event: a host kind's tag, `engine` or `relay`."""
     event: dict[str, Any]
 
 
@@ -58,7 +66,7 @@ class MutationRecord(msgspec.Struct, gc=False):
     virtual_time_ns: int
     sequence: int
     index: int
-    """Its index in the scenario; -1 if it waited for an event."""
+    """The index among the scenario's timed mutations, or -1 for any other, such as a triggered mutation."""
     mutation: Mutation
 
     @property
@@ -73,7 +81,7 @@ class MutationRecord(msgspec.Struct, gc=False):
 
     @property
     def event(self) -> dict[str, Any]:
-        """The event payload: kind, index, and the mutation as plain data (ruling B7)."""
+        """The event payload: kind, index, and the mutation as plain data."""
         return {"kind": "Mutation", "index": self.index, "mutation": as_table(self.mutation)}
 
 
@@ -85,9 +93,10 @@ _HEAD_BYTES: Final = 20
 
 
 def records_sizes(scenario: Scenario, kind: Kind) -> bool:
-    """Return whether the run records the sizes of a kind's messages: an assertion needs them, and the kind does not record them."""
-    judged = any(assertion.reads_message_sizes for assertion in scenario.assertions)
-    return judged and "MessageSent" not in (kind.event_kinds or ())
+    """Return whether the engine must record `MessageSent` events on behalf of a host kind."""
+    sizes_are_needed = any(assertion.reads_message_sizes for assertion in scenario.assertions)
+    kind_records_sends = "MessageSent" in (kind.event_kinds or ())
+    return sizes_are_needed and not kind_records_sends
 
 
 def sent_event(target: str, wire: Wire) -> dict[str, Any]:

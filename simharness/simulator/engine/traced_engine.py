@@ -1,7 +1,12 @@
-"""Engines that also note what happened to each message, and why each host was called. Their records are those of `Engine`."""
+"""Engines that fill a `CallTrace` with the fate of each message and the cause of each host call.
+
+Reports and diagrams need this detail, but most runs do not. Tracing therefore lives in subclasses
+that wrap the engine's internal methods, and costs a plain `Engine` nothing. A traced run must
+produce exactly the same records as an untraced run.
+"""
 
 from collections.abc import Sequence
-from typing import Any
+from typing import Any, Final
 
 from simharness.simulator.disk.interface import DISK_FAULT_ERRORS
 from simharness.simulator.engine.call_trace import CallTrace, HostCall, Message
@@ -12,37 +17,47 @@ from simharness.simulator.engine.records import Record
 from simharness.simulator.hosts.host import Action, HostMessage, ScheduleTimer, Send, TimerFired
 from simharness.simulator.network.results import Arrive, Drop, Notice, SendOutcome
 
+_NO_CALL: Final = -1
 
-def _stops(notices: Sequence[Notice]) -> tuple[tuple[str, int], ...]:
+
+def _relay_stops(notices: Sequence[Notice]) -> tuple[tuple[str, int], ...]:
+    """Return the relay and time of each relay notice, for `Message.stops`."""
     return tuple([(notice.event["relay"], notice.at_ns) for notice in notices if notice.kind_tag == "relay"])
 
 
 class MessageTracingEngine(Engine):
-    """Fills the messages of a `CallTrace`, for a bundle."""
+    """An engine that traces messages but not calls, which is enough for a bundle.
+
+    `_send` adds each message to the trace. An accepted message then stays in `_in_flight` until its
+    host receives it or `_drop_on_delivery` marks it as lost. `_deliver` alone does not prove
+    receipt, because the receiver may be paused or dead. So the message is marked as received in
+    `_perform`, which follows every call of `recv`.
+    """
 
     def __init__(self, trace: CallTrace, *args: Any, **options: Any) -> None:
         super().__init__(*args, **options)
         self._trace = trace
-        self._in_flight: dict[int, Message] = {}
-        self._call = -1
-        self._received: Message | None = None
+        self._in_flight: dict[int, Message] = {}  # by message id
+        self._current_call = _NO_CALL  # an index into `trace.calls`; only the subclass sets it
+        self._delivering: Message | None = None  # set only during `_deliver`
 
     def _send(self, peer: PeerState, send: Send, refused: Drop | None = None) -> SendOutcome:
-        """Note the message, and its copy if the network duplicates it."""
+        """Send and trace a message, along with its copy if the network duplicates it."""
         if self._trace.is_too_long:
             return super()._send(peer, send, refused)
+        # Pass the encoded message on, so that the codec runs only once.
         wire = send.wire or peer.codec.encode(send.message)
         sent = super()._send(peer, send if send.wire else Send(send.to, send.message, wire), refused)
         outcome: SendOutcome | None = sent
         while outcome is not None:
-            stops = _stops(outcome.notices) if outcome.notices else ()
+            stops = _relay_stops(outcome.notices) if outcome.notices else ()
             message = Message(
                 source=peer.id,
                 target=send.to,
                 wire=wire,
                 kind=self._peers[send.to].kind,
                 sent_at_ns=self._now_ns,
-                sent_by=self._call,
+                sent_by=self._current_call,
                 ended_at_ns=stops[-1][1] if stops else self._now_ns,
                 stops=stops,
             )
@@ -55,78 +70,83 @@ class MessageTracingEngine(Engine):
                 message.lost = outcome.reason
                 outcome = None
         if self._trace.max_messages is not None and len(self._trace.messages) > self._trace.max_messages:
-            self._trace.messages, self._trace.is_too_long = [], True
+            self._trace.messages = []
+            self._trace.is_too_long = True
             self._in_flight.clear()
         return sent
 
     def _deliver(self, entry: QueueEntry) -> None:
-        _, _, _, _, _, _, arrival, _ = entry  # a `Delivery`, which is too slow to build for each message
+        _, _, _, peer, _, _, arrival, _ = entry  # a `DeliveryEntry`, which is too slow to build here
         message_id = arrival.message_id
-        self._received = self._in_flight.get(message_id)
+        self._delivering = self._in_flight.get(message_id)
         try:
             super()._deliver(entry)
         except DISK_FAULT_ERRORS:
-            if self._received is not None:
-                self._received.crashed_receiver = True
-                if self._received.received_by is None:  # the call has returned nothing
-                    self._perform(entry[3], ())
+            if self._delivering is not None:
+                self._delivering.crashed_receiver = True
+                if self._delivering.received_by is None:
+                    # `recv` raised before `_perform` was reached, so trace a call without actions.
+                    self._perform(peer, ())
             raise
         finally:
-            if self._received is not None and self._received.received_by is not None:
+            if self._delivering is not None and self._delivering.received_by is not None:
                 self._in_flight.pop(message_id, None)  # it is gone if the trace has just become too long
-            self._received = None
+            self._delivering = None
 
     def _perform(self, peer: PeerState, actions: Sequence[Action], in_recv: bool = True) -> None:  # noqa: FBT001, FBT002  # as in the base class
-        if self._received is not None:
-            self._received.ended_at_ns, self._received.received_by = self._now_ns, self._call
+        if self._delivering is not None:
+            self._delivering.ended_at_ns = self._now_ns
+            self._delivering.received_by = self._current_call
         super()._perform(peer, actions, in_recv)
 
     def _drop_on_delivery(self, source: str, target: str, reason: str, sent_at_ns: int) -> None:
-        """Note the loss of the first such message that is still on its way."""
+        """Mark a message as lost. We are not given its id, so take the oldest matching message in flight."""
         for message_id, message in self._in_flight.items():
             if (message.source, message.target, message.sent_at_ns) == (source, target, sent_at_ns):
-                message.ended_at_ns, message.lost = self._now_ns, reason
-                message.stops = tuple(stop for stop in message.stops if stop[1] <= self._now_ns)
+                message.ended_at_ns = self._now_ns
+                message.lost = reason
+                message.stops = tuple((relay, at_ns) for relay, at_ns in message.stops if at_ns <= self._now_ns)
                 del self._in_flight[message_id]
                 break
         super()._drop_on_delivery(source, target, reason, sent_at_ns)
 
 
 class CallTracingEngine(MessageTracingEngine):
-    """Fills the calls of a `CallTrace` too, for the picture of a run."""
+    """An engine that also traces host calls and their causal order, for the diagram of a run."""
 
     def __init__(self, trace: CallTrace, *args: Any, **options: Any) -> None:
         super().__init__(trace, *args, **options)
-        self._last_call: dict[str, int] = {}
-        self._timers: dict[tuple[str, int, int], int] = {}
-        self._cause: int | None = None
+        # All calls are indices into `trace.calls`.
+        self._last_call: dict[str, int] = {}  # by peer id
+        self._call_by_timer: dict[tuple[str, int, int], int] = {}  # by (peer id, instance, token)
+        self._timer_cause: int | None = None  # while a timer fires, the call that set it
 
     def _perform(self, peer: PeerState, actions: Sequence[Action], in_recv: bool = True) -> None:  # noqa: FBT001, FBT002  # as in the base class
-        """Note the call before its actions. Ticks without an action are left out."""
-        message, cause = self._received, self._cause
-        if message is not None:
-            cause = message.sent_by
+        """Trace the call, then carry out its actions. Calls with neither a cause nor actions are omitted."""
+        cause = self._timer_cause if self._delivering is None else self._delivering.sent_by
         if actions or cause is not None:
             previous = self._last_call.get(peer.id)
-            after = dict.fromkeys(call for call in (cause, previous) if call is not None)
-            self._call = self._last_call[peer.id] = len(self._trace.calls)
-            self._trace.calls.append(HostCall(peer.id, self._now_ns, tuple(after)))
+            # The cause may also be the previous call, so remove duplicates.
+            predecessors = dict.fromkeys(call for call in (cause, previous) if call is not None)
+            self._current_call = len(self._trace.calls)
+            self._last_call[peer.id] = self._current_call
+            self._trace.calls.append(HostCall(peer.id, self._now_ns, tuple(predecessors)))
         super()._perform(peer, actions, in_recv)
-        self._call = -1
+        self._current_call = _NO_CALL
 
     def _write(self, record: Record) -> None:
-        if self._call >= 0:
-            self._trace.call_of_record[record.sequence] = self._call
+        if self._current_call != _NO_CALL:
+            self._trace.call_of_record[record.sequence] = self._current_call
         super()._write(record)
 
-    def _schedule(self, peer: PeerState, timer: ScheduleTimer) -> None:
-        self._timers[peer.id, peer.instance, timer.token] = self._call
-        super()._schedule(peer, timer)
+    def _schedule_timer(self, peer: PeerState, timer: ScheduleTimer) -> None:
+        self._call_by_timer[peer.id, peer.instance, timer.token] = self._current_call
+        super()._schedule_timer(peer, timer)
 
     def _deliver_envelope(self, peer: PeerState, envelope: HostMessage, entry: QueueEntry) -> None:
         if isinstance(envelope, TimerFired):
-            self._cause = self._timers.get((peer.id, peer.instance, envelope.token))
+            self._timer_cause = self._call_by_timer.get((peer.id, peer.instance, envelope.token))
         try:
             super()._deliver_envelope(peer, envelope, entry)
         finally:
-            self._cause = None
+            self._timer_cause = None

@@ -366,7 +366,7 @@ def test_a_clock_never_runs_backwards(clock: WallClock, after: int, step: int) -
 def test_when_a_clock_shows_a_time(clock: WallClock, ahead: int) -> None:
     """M3: the first nanosecond at which it shows that much; the one before shows less."""
     shown = clock.read(clock.since_ns) + ahead
-    at = clock.when(shown)
+    at = clock.virtual_time_of(shown)
     assert clock.read(at - 1) < shown <= clock.read(at)
     if clock.drift_ppm <= 0:
         assert clock.read(at) == shown
@@ -378,12 +378,12 @@ def test_when_a_clock_shows_a_time(clock: WallClock, ahead: int) -> None:
 def test_changing_a_clock(clock: WallClock, after: int, offset: int, ppm: int) -> None:
     """M3: an offset says what it shows now and keeps the rate; a drift keeps what it shows now and says the rate."""
     at = clock.since_ns + after
-    assert clock.set_off(at, offset).read(at) == at + offset
-    assert clock.set_off(at, offset).drift_ppm == clock.drift_ppm
-    assert clock.drifting(at, ppm).read(at) == clock.read(at)
-    million = clock.drifting(at, ppm).read(at + 10**6) - clock.read(at)
+    assert clock.with_offset(at, offset).read(at) == at + offset
+    assert clock.with_offset(at, offset).drift_ppm == clock.drift_ppm
+    assert clock.with_drift(at, ppm).read(at) == clock.read(at)
+    million = clock.with_drift(at, ppm).read(at + 10**6) - clock.read(at)
     assert million == 10**6 + ppm
-    assert clock.set_off(at, 0).drifting(at, 0).is_true
+    assert clock.with_offset(at, 0).with_drift(at, 0).is_accurate
 
 
 def telling(host: Any, now_ns: int) -> Sequence[Action]:
@@ -469,12 +469,12 @@ def test_a_timer_is_asked_for_in_the_hosts_own_time(changes: list[Mutation], aft
     for change in changes:
         match change:
             case ClockOffset(offset_ns=by):
-                clock = clock.set_off(0, by)
+                clock = clock.with_offset(0, by)
             case ClockDrift(drift_ppm=ppm):
-                clock = clock.drifting(0, ppm)
+                clock = clock.with_drift(0, ppm)
     log = run(*changes, tick=tick, recv=telling_too)
     [(now, wanted)] = asked
-    due = max(now, clock.when(wanted))  # a slow clock may show one time for several nanoseconds
+    due = max(now, clock.virtual_time_of(wanted))  # a slow clock may show one time for several nanoseconds
     assert log.heard("b") == ([(due, "timer 1")] if due < END else [])
     if due < END:
         assert [event["now_ns"] for _, event in log.of_kind("told")] == [clock.read(due)]
