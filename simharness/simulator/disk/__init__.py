@@ -1,1 +1,1 @@
-"""Simulated disks, which lose unsynced data, and real directories with the same interface (ruling K3)."""
+"""Simulated disks, which lose unsynced data, and real directories with the same interface."""

@@ -1,4 +1,9 @@
-"""A file system in memory that can lose its power (ruling K3)."""
+"""The in-memory disk of a simulated machine, which loses unsynced data in a power cut.
+
+File contents and the directory each exist in two versions: the visible version that reads see, and
+the durable version. A sync copies the visible version to the durable one, and a power cut does
+the reverse. The engine injects other disk faults through the `before_change` hook.
+"""
 
 from collections.abc import Callable
 
@@ -14,27 +19,44 @@ from simharness.support.units import PPM
 
 
 class _File:
-    """The current content of a file, and the content at its last sync, which is empty before the first one."""
+    """An inode, which hard links share. `data` is its visible content, and `durable` survives a power cut."""
 
     __slots__ = ("data", "dropped", "durable")
 
     def __init__(self) -> None:
         self.data = self.durable = b""
         self.dropped: tuple[int, int] | None = None
-        """The range of bytes of a failed sync. Linux marks their pages as clean, so only a new write can make them durable."""
+        """The byte range [start, end) that a failed sync has dropped.
+
+        Linux marks such pages as clean. They stay readable, but later syncs skip them until they
+        are written again.
+        """
 
     def write(self, data: bytes, *, append: bool) -> None:
         """Replace the content, or add to it."""
+        if not append:
+            self.dropped = None
+            self.data = bytes(data)
+            return
         if self.dropped is not None:
+            # Appending makes the last, partly filled page dirty again, so the next sync will save it.
             start, end = self.dropped
-            end = min(end, len(self.data) - len(self.data) % PAGE_BYTES)
-            self.dropped = (start, end) if append and start < end else None
-        self.data = self.data + data if append else bytes(data)
+            last_page_start = len(self.data) - len(self.data) % PAGE_BYTES
+            end = min(end, last_page_start)
+            self.dropped = (start, end) if start < end else None
+        self.data += data
 
     def fail_sync(self) -> None:
-        """Drop the unsynced bytes."""
-        start = len(self.durable) if self.data.startswith(self.durable) else 0
-        self.dropped = start if self.dropped is None else self.dropped[0], len(self.data)
+        """Mark all unsynced bytes as dropped."""
+        if self.dropped is None:
+            start = self._first_unsynced_offset()
+        else:
+            start, _ = self.dropped
+        self.dropped = (start, len(self.data))
+
+    def _first_unsynced_offset(self) -> int:
+        only_appended = self.data.startswith(self.durable)
+        return len(self.durable) if only_appended else 0
 
     def written_back(self) -> bytes:
         """Return the content that a sync makes durable: dropped bytes are zeros."""
@@ -44,26 +66,32 @@ class _File:
         return self.data[:start] + bytes(end - start) + self.data[end:]
 
     def lose_power(self, kept_ppm: int) -> None:
-        """Go back to the durable content, but keep a share of the bytes that were written since."""
-        self.data, self.dropped = self.written_back(), None
+        """Revert to the durable content.
+
+        With `kept_ppm`, that fraction of the unsynced bytes survives as a torn write.
+        """
+        self.data = self.written_back()
+        self.dropped = None
         if kept_ppm and self.data != self.durable:
-            start = len(self.durable) if self.data.startswith(self.durable) else 0
-            self.durable = self.data[: start + (len(self.data) - start) * kept_ppm // PPM]
+            start = self._first_unsynced_offset()
+            kept_bytes = (len(self.data) - start) * kept_ppm // PPM
+            self.durable = self.data[: start + kept_bytes]
         self.data = self.durable
 
 
 class CrashDisk:
     """A `CrashableDisk`. It loses as much as the interface allows: nothing is durable before a sync.
 
-    Each changed directory entry survives or is lost independently, so an unsynced `rename` can leave both names, either or none.
+    Each changed directory entry survives or is lost independently, so an unsynced `rename` can leave
+    both names, either or none.
     """
 
     __slots__ = ("__weakref__", "_durable", "_epoch", "_names", "before_change")
 
     def __init__(self) -> None:
         self.before_change: Callable[[str], None] = allow_change
-        self._names: dict[str, _File] = {}
-        self._durable: dict[str, _File] = {}
+        self._names: dict[str, _File] = {}  # the visible directory
+        self._durable: dict[str, _File] = {}  # the directory that a power cut restores
         self._epoch = 0
 
     @property
@@ -118,7 +146,10 @@ class CrashDisk:
         self._names[new] = file
 
     def rename(self, name: str, new: str) -> None:
-        """Rename a file and replace any file with the new name. Nothing happens if both names mean the same file."""
+        """Rename a file and replace any file with the new name.
+
+        Nothing happens if both names mean the same file.
+        """
         self.before_change("rename")
         file = self._file(name)
         check_name(new)
@@ -129,13 +160,14 @@ class CrashDisk:
     def unlink(self, name: str) -> None:
         """Remove a name."""
         self.before_change("unlink")
-        self._file(name)
+        self._file(name)  # raises if the name is invalid or missing
         del self._names[name]
 
     def power_cut(self, survive_ppm: int = 0, draw: Callable[[str], int] | None = None, *, kept_ppm: int = 0) -> None:
-        """Discard all changes that are not durable, except for directory entries that survive by a draw, and kept bytes."""
+        """Discard the changes that are not durable. See `CrashableDisk.power_cut` for the exceptions."""
         assert 0 <= survive_ppm <= PPM
-        names, durable = self._names, self._durable
+        names = self._names
+        durable = self._durable
         kept: dict[str, _File] = {}
         for name in sorted({*names, *durable}):
             file = durable.get(name)
@@ -146,7 +178,8 @@ class CrashDisk:
             if file is not None:
                 file.lose_power(kept_ppm)
                 kept[name] = file
-        self._names, self._durable = kept, kept.copy()
+        self._names = kept
+        self._durable = kept.copy()
         self._epoch += 1
 
     def _file(self, name: str) -> _File:

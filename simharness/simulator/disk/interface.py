@@ -1,6 +1,8 @@
-"""The disk of one machine (ruling K3): a flat directory that loses unsynced data when power is lost.
+"""The disk of one machine: a flat directory that loses unsynced data when power is lost.
 
-Changes are visible at once and durable later: the content of a file after `sync`, names after `sync_dir`.
+Changes are visible at once, but become durable only later: a file's contents after `sync`, and its
+name after `sync_dir`. Hosts use the `Disk` protocol, and the engine injects faults through
+`CrashableDisk`. `crash.py` implements a disk in memory, and `real.py` on a real directory.
 """
 
 import re
@@ -20,11 +22,17 @@ PAGE_BYTES: Final = 4096
 """The unit in which a failed sync drops data."""
 
 TEMPORARY_SUFFIX: Final = ".tmp"
-"""The suffix of the temporary file that `write_atomically` writes first. A loss of power may leave such a file behind."""
+"""The suffix of the temporary file that `write_atomically` writes first.
+
+A loss of power may leave such a file behind.
+"""
 
 
 class DiskError(OSError):
-    """An operation on a disk was refused. Code that does not import simharness can catch the built-in base classes."""
+    """An operation on a disk was refused.
+
+    Code that does not import simharness can catch the built-in base classes.
+    """
 
 
 class NoSuchNameError(DiskError, FileNotFoundError):
@@ -73,7 +81,10 @@ class SyncFailedError(DiskError):
 
 
 class PowerLostError(BaseException):
-    """The machine loses its power during a change of its disk (`disk_crash`). Code of a host must not catch it."""
+    """Unwinds a host whose machine loses power during a disk operation (`DiskCrash`).
+
+    Hosts must not catch this error, so it does not derive from `Exception`.
+    """
 
     def __init__(self, kept_ppm: int = 0) -> None:
         super().__init__()
@@ -85,11 +96,11 @@ DISK_FAULT_ERRORS: Final = (PowerLostError, DiskFullError, SyncFailedError)
 
 
 def allow_change(change: str) -> None:
-    """Let every change happen. This is `before_change` of a disk without faults."""
+    """Do nothing. This is the `before_change` hook of a disk without faults."""
 
 
 def raise_after(actions: Iterable[_Action], crash: BaseException) -> Iterator[_Action]:
-    """Yield the actions that a host has taken before a fault of its disk, and then crash."""
+    """Yield the actions that a host took before a disk fault hit it, and then raise the fault's error."""
     yield from actions
     raise crash
 
@@ -97,12 +108,12 @@ def raise_after(actions: Iterable[_Action], crash: BaseException) -> Iterator[_A
 class Disk(Protocol):
     """One machine's disk: a flat directory of files. Nodes access it as `self.disk`.
 
-    Changes are visible immediately, but a power loss undoes unsynced ones. `sync` makes a file's contents durable, and
-    `sync_dir` its name.
+    Changes are visible immediately, but a power loss undoes unsynced ones. `sync` makes a file's
+    contents durable, and `sync_dir` its name.
 
-    A name has 1 to 128 characters of `A-Z a-z 0-9 . _ -`, and does not start with a dot. Each method raises `ValueError` for
-    an invalid name, and `FileNotFoundError` for a missing file. Under faults, a write raises `DiskFullError`, and a sync
-    `SyncFailedError`.
+    A name has 1 to 128 characters of `A-Z a-z 0-9 . _ -`, and does not start with a dot. Each method
+    raises `ValueError` for an invalid name, and `FileNotFoundError` for a missing file. Under faults,
+    a write raises `DiskFullError`, and a sync `SyncFailedError`.
 
     Example:
         >>> class Saver(sim.Node):
@@ -142,7 +153,8 @@ class Disk(Protocol):
         """Create a hard link to a file.
 
         Raises:
-            FileExistsError: If a file of that name exists. If several processes try, exactly one succeeds.
+            FileExistsError: If a file of that name exists. If several processes try, exactly one
+                succeeds.
 
         Example:
             >>> def rotate(disk):
@@ -151,7 +163,9 @@ class Disk(Protocol):
         """
 
     def rename(self, name: str, new: str) -> None:
-        """Rename a file, replacing any file with the new name. Nothing happens if both names refer to the same file.
+        """Rename a file, replacing any file with the new name.
+
+        Nothing happens if both names refer to the same file.
 
         Example:
             >>> def commit(disk):
@@ -175,10 +189,11 @@ class CrashableDisk(Disk, Protocol):
 
         Args:
             kept_ppm: The share of the unsynced bytes of each file that is kept, from their start.
-            survive_ppm: The share of changed directory entries that survive without having been synced.
-            draw: Returns the number in [0, 1_000_000) of a directory entry, given its name. It is called for the changed entries,
-                in the order of their names, and only if `survive_ppm` is not 0. An entry survives if its number is below
-                `survive_ppm`.
+            survive_ppm: The share of changed directory entries that survive without having been
+                synced.
+            draw: Returns the number in [0, 1_000_000) of a directory entry, given its name. It is
+                called for the changed entries, in the order of their names, and only if `survive_ppm`
+                is not 0. An entry survives if its number is below `survive_ppm`.
         """
 
 
@@ -193,9 +208,12 @@ def check_name(name: str) -> None:
 
 
 def write_atomically(disk: Disk, name: str, data: bytes) -> None:
-    """Replace a file atomically and durably. After a power loss it holds either its old contents or all of `data`.
+    """Replace a file atomically and durably.
 
-    A leftover temporary file is removed and never written to, because it may be a hard link to the file itself.
+    After a power loss it holds either its old contents or all of `data`.
+
+    A leftover temporary file is removed and never written to, because it may be a hard link to the
+    file itself.
 
     Example:
         >>> class Term(sim.Node):
@@ -218,7 +236,9 @@ def write_atomically(disk: Disk, name: str, data: bytes) -> None:
 
 
 def append(disk: Disk, name: str, data: bytes) -> None:
-    """Append to a file, or create it. The data is durable only after `sync`, and for a new file also `sync_dir`.
+    """Append to a file, or create it.
+
+    The data is durable only after `sync`, and for a new file also `sync_dir`.
 
     Example:
         >>> class WriteAheadLog(sim.Node):
@@ -234,7 +254,7 @@ def append(disk: Disk, name: str, data: bytes) -> None:
 
 
 def interrupted_call_note(peer: str, at_ns: int) -> str:
-    """Return what the report of a failure says if a fault of a disk has crashed a host before."""
+    """Return the hint for a failure report about a host that a disk fault crashed in mid-call."""
     return (
         f"a disk fault crashed {peer} during a call at {at_ns // NS_PER_MS} ms. A write of that call may be on the disk "
         "without its event. Record what the host recovers when it starts: in `on_start` of a `sim.Node`, or else in `start`"

@@ -1,6 +1,6 @@
-"""A real directory with the interface of a simulated disk, so that the same code runs on both (ruling K3).
+"""A real directory with the interface of a simulated disk, so that the same code runs on both.
 
-No simulated run uses it. POSIX only: it relies on hard links and on directories that can be synced.
+Only live runs use it. It needs POSIX, for hard links and for `fsync` on a directory.
 """
 
 import os
@@ -12,10 +12,11 @@ from simharness.simulator.disk.interface import NameTakenError, NoSuchNameError,
 
 
 class RealDisk:
-    """A `Disk`. `epoch` is always 0, because this object does not survive a loss of power.
+    """A `Disk` backed by a directory. `epoch` is always 0, because this object cannot outlive a power loss.
 
     Args:
-        directory: The directory of the files. It is created if it is missing, and must hold no other files.
+        directory: The directory of the files. It is created if it is missing, and must hold no other
+            files.
     """
 
     def __init__(self, directory: Path) -> None:
@@ -33,7 +34,7 @@ class RealDisk:
 
     def read(self, name: str) -> bytes:
         """Return the content of a file."""
-        with _errors_of_the_port():
+        with _translate_errors():
             return self._path(name).read_bytes()
 
     def write(self, name: str, data: bytes, *, append: bool = False) -> None:
@@ -42,12 +43,12 @@ class RealDisk:
             file.write(data)
 
     def sync(self, name: str) -> None:
-        """Have the system write the content of a file to the device."""
-        with _errors_of_the_port(), self._path(name).open("rb") as file:
+        """Flush a file's contents to the device."""
+        with _translate_errors(), self._path(name).open("rb") as file:
             os.fsync(file.fileno())
 
     def sync_dir(self) -> None:
-        """Have the system write the directory to the device."""
+        """Flush the directory entries to the device."""
         descriptor = os.open(self._directory, os.O_RDONLY)
         try:
             os.fsync(descriptor)
@@ -56,19 +57,24 @@ class RealDisk:
 
     def link(self, name: str, new: str) -> None:
         """Give a file a second name, unless it is taken."""
-        old_path, new_path = self._path(name), self._path(new)
-        with _errors_of_the_port():
+        old_path = self._path(name)
+        new_path = self._path(new)
+        with _translate_errors():
             new_path.hardlink_to(old_path)
 
     def rename(self, name: str, new: str) -> None:
-        """Rename a file and replace any file with the new name. Nothing happens if both names mean the same file."""
-        old_path, new_path = self._path(name), self._path(new)
-        with _errors_of_the_port():
+        """Rename a file and replace any file with the new name.
+
+        Nothing happens if both names mean the same file.
+        """
+        old_path = self._path(name)
+        new_path = self._path(new)
+        with _translate_errors():
             old_path.replace(new_path)
 
     def unlink(self, name: str) -> None:
         """Remove a name."""
-        with _errors_of_the_port():
+        with _translate_errors():
             self._path(name).unlink()
 
     def _path(self, name: str) -> Path:
@@ -77,8 +83,8 @@ class RealDisk:
 
 
 @contextmanager
-def _errors_of_the_port() -> Iterator[None]:
-    """Turn a missing name and a taken name into the errors of the interface. Other errors pass unchanged."""
+def _translate_errors() -> Iterator[None]:
+    """Raise the same errors as a simulated disk for a file that is missing or already exists."""
     try:
         yield
     except FileNotFoundError as error:

@@ -1,4 +1,9 @@
-"""`Client`: a ready host that turns commands, or a generated workload, into requests to servers (ruling H10)."""
+"""`Client`, a ready-made host that sends requests to the servers under test.
+
+Requests come from a test's commands or from a random workload. Their starts and outcomes form the
+history that checks such as linearizability judge. The client must therefore never report `fail`
+for a write that may have taken effect, and reports `unknown` when in doubt.
+"""
 
 from collections import deque
 from collections.abc import Sequence
@@ -14,16 +19,21 @@ _NUMBERS_PER_INSTANCE: Final = 1_000_000_000
 
 
 class Client(Node):
-    """A built-in client that sends one request at a time. Commands wait in a queue. A subclass may set the attributes below.
+    """A built-in client that sends one request at a time.
 
-    For the command `put`, a random server gets `on_put(sender, request)`. The request is a dictionary with `client`, `number`,
-    `call`, `key` and `argument`. The server calls `reply(request, result)` or `redirect(request, leader)`. Without a reply the
-    `outcome` is `unknown`, so the history is accurate as long as the servers follow this contract:
+    Commands wait in a queue. A subclass may set the attributes below.
 
-    - They reply after the request has taken effect, and redirect only a request that they do not execute.
-    - With `retry_ns`, or on a network that duplicates, a request may arrive twice and at two servers. It must take effect once.
-      `number` increases with each request from a `client`, even across restarts, so store each client's last number and result
-      together with the data. Repeat the result for the same number, and ignore a lower one.
+    For the command `put`, a random server gets `on_put(sender, request)`. The request is a dictionary
+    with `client`, `number`, `call`, `key` and `argument`. The server calls `reply(request, result)`
+    or `redirect(request, leader)`. Without a reply the `outcome` is `unknown`, so the history is
+    accurate as long as the servers follow this contract:
+
+    - They reply after the request has taken effect, and redirect only a request that they do not
+      execute.
+    - With `retry_ns`, or on a network that duplicates, a request may arrive twice and at two servers.
+      It must take effect once. `number` increases with each request from a `client`, even across
+      restarts, so store each client's last number and result together with the data. Repeat the
+      result for the same number, and ignore a lower one.
 
     The client acts on ticks, so its delays are rounded up to the next tick.
 
@@ -39,13 +49,19 @@ class Client(Node):
     """
 
     server_kind: Kind | str | None = None
-    """The servers' host kind. Defaults to the first host kind among the peers that differs from this client's."""
+    """The servers' host kind.
+
+    Defaults to the first host kind among the peers that differs from this client's.
+    """
     timeout_ns: int = 1_000 * NS_PER_MS
     """How long the client waits before giving up on a request."""
     retry_ns: int | None = None
     """How long the client waits before resending a request to a random server. None disables retries."""
     reads: Sequence[str] = ()
-    """The read-only calls. Their `outcome` after a timeout is `fail`, which makes the history faster to check."""
+    """The read-only calls.
+
+    Their `outcome` after a timeout is `fail`, which makes the history faster to check.
+    """
     workload: Sequence[str] = ()
     """The calls that the client draws from while it has no command. It records them as `Operation` events."""
     keys: Sequence[Any] = (None,)
@@ -63,18 +79,26 @@ class Client(Node):
         self.number = context.instance * _NUMBERS_PER_INSTANCE
         """The number of the latest request."""
         self.request: dict[str, Any] | None = None
-        """The request that waits for its reply."""
+        """The outstanding request. While it is None, the client is idle and `_queue` is empty."""
         self._queue: deque[Command] = deque()
-        self._command: Command | None = None
-        """The command of the request, or None if it belongs to the workload."""
+
+        # These fields describe the outstanding request, from `_begin` until `_end`.
+        self._command: Command | None = None  # None for a workload operation
         self._server = ""
-        self._is_redirected = self._is_retried = False
-        self._sent_ns = self._deadline_ns = self._next_ns = 0
+        self._is_redirected = False  # whether to resend the request at the next tick
+        self._is_retried = False
+        self._sent_ns = 0
+        self._deadline_ns = 0
+
+        self._next_ns = 0  # the earliest start of the next workload operation
 
     def next_operation(self) -> tuple[str, Any, Any]:
-        """Return the call, key and argument of the next workload operation. Override it to draw others with `self.rng`.
+        """Return the call, key and argument of the next workload operation.
 
-        Reads have no argument. All other arguments are unique, so a read identifies the write that it saw.
+        Override it to draw others with `self.rng`.
+
+        Reads have no argument. All other arguments are unique, so a read identifies the write that it
+        saw.
 
         Example:
             >>> class MostlyReads(sim.Client):
@@ -84,10 +108,13 @@ class Client(Node):
             ...         is_read = self.rng.below(10) < 8
             ...         return ("get", "x", None) if is_read else super().next_operation()
         """
-        call, key = self._choose(self.workload), self._choose(self.keys)
+        call = self._choose(self.workload)
+        key = self._choose(self.keys)
         clients = [peer.id for peer in self.context.peers if peer.id not in self.servers]
-        value = self.number * max(100, len(clients)) + clients.index(self.id)
-        return call, key, None if call in self.reads else value
+        # With up to 100 clients, the value is easy to read: 702 is request 7 of client 2.
+        unique_value = self.number * max(100, len(clients)) + clients.index(self.id)
+        argument = None if call in self.reads else unique_value
+        return call, key, argument
 
     def send_request(self, server: str, request: dict[str, Any]) -> None:
         """Send a request. Override it to choose a different server or message format.
@@ -101,7 +128,7 @@ class Client(Node):
         self.send(server, request["call"], request=request)
 
     def handle_command(self, command: Command) -> None:
-        """Send the request of a command, now or after the earlier ones.
+        """Queue a command, and send its request at once if the client is idle.
 
         :meta private:
         """
@@ -110,7 +137,7 @@ class Client(Node):
             self._begin(self._queue.popleft())
 
     def on_tick(self) -> None:
-        """Begin an operation of the workload, give a request up, or send it again.
+        """Start a workload operation if idle. Otherwise time out or resend the outstanding request.
 
         :meta private:
         """
@@ -123,7 +150,8 @@ class Client(Node):
         elif self._is_redirected:
             self._send()
         elif self.retry_ns is not None and self.now_ns >= self._sent_ns + self.retry_ns:
-            self._server, self._is_retried = self._choose(self.servers), True
+            self._server = self._choose(self.servers)
+            self._is_retried = True
             self._send()
 
     def on_reply(self, sender: str, number: int, result: Any = None, outcome: CommandOutcome = "ok") -> None:
@@ -137,36 +165,47 @@ class Client(Node):
             self._end("unknown" if outcome == "fail" and self._is_retried else outcome, result)
 
     def on_redirect(self, sender: str, number: int, leader: str | None = None) -> None:
-        """Ask another server at the next tick. At once, two servers that name each other would flood the network.
+        """Resend the request to another server at the next tick.
+
+        Resending at once would flood the network if two servers redirected to each other.
 
         :meta private:
         """
         del sender
         if self.request is not None and number == self.number:
-            self._server, self._is_redirected = leader or self._choose(self.servers), True
+            self._server = leader or self._choose(self.servers)
+            self._is_redirected = True
 
     def _begin(self, command: Command | None) -> None:
         self.number += 1
-        self._command, self._server, self._is_retried = command, self._choose(self.servers), False
+        self._command = command
+        self._server = self._choose(self.servers)
+        self._is_retried = False
         if command is None:
             call, key, argument = self.next_operation()
             self.record("Operation", id=self.number, type="invoke", call=call, key=key, argument=argument)
         else:  # the engine records a command and its answer
-            call, key, argument = command.call, command.key, command.argument
+            call = command.call
+            key = command.key
+            argument = command.argument
         self.request = {"client": self.id, "number": self.number, "call": call, "key": key, "argument": argument}
         self._deadline_ns = self.now_ns + self.timeout_ns
         self._send()
 
     def _send(self) -> None:
         assert self.request is not None
-        self._sent_ns, self._is_redirected = self.now_ns, False
+        self._sent_ns = self.now_ns
+        self._is_redirected = False
         self.send_request(self._server, self.request)
 
     def _end(self, outcome: CommandOutcome, result: Any = None) -> None:
-        if self._command is None:
-            self.record("Operation", id=self.number, type=outcome, **({"result": result} if outcome == "ok" else {}))
-        else:
+        """Report the outcome of the outstanding request, and start the next queued command."""
+        if self._command is not None:
             self.answer(self._command, result, outcome)
+        elif outcome == "ok":
+            self.record("Operation", id=self.number, type=outcome, result=result)
+        else:
+            self.record("Operation", id=self.number, type=outcome)
         self.request = None
         self._next_ns = self.now_ns + self.rng.below(max(1, self.pause_ns))
         if self._queue:

@@ -1,4 +1,12 @@
-"""The host Protocol: what the engine calls and what a host returns (§3.2, §3.3, §6.1)."""
+"""The contract between the engine and a *host*, the code that runs on one simulated peer (§6.1).
+
+A host is a state machine without network I/O of its own. Its kind (see `kind.py`) builds it from a
+`HostContext`. The engine then calls `tick` periodically, and `recv` for each `HostMessage`. Both
+return actions, such as `Send`, which the engine carries out. Most users subclass `Node` rather
+than implement `Host` directly.
+
+In the examples, `show` runs a host on the two peers `a` and `b`, and prints their events.
+"""
 
 from collections.abc import Callable, Iterator, Sequence
 from typing import Any, Literal, Protocol
@@ -26,11 +34,16 @@ class Received(msgspec.Struct, frozen=True, gc=False):
     message: Any
     """The decoded message, in the host kind's own type."""
     sender: str = ""
-    """The sender's peer id, even if a relay forwarded the message. It is not part of the payload and costs no bandwidth."""
+    """The sender's peer id, even if a relay forwarded the message.
+
+    It is not part of the payload and costs no bandwidth.
+    """
 
 
 class TimerFired(msgspec.Struct, frozen=True, gc=False):
-    """The timer set by `ScheduleTimer` with this `token` is due. Timers cannot be cancelled; ignore the token instead.
+    """The timer set by `ScheduleTimer` with this `token` is due.
+
+    Timers cannot be cancelled; ignore the token instead.
 
     Example:
         >>> def recv(self, message, now_ns):
@@ -81,7 +94,9 @@ class WorkerExited(msgspec.Struct, frozen=True, gc=False):
 
 
 class SlowedDown(msgspec.Struct, frozen=True, gc=False):
-    """Local work now takes `factor_x100 / 100` times as long (ruling K2). Only host kinds that accept `PeerSlow` receive it.
+    """Local work now takes `factor_x100 / 100` times as long.
+
+    Only host kinds that accept `PeerSlow` receive it.
 
     Example:
         >>> class Worker(sim.Node):
@@ -98,21 +113,22 @@ class SlowedDown(msgspec.Struct, frozen=True, gc=False):
 
 
 class RequestLoss(ConnectionReset, frozen=True, kw_only=True, tag="request_loss"):
-    """Makes the receiver discard a request, for `ProcessExit.loses_request`. It is part of that crash, and has no record."""
+    """Makes the receiver discard a request. This is an unrecorded step of `ProcessExit.loses_request`."""
 
 
 class GraceExpired(ProcessExit, frozen=True, kw_only=True, tag="grace_expired"):
-    """The SIGKILL of `ProcessSignal.grace_ns`. It is part of that fault, and has no record."""
+    """The SIGKILL after `ProcessSignal.grace_ns`. This is an unrecorded step of that fault."""
 
     instance: int
+    """The host instance that received the signal. A later instance is not killed."""
 
 
 class ChildKilled(msgspec.Struct, frozen=True, gc=False):
-    """Makes an executable lose a child process, for `ProcessExit.only_child`."""
+    """Tells the host of an executable to kill a child process, for `ProcessExit.only_child`."""
 
 
 class ProcessExited(msgspec.Struct, frozen=True, gc=False):
-    """This host's process died, but its machine is up (ruling M8). Only host kinds that accept `ProcessExit` receive it.
+    """This host's process died, but its machine is up. Only host kinds that accept `ProcessExit` receive it.
 
     Example:
         >>> class Daemon(sim.Node):
@@ -127,7 +143,7 @@ class ProcessExited(msgspec.Struct, frozen=True, gc=False):
 
 
 class TerminationRequested(msgspec.Struct, frozen=True, gc=False):
-    """This host's process received SIGTERM (ruling M8). Only host kinds that accept `ProcessSignal` receive it.
+    """This host's process received SIGTERM. Only host kinds that accept `ProcessSignal` receive it.
 
     Example:
         >>> class Member(sim.Node):
@@ -145,7 +161,7 @@ class TerminationRequested(msgspec.Struct, frozen=True, gc=False):
 
 
 class Command(msgspec.Struct, frozen=True):
-    """A command from a rule or scenario file. The host replies with an `Answer`, immediately or later (ruling M12).
+    """A command from a rule or scenario file. The host replies with an `Answer`, immediately or later.
 
     Example:
         >>> class Cache(sim.Node):
@@ -189,7 +205,9 @@ Example:
 
 
 class Wire(msgspec.Struct, frozen=True, gc=False):
-    """An encoded message: its type tag and its bytes. Decoding depends on the tag only, never on the form of the bytes.
+    """An encoded message: its type tag and its bytes.
+
+    Decoding depends on the tag only, never on the form of the bytes.
 
     Example:
         >>> SERVER.codec.encode({"kind": "ping", "number": 1})
@@ -205,7 +223,9 @@ class Wire(msgspec.Struct, frozen=True, gc=False):
 
 
 class Send(msgspec.Struct, frozen=True, gc=False):
-    """Send `message` to the peer `to`. If the host has encoded the message already, `wire` may hold the result.
+    """Send `message` to the peer `to`.
+
+    If the host has encoded the message already, `wire` may hold the result.
 
     Example:
         >>> class Hello(sim.Node):
@@ -225,7 +245,9 @@ class Send(msgspec.Struct, frozen=True, gc=False):
 
 
 class RecordEvent(msgspec.Struct, frozen=True, gc=False):
-    """Record an event: a JSON object without floats, whose first key is `kind`. The engine adds time and host (ruling E24).
+    """Record an event: a JSON object without floats, whose first key is `kind`.
+
+    The engine adds time and host.
 
     The engine copies the object. Checks see its JSON form, with lists instead of tuples.
 
@@ -245,7 +267,9 @@ class RecordEvent(msgspec.Struct, frozen=True, gc=False):
 
 
 class ScheduleTimer(msgspec.Struct, frozen=True, gc=False):
-    """Ask for a `TimerFired` with this `token` at the virtual time `at_ns`. A time in the past aborts the run.
+    """Ask for a `TimerFired` with this `token` at the virtual time `at_ns`.
+
+    A time in the past aborts the run.
 
     Example:
         >>> class Alarm:
@@ -266,10 +290,10 @@ class ScheduleTimer(msgspec.Struct, frozen=True, gc=False):
 
 
 class Halt(msgspec.Struct, frozen=True, gc=False):
-    """Stop the host, until a `sim.fault.PeerResurrect` starts it again (ruling E5).
+    """Stop the host, until a `sim.fault.PeerResurrect` starts it again.
 
-    If `tick` returns it, ticks stop but `recv` is still called: the process has ended, and its machine still runs. If `recv`
-    returns it, `recv` stops too.
+    If `tick` returns it, ticks stop but `recv` is still called: the process has ended, and its
+    machine still runs. If `recv` returns it, `recv` stops too.
 
     Example:
         >>> class Batch:
@@ -285,10 +309,12 @@ class Halt(msgspec.Struct, frozen=True, gc=False):
 
 
 class Answer(msgspec.Struct, frozen=True):
-    """The answer to the `Command` with this `id`. It is both a host action and the result of `SimulationMachine.call`.
+    """The answer to the `Command` with this `id`.
 
-    Only the first answer is recorded. A host may repeat it, and `unknown` contradicts nothing. But `ok` and `fail` for one command
-    abort the run, and so does `ok` with two results.
+    It is both a host action and the result of `SimulationMachine.call`.
+
+    Only the first answer is recorded. A host may repeat it, and `unknown` contradicts nothing. But
+    `ok` and `fail` for one command abort the run, and so does `ok` with two results.
 
     Example:
         >>> answer = state.call("b", "get", "x")
@@ -310,7 +336,9 @@ class Answer(msgspec.Struct, frozen=True):
 
 
 Action = Send | RecordEvent | Answer | ScheduleTimer | Halt
-"""Anything that a `Host` may return: `Send`, `RecordEvent`, `Answer`, `ScheduleTimer` or `Halt`. Actions take effect in order.
+"""Anything that a `Host` may return: `Send`, `RecordEvent`, `Answer`, `ScheduleTimer` or `Halt`.
+
+Actions take effect in order.
 
 Example:
     >>> def tick(self, now_ns: int) -> list[sim.host.Action]:
@@ -321,21 +349,24 @@ Example:
 class Host(Protocol):
     """The interface of a peer's code. The engine passes time and messages in, and the host returns actions.
 
-    A host uses only the clock and the rng of its `HostContext`. It reads no socket, file or global variable.
+    A host uses only the clock and the rng of its `HostContext`. It reads no socket, file or global
+    variable.
 
     A host may also have:
 
-    - `start(now_ns: int) -> Sequence[Action]`: the first call of an instance, at time 0 or when it is rebuilt;
+    - `start(now_ns: int) -> Sequence[Action]`: the first call of an instance, at time 0 or when it is
+      rebuilt;
     - `idle_ticks: IdleTicks`: tells the engine which ticks it may skip;
-    - `last_events(now_ns: int, *, is_killed: bool) -> Sequence[RecordEvent]`: called before a kill of the peer, and at the end of
-      the run (ruling H8);
-    - `hold_input() -> None` and `release_input(now_ns: int) -> Sequence[Action]`: called before and after the calls that a
-      pause has delayed, so that the host can act on all of them at once (ruling K2);
-    - `close() -> None`: the last call, which frees resources. It comes when the peer is killed or rebuilt, and when the
-      run ends, even with an error. A closed host is never used again: `peer_resurrect` builds a fresh one (ruling H4).
+    - `last_events(now_ns: int, *, is_killed: bool) -> Sequence[RecordEvent]`: called before a kill of
+      the peer, and at the end of the run;
+    - `hold_input() -> None` and `release_input(now_ns: int) -> Sequence[Action]`: called before and
+      after the calls that a pause has delayed, so that the host can act on all of them at once;
+    - `close() -> None`: the last call, which frees resources. It comes when the peer is killed or
+      rebuilt, and when the run ends, even with an error. A closed host is never used again:
+      `peer_resurrect` builds a fresh one.
 
-    `start`, `tick` and `recv` may be generators. Each action then takes effect when it is yielded, so a crash later in the call
-    does not lose it (ruling M11).
+    `start`, `tick` and `recv` may be generators. Each action then takes effect when it is yielded, so
+    a crash later in the call does not lose it.
 
     Example:
         >>> class Gossip:  # JsonKind adds `id`, `kind_tag` and `snapshot`
@@ -372,11 +403,12 @@ class Host(Protocol):
 class Codec(Protocol):
     """Converts a host kind's messages to bytes and back (§3.3). `decode` must invert `encode`.
 
-    A codec may also define `describe(message: Any, peers: Sequence[str]) -> str`, which labels a message in run diagrams if
-    its fields alone are hard to read. `peers` are the ids of all peers.
+    A codec may also define `describe(message: Any, peers: Sequence[str]) -> str`, which labels a
+    message in run diagrams if its fields alone are hard to read. `peers` are the ids of all peers.
 
-    If a message can only be read together with others, the codec has `read_messages(messages, configs)` instead. It sets the
-    `reading` of all messages sent to host kinds with that codec class. `configs` holds each peer's `kind_config`.
+    If a message can only be read together with others, the codec has
+    `read_messages(messages, configs)` instead. It sets the `reading` of all messages sent to host
+    kinds with that codec class. `configs` holds each peer's `kind_config`.
 
     Example:
         >>> class CounterCodec:
@@ -401,11 +433,12 @@ class Codec(Protocol):
         """Decode by tag.
 
         Raises:
-            ValueError: If the tag is unknown or the bytes are not such a message; the engine aborts the run.
+            ValueError: If the tag is unknown or the bytes are not such a message; the engine aborts
+                the run.
         """
 
     def frame_overhead(self, tag: str) -> int:
-        """Return how many bytes the transport adds to the payload (ruling N19)."""
+        """Return how many bytes the transport adds to the payload."""
 
 
 class Clock:
@@ -422,7 +455,8 @@ class Clock:
     """
 
     def __init__(self, steady: Callable[[], int], wall: Callable[[], int] | None = None) -> None:
-        self._steady, self._wall = steady, wall or steady
+        self._steady = steady
+        self._wall = wall or steady
 
     @property
     def now_ns(self) -> int:
@@ -463,12 +497,18 @@ class HostContext(msgspec.Struct, frozen=True, kw_only=True):
     peers: tuple[PeerDecl, ...]
     """Every declared peer, this one included, in scenario order."""
     disk: Disk
-    """The machine's disk. It outlives the instance; killing the peer cuts its power (ruling K3)."""
+    """The machine's disk. It outlives the instance; killing the peer cuts its power."""
     instance: int = 0
-    """0 for the run's first instance, incremented at every rebuild (ruling E8)."""
-    clock: Clock = Clock(lambda: 0)  # it cannot be changed
-    """The machine's clocks. By default they always show 0, which is enough for tests that build a context by hand."""
+    """0 for the run's first instance, incremented at every rebuild."""
+    clock: Clock = Clock(lambda: 0)  # immutable, so contexts can share the default
+    """The machine's clocks.
+
+    By default they always show 0, which is enough for tests that build a context by hand.
+    """
     wanted_events: frozenset[str] | None = None
-    """The event kinds that this run reads, or None for all. A host need not build the others (ruling H7)."""
+    """The event kinds that this run reads, or None for all. A host need not build the others."""
     faults: Sequence[Mutation] = ()
-    """The machine's stalls and DNS faults so far, including those before this instance. The engine appends to it."""
+    """The machine's stalls and DNS faults so far, including those before this instance.
+
+    The engine appends to it.
+    """

@@ -9,8 +9,9 @@ class IdleTicks:
 
     Store one in the host's `idle_ticks` attribute, and set `until_ns` in any call.
 
-    The host must behave the same whether or not an idle tick is skipped. The engine never skips the first tick after a start or
-    pause, nor a tick while a host reads a wrong clock. Live runs skip none.
+    The host must behave the same whether or not an idle tick is skipped. The engine never skips the
+    first tick after a start or pause, nor a tick while a host reads a wrong clock. Live runs skip
+    none.
 
     Example:
         >>> class Sleeper(sim.Node):
@@ -32,16 +33,21 @@ class IdleTicks:
 
     def __init__(self) -> None:
         self.checked_until_ns = 0
-        """The value of `until_ns`, for the engine: a property would slow each dispatch.
+        """The validated value of `until_ns`. The engine uses it directly, because a property is slower.
 
         :meta private:
         """
         self.skipped = 0
-        """The engine adds one for each tick that it skips. A host that counts ticks reads it and sets it back to 0."""
+        """The engine adds one for each tick that it skips.
+
+        A host that counts ticks reads it and sets it back to 0.
+        """
 
     @property
     def until_ns(self) -> Any:
-        """Ticks before this time would return no action. The engine sets it to 0 before each `recv`, which may move a deadline.
+        """Ticks before this time would return no action.
+
+        The engine sets it to 0 before each `recv`, which may move a deadline.
 
         Raises:
             TypeError: If it is set to something other than an integer.

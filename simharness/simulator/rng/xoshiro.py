@@ -1,4 +1,16 @@
-"""The generator behind every random stream. `rng` gives streams their addresses."""
+"""The xoshiro256** generator (Blackman and Vigna 2018) behind every random stream.
+
+`streams.py` gives each stream an *address*, a byte string that is hashed to seed the generator.
+Saved scenarios depend on the exact output. On the 64-bit state words a, b, c and d, one step of the
+reference algorithm is:
+
+    result = rotl(b * 5, 7) * 9
+    t = b << 17
+    c ^= a;  d ^= b;  b ^= c;  a ^= d;  c ^= t;  d = rotl(d, 45)
+
+The code here computes the same values with fewer Python operations. In particular, `rotl(x, 7)` is
+written as `x * 128` plus the top seven bits of x, and the overflow is masked off only at the end.
+"""
 
 from typing import Final
 
@@ -17,7 +29,7 @@ def siphash(message: bytes, key: bytes = _KEY) -> int:
 
 
 def _upper_half(b: int) -> int:
-    """Return the upper 32 bits of the draw from the second word of the state; see `Stream._next`."""
+    """Return the upper 32 bits of `rotl(b * 5, 7) * 9`, the output for the state word `b`."""
     return ((b * (5 * 128 * 9) + ((b * 5 >> 57) & 127) * 9) >> 32) & _LOW_32
 
 
@@ -42,7 +54,7 @@ class Stream:
         self.reset(address)
 
     def reset(self, address: bytes) -> None:
-        """Begin again, as the stream of another address.
+        """Reseed this stream from `address`.
 
         :meta private:
         """
@@ -62,14 +74,18 @@ class Stream:
         return self._a, self._b, self._c, self._d
 
     def _next(self) -> int:
-        """Return a number whose lowest 64 bits are the next draw."""
+        """Advance one step.
+
+        The low 64 bits of the result are the draw, and the caller must mask off the rest.
+        """
         b = self._b
-        c, d = self._c ^ self._a, self._d ^ b
+        c = self._c ^ self._a
+        d = self._d ^ b
         self._a ^= d
         self._b = b ^ c
         self._c = c ^ ((b << 17) & U64_MAX)
         self._d = ((d << 45) | (d >> 19)) & U64_MAX
-        return b * (5 * 128 * 9) + ((b * 5 >> 57) & 127) * 9  # 9 times `5 b` rotated by 7
+        return b * (5 * 128 * 9) + ((b * 5 >> 57) & 127) * 9  # rotl(b * 5, 7) * 9
 
     def u64(self) -> int:
         """Draw 64 bits."""
@@ -84,24 +100,37 @@ class Stream:
         word = self._next()
         return (word >> 32) & _LOW_32, word & _LOW_32
 
-    def triple(self, first: int = 1, third: int = 1) -> tuple[int, int, int]:
-        """Draw `u32` three times, as each send on a link needs. One call keeps sends fast.
+    def triple(self, needs_first: int = 1, needs_third: int = 1) -> tuple[int, int, int]:
+        """Draw `u32` three times. Every send on a noisy link does this, so the three steps are unrolled.
 
-        If `first` or `third` is 0, the caller does not need that value. It is then 0, and the stream advances all the same.
+        If `needs_first` or `needs_third` is 0, that value is not computed and is returned as 0. The
+        stream advances by three steps regardless.
 
         :meta private:
         """
-        a, b = self._a, self._b
-        c, d = self._c ^ a, self._d ^ b
-        draw1 = _upper_half(b) if first else 0
-        a, b, c = a ^ d, b ^ c, c ^ ((b << 17) & U64_MAX)
-        c, d = c ^ a, (((d << 45) & U64_MAX) | (d >> 19)) ^ b
-        draw2 = _upper_half(b)
-        a, b, c = a ^ d, b ^ c, c ^ ((b << 17) & U64_MAX)
-        c, d = c ^ a, (((d << 45) & U64_MAX) | (d >> 19)) ^ b
-        self._a, self._b, self._c = a ^ d, b ^ c, c ^ ((b << 17) & U64_MAX)
+        a = self._a
+        b = self._b
+        first = _upper_half(b) if needs_first else 0
+        c = self._c ^ a
+        d = self._d ^ b
+        a ^= d
+        b, c = b ^ c, c ^ ((b << 17) & U64_MAX)
+
+        # The rotation of `d` that ends a step is merged into the next step.
+        second = _upper_half(b)
+        c ^= a
+        d = (((d << 45) & U64_MAX) | (d >> 19)) ^ b
+        a ^= d
+        b, c = b ^ c, c ^ ((b << 17) & U64_MAX)
+
+        third = _upper_half(b) if needs_third else 0
+        c ^= a
+        d = (((d << 45) & U64_MAX) | (d >> 19)) ^ b
+        self._a = a ^ d
+        self._b = b ^ c
+        self._c = c ^ ((b << 17) & U64_MAX)
         self._d = ((d << 45) & U64_MAX) | (d >> 19)
-        return draw1, draw2, _upper_half(b) if third else 0
+        return first, second, third
 
     def below(self, bound: int) -> int:
         """Draw an unbiased integer in [0, bound), 1 <= bound <= 2**32 (Lemire 2019: multiply, reject the short tail)."""
