@@ -1,4 +1,12 @@
-"""The data of `world.check_consistency`: its trials and its findings (ruling SV20)."""
+"""The saved form of a consistency check's trials and findings.
+
+A test sends HTTP requests inside a `world.check_consistency` block. Each *trial* then replays two
+of the requests concurrently, or one request under a fault. The resulting database state must match
+a *serial run*, which sends the requests one at a time without faults. If no serial run matches, the
+trial reports an `Inconsistency`.
+
+The check itself is in `services/consistency/`. Field names here are part of the file formats.
+"""
 
 from typing import Final, Literal
 
@@ -8,35 +16,40 @@ from simharness.simulator.process_formats.interactions import Site
 
 CHECK_BEGAN: Final = "ConsistencyCheckBegan"
 STATE_COMPARED: Final = "StateCompared"
-"""The event of a trial that has found an allowed state. `accepted` lists the differences that it needed for that."""
+"""The event of a trial that ended in an allowed state. `accepted` lists the differences that it tolerated."""
 INCONSISTENCY: Final = "inconsistency"
 """The field of `ProgramFailed` that holds an `Inconsistency`."""
 TIMEOUT_FACTOR: Final = 10
 """A trial waits for workers several times, so it gets a multiple of the test's timeout."""
 NO_ANSWER: Final = 0
-"""In place of an HTTP status."""
+"""Stands in for the HTTP status of a request that got no response."""
 
 Disturbance = Literal["hold", "lose_reply", "lose_request", "crash"]
 
 
 class TrialFault(msgspec.Struct, frozen=True, kw_only=True):
-    """A hold or a fault at one write of the first request."""
+    """How a trial disturbs its first request at one of the request's writes.
+
+    A `hold` suspends the request just before the write, so that the second request can overtake it.
+    """
 
     kind: Disturbance
     site: Site
+    """Identifies the write, such as `UPDATE orders` from `web` to `db`."""
     nth: int = 1
+    """Which visit to the site is disturbed, counting from 1."""
     write: int = 1
-    """Its position among all writes of the request. It replaces the site if an edit has removed that."""
+    """The position among all of the request's writes. This is the fallback if a code change removes the site."""
 
     def __str__(self) -> str:
-        """Return it for people, such as `web crashes at UPDATE orders`."""
+        """Describe the fault, as in `web crashes after UPDATE orders`."""
         verbs = {
             "hold": "is held before",
             "lose_reply": "loses the reply to",
             "lose_request": "loses its connection before",
             "crash": "crashes after" if self.site.type == "request" else "crashes before",
         }
-        visit = f" (number {self.nth})" * (self.nth > 1)
+        visit = f" (number {self.nth})" if self.nth > 1 else ""
         return f"{self.site.service} {verbs[self.kind]} {self.site.summary or 'a message'}{visit}"
 
 
@@ -44,62 +57,68 @@ class ConsistencyTrial(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=
     """The table `[test.consistency]`: two requests that overlap, or one that a fault hits."""
 
     requests: tuple[int, ...]
-    """Their positions in the block from 1, in the order of sending."""
+    """The 1-based positions of the requests in the block, in the order in which the trial sends them."""
     names: tuple[str, ...] = ()
-    """Their names. They take precedence, because an edit of the block moves the positions."""
+    """The names of the requests. Names take precedence, because editing the block shifts the positions."""
     fault: TrialFault | None = None
     screening: bool = False
-    """Whether it computes only the most likely serial states. That is enough for a pass, but not for a failure."""
+    """Whether to compute only the most likely serial states. That can prove a pass, but not a failure."""
 
 
 class RowDifference(msgspec.Struct, frozen=True, kw_only=True):
-    """One row that is not as a serial run leaves it. Values are formatted for a report."""
+    """A row that differs between a trial (`actual`) and a serial run (`expected`).
+
+    Both sides map the differing columns to formatted values. If one side lacks the row, that side
+    is None, and the other side has every column that takes part in the comparison.
+    """
 
     table: str
     key: dict[str, str]
-    """Empty if the table has no primary key."""
+    """The primary key, or empty if the table has none."""
     actual: dict[str, str] | None
-    """The columns that differ. If one side lacks the row, it is None, and the other has all columns that are not masked."""
     expected: dict[str, str] | None
 
     @property
     def subjects(self) -> list[str]:
-        """The names of the differing parts, without values."""
-        if self.actual is None or self.expected is None:
-            return [f"{'missing' if self.actual is None else 'extra'} rows in {self.table}"]
+        """What differs, without the values, such as `orders.total` or `extra rows in orders`."""
+        if self.actual is None:
+            return [f"missing rows in {self.table}"]
+        if self.expected is None:
+            return [f"extra rows in {self.table}"]
         return [f"{self.table}.{column}" for column in self.actual]
 
 
 class SerialResult(msgspec.Struct, frozen=True, kw_only=True):
-    """How the state of a trial differs from that of one serial run."""
+    """The differences between a trial and one serial run."""
 
     order: list[int]
-    """Indexes into `Inconsistency.requests`. It is empty for the state before them."""
+    """The serial run's requests, as indices into `Inconsistency.requests`. Empty for the initial state."""
     rows: list[RowDifference]
 
 
 class Inconsistency(msgspec.Struct, frozen=True, kw_only=True):
-    """A state that no serial run of the same requests has."""
+    """A trial's final state that no serial run of the same requests produces."""
 
     requests: list[str]
-    """Their names, in the order of sending."""
+    """The names of the requests, in the order in which they were sent."""
     statuses: list[int]
-    """Of each request, or of each attempt of a single request."""
+    """The HTTP status of each request or, for a single request, of each attempt."""
     fault: TrialFault | None
     serial: list[SerialResult]
-    """The nearest comes first."""
+    """The comparisons with the serial runs, closest match first."""
     differences: list[str]
-    """The entries that `accept` would need for the nearest."""
+    """What the user would have to list in the check's `accept` argument to allow the closest match."""
     signature: str
+    """Identifies the finding, so that duplicates can be recognised."""
 
     @property
     def headline(self) -> str:
-        """One sentence on what was sent and answered."""
+        """A one-sentence summary of the requests and their responses."""
         answers = [str(status) if status != NO_ANSWER else "nothing" for status in self.statuses]
         match self.requests:
             case [first, second]:
                 names = f"{first} twice" if first == second else f"{first} and {second}"
                 return f"Not serializable: {names}, at the same time, answered {' and '.join(answers)}"
             case _:
-                retry = f", and {answers[-1]} to a retry" * (len(answers) > 1)
+                retry = f", and {answers[-1]} to a retry" if len(answers) > 1 else ""
                 return f"Not recovered: {self.requests[0]} answered {answers[0]} under a fault{retry}"

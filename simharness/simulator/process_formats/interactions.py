@@ -1,6 +1,11 @@
-"""A process's interactions with the outside: connects, requests, replies and file changes (ruling SV3).
+"""The points at which a process in a service test interacts with the outside world.
 
-An `Operation` is another thing: a call of a client in a history.
+An `Interaction` is one connection attempt, request, reply, file change or SQLite statement. Similar
+interactions share a `Site`, such as "web sends `UPDATE orders` to db", and each is a *visit* to that
+site. A site stays the same when timing and values change, so a search can aim a fault at "the second
+visit to this site" and save that in a scenario file.
+
+Interactions are unrelated to `Operation` events, which are the client calls in a history.
 """
 
 from collections.abc import Mapping
@@ -10,18 +15,18 @@ from typing import Any, Final, Literal
 import msgspec
 
 INTERACTION: Final = "ProgramInteraction"
-"""The kind of the event. Its other fields come from `Interaction.as_event`."""
+"""The kind of the event that `Interaction.as_event` builds."""
 AT_STATEMENT: Final = "a statement of SQLite"
-"""As `Stall.line`: the stall holds the thread of the peer's latest statement, which has not run yet."""
+"""A special value of `Stall.line`: stall the thread that is about to run the peer's latest SQLite statement."""
 
 
 class RequestEffect(IntEnum):
     """The effect of a request on its receiver's state. The effect of several requests is their maximum."""
 
     ROUTINE = auto()
-    """A driver sends it by itself, such as a handshake."""
+    """A request that a client library sends by itself, such as a handshake."""
     END = auto()
-    """In a report: it ends a transaction, whose statements have their own effects."""
+    """Ends a transaction, whose statements have their own effects. Only reports use this value."""
     READ = auto()
     MAY_WRITE = auto()
     """A script, a call of an unknown SQL function, or a message of an unknown protocol."""
@@ -29,7 +34,7 @@ class RequestEffect(IntEnum):
 
     @property
     def can_write(self) -> bool:
-        """Whether searches and reports treat it as a write."""
+        """Whether searches and reports treat the request as a write."""
         return self >= RequestEffect.MAY_WRITE
 
 
@@ -43,19 +48,25 @@ _EVENT_FIELDS: Final[Mapping[RequestEffect, Mapping[str, object]]] = {
 
 
 class Site(msgspec.Struct, frozen=True, kw_only=True):
-    """A class of interactions: both ends and the operation. Replicas, connections and values make no difference."""
+    """A group of interactions with the same services and operation, whatever the replica, connection or values."""
 
     service: str
+    """The service that acts. For a reply, this is the server."""
     type: Literal["connect", "request", "reply", "change", "changed", "statement", "line"]
-    """`change` is just before a change of a file. `changed` is after the last change, before the packets that follow it.
+    """Besides the three network types:
 
-    A `statement` is just before SQLite runs it.
-    A `line` of code is a site only for stalls. It has no interactions, so no fault can follow it.
+    - `change`: just before a file is changed.
+    - `changed`: after the last file change, but before the packets that follow it.
+    - `statement`: just before SQLite runs a statement.
+    - `line`: a line of code that can stall. It has no interactions, so it cannot trigger a fault.
     """
     other: str
-    """The service at the other side. For a file or a statement it is the service itself."""
+    """The service at the other end. For a file or a statement, this equals `service`."""
     summary: str
-    """The request without its values, such as `UPDATE orders` or `PUT /orders/*`. A reply has that of its request."""
+    """The request without its values, such as `UPDATE orders` or `PUT /orders/*`.
+
+    A reply uses its request's summary.
+    """
 
     @classmethod
     def of_line(cls, peer: str, line: str) -> "Site":
@@ -64,7 +75,10 @@ class Site(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def is_file(self) -> bool:
-        """Whether it is a change of a file, such as `rename state.json`. A kill without a delay then falls inside the turn."""
+        """Whether this is a file change, such as `rename state.json`.
+
+        An immediate kill here interrupts the host call.
+        """
         return self.type in ("change", "changed")
 
     @property
@@ -75,32 +89,34 @@ class Site(msgspec.Struct, frozen=True, kw_only=True):
         return msgspec.structs.replace(self, service=self.other, type="request", other=self.service)
 
     def __str__(self) -> str:
-        """Return a text for people, such as `db to worker: reply to COMMIT`."""
+        """Describe the site, as in `db to worker: reply to COMMIT`."""
         if self.type == "line":
             return self.summary
-        if self.is_file or self.type == "statement":
-            return f"{self.service}: {'done with ' if self.type == 'changed' else ''}{self.summary}"
-        what = {"connect": "connect to ", "request": "", "reply": "reply to "}[self.type]
-        return f"{self.service} to {self.other}: {what}{self.summary or 'a message'}"
+        if self.type == "changed":
+            return f"{self.service}: done with {self.summary}"
+        if self.type in ("change", "statement"):
+            return f"{self.service}: {self.summary}"
+        prefix = {"connect": "connect to ", "request": "", "reply": "reply to "}[self.type]
+        return f"{self.service} to {self.other}: {prefix}{self.summary or 'a message'}"
 
 
 class Interaction(msgspec.Struct, frozen=True, kw_only=True, tag_field="kind", tag=INTERACTION):
-    """One visit of a site."""
+    """One visit to a site. `peer` and `other_peer` are the replicas of the site's two services."""
 
     site: Site
     peer: str
     other_peer: str
     connection: int = 0
-    """The number of its TCP connection, or of its pair of UDP ports, in the run. 0 for a file.
+    """The run-wide number of the TCP connection or UDP port pair. 0 for a file change.
 
-    A statement has the number of its SQLite connection in its peer.
+    For a statement, this is the number of the SQLite connection within the peer.
     """
     tcp_port: int | None = None
-    """The port of the client of that connection. None without TCP."""
+    """The client's port, or None if the interaction does not use TCP."""
     effect: RequestEffect
-    """A reply has that of its request."""
+    """For a reply, the effect of the request that it answers."""
     parents: tuple[str, ...] = ()
-    """The peers that have a child process while a message is sent."""
+    """The peers that had a child process, which a fault could kill, when the message was sent."""
     text: str = ""
     """The SQL of a statement, with its values."""
 
@@ -110,7 +126,7 @@ class Interaction(msgspec.Struct, frozen=True, kw_only=True, tag_field="kind", t
         return self.site.other if self.site.type == "reply" else self.site.service
 
     def as_event(self) -> dict[str, Any]:
-        """Return the event that records it."""
+        """Return the event that records this interaction. `interaction_of` is the inverse."""
         event: dict[str, Any] = msgspec.to_builtins(self)
         del event["effect"]
         if not self.text:
@@ -127,5 +143,5 @@ def interaction_of(event: Mapping[str, Any]) -> Interaction | None:
     effect = next((effect for effect, fields in _EVENT_FIELDS.items() if fields.items() <= event.items()), None)
     try:
         return msgspec.convert({**event, "effect": effect}, Interaction)
-    except msgspec.ValidationError:  # a host of the user has chosen the same kind
+    except msgspec.ValidationError:  # a user's host happens to record events of the same kind
         return None

@@ -1,7 +1,12 @@
-"""The events that record what an unmodified program printed and logged, and how it ended.
+"""The events that record what a real program printed and logged, and how it ended.
 
-A bundle has no floats and no integers beyond 64 bits. Such a value is stored as a table with one tag, `{"$float": "9.5"}`,
-so that a check receives what the program logged (ruling PG5).
+The `processes` package records these events, and checks and reports read them. This module defines
+the event kinds, their text in reports (`program_output`), and the encoding of logged values.
+
+The encoding is needed because a bundle (the saved output of a run) holds only JSON without floats
+or integers beyond 64 bits. `tagged` wraps other values in a one-entry dictionary such as
+`{"$float": "9.5"}`, and `untagged` restores them, so that a check sees what the program logged.
+Memory addresses differ between runs, so logged text has `MASKED_ADDRESS` in their place.
 """
 
 import json
@@ -13,9 +18,8 @@ from decimal import Decimal
 from enum import StrEnum
 from typing import Any, Final, NoReturn
 
-PROGRAM_CHILD_KILLED: Final = "ProgramChildKilled"
-PROGRAM_SOCKET_FAULT: Final = "ProgramSocketFault"
-"""The event of a connection or a lookup that a fault has hit."""
+# --- encoding of logged values -----------------------------------------------------------------------------------------
+
 OBJECT_TAG: Final = "$object"
 MASKED_ADDRESS: Final = "0x..."
 _MASK: Final = re.compile(rf"{re.escape(MASKED_ADDRESS)}(?!\w)")
@@ -23,7 +27,10 @@ _MICROSECOND: Final = timedelta(microseconds=1)
 
 
 class OpaqueObject:
-    """An object that a program logged, and whose text has only its address. All such texts are equal, so none can be compared."""
+    """A logged object whose `repr` identifies it only by its address, such as `<Order object at 0x...>`.
+
+    With the address masked, different objects would look equal. Comparing or hashing therefore raises.
+    """
 
     def __init__(self, text: str) -> None:
         self._text = text
@@ -38,7 +45,10 @@ class OpaqueObject:
 
 
 class MaskedString(str):
-    """A string of a program in which a memory address is masked. Two that look equal may have had different addresses."""
+    """A logged string that contains a masked memory address.
+
+    Two such strings that look equal may have had different addresses, so that comparison raises.
+    """
 
     __slots__ = ()
     __hash__ = str.__hash__
@@ -53,6 +63,7 @@ class MaskedString(str):
         return not self == other
 
 
+# Each row is (tag, type, encoder). The first match wins, and every `Integral` is also a `Real`.
 _ENCODERS: Final[tuple[tuple[str, Any, Callable[[Any], str]], ...]] = (
     ("$int", numbers.Integral, hex),  # decimal digits take quadratic time to read
     ("$float", numbers.Real, lambda value: repr(float(value))),
@@ -74,15 +85,23 @@ _DECODERS: Final[Mapping[str, Callable[[str], object]]] = {
 
 
 def tagged(value: object) -> dict[str, str] | None:
-    """Return the table that stands for a value, or None if its type has no tag."""
-    match [*value.items()] if isinstance(value, Mapping) else None:
-        case [(tag, str(text))] if tag in _DECODERS:  # the program's own table must not be decoded
-            return {"$json": json.dumps({tag: text})}
-    return next(({tag: encode(value)} for tag, kind, encode in _ENCODERS if isinstance(value, kind)), None)
+    """Encode a value as `{tag: text}`, or return None if no tag applies to it."""
+    if isinstance(value, Mapping):
+        match [*value.items()]:
+            case [(tag, str(text))] if tag in _DECODERS:
+                # The program's own dictionary looks like a tagged value, so it must be escaped.
+                return {"$json": json.dumps({tag: text})}
+    for tag, value_type, encode in _ENCODERS:
+        if isinstance(value, value_type):
+            return {tag: encode(value)}
+    return None
 
 
 def untagged(value: Any) -> Any:
-    """Return a copy of an event in which each tagged table is its value again. A table that cannot be decoded stays."""
+    """Return a copy of JSON data with all tagged values decoded.
+
+    Malformed tagged values are left as they are.
+    """
     if isinstance(value, str):
         return MaskedString(value) if _MASK.search(value) else value
     if isinstance(value, list):
@@ -98,40 +117,48 @@ def untagged(value: Any) -> Any:
     return {name: untagged(item) for name, item in value.items()}
 
 
+# --- host kinds and event kinds ----------------------------------------------------------------------------------------
+
 PROGRAM_KIND: Final = "program"
-"""The kind of peers that run a program, and the table of their common settings."""
+"""The host kind that runs a Python program, and the name of the TOML table with its defaults."""
 EXECUTABLE_KIND: Final = "executable"
-"""The same for peers that run any Linux executable."""
+"""The host kind that runs any Linux executable, and the name of the TOML table with its defaults."""
 PROCESS_KINDS: Final = (PROGRAM_KIND, EXECUTABLE_KIND)
-"""The kinds whose peers are real processes. They have the same faults and events."""
+"""The host kinds whose peers are real processes. They share their faults and events."""
+
 PROGRAM_STARTED: Final = "ProgramStarted"
-"""The event with the digests of an executable and of its files."""
+"""An executable started. The event holds digests of the executable and its files."""
 PROGRAM_PRINTED: Final = "ProgramPrinted"
-"""The event of one line on standard output or standard error."""
+"""The program wrote a line to standard output or standard error."""
 PROGRAM_FAILED: Final = "ProgramFailed"
-"""The event of an error that no code of a program handles, of a deadlock, or of an exit with an error status."""
+"""The program had an unhandled error, deadlocked, or exited with an error status."""
 PROGRAM_ERROR_TOLERATED: Final = "ProgramErrorTolerated"
-"""The same event for an error that fails nothing. Its `excuse` says why; without one, the setting `tolerate` names it."""
+"""An error that does not fail the test. `excuse` says why; if absent, the `tolerate` setting names the error."""
 PROGRAM_WORKER: Final = "ProgramWorker"
-"""The event of a long-lived thread or task that an error has ended. It has that error's `signature`, and a `WorkerState`."""
+"""An error ended a long-lived thread or task. The event holds the error's `signature` and a `WorkerState`."""
 PROGRAM_WAITING: Final = "ProgramWaiting"
-"""The event at the end of a run that says where the threads and tasks of a program wait. A slow shutdown adds `stopping_ns`."""
+"""Where the program's threads and tasks are blocked when the run ends. A slow shutdown adds `stopping_ns`."""
 PROGRAM_STALLED: Final = "ProgramStalled"
-"""The event of one stall of a thread or of an event loop."""
+"""A `Stall` fault suspended a thread or an event loop."""
+PROGRAM_CHILD_KILLED: Final = "ProgramChildKilled"
+"""A fault killed one of the program's child processes."""
+PROGRAM_SOCKET_FAULT: Final = "ProgramSocketFault"
+"""A fault hit a connection or a DNS lookup."""
 PROGRAM_DATA_LOST: Final = "ProgramDataLost"
-"""The event at the boot after a power cut that has undone writes or names."""
+"""A power cut undid writes or directory changes. This is recorded at the next boot."""
 PROGRAM_WRITE_REFUSED: Final = "ProgramWriteRefused"
-"""The event of a change of a file that has failed as it does for an ordinary user of Linux. It has `path` and `error`."""
+"""A file change failed, as it would for an unprivileged Linux user. The event holds `path` and `error`."""
 PROGRAM_FILES_UNSEEN: Final = "ProgramFilesUnseen"
-"""The event of a program that has files in a block of faults, on a machine that cannot show their changes."""
+"""Faults cannot target the program's file changes, because the real machine cannot observe them."""
 FAULT_EFFECTS: Final = (PROGRAM_SOCKET_FAULT, PROGRAM_STALLED, PROGRAM_DATA_LOST, PROGRAM_CHILD_KILLED)
-"""The events that say what a fault has hit."""
+"""The events that report the effect of a fault."""
+
 NO_RETURN: Final = "no return"
 """The signature of a test function that hangs."""
 DIRECTORY_ADVICE: Final = (
     'commands start in an empty directory. If they need your project files, pass directory="." to `sim.system`'
 )
-_MAX_LOSSES: Final = 8
+_MAX_LISTED_LOSSES: Final = 8
 
 
 class Symptom(StrEnum):
@@ -147,7 +174,7 @@ class Symptom(StrEnum):
 
 
 def symptom_field(symptom: Symptom | None) -> dict[str, str]:
-    """Return the field for the event of a failure."""
+    """Return the `symptom` entry to merge into a failure event, or an empty dictionary."""
     return {} if symptom is None else {"symptom": symptom.value}
 
 
@@ -157,11 +184,11 @@ class WorkerState(StrEnum):
     DIED = "died"
     REPLACED = "replaced"
     LOST = "lost"
-    """Its process or the run ends, and nothing has replaced it."""
+    """The worker had not been replaced by the time its process or the run ended."""
 
 
 class Excuse(StrEnum):
-    """Why an error fails nothing."""
+    """Why an error does not fail the test. Reports print these values."""
 
     TOLERATED = "tolerated"
     OUTAGE = "explained by a fault"
@@ -173,13 +200,13 @@ class Excuse(StrEnum):
 
 
 def as_logged(kind_tag: str, event: Mapping[str, Any]) -> Mapping[str, Any]:
-    """Return an event as a check receives it: that of a program has its floats and other tagged values again."""
+    """Return an event as a check should see it, with tagged values decoded if a real process recorded it."""
     return untagged(event) if kind_tag in PROCESS_KINDS else event
 
 
 def data_lost_event(losses: Sequence[tuple[str, str]]) -> dict[str, Any]:
-    """Return the event for the paths that a power cut has changed, each with the effect on it. It names only the first few."""
-    named = [f"{path!r} {effect}" for path, effect in losses[:_MAX_LOSSES]]
+    """Build a `ProgramDataLost` event from (path, effect) pairs. It lists the first few and counts the rest."""
+    named = [f"{path!r} {effect}" for path, effect in losses[:_MAX_LISTED_LOSSES]]
     return {"kind": PROGRAM_DATA_LOST, "losses": named, "more": len(losses) - len(named)}
 
 
@@ -207,7 +234,8 @@ def program_output(event: Mapping[str, Any]) -> str | None:  # noqa: C901, PLR09
         case {"kind": "ProgramStalled", "thread": thread, "delay_ns": int(delay_ns), "code": code}:
             return f"({thread} stalls for {delay_ns / 1e6:.3f} ms {code})"
         case {"kind": "ProgramDataLost", "losses": list(losses), "more": more}:
-            return f"(after the power cut, {'; '.join(map(str, losses))}{f'; and {more} more' if more else ''})"
+            remainder = f"; and {more} more" if more else ""
+            return f"(after the power cut, {'; '.join(map(str, losses))}{remainder})"
         case {"kind": "ProgramWriteRefused", "path": path, "error": error}:
             return f"(cannot change {path}: {error})"
         case {"kind": "ProgramFilesUnseen"}:

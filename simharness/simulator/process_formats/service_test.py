@@ -1,4 +1,12 @@
-"""A service test in a scenario: its table `[test]`, its peer and its events (rulings SV1 to SV6)."""
+"""How a service test appears in a scenario file (the `[test]` table) and in a run's events.
+
+A service test runs real services as simulated peers, and drives them from a test function. That
+function runs inside the simulation too, in the *test peer*. An *existing test* is an ordinary
+pytest test under `pytest --simulate`; for those, the test peer runs a whole pytest session. A search
+runs the test many times with different seeds and faults, and each run is an *example*.
+
+The `services` package implements all this. Field and event names here are part of the file formats.
+"""
 
 from enum import StrEnum
 from typing import Final, Literal
@@ -11,42 +19,64 @@ from simharness.simulator.process_formats.interactions import INTERACTION
 TEST_PEER: Final = "test"
 """The peer that runs the test function."""
 PROJECT_FILES: Final = ("pyproject.toml", "pytest.ini", "setup.cfg", "tox.ini")
-"""The nearest folder with one of these is the project of a test module."""
+"""A test module's project root is the nearest folder that contains one of these files."""
 DJANGO_SETTINGS: Final = "DJANGO_SETTINGS_MODULE"
 
 INNER_SESSION: Final = "simharness.pytest_plugin.guest.inner_session"
 """The module whose function `run_session` runs an existing test."""
 TEST_ARGUMENT: Final = "test"
-"""The only argument of an existing test: its node id, after the name of its file."""
+"""The name of an existing test's only argument, which holds the part of its node id after the file name."""
 DEFAULT_STALL_MS: Final = 20
-"""The longest stall of an existing test. Longer ones mostly make sound tests miss their timeouts."""
+"""The default maximum stall in an existing test. Longer stalls mostly make correct tests time out."""
 
+# The event kinds of a service test.
 TEST_IMPORTED: Final = "TestImported"
-"""The event with the `system` that the peer finds in the module of the test. See `ServiceSystem.outline`."""
+"""The test peer imported the test module. `system` is the `ServiceSystem.outline` that it found there."""
 TEST_BEGAN: Final = "TestBegan"
-"""The event with `function` and `arguments`. All services are ready, and the function `prepared_by`, if any, has returned."""
+"""The test `function` starts with its `arguments`.
+
+All services are ready, and any `prepared_by` has returned.
+"""
 TEST_RETURNED: Final = "TestReturned"
 TEST_REJECTED: Final = "TestRejected"
-"""The event of a test that stops before its `assert` statements. It has a `Rejection` as `cause`, and a `reason`."""
+"""The test stopped without a verdict. `cause` is a `Rejection`, and `reason` explains it."""
 SERVICE_READY: Final = "ServiceReady"
-"""The event with the peer `service`, also after a restart."""
+"""The peer named in `service` became ready, after its first start or a restart."""
 FAULTS_BEGAN: Final = "FaultsBegan"
-"""The event with the `faults` and the `peers` that a block of `world.faults` allows.
+"""The test entered a `world.faults` block. The fields are:
 
-`peers` has only services. `own_faults` are the kinds for the peer of the test, and `is_alone` says that the block hits no other.
-`outage_ns` is the length of its longest faults.
+- `faults`: the fault kinds that the block allows.
+- `peers`: the service peers that faults may hit.
+- `own_faults`: the fault kinds that may hit the test peer.
+- `is_alone`: whether the test peer is the only target.
+- `outage_ns`: the duration of the longest faults.
 """
 FAULTS_ENDED: Final = "FaultsEnded"
 EVENTS_READ: Final = "EventsRead"
-"""The event of the first call of `world.events` for the kind `of`. That kind must occur in some example."""
+"""The test first asked `world.events` for the event kind in the field `of`.
+
+Some example must record that kind.
+"""
 LINES_VISITED: Final = "LinesVisited"
-"""The event with the `lines` at which a test with `max_stall_ns` could have stalled. Each is a `VisitedLine`."""
+"""`lines` has a `VisitedLine` for each line at which a test with `max_stall_ns` could have stalled."""
 
 MISTAKES: Final = (
-    *(AssertionError, AttributeError, IndexError, KeyError, NameError, NotImplementedError),
-    *(RecursionError, TypeError, UnboundLocalError, ValueError, ZeroDivisionError),
+    AssertionError,
+    AttributeError,
+    IndexError,
+    KeyError,
+    NameError,
+    NotImplementedError,
+    RecursionError,
+    TypeError,
+    UnboundLocalError,
+    ValueError,
+    ZeroDivisionError,
 )
-"""Errors that show a bug, whatever they are raised from. Their subclasses do not count: clients derive their errors from them."""
+"""Exception types that indicate a bug, whichever exception caused them.
+
+Subclasses do not count, because client libraries derive their own errors from these types.
+"""
 
 
 class Rejection(StrEnum):
@@ -54,24 +84,24 @@ class Rejection(StrEnum):
 
     ASSUME = "assume"
     NOTHING_TO_JUDGE = "nothing to judge"
-    """A checker has had nothing to judge. This counts as a failed `assume`."""
+    """A checker found no cases to judge. This counts as a failed `assume`."""
     SKIP = "skip"
     XFAIL = "xfail"
     EXIT = "exit"
     OTHER_PEERS = "other peers"
-    """The system in the code has other peers than the scenario, as when a saved file is older than the code."""
+    """The code and the scenario declare different peers, for example because a saved file is out of date."""
     OTHER_PARAMETERS = "other parameters"
     """The function does not take the arguments of the scenario."""
     CANNOT_CHECK = "cannot check"
     """`world.check_consistency` is used wrongly, or cannot record a request."""
     NOT_IMPORTED = "not imported"
-    """The module of the test fails to import in its peer."""
+    """The test peer could not import the test module."""
     NOT_RUN = "not run"
-    """pytest has not collected an existing test in the peer, or has ended before that test."""
+    """The pytest session in the test peer did not collect the existing test, or ended before running it."""
 
 
 def is_test_event(kind: str) -> bool:
-    """Tell whether a service test records a kind of events by itself. Reports leave these out."""
+    """Tell whether an event kind is the harness's own bookkeeping, which reports omit."""
     return kind in (
         TEST_IMPORTED,
         TEST_BEGAN,
@@ -88,23 +118,23 @@ def is_test_event(kind: str) -> bool:
 
 
 class VisitedLine(msgspec.Struct, kw_only=True):
-    """A line at which the peer of a test could have stalled."""
+    """A line of code at which the test peer could have stalled."""
 
     line: str
-    """As `Stall.line` has it."""
+    """In the format of `Stall.line`."""
     visits: int = 0
     is_own: bool
-    """Whether it belongs to the test or its project, and not to an installed package."""
+    """Whether the line belongs to the test's project rather than to an installed package."""
     is_concurrent: bool = False
-    """Whether it was reached beside another thread, or by an event loop."""
+    """Whether the line ran in an event loop, or while another thread existed."""
 
 
 RestartPolicy = Literal["on-failure", "always", "no"]
-"""After which exits a service starts again."""
+"""When a service is restarted after it exits."""
 
 
 class ServiceDecl(msgspec.Struct, frozen=True, kw_only=True):
-    """One service of a test. Its replicas are peers of the scenario, which say what they run."""
+    """One service of a test. Each replica is a peer of the scenario, and the peer declares what it runs."""
 
     replicas: int = 1
     restart: RestartPolicy = "on-failure"
@@ -113,31 +143,37 @@ class ServiceDecl(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class PytestDecl(msgspec.Struct, frozen=True, kw_only=True):
-    """The table `[test.pytest]`: the session of pytest that runs an existing test in the peer."""
+    """The table `[test.pytest]`: the pytest session that runs an existing test in the test peer."""
 
     file: str
-    """The file that it collects."""
+    """The test file to collect."""
     arguments: tuple[str, ...] = ()
-    """Its other command-line arguments."""
+    """Further command-line arguments for pytest."""
     directory: str = "."
-    """Its working directory, which is a real one."""
+    """The working directory, on the real file system."""
     imports_from_directory: bool = False
     """Whether that directory is on the search path, as with `python -m pytest`."""
 
 
 class ServiceTestDecl(msgspec.Struct, frozen=True, kw_only=True):
-    """The table `[test]`: a function drives the scenario. The run ends when it returns, and `duration_ns` is its timeout."""
+    """The table `[test]`: a function drives the scenario.
+
+    The run ends when it returns, and `duration_ns` is its timeout.
+    """
 
     function: str = ""
     """`module:function`. It is empty for an existing test, which has `pytest` instead."""
     arguments: dict[str, str] = {}
-    """The value of each parameter, as Python."""
+    """The value of each parameter, as Python source code."""
     seed: int = 0
-    """The seed of the example. It takes effect when the test function begins; until then only that of the scenario counts."""
+    """The example's seed, which takes effect when the test function begins.
+
+    Start-up uses only the scenario's seed.
+    """
     latency_ns: int = 0
-    """The latency of all direct links from then on. With 0 they keep theirs."""
+    """The latency of all direct links once the test function begins. 0 leaves the links unchanged."""
     max_stall_ns: int | None = None
-    """If set, a search only stalls the peer of the test, each time for at most so long. No other peer gets a fault."""
+    """If set, a search injects only stalls of at most this length, and only into the test peer."""
     django_settings: str | None = None
     """The settings module of pytest-django, for a test module that does not import without it."""
     services: dict[str, ServiceDecl] = {}
@@ -158,4 +194,6 @@ class ServiceTestDecl(msgspec.Struct, frozen=True, kw_only=True):
 
 def replica_ids(service: str, replicas: int) -> tuple[str, ...]:
     """Return the ids of the peers of a service: its name if there is one replica, else `api-1`, `api-2` and so on."""
-    return (service,) if replicas == 1 else tuple([f"{service}-{number + 1}" for number in range(replicas)])
+    if replicas == 1:
+        return (service,)
+    return tuple([f"{service}-{number}" for number in range(1, replicas + 1)])

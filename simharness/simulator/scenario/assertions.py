@@ -1,4 +1,12 @@
-"""The base class of assertions (§10.1) and the verdict form (§10.2)."""
+"""Assertions, which are a scenario's claims about a run, and their verdicts (§10.1, §10.2).
+
+An `Assertion` holds only parameters, so it can be saved in a scenario file and shared by many runs.
+For each run it creates a checker, which reads the run's records and decides the `Verdict`. The
+built-in assertions are in `simulator/checks/`. Several methods here guide *shrinking*, the search
+for a smaller scenario that fails in the same way.
+
+Scenarios and checkers are annotated as `Any`, because their modules import this one.
+"""
 
 from collections.abc import Container, Iterable, Iterator, Mapping
 from typing import Any, ClassVar, Literal
@@ -9,9 +17,10 @@ import msgspec
 class Assertion(msgspec.Struct, frozen=True, kw_only=True, tag_field="kind"):
     """A claim about a run that is judged event by event, so it can be decided before the run ends.
 
-    The fields are its parameters: integers, strings, booleans and tuples of strings. The first paragraph of the docstring is the
-    claim that a failure shows, with the value in place of each `parameter`. The tag is its name in scenario files: a name that a
-    plug-in registers, or `module:Class`.
+    The fields are its parameters: integers, strings, booleans and tuples of strings. The first
+    paragraph of the docstring is the claim that a failure shows, with the value in place of each
+    `parameter`. The tag is its name in scenario files: a name that a plug-in registers, or
+    `module:Class`.
 
     Example:
         >>> class Writes(sim.extension.Assertion, frozen=True, tag="example:Writes"):
@@ -30,15 +39,21 @@ class Assertion(msgspec.Struct, frozen=True, kw_only=True, tag_field="kind"):
     reads_message_sizes: ClassVar[bool] = False
     """Whether the run must record a `MessageSent` event for each message."""
     explains_itself: ClassVar[bool] = False
-    """Whether a Fail's note is the whole explanation: a headline, then details. Reports show it instead of records."""
+    """Whether a Fail's note is the whole explanation: a headline, then details.
+
+    Reports show it instead of records.
+    """
 
     def checker(self, scenario: Any) -> Any:
-        """Return a new `Checker` for one run of the `Scenario`. It holds all state, because runs share an assertion."""
+        """Return a new `Checker` for one run of the `Scenario`.
+
+        It holds all state, because runs share an assertion.
+        """
         raise NotImplementedError(f"the assertion {type(self).__qualname__} has no method `checker`")
 
     @classmethod
     def parameter_errors(cls, values: Mapping[str, Any], *, complete: bool) -> Iterator[tuple[str, str]]:
-        """Yield the field and rule of each scenario file error that the type, id and time checks miss.
+        """Yield a (field, error message) pair for each mistake that the loader's generic checks cannot find.
 
         Args:
             values: The valid parameters of the entry.
@@ -53,14 +68,14 @@ class Assertion(msgspec.Struct, frozen=True, kw_only=True, tag_field="kind"):
         return False
 
     def code_references(self) -> tuple[str, ...]:
-        """Return the code that judging imports, as `module:name`. A bundle must not bring such code."""
+        """Return the `module:name` of any code that the checker imports. That code must lie outside a bundle."""
         return ()
 
     def identifying_parameters(self, host_ids: Container[str]) -> dict[str, Any]:
         """Return the parameters that distinguish this claim from others of its class, in any scenario.
 
-        Shrinking keeps them, and some example must decide each such claim. By default they are the strings that name no peer
-        or relay, because ids, times and bounds change with the scenario.
+        Shrinking keeps them, and some example must decide each such claim. By default they are the
+        strings that name no peer or relay, because ids, times and bounds change with the scenario.
         """
         values = msgspec.structs.asdict(self)
         return {name: value for name, value in values.items() if isinstance(value, str) and value not in host_ids}
@@ -71,9 +86,12 @@ class Assertion(msgspec.Struct, frozen=True, kw_only=True, tag_field="kind"):
 
 
 class SafetyAssertion(Assertion, frozen=True, kw_only=True):
-    """An assertion that correct code passes at every moment. If a run is cut short, the verdict is Pass or Inconclusive.
+    """An assertion that correct code passes at every moment.
 
-    An example and its shrunk file can therefore end soon after a failure. All built-in assertions are safety assertions.
+    If a run is cut short, the verdict is Pass or Inconclusive.
+
+    An example and its shrunk file can therefore end soon after a failure. All built-in assertions are
+    safety assertions.
 
     Example:
         >>> class NeverWrites(sim.extension.SafetyAssertion, frozen=True, tag="example:NeverWrites"):
@@ -92,7 +110,10 @@ class SafetyAssertion(Assertion, frozen=True, kw_only=True):
 
 
 class ReplayingAssertion(Assertion, frozen=True, kw_only=True):
-    """An assertion that runs the scenario again, with code that injects some of its mutations. `rules_hold` is one."""
+    """An assertion that is judged by rerunning the scenario with test code, as `rules_hold` does.
+
+    The test code, such as a property's rules, injects some of the scenario's mutations itself.
+    """
 
     def injects(self, mutation: Any) -> bool:
         """Tell whether the code injects this mutation. Removing it from the scenario then has no effect."""
@@ -140,7 +161,7 @@ class Verdict(msgspec.Struct, frozen=True, kw_only=True):
     outcome: Outcome
     evidence: tuple[Evidence, ...] = ()
     note: str | msgspec.UnsetType = msgspec.UNSET
-    """An explanation that the cited records do not give; absent if there is none (ruling J8)."""
+    """An explanation that the cited records do not give; absent if there is none."""
     failing: Evidence | None = None
     """The record that violated the claim: the first or last in `evidence`. None unless the verdict is Fail."""
     broken_rule: str = ""
@@ -154,7 +175,9 @@ class Verdict(msgspec.Struct, frozen=True, kw_only=True):
 
     def evidence_near_failure(self, limit: int) -> tuple[Evidence, ...]:
         """Return at most `limit` evidence records, including the failing one."""
-        return self.evidence[:limit] if self.failing in self.evidence[:1] else self.evidence[-limit:]
+        if self.evidence and self.evidence[0] == self.failing:
+            return self.evidence[:limit]
+        return self.evidence[-limit:]
 
     def as_json(self) -> dict[str, Any]:
         """Return the verdict as a bundle stores it (§10.2). That form has no `failing` and no `broken_rule`."""
@@ -164,7 +187,7 @@ class Verdict(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def worst_outcome(verdicts: Iterable[Verdict]) -> Outcome:
-    """Return the outcome of a run: Fail if a verdict is, else Inconclusive if one is (ruling V3), else Pass."""
+    """Return the overall outcome of a run. Fail outranks Inconclusive, which outranks Pass."""
     outcomes = {verdict.outcome for verdict in verdicts}
     if "Fail" in outcomes:
         return "Fail"

@@ -1,4 +1,8 @@
-"""Checks written by users: functions over the events of a run."""
+"""The API for user-written checks: plain functions that judge the events of a run.
+
+A function decorated with `@check` takes a `Trace` and returns a `CheckResult`. The decorator only
+marks the function. `simulator/checks/named_check.py` calls it and turns the result into a verdict.
+"""
 
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial
@@ -12,12 +16,16 @@ from simharness.simulator.scenario.mutations import GiveCommand, Mutation
 from simharness.simulator.scenario.scenario import Scenario
 from simharness.support.run_context.checker_results import mark_read, must_be_read
 
+# The attributes that `@check` sets on a function.
 MARK: Final = "simharness_check"
 SAFETY_MARK: Final = "simharness_safety"
 
 
 class Event(NamedTuple):
-    """One event of a run. `number` is its line in `events.ndjson`. `host` is None if it belongs to no peer, as a `Mutation` does.
+    """One event of a run.
+
+    `number` is its line in `events.ndjson`. `host` is None if it belongs to no peer, as a `Mutation`
+    does.
 
     Example:
         >>> (stored,) = sim.simulate(scenario).trace.of_kind("Stored")
@@ -72,7 +80,8 @@ class Trace(NamedTuple):
 class CheckResult(NamedTuple):
     """The result of a check: how many cases it judged, and the events that violate its claim.
 
-    The first violation sets the failure time. The verdict is Pass with no violations, and Inconclusive with no cases.
+    The first violation sets the failure time. The verdict is Pass with no violations, and
+    Inconclusive with no cases.
 
     Example:
         >>> writes = sim.simulate(scenario).trace.of_kind("Stored")
@@ -92,7 +101,11 @@ class CheckResult(NamedTuple):
 
 
 class _TrackedResult(CheckResult):
-    """Notes each way to read the violations."""
+    """A result that reports when its violations are read, whether by name, by index or by unpacking.
+
+    A check returns its violations instead of raising, so a test that ignored the result would pass
+    by mistake. Tracking lets the harness detect that. `repr` does not count as reading.
+    """
 
     def __getattribute__(self, name: str) -> Any:
         if name == "violations":
@@ -110,14 +123,16 @@ class _TrackedResult(CheckResult):
 
 
 def tracked_result(checked: int, violations: Sequence[Event]) -> CheckResult:
-    """Return the result of a built-in check. An example that calls the check must read it."""
+    """Build the result of a built-in check, which the calling test is required to read."""
     return must_be_read(_TrackedResult(checked, violations))
 
 
 def unique_per_key(
     events: Sequence[Event], *, key: Callable[[Event], Any], value: Callable[[Event], Any]
 ) -> CheckResult:
-    """Check that events with the same key have the same value. A violation cites the first event with its key, too.
+    """Check that events with the same key have the same value.
+
+    A violation cites the first event with its key, too.
 
     Example:
         >>> @sim.check(safety=True)
@@ -131,12 +146,12 @@ def unique_per_key(
         >>> written_once(sim.simulate(scenario).trace)
         CheckResult(checked=1, violations=[])
     """
-    first: dict[Any, Event] = {}
+    first_by_key: dict[Any, Event] = {}
     violations: list[Event] = []
     for event in events:
-        before = first.setdefault(key(event), event)
-        if value(before) != value(event):
-            violations += [event, before]
+        first_event = first_by_key.setdefault(key(event), event)
+        if value(first_event) != value(event):
+            violations += [event, first_event]
     return tracked_result(len(events), violations)
 
 
@@ -154,9 +169,9 @@ def check(function: Any = None, /, *, safety: bool = False) -> Any:
 
     Args:
         function: The check.
-        safety: Declares that later events cannot undo a violation, as for "a term has at most one leader". A property then
-            calls the check between its steps too, and ends the example at the first violation. A claim that something
-            happens eventually must not declare it.
+        safety: Declares that later events cannot undo a violation, as for "a term has at most one
+            leader". A property then calls the check between its steps too, and ends the example at
+            the first violation. A claim that something happens eventually must not declare it.
 
     Raises:
         TypeError: If the function is async.

@@ -7,10 +7,15 @@ from simharness.support.errors import ArgumentError
 
 
 def checked_kinds(arguments: Iterable[object], *, offered: Iterable[str], where: str) -> tuple[str, ...]:
-    """Return the kind of each fault class in `arguments`.
+    """Validate fault classes, and return their kind names, such as `peer_kill` for `PeerKill`.
+
+    Args:
+        arguments: The values that the user passed.
+        offered: The names of the fault kinds that the caller can inject.
+        where: The API call to name in an error message.
 
     Raises:
-        ArgumentError: If an argument is not the class of an offered kind. The error begins with `where`.
+        ArgumentError: If an argument is not the class of an offered kind.
     """
     kind_by_class: dict[type, str] = {FAULT_TYPES[kind]: kind for kind in offered}
     choices = "choose from `sim.fault`: " + ", ".join(cls.__name__ for cls in kind_by_class)

@@ -1,14 +1,18 @@
-"""Link and relay policies (§5.2, §5A.2), and the parts of a message's delay."""
+"""The settings of a scenario's links and relays, and the breakdown of a message's delay (§5.2, §5A.2).
+
+These are plain values, whose behaviour is implemented in `simulator/network/`. To *dial* is to open
+a connection, and a link is *cold* while it has none. `_ppm` means parts per million.
+"""
 
 from typing import Any, Final, Literal
 
 import msgspec
 
 Occupancy = Literal["arrival", "wire"]
-"""When a link is free for the next message (§5.4, ruling N1).
+"""When a link is free for the next message (§5.4).
 
-With `"wire"` it is free when the last byte has left, as a real link is. With `"arrival"` it is busy until the message has
-arrived, so it carries one message at a time.
+With `"wire"` it is free when the last byte has left, as a real link is. With `"arrival"` it is busy
+until the message has arrived, so it carries one message at a time.
 
 Example:
     >>> one_at_a_time = sim.links(latency_ms=50, occupancy="arrival")
@@ -16,7 +20,9 @@ Example:
 
 
 class LinkPolicy(msgspec.Struct, frozen=True, kw_only=True):
-    """The latency, loss and bandwidth of one directed link. `sim.links` explains the fields, and draws policies.
+    """The latency, loss and bandwidth of one directed link.
+
+    `sim.links` explains the fields, and draws policies.
 
     The defaults match a scenario's `[default_link]`: a local network without faults.
 
@@ -38,13 +44,13 @@ class LinkPolicy(msgspec.Struct, frozen=True, kw_only=True):
     cache_invalidate_after_idle_ns: int = 30_000_000_000
     occupancy: Occupancy = "arrival"
     dial_timeout_ns: int = 0
-    """How long a failed dial takes. With this field or the next one, senders wait for dials (ruling N27)."""
+    """How long a failed dial takes. If this or `dial_failure_prob_ppm` is set, senders wait for dials."""
     dial_failure_prob_ppm: int = 0
     dial_retries: int = 0
 
     @property
     def dials_can_fail(self) -> bool:
-        """Whether senders dial the link and wait, instead of sending a message that is late."""
+        """Whether a dial blocks the sender and may fail. Otherwise a dial only delays the message."""
         return bool(self.dial_timeout_ns or self.dial_failure_prob_ppm)
 
 
@@ -75,7 +81,7 @@ class LinkOverrides(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class LinkRef(msgspec.Struct, frozen=True, kw_only=True, order=True, rename={"source": "from", "target": "to"}):
-    """Names the link from `source` to `target`, for a fault. For a pair with a relay, it means both legs (ruling N17).
+    """Names the link from `source` to `target`, for a fault. For a pair with a relay, it means both legs.
 
     Example:
         >>> sim.extension.Topology(scenario).legs_named(sim.scenario.LinkRef(source="c", target="a"))
@@ -87,7 +93,9 @@ class LinkRef(msgspec.Struct, frozen=True, kw_only=True, order=True, rename={"so
 
 
 class RelayDecl(msgspec.Struct, frozen=True, kw_only=True):
-    """A relay of a scenario, with its limits (§5A.2). `sim.strategies.relays` explains them, and draws relays.
+    """A relay of a scenario, with its limits (§5A.2).
+
+    `sim.strategies.relays` explains them, and draws relays.
 
     Example:
         >>> tiny = replace(scenario.relays[0], queue_depth_bytes=10)
@@ -105,22 +113,30 @@ class RelayDecl(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Delay(msgspec.Struct, frozen=True, gc=False):
-    """The parts of one delivery's delay, in nanoseconds. Their sum is exactly the arrival time minus the send time (§5.7, §11.3).
+    """The parts of one delivery's delay, in nanoseconds.
 
-    For a relayed route the edge terms are the sums over both legs. `jitter` may be negative; `clamp` is the correction that keeps
-    latency plus jitter at zero or above (ruling N2).
+    Their sum is exactly the arrival time minus the send time (§5.7, §11.3).
+
+    For a relayed route, each link term is the sum over both links.
     """
 
     base_latency: int = 0
     occupancy_wait: int = 0
+    """Waiting for earlier messages to free the link."""
     serialisation: int = 0
+    """The message's size divided by the bandwidth."""
     jitter: int = 0
+    """May be negative."""
     clamp: int = 0
+    """The correction that keeps latency plus jitter from being negative."""
     latency_spike: int = 0
     relay_buffer: int = 0
+    """Added by a `RelayBuffer` or `MessageDelay` fault."""
     dial: int = 0
     order_wait: int = 0
+    """Added so that the message does not overtake the previous message."""
     reorder: int = 0
+    """Added so that the next message can overtake this message."""
     relay_ingress: int = 0
     """Ingress queueing and serialisation."""
     relay_egress: int = 0
@@ -129,4 +145,4 @@ class Delay(msgspec.Struct, frozen=True, gc=False):
 
 
 NO_DELAY: Final = Delay()
-"""Stands for the parts of a delay in a run without an observer."""
+"""A placeholder for runs that do not compute the breakdown, because no observer would read it."""

@@ -1,7 +1,8 @@
-"""Faults and commands as values (§5.5), and the triggers that apply one after an event (ruling M9).
+"""Mutations: the faults, repairs and commands that a scenario applies to a running system (§5.5).
 
-Each mutation takes effect at the virtual time `at_ns`. One with `duration_ns` lasts that long. Scenario files and bundles
-name the classes in snake case: `PeerKill` is `peer_kill`.
+Mutations are immutable values, which the engine and the network interpret. A mutation takes effect
+at the virtual time `at_ns`, unless it is wrapped in `Triggered` and waits for an event. Scenario
+files and bundles name the classes in snake case: `PeerKill` is `peer_kill`.
 
 Each mutation answers two questions, usually by deriving from one base class, or family, for each:
 
@@ -10,10 +11,11 @@ Each mutation answers two questions, usually by deriving from one base class, or
 
 Neither question has a default answer, so the type checker reports a class that leaves one open.
 
-A family declares its fields only for the type checker. Each mutation lists its own, because their order is the order of
-the keys in scenario files and bundles.
+A family declares its fields only for the type checker. Each mutation lists its own, because their
+order is the order of the keys in scenario files and bundles.
 
-Users know the mutations as `sim.fault`. To add one, follow "Add a fault" in `docs/internals/extending.md`.
+Users know the mutations as `sim.fault`. To add one, follow "Add a fault" in
+`docs/internals/extending.md`.
 """
 
 from abc import abstractmethod
@@ -41,7 +43,10 @@ class _StructTag:
 
 
 class BaseMutation(msgspec.Struct, frozen=True, kw_only=True, tag_field="kind"):
-    """The methods of every mutation. Annotate with the union `Mutation`, so that a `match` can be checked for gaps."""
+    """The methods of every mutation.
+
+    Annotate with the union `Mutation`, so that a `match` can be checked for gaps.
+    """
 
     kind: ClassVar[_StructTag] = _StructTag()
     """The name of the class in scenario files, events and counters, such as `peer_kill`."""
@@ -54,7 +59,9 @@ class BaseMutation(msgspec.Struct, frozen=True, kw_only=True, tag_field="kind"):
         raise NotImplementedError(f"{type(self).__name__} must define `peers_hit`")
 
     def aimed_at(self, *, peer: str, cut: LinkRef, links: tuple[LinkRef, ...]) -> Self:
-        """Return a copy with the target that suits its class, and with `at_ns` 0 as a trigger needs it.
+        """Return a retargeted copy for use in `Triggered`, with `at_ns` 0.
+
+        Each class uses at most one argument.
 
         Args:
             peer: The target of a peer fault.
@@ -82,6 +89,7 @@ class BaseMutation(msgspec.Struct, frozen=True, kw_only=True, tag_field="kind"):
 
     def is_end(self, scenario: _HasRelays, /) -> bool:
         """Tell whether this mutation only ends faults, as a heal or a clock offset of 0 does."""
+        # A mutation that equals its own repair already restores the normal state.
         return self in self.end(self.at_ns, scenario)
 
 
@@ -248,7 +256,7 @@ class _OnConnection(PeerMutation, frozen=True, kw_only=True):
 
 
 class Partition(Cut, frozen=True, kw_only=True, tag="partition"):
-    """Cut the network between two groups of peers in both directions, also through relays (§5.5, rulings N13, N15).
+    """Cut the network between two groups of peers in both directions, also through relays (§5.5).
 
     Example:
         >>> state.inject(sim.fault.Partition(at_ns=0, peers_a=("a",), peers_b=("b",)))
@@ -261,7 +269,9 @@ class Partition(Cut, frozen=True, kw_only=True, tag="partition"):
 
 
 class Heal(NetworkMutation, Recovery, frozen=True, kw_only=True, tag="heal"):
-    """End all partitions and one-way cuts (§5.5). In a property without it, a cut lasts until the quiet phase.
+    """End all partitions and one-way cuts (§5.5).
+
+    In a property without it, a cut lasts until the quiet phase.
 
     Example:
         >>> state.inject(sim.fault.Partition(at_ns=0, peers_a=("a",), peers_b=("b",)))
@@ -312,7 +322,9 @@ class LossBurst(PolicyMutation, frozen=True, kw_only=True, tag="loss_burst"):
 
 
 class BandwidthDrop(PolicyMutation, frozen=True, kw_only=True, tag="bandwidth_drop"):
-    """Divide the bandwidth of some links by `factor_x100 / 100` for `duration_ns`. At least one byte per second remains.
+    """Divide the bandwidth of some links by `factor_x100 / 100` for `duration_ns`.
+
+    At least one byte per second remains.
 
     Example:
         >>> links = (sim.scenario.LinkRef(source="b", target="a"),)
@@ -336,7 +348,9 @@ class BandwidthDrop(PolicyMutation, frozen=True, kw_only=True, tag="bandwidth_dr
 
 
 class RelayBuffer(LinkMutation, TimedFault, frozen=True, kw_only=True, tag="relay_buffer"):
-    """Delay each message on some links by at least `floor_ns` for `duration_ns` (§5.5). The links need no relay.
+    """Delay each message on some links by at least `floor_ns` for `duration_ns` (§5.5).
+
+    The links need no relay.
 
     Example:
         >>> links = (sim.scenario.LinkRef(source="b", target="a"),)
@@ -366,7 +380,9 @@ class PeerKill(PeerStop, frozen=True, kw_only=True, tag="peer_kill"):
 
 
 class PeerResurrect(PeerMutation, Recovery, frozen=True, kw_only=True, tag="peer_resurrect"):
-    """Restart a killed or halted peer. With `preserve_state` it keeps its memory; otherwise a new host is built (§5.5).
+    """Restart a killed or halted peer.
+
+    With `preserve_state` it keeps its memory; otherwise a new host is built (§5.5).
 
     Example:
         >>> state.inject(sim.fault.PeerKill(at_ns=0, peer="a"))
@@ -381,7 +397,9 @@ class PeerResurrect(PeerMutation, Recovery, frozen=True, kw_only=True, tag="peer
 
 
 class WorkerExit(PeerStop, frozen=True, kw_only=True, tag="worker_exit"):
-    """Tell a host that its worker process exited. It receives `WorkerExited`, so its host kind must accept this (§6A.3).
+    """Tell a host that its worker process exited.
+
+    It receives `WorkerExited`, so its host kind must accept this (§6A.3).
 
     Example:
         >>> oom = sim.fault.WorkerExit(at_ns=2 * S, peer="a", reason="out of memory", signal=9)
@@ -394,7 +412,7 @@ class WorkerExit(PeerStop, frozen=True, kw_only=True, tag="worker_exit"):
 
 
 class RelayKill(NetworkMutation, LastingFault, frozen=True, kw_only=True, tag="relay_kill"):
-    """Stop a relay. Messages in its queues or on their way to it are lost (§5.5, ruling R6).
+    """Stop a relay. Messages in its queues or on their way to it are lost (§5.5).
 
     Example:
         >>> state.inject(sim.fault.RelayKill(at_ns=0, relay="R"))
@@ -410,7 +428,7 @@ class RelayKill(NetworkMutation, LastingFault, frozen=True, kw_only=True, tag="r
 
 
 class RelayBoot(NetworkMutation, Recovery, frozen=True, kw_only=True, tag="relay_boot"):
-    """Restart a relay, with a cold-start penalty. On a running relay only the penalty applies again (ruling R8).
+    """Restart a relay, with a cold-start penalty. On a running relay only the penalty applies again.
 
     Example:
         >>> state.inject(sim.fault.RelayKill(at_ns=0, relay="R"))
@@ -424,7 +442,7 @@ class RelayBoot(NetworkMutation, Recovery, frozen=True, kw_only=True, tag="relay
 
 
 class RelayCapacityChange(NetworkMutation, LastingFault, frozen=True, kw_only=True, tag="relay_capacity_change"):
-    """Change a relay's limits for messages sent from now on. None leaves a limit unchanged (§5.5, ruling R9).
+    """Change a relay's limits for messages sent from now on. None leaves a limit unchanged (§5.5).
 
     Example:
         >>> state.inject(sim.fault.RelayCapacityChange(at_ns=0, relay="R", queue_depth_bytes=200))
@@ -480,7 +498,7 @@ class RelayPeerConnDown(
 
 
 class PeerPause(PeerMutation, TimedFault, frozen=True, kw_only=True, tag="peer_pause"):
-    """Freeze a process for `duration_ns`. It skips its ticks, and its messages wait until the pause ends (ruling K2).
+    """Freeze a process for `duration_ns`. It skips its ticks, and its messages wait until the pause ends.
 
     Example:
         >>> state.inject(sim.fault.PeerPause(at_ns=0, peer="a", duration_ns=500 * MS))
@@ -491,11 +509,14 @@ class PeerPause(PeerMutation, TimedFault, frozen=True, kw_only=True, tag="peer_p
     peer: str
     duration_ns: int
     last_sender_first: bool | None = None
-    """After the pause, read the last sender's messages first. A process may read its connections in any order."""
+    """After the pause, read the last sender's messages first.
+
+    A process may read its connections in any order.
+    """
 
 
 class PeerSlow(PeerMutation, TimedFault, frozen=True, kw_only=True, tag="peer_slow"):
-    """Slow down a peer's local work by `factor_x100 / 100` for `duration_ns` (ruling K2).
+    """Slow down a peer's local work by `factor_x100 / 100` for `duration_ns`.
 
     The host receives `SlowedDown`, so its host kind must accept this.
 
@@ -509,10 +530,10 @@ class PeerSlow(PeerMutation, TimedFault, frozen=True, kw_only=True, tag="peer_sl
 
 
 class Stall(HostFault, frozen=True, kw_only=True, tag="stall"):
-    """Suspend a program's threads and event loops mid-execution, during `duration_ns` (ruling PG10).
+    """Suspend a program's threads and event loops mid-execution, during `duration_ns`.
 
-    At each possible stopping point, they stall with probability `prob_ppm`, for at most `delay_ns`. With `line` there is
-    only one stall, which lasts exactly `delay_ns`.
+    At each possible stopping point, they stall with probability `prob_ppm`, for at most `delay_ns`.
+    With `line` there is only one stall, which lasts exactly `delay_ns`.
 
     Example:
         >>> stalls = sim.fault.Stall(  # at one point in ten, for up to 250 ms
@@ -525,7 +546,10 @@ class Stall(HostFault, frozen=True, kw_only=True, tag="stall"):
     delay_ns: int
     prob_ppm: int | None = None
     line: str | None = None
-    """`FILE in FUNCTION: CODE`, as in the `ProgramStalled` event. It has no line number, because a fix moves lines."""
+    """`FILE in FUNCTION: CODE`, as in the `ProgramStalled` event.
+
+    It has no line number, because a fix moves lines.
+    """
     nth: int | None = None
     """Which point on that line stalls, counted from `at_ns`. None for the first."""
     total_ns: int | None = None
@@ -535,7 +559,7 @@ class Stall(HostFault, frozen=True, kw_only=True, tag="stall"):
 
 
 class ProcessExit(PeerStop, frozen=True, kw_only=True, tag="process_exit"):
-    """Kill a peer's process while its machine keeps running (ruling M8).
+    """Kill a peer's process while its machine keeps running.
 
     Example:
         >>> crash = sim.fault.ProcessExit(at_ns=2 * S, peer="worker")
@@ -544,9 +568,12 @@ class ProcessExit(PeerStop, frozen=True, kw_only=True, tag="process_exit"):
 
     peer: str
     loses_request: bool | None = None
-    """After the site of a request: the sender dies before that request leaves, so it never arrives."""
+    """If triggered by a request: the sender dies just before the request leaves, so it never arrives."""
     only_child: bool | None = None
-    """Kill only the child process of an executable that ran last, as the OOM killer may. The peer keeps running."""
+    """Kill only the child process of an executable that ran last, as the OOM killer may.
+
+    The peer keeps running.
+    """
 
     def is_lasting(self) -> bool:
         """Tell whether the peer stays down. It keeps running if only a child dies."""
@@ -560,7 +587,7 @@ class ProcessExit(PeerStop, frozen=True, kw_only=True, tag="process_exit"):
 
 
 class ProcessSignal(PeerStop, frozen=True, kw_only=True, tag="process_signal"):
-    """Send SIGTERM to a peer's process (ruling M8).
+    """Send SIGTERM to a peer's process.
 
     Example:
         >>> stop = sim.fault.ProcessSignal(at_ns=2 * S, peer="worker")
@@ -573,7 +600,7 @@ class ProcessSignal(PeerStop, frozen=True, kw_only=True, tag="process_signal"):
 
 
 class ClockOffset(ClockFault, frozen=True, kw_only=True, tag="clock_offset"):
-    """Set a peer's wall clock to virtual time plus `offset_ns`, which may be negative (rulings K2, M3).
+    """Set a peer's wall clock to virtual time plus `offset_ns`, which may be negative.
 
     Example:
         >>> class Watch(sim.Node):
@@ -589,7 +616,7 @@ class ClockOffset(ClockFault, frozen=True, kw_only=True, tag="clock_offset"):
 
 
 class ClockDrift(ClockFault, frozen=True, kw_only=True, tag="clock_drift"):
-    """Make a peer's wall clock run fast by `drift_ppm`, or slow if it is negative. 0 ends the drift (rulings K2, M3).
+    """Make a peer's wall clock run fast by `drift_ppm`, or slow if it is negative. 0 ends the drift.
 
     Example:
         >>> class Stopwatch(sim.Node):
@@ -605,7 +632,7 @@ class ClockDrift(ClockFault, frozen=True, kw_only=True, tag="clock_drift"):
 
 
 class DuplicateBurst(LinkMutation, TimedFault, frozen=True, kw_only=True, tag="duplicate_burst"):
-    """Deliver each message on some links twice, with the probability `prob_ppm`, for `duration_ns` (ruling N24).
+    """Deliver each message on some links twice, with the probability `prob_ppm`, for `duration_ns`.
 
     Example:
         >>> links = (sim.scenario.LinkRef(source="b", target="a"),)
@@ -682,7 +709,9 @@ class Restart(BaseMutation, frozen=True, kw_only=True, tag="restart"):
 
 
 class DiskCrash(DiskFault, frozen=True, kw_only=True, tag="disk_crash"):
-    """Cut a peer's power just before its `nth` disk change within `duration_ns`. It restarts when that period ends.
+    """Cut a peer's power just before its `nth` disk change within `duration_ns`.
+
+    It restarts when that period ends.
 
     `kept_ppm` is the fraction of unsynced bytes that survive, which simulates a torn write.
 
@@ -714,7 +743,9 @@ class DiskFull(DiskFault, frozen=True, kw_only=True, tag="disk_full"):
 
 
 class DiskSyncFailure(DiskFault, frozen=True, kw_only=True, tag="disk_sync_failure"):
-    """Fail every sync on a peer's disk for `duration_ns`. As on Linux, a later sync does not save the data either.
+    """Fail every sync on a peer's disk for `duration_ns`.
+
+    As on Linux, a later sync does not save the data either.
 
     A host that does not handle the error crashes, and restarts at the end of that time.
 
@@ -758,7 +789,7 @@ class MessageDelay(NetworkMutation, TimedFault, frozen=True, kw_only=True, tag="
 
 
 class ConnectionReset(_OnConnection, frozen=True, kw_only=True, tag="connection_reset"):
-    """Reset one of a program's TCP connections at both ends, as a firewall would (ruling NW3).
+    """Reset one of a program's TCP connections at both ends, as a firewall would.
 
     Example:
         >>> second_oldest = sim.fault.ConnectionReset(at_ns=2 * S, peer="api", connection=1)
@@ -768,11 +799,14 @@ class ConnectionReset(_OnConnection, frozen=True, kw_only=True, tag="connection_
     connection: int = 0
     """Its index among the open connections to other peers, oldest first, modulo their number."""
     other: str | None = None
-    """Only the connections to this peer count. After a site, only the connection of that visit does."""
+    """Count only connections to this peer. If a request triggers the fault, only its connection counts."""
     port: int | None = None
     """Only the connections with this port at one end count."""
     late_ns: int | None = None
-    """Only the other end sees the reset at once. Its data in flight reaches `peer` after this time, as through a proxy."""
+    """Only the other end sees the reset at once.
+
+    Its data in flight reaches `peer` after this time, as through a proxy.
+    """
 
     def over_ns(self) -> int:
         """Return when both ends have seen the reset."""
@@ -780,7 +814,7 @@ class ConnectionReset(_OnConnection, frozen=True, kw_only=True, tag="connection_
 
 
 class ConnectionDrop(_OnConnection, TimedFault, frozen=True, kw_only=True, tag="connection_drop"):
-    """Drop all packets on one of a program's TCP connections for `duration_ns`. The others still work (ruling NW3).
+    """Drop all packets on one of a program's TCP connections for `duration_ns`. The others still work.
 
     Example:
         >>> silent = sim.fault.ConnectionDrop(at_ns=2 * S, peer="api", duration_ns=30 * S)
@@ -789,13 +823,13 @@ class ConnectionDrop(_OnConnection, TimedFault, frozen=True, kw_only=True, tag="
     peer: str
     duration_ns: int
     connection: int = 0
-    """As in `ConnectionReset`, like the next two."""
+    """`connection`, `other` and `port` select the connection, as in `ConnectionReset`."""
     other: str | None = None
     port: int | None = None
 
 
 class DnsFailure(HostFault, frozen=True, kw_only=True, tag="dns_failure"):
-    """Fail a program's DNS lookups of other peers for `duration_ns` (ruling NW3).
+    """Fail a program's DNS lookups of other peers for `duration_ns`.
 
     Example:
         >>> while_it_starts = sim.fault.DnsFailure(at_ns=0, peer="api", duration_ns=3 * S)
@@ -806,7 +840,7 @@ class DnsFailure(HostFault, frozen=True, kw_only=True, tag="dns_failure"):
 
 
 class DnsDelay(HostFault, frozen=True, kw_only=True, tag="dns_delay"):
-    """Make a program's DNS lookups of other peers take `delay_ns`, for `duration_ns` (ruling NW3).
+    """Make a program's DNS lookups of other peers take `delay_ns`, for `duration_ns`.
 
     Example:
         >>> slow = sim.fault.DnsDelay(at_ns=0, peer="api", delay_ns=5 * S, duration_ns=60 * S)
@@ -822,9 +856,10 @@ ConnectionFault = ConnectionReset | ConnectionDrop
 
 
 class GiveCommand(PeerMutation, frozen=True, kw_only=True, tag="command"):
-    """Give a peer a `Command`, as its user would. This is workload, not a fault (ruling M12).
+    """Give a peer a `Command`, as its user would. This is workload, not a fault.
 
-    `key` and `argument` are JSON values without floats. TOML has no null: inside a list or a table, write `{"$null": True}`.
+    `key` and `argument` are JSON values without floats. TOML has no null: inside a list or a table,
+    write `{"$null": True}`.
 
     Example:
         >>> put = sim.fault.GiveCommand(at_ns=0, peer="c", call="put", key="y", argument=[1, 2])
@@ -850,21 +885,31 @@ _NULL: Final = "$null"
 
 
 def in_file(value: Any) -> Any:
-    """Return a JSON value as TOML keeps it: with sorted keys, and with `{ "$null" = true }` for a null in an array or object."""
+    """Convert a JSON value to its form in a scenario file, with sorted keys.
 
-    def inner(item: Any) -> Any:
+    TOML has no null, so a nested None becomes `{"$null": True}`. A top-level None is returned
+    unchanged, because the file simply omits that field.
+    """
+
+    def convert_nested(item: Any) -> Any:
         return {_NULL: True} if item is None else in_file(item)
 
     if isinstance(value, Mapping):
-        return {name: inner(value[name]) for name in sorted(value)}
-    return [inner(item) for item in value] if isinstance(value, list | tuple) else value
+        return {name: convert_nested(value[name]) for name in sorted(value)}
+    if isinstance(value, list | tuple):
+        return [convert_nested(item) for item in value]
+    return value
 
 
 def from_file(value: Any) -> Any:
-    """Return a new copy of the JSON value that `in_file` was given."""
+    """Undo `in_file`. The result is a deep copy."""
     if isinstance(value, dict):
-        return None if value == {_NULL: True} else {name: from_file(item) for name, item in value.items()}
-    return [from_file(item) for item in value] if isinstance(value, list) else value
+        if value == {_NULL: True}:
+            return None
+        return {name: from_file(item) for name, item in value.items()}
+    if isinstance(value, list):
+        return [from_file(item) for item in value]
+    return value
 
 
 Mutation = (
@@ -911,7 +956,10 @@ Example:
 MUTATION_TYPES: Final[tuple[type[Mutation], ...]] = get_args(Mutation)
 
 FAULT_TYPES: Final[Mapping[str, type[Mutation]]] = {cls.kind: cls for cls in MUTATION_TYPES if cls is not GiveCommand}
-"""The class of each fault kind. Searches draw kinds in this order, so reordering `Mutation` changes what a seed finds."""
+"""The class of each fault kind.
+
+Searches draw kinds in this order, so reordering `Mutation` changes what a seed finds.
+"""
 
 
 def kinds_in(*families: type) -> tuple[str, ...]:
@@ -928,16 +976,21 @@ def kills_child(fault: Mutation) -> bool:
 def kind_of(value: msgspec.Struct) -> str:
     """Return the snake_case kind of a mutation or an assertion."""
     tag = value.__struct_config__.tag
-    return tag if isinstance(tag, str) else str(value.kind)  # type: ignore[attr-defined]  # a check that a reference names
+    if isinstance(tag, str):
+        return tag
+    return str(value.kind)  # type: ignore[attr-defined]  # a user's check has a `kind` field instead of a tag
 
 
 def as_table(value: msgspec.Struct) -> dict[str, Any]:
     """Return a mutation or an assertion as plain data: `at_ns` (if any), `kind`, then its parameters; None is omitted."""
     table: dict[str, Any] = {key: item for key, item in msgspec.to_builtins(value).items() if item is not None}
     head = {key: table.pop(key) for key in ("at_ns", "kind") if key in table}
-    parameters = {} if value.__struct_config__.tag else table.pop("parameters", {})  # a check has them in a table
+    # A user's check has no tag, and keeps its parameters in a nested table, which is flattened here.
+    parameters = {} if value.__struct_config__.tag else table.pop("parameters", {})
     return head | table | parameters
 
+
+# --- mutations that follow an event ----------------------------------------------------------------------------------
 
 RECORDER: Final = "@recorder"
 """Used in place of a peer id: the peer that recorded the event."""
@@ -973,8 +1026,8 @@ class After(msgspec.Struct, frozen=True, kw_only=True):
 class Triggered(msgspec.Struct, frozen=True, kw_only=True):
     """A mutation that is applied after an event. Its own `at_ns` is 0.
 
-    In place of a peer id it may have `"@recorder"` for the peer that recorded the event. `"@others"` means all other peers,
-    and `"@same_kind"` the other peers of the recorder's host kind.
+    In place of a peer id it may have `"@recorder"` for the peer that recorded the event. `"@others"`
+    means all other peers, and `"@same_kind"` the other peers of the recorder's host kind.
 
     Example:
         >>> crash = sim.fault.Triggered(
@@ -995,28 +1048,32 @@ def mutation_of(fault: Mutation | Triggered) -> Mutation:
 
 
 def resolve_targets(mutation: Mutation, at_ns: int, recorder: str, kinds: Mapping[str, str]) -> tuple[Mutation, ...]:
-    """Return the concrete mutations of a triggered one, in the order of the peers.
+    """Replace the placeholders in a triggered mutation with peer ids, and set its time.
+
+    A mutation with a single `peer` field gives one copy per matching peer, in scenario order. The
+    result is empty if nothing is left to target.
 
     Args:
-        mutation: With `RECORDER`, `OTHERS` or `SAME_KIND` for peers.
-        at_ns: When they are applied.
+        mutation: May contain `RECORDER`, `OTHERS` or `SAME_KIND` in place of peer ids.
+        at_ns: When the resulting mutations take effect.
         recorder: The peer that recorded the event.
         kinds: The host kind of every declared peer.
     """
     others = tuple([peer for peer in kinds if peer != recorder])
     same_kind = tuple([peer for peer in others if kinds[peer] == kinds[recorder]])
-    ids = {RECORDER: (recorder,), OTHERS: others, SAME_KIND: same_kind}
+    placeholders = {RECORDER: (recorder,), OTHERS: others, SAME_KIND: same_kind}
     changed: dict[str, Any] = {"at_ns": at_ns}
     for name in mutation.__struct_fields__:
         value = getattr(mutation, name)
-        if isinstance(value, tuple):
-            changed[name] = tuple(dict.fromkeys(target for item in value for target in _expand(item, ids)))
-    if () in changed.values():
-        return ()
-    if "peers_b" in changed and not (apart := tuple([p for p in changed["peers_b"] if p not in changed["peers_a"]])):
-        return ()
-    if "peers_b" in changed:
-        changed["peers_b"] = apart
+        if isinstance(value, tuple):  # every tuple field lists peers or links
+            targets = [target for item in value for target in _expand(item, placeholders)]
+            if not targets:
+                return ()
+            changed[name] = tuple(dict.fromkeys(targets))
+    if isinstance(mutation, Cut):  # a peer cannot be on both sides
+        changed["peers_b"] = tuple([peer for peer in changed["peers_b"] if peer not in changed["peers_a"]])
+        if not changed["peers_b"]:
+            return ()
     if isinstance(mutation, ClockOffset):  # a clock never shows a time before 0
         changed["offset_ns"] = max(-at_ns, mutation.offset_ns)
     if isinstance(mutation, ConnectionFault) and mutation.other == RECORDER:
@@ -1024,12 +1081,15 @@ def resolve_targets(mutation: Mutation, at_ns: int, recorder: str, kinds: Mappin
     peer = getattr(mutation, "peer", None)
     if peer is None:
         return (msgspec.structs.replace(mutation, **changed),)
-    return tuple([msgspec.structs.replace(mutation, **changed, peer=target) for target in ids.get(peer, (peer,))])
+    return tuple(
+        [msgspec.structs.replace(mutation, **changed, peer=target) for target in placeholders.get(peer, (peer,))]
+    )
 
 
-def _expand(item: str | LinkRef, ids: dict[str, tuple[str, ...]]) -> Iterable[str | LinkRef]:
+def _expand(item: str | LinkRef, placeholders: dict[str, tuple[str, ...]]) -> Iterable[str | LinkRef]:
     """Return the concrete ids or links for a peer id or link of a triggered mutation."""
     if isinstance(item, str):
-        return ids.get(item, (item,))
-    ends = [(a, b) for a in ids.get(item.source, (item.source,)) for b in ids.get(item.target, (item.target,))]
-    return [LinkRef(source=a, target=b) for a, b in ends if a != b]
+        return placeholders.get(item, (item,))
+    sources = placeholders.get(item.source, (item.source,))
+    targets = placeholders.get(item.target, (item.target,))
+    return [LinkRef(source=source, target=target) for source in sources for target in targets if source != target]
