@@ -9,7 +9,7 @@ converts between the two times.
 from collections.abc import Iterable, Sequence
 from functools import partial
 from inspect import isgenerator
-from typing import Final, NamedTuple, cast
+from typing import Any, Final, NamedTuple, cast
 
 from simharness.simulator.engine.execution import DeliveryObserver
 from simharness.simulator.hosts.host import Action, Host, HostMessage, ScheduleTimer
@@ -56,19 +56,23 @@ ACCURATE_CLOCK: Final = WallClock()
 
 
 class WallClockHost:
-    """A wrapper that passes wall time to a host, and converts the host's timers back to virtual time."""
+    """A wrapper that passes wall time to a host, and converts the host's timers back to virtual time.
+
+    The wrapper has all optional methods of a host, such as `start`. Before calling one, check that
+    the wrapped host has it.
+    """
 
     def __init__(self, host: Host, clock: WallClock, observer: DeliveryObserver | None) -> None:
         self.id = host.id
         self.kind_tag = host.kind_tag
-        self._host = host
+        self._host: Any = host  # `Host` does not declare the optional methods
         self._clock = clock
         self._observer = observer
 
     def start(self, now_ns: int) -> Sequence[Action]:
         """Start at the clock's time."""
         shown_ns = self._read_clock(now_ns)
-        return self._convert_timers(self._host.start(shown_ns), shown_ns, now_ns)  # type: ignore[attr-defined]  # called only if the host has this method
+        return self._convert_timers(self._host.start(shown_ns), shown_ns, now_ns)
 
     def tick(self, now_ns: int) -> Sequence[Action]:
         """Tick at the clock's time."""
@@ -80,9 +84,24 @@ class WallClockHost:
         shown_ns = self._read_clock(now_ns)
         return self._convert_timers(self._host.recv(message, shown_ns), shown_ns, now_ns)
 
+    def hold_input(self) -> None:
+        """Tell the host to buffer its input until `release_input`."""
+        self._host.hold_input()
+
+    def release_input(self, now_ns: int) -> Sequence[Action]:
+        """Let the host act on its buffered input, at the clock's time."""
+        shown_ns = self._read_clock(now_ns)
+        return self._convert_timers(self._host.release_input(shown_ns), shown_ns, now_ns)
+
+    def last_events(self, now_ns: int, *, is_killed: bool) -> Sequence[Action]:
+        """Ask the host for its final events, at the clock's time."""
+        events: Sequence[Action] = self._host.last_events(self._read_clock(now_ns), is_killed=is_killed)
+        return events
+
     def snapshot(self) -> bytes:
         """Return the host's own snapshot."""
-        return self._host.snapshot()
+        snapshot: bytes = self._host.snapshot()
+        return snapshot
 
     def _read_clock(self, now_ns: int) -> int:
         shown_ns = self._clock.read(now_ns)

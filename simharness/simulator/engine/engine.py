@@ -16,7 +16,7 @@ from collections.abc import Mapping
 from contextlib import suppress
 from heapq import heappop, heappush
 from itertools import count
-from typing import Final, Literal, assert_never, cast
+from typing import Any, Final, Literal, assert_never, cast
 
 from simharness.simulator.disk.interface import DISK_FAULT_ERRORS, CrashableDisk
 from simharness.simulator.engine.execution import DeliveryObserver, LiveEvaluator, Network, RecordSink, Termination
@@ -508,9 +508,10 @@ class Engine(HostRuntime):
 
     def _record_last_events(self, peer: PeerState, *, is_killed: bool) -> None:
         """Let a host record its final events before it is killed or the run ends."""
-        if not peer.dead and hasattr(peer.host, "last_events"):
+        if not peer.dead and hasattr(peer.bare_host, "last_events"):
             self._current_peer = peer
-            self._perform(peer, peer.host.last_events(self._now_ns, is_killed=is_killed))
+            host: Any = peer.host
+            self._perform(peer, host.last_events(self._now_ns, is_killed=is_killed))
 
     def _next_limit_check(self) -> int:
         """Return the dispatch count at which to check the limits next.

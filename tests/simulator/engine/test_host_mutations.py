@@ -25,7 +25,16 @@ from simharness.simulator.scenario.mutations import (
 )
 from simharness.simulator.scenario.scenario import Scenario, SnapshotDecl
 from simharness.support.errors import EngineAbort
-from tests.simulator.engine.scripted import MS, ConstantNetwork, Log, ScriptedKind, disks_of, heard, scenario
+from tests.simulator.engine.scripted import (
+    MS,
+    ConstantNetwork,
+    Log,
+    ScriptedHost,
+    ScriptedKind,
+    disks_of,
+    heard,
+    scenario,
+)
 
 PERIOD = 10 * MS
 END = 100 * MS
@@ -589,3 +598,18 @@ def test_an_unknown_peer_is_refused() -> None:
     ):
         with pytest.raises(EngineAbort, match="unknown-peer"):
             engine.inject(mutation)
+
+
+def test_a_wrong_clock_does_not_hide_the_optional_methods(monkeypatch: pytest.MonkeyPatch) -> None:
+    """`hold_input`, `release_input` and `last_events` are still called, with the host's wall time."""
+
+    def tell_time(host: Any, now_ns: int, **_: bool) -> Sequence[Action]:
+        return (RecordEvent({"kind": "told", "now_ns": now_ns}),)
+
+    holding: list[str] = []
+    monkeypatch.setattr(ScriptedHost, "hold_input", lambda host: holding.append(host.id), raising=False)
+    monkeypatch.setattr(ScriptedHost, "release_input", tell_time, raising=False)
+    monkeypatch.setattr(ScriptedHost, "last_events", tell_time, raising=False)
+    log = run(offset(10 * MS, 7), PeerPause(at_ns=20 * MS, peer="b", duration_ns=30 * MS))
+    assert errors(log) == [(50 * MS, 7), (END, 7)]
+    assert holding == ["b"]
