@@ -1,7 +1,11 @@
-"""Charts of a calibration report. Plotly is an optional extra, so it is imported when the first chart is drawn."""
+"""Draw the charts of the HTML calibration report.
+
+`report.py` chooses the charts. Each public function here returns one chart as an HTML fragment,
+whose element id is `div_id`. Plotly is optional, so it is imported only when a chart is drawn.
+"""
 
 from collections.abc import Sequence
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 from simharness.report.html import plotting
 from simharness.systems.swim.calibration.distances import Distribution
@@ -10,25 +14,35 @@ from simharness.systems.swim.calibration.metrics import TERMS, Metrics
 OURS: Final = plotting.BLUE
 THEIRS: Final = plotting.ORANGE
 _DASHES: Final = ("solid", "dot", "dash", "dashdot", "longdash")
+_BOX_PERCENTILES: Final = {"lowerfence": 1, "q1": 25, "median": 50, "q3": 75, "upperfence": 99}
 
 
-class Side:
-    """One side of a comparison: its name, its runs, its colour."""
+class Side(NamedTuple):
+    """The simulated or the real side of a comparison."""
 
-    def __init__(self, name: str, runs: Sequence[Metrics], colour: str) -> None:
-        self.name, self.runs, self.colour = name, runs, colour
+    name: str
+    runs: Sequence[Metrics]
+    colour: str
 
 
-def ratios(rows: Sequence[tuple[str, float, float, float]], div_id: str) -> str:
-    """Draw the ratio ours / theirs of each (metric, ratio, low, high) on a logarithmic axis, with the band that passes."""
-    names = [row[0] for row in rows]
-    inside = [low <= value <= high for _, value, low, high in rows]
-    colours = [plotting.GREEN if ok else plotting.RED for ok in inside]
+class RatioRow(NamedTuple):
+    """A simulated value divided by the published value. Ratios from `low` to `high` pass."""
+
+    label: str
+    ratio: float
+    low: float
+    high: float
+
+
+def ratios(rows: Sequence[RatioRow], div_id: str) -> str:
+    """Draw each ratio on a logarithmic axis, in front of its tolerance band."""
+    names = [row.label for row in rows]
+    colours = [plotting.GREEN if row.low <= row.ratio <= row.high else plotting.RED for row in rows]
     figure = plotting.figure(height=110 + 34 * len(rows))
     figure.add_bar(
         y=names,
-        base=[low for _, _, low, _ in rows],
-        x=[high - low for _, _, low, high in rows],
+        base=[row.low for row in rows],
+        x=[row.high - row.low for row in rows],
         orientation="h",
         marker_color="#d7e3f0",
         width=0.55,
@@ -37,7 +51,7 @@ def ratios(rows: Sequence[tuple[str, float, float, float]], div_id: str) -> str:
     )
     figure.add_scatter(
         y=names,
-        x=[value for _, value, _, _ in rows],
+        x=[row.ratio for row in rows],
         mode="markers",
         marker={"size": 11, "color": colours, "line": {"color": "white", "width": 1}},
         name="ours / published",
@@ -50,7 +64,7 @@ def ratios(rows: Sequence[tuple[str, float, float, float]], div_id: str) -> str:
 
 
 def boxes(sides: Sequence[Side], prefix: str, axis: str, div_id: str, *, limit: int = 16) -> str:
-    """Draw the distributions whose names start with `prefix` side by side. Each shows the percentiles 1, 25, 50, 75 and 99."""
+    """Draw box plots of the first `limit` distributions whose names start with `prefix`."""
     names = sorted(
         {name: None for side in sides for run in side.runs for name in run.distributions if name.startswith(prefix)}
     )
@@ -59,18 +73,18 @@ def boxes(sides: Sequence[Side], prefix: str, axis: str, div_id: str, *, limit: 
         for index, run in enumerate(side.runs):
             shown = [(name, run.distributions[name]) for name in names[:limit] if name in run.distributions]
             if shown:
-                _box(figure, side, index, [(name.removeprefix(prefix), item) for name, item in shown])
+                _add_boxes(figure, side, index, [(name.removeprefix(prefix), item) for name, item in shown])
     figure.update_layout(boxmode="group")
     figure.update_yaxes(title=axis, rangemode="tozero")
     figure.update_xaxes(automargin=True)
     return plotting.html(figure, div_id)
 
 
-def _box(figure: Any, side: Side, index: int, shown: Sequence[tuple[str, Distribution]]) -> None:
-    at = {name: [item.at(percent) for _, item in shown] for name, percent in _BOX.items()}
+def _add_boxes(figure: Any, side: Side, index: int, shown: Sequence[tuple[str, Distribution]]) -> None:
+    percentiles = {name: [item.at(percent) for _, item in shown] for name, percent in _BOX_PERCENTILES.items()}
     figure.add_box(
         x=[name for name, _ in shown],
-        **at,
+        **percentiles,
         name=side.name if len(side.runs) == 1 else f"{side.name} {index + 1}",
         legendgroup=side.name,
         marker_color=side.colour,
@@ -78,13 +92,13 @@ def _box(figure: Any, side: Side, index: int, shown: Sequence[tuple[str, Distrib
     )
 
 
-_BOX: Final = {"lowerfence": 1, "q1": 25, "median": 50, "q3": 75, "upperfence": 99}
-
-
 def steps(
     sides: Sequence[Side], prefix: str, axis: str, div_id: str, *, points: Sequence[tuple[str, float, float]] = ()
 ) -> str:
-    """Draw step functions over the time of the run, with published values as (label, seconds, value)."""
+    """Draw the step functions whose names start with `prefix`.
+
+    `points` adds a marker for each published value, given as (label, seconds, value).
+    """
     figure = plotting.figure()
     names = sorted({name: None for side in sides for run in side.runs for name in run.paths if name.startswith(prefix)})
     for position, side in enumerate(sides):
@@ -98,7 +112,7 @@ def steps(
                     line={
                         "shape": "hv",
                         "color": plotting.PALETTE[index % len(plotting.PALETTE)],
-                        "dash": _DASHES[position % 5],
+                        "dash": _DASHES[position % len(_DASHES)],
                         "width": 1.5,
                     },
                     name=name.removeprefix(prefix) + (f" ({side.name})" if len(sides) > 1 else ""),
@@ -115,21 +129,24 @@ def shares(sides: Sequence[Side], key: str, div_id: str) -> str:
     """Draw the shares of a categorical metric side by side."""
     figure = plotting.figure(height=320)
     for side in sides:
-        total: dict[str, int] = {}
+        counts: dict[str, int] = {}
         for run in side.runs:
             for name, count in run.counts[key].items():
-                total[name] = total.get(name, 0) + count
-        every = sum(total.values())
-        if every:
-            names = sorted(total)
-            figure.add_bar(x=names, y=[total[name] / every for name in names], name=side.name, marker_color=side.colour)
+                counts[name] = counts.get(name, 0) + count
+        total_count = sum(counts.values())
+        if total_count:
+            names = sorted(counts)
+            figure.add_bar(
+                x=names, y=[counts[name] / total_count for name in names], name=side.name, marker_color=side.colour
+            )
     figure.update_yaxes(title="share", tickformat=".0%", rangemode="tozero")
     return plotting.html(figure, div_id)
 
 
 def decomposition(side: Side, div_id: str) -> str:
-    """Draw the parts of the mean delay of each ordered pair, over all runs of a side."""
+    """Draw the mean delay between each sender and receiver as a stacked bar of its terms."""
     figure = plotting.figure(height=420)
+    # The keys have the form `relay.hol.<from> -> <to>.<term>_ms`.
     pairs = sorted(
         {key.split(".")[2]: None for run in side.runs for key in run.numbers if key.startswith("relay.hol.")}
     )

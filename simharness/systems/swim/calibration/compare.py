@@ -1,4 +1,11 @@
-"""Compares a run with published figures, metric by metric (§11.2)."""
+"""Compare a simulated run with the published figures of a production run (specification §11.2).
+
+The two runs form a *pair*: "ours" is the simulated run and "theirs" is the real one.
+`against_figures` returns a `PairComparison` with one row per figure. A row is *judged* if it passes
+or fails. The other rows are shown in reports, but do not affect the pair's verdict.
+
+`live.py` reuses the result types for comparisons with live runs.
+"""
 
 from collections.abc import Mapping
 from enum import StrEnum
@@ -20,8 +27,11 @@ class MetricVerdict(StrEnum):
     """Only for a pair: each metric that fails has a recorded cause."""
     INCONCLUSIVE = "inconclusive"
     NO_FIGURE = "no figure"
+    """There is not enough data for a comparison."""
     INPUT = "input"
+    """The figure describes how the run was set up, so matching it would prove nothing."""
     REPORT_ONLY = "report only"
+    """The tolerance file says to show the metric without judging it."""
 
 
 JUDGED: Final = (MetricVerdict.PASS, MetricVerdict.FAIL)
@@ -77,19 +87,22 @@ class PairComparison(msgspec.Struct, frozen=True, kw_only=True):
         """One line that says how many of the metrics of §11.3 could be compared."""
         judged_families = {row.family: None for row in self.rows if row.verdict in JUDGED}
         families = dict.fromkeys(family for _, family in FAMILIES)
-        others = (MetricVerdict.NO_FIGURE, MetricVerdict.INPUT, MetricVerdict.REPORT_ONLY)
-        counts = {name.value: sum(row.verdict is name for row in self.rows) for name in others}
-        left = ", ".join(f"{count} {name}" for name, count in counts.items())
-        rest = f"{left}; {len(judged_families)} of {len(families)} families judged"
-        return f"{self.passed} of {self.judged} judged in tolerance{self._fitted}; {rest}"
+        unjudged_counts = []
+        for verdict in (MetricVerdict.NO_FIGURE, MetricVerdict.INPUT, MetricVerdict.REPORT_ONLY):
+            count = sum(row.verdict is verdict for row in self.rows)
+            unjudged_counts.append(f"{count} {verdict}")
+        rest = f"{', '.join(unjudged_counts)}; {len(judged_families)} of {len(families)} families judged"
+        return f"{self.passed} of {self.judged} judged in tolerance{self._fitted_note}; {rest}"
 
     @property
-    def _fitted(self) -> str:
+    def _fitted_note(self) -> str:
         """How many of the passing metrics were used to fit a parameter."""
-        owed = [row.fitted for row in self.rows if row.fitted and row.verdict is MetricVerdict.PASS]
-        number = len(dict.fromkeys(owed))
-        parameters = "one fitted parameter" if number == 1 else f"{number} fitted parameters"
-        return f", of which {len(owed)} follow from {parameters}" if owed else ""
+        fits = [row.fitted for row in self.rows if row.fitted and row.verdict is MetricVerdict.PASS]
+        if not fits:
+            return ""
+        parameter_count = len(dict.fromkeys(fits))
+        parameters = "one fitted parameter" if parameter_count == 1 else f"{parameter_count} fitted parameters"
+        return f", of which {len(fits)} follow from {parameters}"
 
 
 def against_figures(
@@ -104,38 +117,46 @@ def against_figures(
 
     `causes` maps a metric to the reason why it fails. `fitted` maps a figure to the parameter that was fitted to it.
     """
-    rows = [_row(metric, ours, figure, tolerances.get(metric)) for metric, figure in reference.figures.items()]
-    known, chosen = causes or {}, fitted or {}
-    rows = [
-        msgspec.structs.replace(
-            row,
-            cause=known.get(row.metric, "") if row.verdict is MetricVerdict.FAIL else "",
-            fitted=chosen.get(row.metric, "") if row.verdict in JUDGED else "",
-        )
-        for row in rows
-    ]
+    rows = []
+    for metric, figure in reference.figures.items():
+        row = _compare_metric(metric, ours, figure, tolerances.get(metric))
+        if causes and row.verdict is MetricVerdict.FAIL:
+            row = msgspec.structs.replace(row, cause=causes.get(metric, ""))
+        if fitted and row.verdict in JUDGED:
+            row = msgspec.structs.replace(row, fitted=fitted.get(metric, ""))
+        rows.append(row)
     return PairComparison(name=name, reference=reference.run_id, rows=tuple(rows))
 
 
-def _row(metric: str, ours: Metrics, figure: Figure, tolerance: Tolerance | None) -> MetricRow:
-    judged = metric if tolerance is None or not tolerance.of else tolerance.of
-    value = value_of(ours, judged)
-    shown = "-" if value is None else (f"{value_text(value)} ({judged})" if judged != metric else value_text(value))
-    mark = {"gt": "> ", "lt": "< "}.get(figure.censored, "")
-    theirs = "-" if figure.value is None else mark + value_text(figure.value)
-    allowed, note = "", figure.why
+def _compare_metric(metric: str, ours: Metrics, figure: Figure, tolerance: Tolerance | None) -> MetricRow:
+    # A tolerance may judge a different metric in place of the one that was published.
+    judged_metric = metric
+    if tolerance is not None and tolerance.of:
+        judged_metric = tolerance.of
+    value = value_of(ours, judged_metric)
+    shown = value_text(value)
+    if value is not None and judged_metric != metric:
+        shown += f" ({judged_metric})"
+
+    bound_sign = {"gt": "> ", "lt": "< "}.get(figure.censored, "")
+    theirs = "-" if figure.value is None else bound_sign + value_text(figure.value)
+    allowed = ""
     if figure.role == "input":
-        verdict, note = MetricVerdict.INPUT, figure.why or figure.scope
+        verdict = MetricVerdict.INPUT
+        note = figure.why or figure.scope
     elif figure.value is None:
         verdict = MetricVerdict.NO_FIGURE
+        note = figure.why
     else:
-        assert tolerance is not None, "every output with a value has one"
-        note, allowed = tolerance.reason, _allowed(tolerance, figure.value)
-        theirs += f" {figure.unit} (not compared)" if tolerance.of else ""
+        assert tolerance is not None, "every output with a value has a tolerance"
+        note = tolerance.reason
+        allowed = _describe_allowed_range(tolerance, figure.value)
+        if tolerance.of:
+            theirs += f" {figure.unit} (not compared)"
         if tolerance.rule == "report":
             verdict = MetricVerdict.REPORT_ONLY
         else:
-            verdict = MetricVerdict.PASS if _holds(tolerance, value, figure.value) else MetricVerdict.FAIL
+            verdict = MetricVerdict.PASS if _is_within_tolerance(tolerance, value, figure.value) else MetricVerdict.FAIL
     return MetricRow(
         metric=metric, family=family_of(metric), ours=shown, theirs=theirs, allowed=allowed, verdict=verdict, note=note
     )
@@ -146,7 +167,7 @@ def value_of(metrics: Metrics, metric: str) -> float | str | None:
     return metrics.numbers.get(metric, metrics.labels.get(metric))
 
 
-def _holds(tolerance: Tolerance, ours: float | str | None, theirs: Any) -> bool:
+def _is_within_tolerance(tolerance: Tolerance, ours: float | str | None, theirs: Any) -> bool:
     """Return whether a value is within tolerance. A missing value fails, because the captured run has one."""
     if ours is None:
         return False
@@ -159,11 +180,11 @@ def _holds(tolerance: Tolerance, ours: float | str | None, theirs: Any) -> bool:
             return abs(float(ours) - float(theirs)) <= tolerance.bound
         case "min":
             return float(ours) >= tolerance.bound
-        case _:
+        case _:  # "max"
             return float(ours) <= tolerance.bound
 
 
-def _allowed(tolerance: Tolerance, theirs: Any) -> str:
+def _describe_allowed_range(tolerance: Tolerance, theirs: Any) -> str:
     bound = tolerance.bound
     match tolerance.rule:
         case "ratio":

@@ -1,4 +1,12 @@
-"""Reads the corpus: published figures of captured runs (§11.1), and the tolerance of each figure."""
+"""Read and validate the calibration corpus and its tolerances (specification §11.1).
+
+The corpus has a `metrics.json` for each run that was captured in production. That file is the run's
+*reference*, and each published value in it is a *figure*.
+
+`tolerances.toml` says how close a simulation must come to each figure. Its tables `classes`,
+`causes` and `fits` define named entries, which `runs`, `known` and `fitted` respectively assign to
+the metrics of each run.
+"""
 
 import tomllib
 from collections.abc import Mapping
@@ -21,13 +29,15 @@ _RULES: Final = ("ratio", "abs", "min", "max", "equals", "report")
 
 
 class Figure(msgspec.Struct, frozen=True, kw_only=True):
-    """One published figure, or a null that says why there is none."""
+    """One published value. If `value` is None, `why` explains why it is unknown."""
 
     value: Any
     role: str
+    """`input` for a condition of the run, `output` for a result that the simulation should match."""
     unit: str = ""
     scope: str = ""
     grade: str = ""
+    """E (exact), A (published as approximate), Q (qualitative) or D (derived with `formula`)."""
     censored: str = ""
     """`gt`: the true value is greater than the figure. `lt`: it is less."""
     sources: tuple[str, ...] = ()
@@ -43,7 +53,7 @@ class Reference(msgspec.Struct, frozen=True, kw_only=True):
     engine_variant: str
     """The SWIM profile of the captured run.
 
-    The simulated run must use the same one, or the figures are not comparable (ruling K1).
+    The simulated run must use the same profile, or the figures are not comparable.
     """
     figures: dict[str, Figure]
 
@@ -62,6 +72,7 @@ class Tolerances(msgspec.Struct, frozen=True, kw_only=True):
     """The tolerance file."""
 
     runs: dict[str, dict[str, Tolerance]]
+    """Run -> metric -> its tolerance."""
     known: dict[str, dict[str, str]]
     """Run -> metric -> why it fails: a fault of the simulator, of the scenario or of the figure."""
     fitted: dict[str, dict[str, str]]
@@ -91,18 +102,19 @@ def read_reference(data: bytes, file: str) -> Reference:
         run_id=raw["run_id"],
         date=raw["date"],
         engine_variant=raw["engine_variant"],
-        figures={name: _figure(figure, file, f"figures.{name}") for name, figure in figures.items()},
+        figures={name: _parse_figure(figure, file, f"figures.{name}") for name, figure in figures.items()},
     )
 
 
-def _figure(raw: Any, file: str, field: str) -> Figure:
+def _parse_figure(raw: Any, file: str, field: str) -> Figure:
     if not isinstance(raw, dict) or "value" not in raw:
         _refuse(file, field, "must be an object with a value, null if unknown")
     try:
         msgspec.convert(raw["value"], _Value)
     except msgspec.ValidationError:
         _refuse(file, f"{field}.value", "must be a number, a text, or a flat list or object of them")
-    role, sources = raw.get("role", "output"), raw.get("src", [])
+    role = raw.get("role", "output")
+    sources = raw.get("src", [])
     if role not in ("input", "output"):
         _refuse(file, f"{field}.role", "must be input or output")
     if raw["value"] is None:
@@ -114,8 +126,8 @@ def _figure(raw: Any, file: str, field: str) -> Figure:
         _refuse(file, f"{field}.formula", "a derived figure states its formula")
     if raw.get("censored", "") not in ("", "gt", "lt"):
         _refuse(file, f"{field}.censored", "must be gt or lt")
-    known = {name: str(raw.get(name, "")) for name in ("unit", "scope", "grade", "censored", "formula", "why")}
-    return Figure(value=raw["value"], role=role, sources=tuple(map(str, sources)), **known)
+    text_fields = {name: str(raw.get(name, "")) for name in ("unit", "scope", "grade", "censored", "formula", "why")}
+    return Figure(value=raw["value"], role=role, sources=tuple(map(str, sources)), **text_fields)
 
 
 def read_tolerances(text: str, file: str) -> Tolerances:
@@ -126,22 +138,24 @@ def read_tolerances(text: str, file: str) -> Tolerances:
     """
     try:
         raw = tomllib.loads(text)
-        classes = {name: _class(table, file, f"classes.{name}") for name, table in raw.get("classes", {}).items()}
-        causes = {name: _cause(table, file, f"causes.{name}") for name, table in raw.get("causes", {}).items()}
-        fits = {name: _fit(table, file, f"fits.{name}") for name, table in raw.get("fits", {}).items()}
+        classes = {
+            name: _parse_tolerance(table, file, f"classes.{name}") for name, table in raw.get("classes", {}).items()
+        }
+        causes = {name: _parse_cause(table, file, f"causes.{name}") for name, table in raw.get("causes", {}).items()}
+        fits = {name: _parse_fit(table, file, f"fits.{name}") for name, table in raw.get("fits", {}).items()}
     except (tomllib.TOMLDecodeError, msgspec.ValidationError, AttributeError) as error:
         _refuse(file, "(root)", str(error))
     return Tolerances(
-        runs=_named(raw.get("runs", {}), classes, file, "runs"),
-        known=_named(raw.get("known", {}), causes, file, "known"),
-        fitted=_named(raw.get("fitted", {}), fits, file, "fitted"),
+        runs=_resolve_names(raw.get("runs", {}), classes, file, "runs"),
+        known=_resolve_names(raw.get("known", {}), causes, file, "known"),
+        fitted=_resolve_names(raw.get("fitted", {}), fits, file, "fitted"),
     )
 
 
-def _named(
+def _resolve_names(
     tables: Mapping[str, Mapping[str, str]], values: Mapping[str, _T], file: str, field: str
 ) -> dict[str, dict[str, _T]]:
-    """Replace the short names in tables of (run, metric) by the full text that they refer to."""
+    """Turn run -> metric -> name into run -> metric -> `values[name]`, refusing unknown names."""
     for run, rows in tables.items():
         for metric, name in rows.items():
             if name not in values:
@@ -149,46 +163,51 @@ def _named(
     return {run: {metric: values[name] for metric, name in rows.items()} for run, rows in tables.items()}
 
 
-def _cause(table: Mapping[str, Any], file: str, field: str) -> str:
-    where, what = table.get("where"), table.get("what")
+def _parse_cause(table: Mapping[str, Any], file: str, field: str) -> str:
+    where = table.get("where")
+    what = table.get("what")
     if where not in ("simulator", "scenario", "figure") or not what:
         _refuse(file, field, "must have what, and where: simulator, scenario or figure")
     return f"{where}: {what}"
 
 
-def _fit(table: Mapping[str, Any], file: str, field: str) -> str:
+def _parse_fit(table: Mapping[str, Any], file: str, field: str) -> str:
     what = table.get("what")
     if not isinstance(what, str) or not what:
         _refuse(file, field, "must have what: the parameter, and how it was chosen")
     return what
 
 
-def _class(table: Mapping[str, Any], file: str, field: str) -> Tolerance:
+def _parse_tolerance(table: Mapping[str, Any], file: str, field: str) -> Tolerance:
     rules = [name for name in _RULES if name in table]
     if len(rules) != 1 or not isinstance(table.get("reason"), str) or not table["reason"]:
         _refuse(file, field, f"must have a reason and one of {', '.join(_RULES)}")
-    bound = table[rules[0]]
-    if type(bound) not in (int, float, bool) or (rules[0] == "ratio" and bound < 1):
-        _refuse(file, f"{field}.{rules[0]}", "must be a number (a ratio is at least 1), or true for equals and report")
-    return Tolerance(rule=rules[0], bound=float(bound), reason=table["reason"], of=str(table.get("of", "")))
+    rule = rules[0]
+    bound = table[rule]
+    if type(bound) not in (int, float, bool) or (rule == "ratio" and bound < 1):
+        _refuse(file, f"{field}.{rule}", "must be a number (a ratio is at least 1), or true for equals and report")
+    return Tolerance(rule=rule, bound=float(bound), reason=table["reason"], of=str(table.get("of", "")))
 
 
 def tolerances_for(reference: Reference, tolerances: Tolerances) -> dict[str, Tolerance]:
     """Return the tolerance of every output that has a value.
 
     Raises:
-        InputError: If an output has no tolerance, a tolerance names no output, or a tolerance in numbers is for another value.
+        InputError: If an output has no tolerance, a tolerance names no output, or a numeric
+            tolerance is applied to a figure that is not a number.
     """
     rows = tolerances.runs.get(reference.run_id, {})
-    judged = [name for name, it in reference.figures.items() if it.role == "output" and it.value is not None]
-    for metric in judged:
+    outputs = [
+        name for name, figure in reference.figures.items() if figure.role == "output" and figure.value is not None
+    ]
+    for metric in outputs:
         if metric not in rows:
             _refuse(FILE, f"runs.{reference.run_id}.{metric}", "a figure with a value needs a tolerance, or `report`")
         rule = rows[metric].rule
         if rule in ("ratio", "abs") and type(reference.figures[metric].value) not in (int, float):
             _refuse(reference.run_id, f"figures.{metric}.value", f"must be a number: its tolerance is `{rule}`")
     for metric in rows:
-        if metric not in judged:
+        if metric not in outputs:
             _refuse(FILE, f"runs.{reference.run_id}.{metric}", "no output of that run has such a figure")
     for metric in tolerances.fitted.get(reference.run_id, {}):
         if metric not in rows:

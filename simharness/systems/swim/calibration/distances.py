@@ -1,4 +1,4 @@
-"""Distances between two measurements. Each one is symmetric. Equal measurements have the distance 0 or 1, as its docstring says."""
+"""Basic statistics for calibration: percentiles, medians, and symmetric distances between measurements."""
 
 from collections.abc import Mapping, Sequence
 from math import inf
@@ -7,13 +7,14 @@ from typing import Final
 import msgspec
 
 PERCENTILES: Final = (50, 90, 99)
-"""The percentiles that §11.3 names."""
+"""The percentiles by which distributions are compared (specification §11.3)."""
 
 
 class Distribution(msgspec.Struct, frozen=True):
     """A weighted sample, stored as its percentiles 0 to 100.
 
-    Percentiles use the nearest rank: the least value for which the values up to it have at least that share of the weight.
+    The p-th percentile is the smallest value whose cumulative weight is at least p % of the total
+    (the nearest-rank method).
     """
 
     count: int
@@ -26,22 +27,29 @@ class Distribution(msgspec.Struct, frozen=True):
 
 def distribution(values: Sequence[float], weights: Sequence[float] | None = None) -> Distribution:
     """Summarise a sample that is not empty. Without weights, all values have the same weight."""
-    pairs = sorted(zip(values, [1.0] * len(values) if weights is None else weights, strict=True))
-    total = sum(weight for _, weight in pairs)
-    samples: list[float] = []
-    reached, index = pairs[0][1], 0
+    if weights is None:
+        weights = [1.0] * len(values)
+    pairs = sorted(zip(values, weights, strict=True))
+    sorted_values = [value for value, _ in pairs]
+    sorted_weights = [weight for _, weight in pairs]
+    total_weight = sum(sorted_weights)
+
+    percentiles: list[float] = []
+    index = 0
+    cumulative_weight = sorted_weights[0]
     for percent in range(100):
-        while reached < total * percent / 100 and index < len(pairs) - 1:
+        while cumulative_weight < total_weight * percent / 100 and index < len(pairs) - 1:
             index += 1
-            reached += pairs[index][1]
-        samples.append(pairs[index][0])
-    samples.append(pairs[-1][0])
-    return Distribution(len(pairs), tuple(samples))
+            cumulative_weight += sorted_weights[index]
+        percentiles.append(sorted_values[index])
+    percentiles.append(sorted_values[-1])
+    return Distribution(len(pairs), tuple(percentiles))
 
 
 def median(values: Sequence[float]) -> float:
     """Return the median of a sample that is not empty: the mean of the two middle values if their number is even."""
-    ordered, middle = sorted(values), len(values) // 2
+    ordered = sorted(values)
+    middle = len(values) // 2
     return ordered[middle] if len(values) % 2 else (ordered[middle - 1] + ordered[middle]) / 2
 
 
@@ -59,7 +67,8 @@ def total_variation(a: Mapping[str, int], b: Mapping[str, int]) -> float:
 
     It is 0 if the shares are equal, and 1 if no category is common or one side is empty.
     """
-    total_a, total_b = sum(a.values()), sum(b.values())
+    total_a = sum(a.values())
+    total_b = sum(b.values())
     if not total_a or not total_b:
         return float(total_a != total_b)
     names = sorted({**a, **b})

@@ -1,4 +1,10 @@
-"""Runs scenarios live and simulated with the same seeds, and compares the results (§11)."""
+"""Run a scenario both live and simulated, with the same seeds, and compare the results.
+
+`simharness swim calibrate --live` calls `plan` to validate each scenario, and then `run_both_ways`.
+The live runs, which use real processes and real time, go first. They show how long this machine
+takes to wake a process, and the simulated links get that much extra latency. Each run writes a
+*bundle*, a directory of its events and snapshots, from which the metrics are computed.
+"""
 
 from collections.abc import Callable, Mapping
 from itertools import chain
@@ -79,10 +85,10 @@ def plan(file: "Path", out: "Path", kinds: KindRegistry, *, repeats: int, seed: 
         raise UsageError("--repeats", rule)
     loaded = load(file, kinds, seed=seed)
     check_scenario(loaded.scenario, kinds, loaded.scenario_path)
-    first = loaded.scenario.seed
+    first_seed = loaded.scenario.seed
     places = {
         seed: (out.joinpath(f"{file.stem}-{seed}-live"), out.joinpath(f"{file.stem}-{seed}-simulated"))
-        for seed in range(first, first + repeats)
+        for seed in range(first_seed, first_seed + repeats)
     }
     with structured_io(out):
         for directory in chain.from_iterable(places.values()):
@@ -95,33 +101,36 @@ def run_both_ways(
 ) -> BothWays:
     """Run every seed live and simulated, write the bundles, and compare.
 
-    The protocol counts ticks. A live run with a tick that is late by a whole period therefore does not match the scenario: it is
-    discarded and repeated. If three times as many runs are discarded as are wanted, the machine is too busy, and nothing is
-    compared.
+    The protocol counts ticks, so a live run in which a tick is a whole period late no longer matches
+    the scenario. Such a run is discarded and repeated. If that happens too often (`_MAX_LEFT_OUT`),
+    the machine is too busy and the result is inconclusive. `say` receives progress messages.
 
     Raises:
         InputError: If a bundle cannot be written.
         EngineAbort: If a run cannot continue.
     """
-    kept: dict[int, Path] = {}
-    late, left_out = list[int](), 0
+    live_bundles: dict[int, Path] = {}
+    lateness_ns: list[int] = []
+    left_out = 0
     for seed, (directory, _) in planned.places.items():
-        while seed not in kept and left_out < _MAX_LEFT_OUT * len(planned.places):
-            done = run_live(load(planned.file, kinds, seed=seed), directory)
-            word = "taken" if done.on_time else "left out"
-            say(f"{planned.name}  seed {seed}  latest tick {done.late_ns // NS_PER_MS} ms late  {word}")
-            if done.on_time:
-                kept[seed] = directory
-                late.append(done.late_ns)
+        while seed not in live_bundles and left_out < _MAX_LEFT_OUT * len(planned.places):
+            live_run = run_live(load(planned.file, kinds, seed=seed), directory)
+            decision = "taken" if live_run.on_time else "left out"
+            say(f"{planned.name}  seed {seed}  latest tick {live_run.late_ns // NS_PER_MS} ms late  {decision}")
+            if live_run.on_time:
+                live_bundles[seed] = directory
+                lateness_ns.append(live_run.late_ns)
             else:
                 left_out += 1
-    whole = kept if len(kept) == len(planned.places) else {}
-    hop_ns = wake_ns(whole, planned.scenario)
-    simulated = [
-        _measured(run_to_bundle(_slowed(load(planned.file, kinds, seed=seed), hop_ns), directory, kinds).bundle)
-        for seed, (_, directory) in planned.places.items()
-    ]
-    live = [_measured(directory) for directory in whole.values()]
+    if len(live_bundles) < len(planned.places):
+        live_bundles.clear()  # Without live runs, the verdict is inconclusive.
+
+    hop_ns = wake_ns(live_bundles, planned.scenario)
+    simulated = []
+    for seed, (_, directory) in planned.places.items():
+        loaded = _add_latency(load(planned.file, kinds, seed=seed), hop_ns)
+        simulated.append(_measure_bundle(run_to_bundle(loaded, directory, kinds).bundle))
+    live = [_measure_bundle(directory) for directory in live_bundles.values()]
     return BothWays(
         name=planned.name,
         seeds=tuple(planned.places),
@@ -130,7 +139,7 @@ def run_both_ways(
         simulated=tuple(simulated),
         live=tuple(live),
         hop_ns=hop_ns,
-        late_ns=tuple(late),
+        late_ns=tuple(lateness_ns),
         left_out=left_out,
         bundles=tuple(
             str(directory) for directory in chain.from_iterable(planned.places.values()) if directory.is_dir()
@@ -139,48 +148,49 @@ def run_both_ways(
 
 
 def wake_ns(runs: "Mapping[int, Path]", scenario: Scenario) -> int:
-    """Return the median time in which processes wake: the delay between a tick and the direct Ping that it sends, in live runs.
+    """Return the median time that this machine took to wake a process during live runs.
 
-    An arriving message wakes its receiver in the same way, so a real hop takes longer than the link by this much. Tick times are
-    known in advance.
-    The measurement therefore uses no time that is compared later.
+    This is the delay between a scheduled tick and the direct Ping that the tick sends. An arriving
+    message wakes its receiver in the same way, so a real hop is this much slower than its link.
+    Tick times are known in advance, so the estimate uses none of the times that are compared later.
 
     Args:
         runs: The live bundle of each run, by seed.
         scenario: The scenario of these runs.
     """
     periods = {peer.id: scenario.tick_period_ns(peer) for peer in scenario.peers}
-    late: list[float] = []
+    lateness_ns: list[float] = []
     for seed, directory in runs.items():
+        # Repeat the random draw that chose each peer's first tick.
         root = Root(seed)
-        first = {peer: root.host(peer, "tick_offset").u64() % period for peer, period in periods.items()}
-        late += [
-            (line.virtual_time_ns - first[line.host_id]) % periods[line.host_id]
-            for line in Bundle(directory).events()
-            if line.host_id in first
-            and line.event.get("kind") == "SwimProbeSent"
-            and line.event["probe_kind"] == "direct"
-        ]
-    return int(median(late)) if late else 0
+        first_tick_ns = {peer: root.host(peer, "tick_offset").u64() % period for peer, period in periods.items()}
+        for line in Bundle(directory).events():
+            host = line.host_id
+            if host is None or host not in periods:
+                continue
+            if line.event.get("kind") == "SwimProbeSent" and line.event["probe_kind"] == "direct":
+                lateness_ns.append((line.virtual_time_ns - first_tick_ns[host]) % periods[host])
+    return int(median(lateness_ns)) if lateness_ns else 0
 
 
-def _slowed(loaded: Loaded, by_ns: int) -> Loaded:
+def _add_latency(loaded: Loaded, extra_ns: int) -> Loaded:
     """Return the scenario with `by_ns` more latency on each leg of every link."""
 
     def slower(overrides: LinkOverrides) -> LinkOverrides:
         latency_ns = overrides.latency_ns
-        return overrides if latency_ns is None else msgspec.structs.replace(overrides, latency_ns=latency_ns + by_ns)
+        return overrides if latency_ns is None else msgspec.structs.replace(overrides, latency_ns=latency_ns + extra_ns)
 
-    scenario, replace = loaded.scenario, msgspec.structs.replace
+    scenario = loaded.scenario
+    replace = msgspec.structs.replace
     return loaded._replace(
         scenario=replace(
             scenario,
-            default_link=replace(scenario.default_link, latency_ns=scenario.default_link.latency_ns + by_ns),
+            default_link=replace(scenario.default_link, latency_ns=scenario.default_link.latency_ns + extra_ns),
             meshes=tuple(replace(mesh, overrides=slower(mesh.overrides)) for mesh in scenario.meshes),
             links=tuple(replace(link, overrides=slower(link.overrides)) for link in scenario.links),
         )
     )
 
 
-def _measured(bundle: "Path") -> Metrics:
+def _measure_bundle(bundle: "Path") -> Metrics:
     return extract(Simulated(Bundle(bundle)))

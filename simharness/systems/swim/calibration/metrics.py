@@ -1,8 +1,16 @@
-"""Computes the metrics of §11.3 from one run. Simulated, live and production runs use the same code."""
+"""Measure a SWIM run, so that it can be compared with another (specification §11.3).
 
-from collections.abc import Iterable, Sequence
+`extract` computes the same metrics from simulated, live and production runs. Metrics have dotted
+names such as `probe.rtt_ms`, which the published figures and the tolerance files refer to. Related
+metrics form a *family*, and reports say how many families could be compared.
+
+Most metrics come from a run's events, via `EventTotals`. Only a simulation can also explain where
+each message was delayed: run it with a `DelayParts` observer, and pass the parts to `extract`.
+"""
+
+from collections.abc import Iterable, Iterator, Sequence
 from itertools import pairwise
-from typing import Final, NamedTuple
+from typing import Final, NamedTuple, TypeVar
 
 import msgspec
 
@@ -45,14 +53,15 @@ TERMS: Final = (
     "relay_egress",
     "mutations",
 )
-"""The terms of §11.3, in its order."""
+"""The terms that add up to a message's delay, in the order in which `terms_ns` returns them."""
 
 _BURST_NS: Final = NS_PER_S
+_T = TypeVar("_T")
 Points = tuple[tuple[float, float], ...]
 
 
 class Part(NamedTuple):
-    """One delivery."""
+    """One delivered message, with the breakdown of its delay. `at_ns` is its arrival time."""
 
     source: str
     target: str
@@ -99,7 +108,7 @@ def family_of(metric: str) -> str:
 
 
 def extract(capture: Capture, parts: Sequence[Part] | None = None) -> Metrics:
-    """Return the metrics of a run.
+    """Compute the metrics of a run. They are listed here by the field of `Metrics` that holds them.
 
     numbers:
         `message.sent`: successful sends of all nodes.
@@ -147,168 +156,190 @@ def extract(capture: Capture, parts: Sequence[Part] | None = None) -> Metrics:
         InputError: If a file of the run is malformed.
     """
     tally = EventTotals(capture.event_lines())
-    numbers, labels = _totals(tally), {f"swim.first_dead.{name}": value for name, value in tally.first_dead.items()}
-    spread: dict[str, Distribution] = {}
-    paths: dict[str, Points] = {}
-    for key, times in sorted(tally.times.items()):
-        spread[f"events.times_s.{key}"] = distribution(times)
-    for kind, sizes in sorted(tally.sizes.items()):
-        spread[f"message.size.{kind}"] = distribution(sizes)
-        numbers[f"message.size_max.{kind}"] = max(sizes)
-        numbers[f"message.count.{kind}"] = len(sizes)
-    if tally.dial_ms:
-        spread["dial.duration_ms"] = distribution(tally.dial_ms)
-    for relay, steps in sorted(tally.queues.items()):
-        _stepped(f"relay.queue_depth.{relay}", steps, tally.end_s, spread, paths)
-    _opinions(tally, numbers, spread, paths)
-    _from_snapshots(capture.snapshot_files(), tally, numbers, paths)
-    _probes(tally, numbers, spread)
-    if parts:
-        _delays(parts, numbers, spread)
     counts = {
-        "swim.transition_reasons": dict(sorted(tally.reasons.items())),
+        "swim.transition_reasons": dict(sorted(tally.transition_reasons.items())),
         "message.count_by_kind_pair": dict(sorted(tally.sent.items())),
         "worker.exit_reasons": dict(sorted(tally.exits.items())),
-        "message.drop_reasons": dict(sorted(tally.drops.items())),
+        "message.drop_reasons": dict(sorted(tally.drop_reasons.items())),
     }
-    return Metrics(numbers=numbers, distributions=spread, counts=counts, labels=labels, paths=paths)
+    labels = {f"swim.first_dead.{name}": value for name, value in tally.first_dead.items()}
+    metrics = Metrics(numbers=_count_metrics(tally), distributions={}, counts=counts, labels=labels, paths={})
+    _add_traffic_metrics(metrics, tally)
+    _add_alive_fractions(metrics, tally)
+    _add_dead_peer_counts(metrics, tally)
+    _add_snapshot_metrics(metrics, tally, capture.snapshot_files())
+    _add_probe_metrics(metrics, tally)
+    if parts:
+        _add_delay_metrics(metrics, parts)
+    return metrics
 
 
-def _totals(tally: EventTotals) -> dict[str, float]:
+def _count_metrics(tally: EventTotals) -> dict[str, float]:
     """Return the metrics that are counts of events, or ratios of such counts."""
-    lookups = tally.kinds["ConnectionCacheHit"] + tally.kinds["ConnectionCacheMiss"]
-    hits = tally.kinds["ConnectionCacheHit"] if lookups else tally.hits
-    misses = tally.kinds["ConnectionCacheMiss"] if lookups else tally.misses
-    sent, transitions = sum(tally.sent.values()), sum(tally.reasons.values())
+    hits = tally.events_by_kind["ConnectionCacheHit"]
+    misses = tally.events_by_kind["ConnectionCacheMiss"]
+    if hits + misses == 0:
+        # Production records each cache lookup. For other runs, lookups are inferred from the sends.
+        hits = tally.cache_hits
+        misses = tally.cache_misses
+    sent = tally.sent.total()
+    transitions = tally.transition_reasons.total()
     receipts = [receipt for node in tally.gossip.values() for receipt in node]
     items = sum(count for _, count in receipts)
     numbers: dict[str, float] = {
         "message.sent": sent,
         "cache.hit": hits,
         "cache.miss": misses,
-        "dial.started": tally.kinds["DialStart"],
+        "dial.started": tally.events_by_kind["DialStart"],
         "dial.failed": tally.failed_dials,
         "swim.transitions": transitions,
     }
     shares = (
         ("cache.hit_ratio", hits, hits + misses),
         ("swim.transitions_per_message", transitions, sent),
-        ("swim.transition_reasons.gossip_share", tally.reasons["gossip"], transitions),
-        ("swim.probe_ok_at_suspect", tally.suspects_probed_well, tally.suspects),
+        ("swim.transition_reasons.gossip_share", tally.transition_reasons["gossip"], transitions),
+        ("swim.probe_ok_at_suspect", tally.suspicions_despite_acks, tally.suspicions),
         ("gossip.bytes_per_item", sum(size for size, _ in receipts), items),
         ("gossip.items_per_receipt", items, len(receipts)),
     )
     numbers |= {name: part / whole for name, part, whole in shares if whole}
-    numbers |= {f"events.total.{node}": total for node, total in sorted(tally.totals.items())}
-    numbers |= {f"gossip.receipts.{node}": len(taken) for node, taken in sorted(tally.gossip.items())}
+    numbers |= {f"events.total.{node}": total for node, total in sorted(tally.events_by_host.items())}
+    numbers |= {f"gossip.receipts.{node}": len(payloads) for node, payloads in sorted(tally.gossip.items())}
     return numbers
 
 
-def _probes(tally: EventTotals, numbers: dict[str, float], spread: dict[str, Distribution]) -> None:
-    """Add the metrics of probes and of failure detection."""
-    numbers["swim.false_deaths"] = tally.false_deaths
+def _add_traffic_metrics(metrics: Metrics, tally: EventTotals) -> None:
+    for key, times in sorted(tally.times.items()):
+        metrics.distributions[f"events.times_s.{key}"] = distribution(times)
+    for kind, sizes in sorted(tally.sizes.items()):
+        metrics.distributions[f"message.size.{kind}"] = distribution(sizes)
+        metrics.numbers[f"message.size_max.{kind}"] = max(sizes)
+        metrics.numbers[f"message.count.{kind}"] = len(sizes)
+    if tally.dial_ms:
+        metrics.distributions["dial.duration_ms"] = distribution(tally.dial_ms)
+    for relay, steps in sorted(tally.queues.items()):
+        _add_step_function(metrics, f"relay.queue_depth.{relay}", steps, tally.end_s)
+
+
+def _add_probe_metrics(metrics: Metrics, tally: EventTotals) -> None:
+    metrics.numbers["swim.false_deaths"] = tally.false_deaths
     if tally.first_dead_s is not None:
-        numbers["swim.first_dead.at_s"] = tally.first_dead_s
-    numbers |= {f"probe.timed_out.{kind}": total for kind, total in sorted(tally.timeouts.items())}
+        metrics.numbers["swim.first_dead.at_s"] = tally.first_dead_s
+    for kind, count in sorted(tally.timeouts.items()):
+        metrics.numbers[f"probe.timed_out.{kind}"] = count
     if tally.rtt_ms:
-        spread["probe.rtt_ms"] = distribution(tally.rtt_ms)
-    detections = [*tally.detections.values()]
+        metrics.distributions["probe.rtt_ms"] = distribution(tally.rtt_ms)
+    detections = list(tally.detections.values())
     if detections:
-        spread["swim.detection_s"] = distribution(detections)
-        numbers |= {"swim.detection_first_s": min(detections), "swim.detection_last_s": max(detections)}
+        metrics.distributions["swim.detection_s"] = distribution(detections)
+        metrics.numbers["swim.detection_first_s"] = min(detections)
+        metrics.numbers["swim.detection_last_s"] = max(detections)
 
 
-def _stepped(
-    name: str,
-    steps: Sequence[tuple[float, float]],
-    end_s: float,
-    spread: dict[str, Distribution],
-    paths: dict[str, Points],
-) -> None:
-    """Add a step function, and its values weighted by their duration. It is 0 before its first step."""
-    path = [(0.0, 0.0)]
-    for at_s, value in steps:
-        if path[-1][0] == at_s:
-            path.pop()
-        path.append((at_s, value))
-    held = [(value, until - since) for (since, value), (until, _) in pairwise([*path, (max(end_s, path[-1][0]), 0.0)])]
-    weighted = [(value, weight) for value, weight in held if weight > 0]
+def _durations(steps: Sequence[tuple[float, _T]], end_s: float) -> Iterator[tuple[_T, float]]:
+    """Turn (time, value) steps into (value, duration) pairs. The last value lasts until `end_s`."""
+    for (start_s, value), (next_s, _) in pairwise(steps):
+        yield value, next_s - start_s
+    if steps:
+        start_s, value = steps[-1]
+        yield value, end_s - start_s
+
+
+def _add_step_function(metrics: Metrics, name: str, steps: Sequence[tuple[float, float]], end_s: float) -> None:
+    """Add a step function that starts at 0, and the time-weighted distribution of its values."""
+    value_at = {0.0: 0.0}
+    value_at.update(steps)  # Of several simultaneous steps, the last one wins.
+    path = tuple(value_at.items())
+    weighted = [(value, duration_s) for value, duration_s in _durations(path, end_s) if duration_s > 0]
     if weighted:
-        spread[name] = distribution([value for value, _ in weighted], [weight for _, weight in weighted])
-        paths[name] = tuple(path)
+        values, weights = zip(*weighted, strict=True)
+        metrics.distributions[name] = distribution(values, weights)
+        metrics.paths[name] = path
 
 
-def _opinions(
-    tally: EventTotals, numbers: dict[str, float], spread: dict[str, Distribution], paths: dict[str, Points]
-) -> None:
-    """Add the state that each observer held of each peer. Before the first transition, it is the transition's old state."""
-    observers = sorted({observer: None for observer, _ in tally.opinions})
-    alive: dict[str, list[float]] = {}
-    changes: dict[str, list[tuple[float, int]]] = {observer: [] for observer in observers}
-    for (observer, peer), steps in sorted(tally.opinions.items()):
-        states = [(0.0, steps[0][1]), *((at_s, after) for at_s, _, after in steps)]
-        spans = [(state, until - since) for (since, state), (until, _) in pairwise([*states, (tally.end_s, "")])]
-        alive.setdefault(peer, []).append(sum(span for state, span in spans if state == "Alive") / tally.end_s)
-        changes[observer] += [
-            (at_s, (after == "Dead") - (before == "Dead"))
-            for at_s, before, after in steps
-            if "Dead" in (before, after) and before != after
-        ]
-    for peer, shares in sorted(alive.items()):
-        silent = sum(observer != peer for observer in observers) - len(shares)  # they held it Alive throughout
-        numbers[f"swim.alive_fraction.{peer}"] = (sum(shares) + silent) / (len(shares) + silent)
-    for observer, dead in changes.items():
-        held, total = list[tuple[float, float]](), 0
-        for at_s, step in sorted(dead):
-            total += step
-            held.append((at_s, total))
-        _stepped(f"swim.dead_peers.{observer}", held, tally.end_s, spread, paths)
-        steps_held = pairwise([*held, (tally.end_s, 0)])
-        numbers[f"swim.dead_share.{observer}"] = (
-            sum(until - at for (at, n), (until, _) in steps_held if n) / tally.end_s
-        )
+def _add_alive_fractions(metrics: Metrics, tally: EventTotals) -> None:
+    shares_by_peer: dict[str, list[float]] = {}
+    for (_, peer), transitions in sorted(tally.opinions.items()):
+        states = [(0.0, transitions[0].before)]
+        states += [(transition.at_s, transition.after) for transition in transitions]
+        alive_s = sum(duration_s for state, duration_s in _durations(states, tally.end_s) if state == "Alive")
+        shares_by_peer.setdefault(peer, []).append(alive_s / tally.end_s)
+
+    observers = dict.fromkeys(observer for observer, _ in tally.opinions)
+    for peer, shares in sorted(shares_by_peer.items()):
+        observer_count = sum(observer != peer for observer in observers)
+        # An observer without a transition for this peer considered it Alive throughout.
+        always_alive = observer_count - len(shares)
+        metrics.numbers[f"swim.alive_fraction.{peer}"] = (sum(shares) + always_alive) / observer_count
 
 
-def _from_snapshots(
-    snapshots: Iterable[SnapshotFile], tally: EventTotals, numbers: dict[str, float], paths: dict[str, Points]
-) -> None:
-    """Add self-incarnations and the first snapshot that shows each registered name.
+def _add_dead_peer_counts(metrics: Metrics, tally: EventTotals) -> None:
+    changes_by_observer: dict[str, list[tuple[float, int]]] = {}
+    for (observer, _), transitions in sorted(tally.opinions.items()):
+        changes = changes_by_observer.setdefault(observer, [])
+        for at_s, before, after in transitions:
+            if before != "Dead" and after == "Dead":
+                changes.append((at_s, +1))
+            elif before == "Dead" and after != "Dead":
+                changes.append((at_s, -1))
 
-    Self-incarnations come from `IncarnationBumped` events if there are any, and from snapshots.
+    for observer, changes in changes_by_observer.items():
+        steps: list[tuple[float, float]] = []
+        dead_count = 0
+        for at_s, change in sorted(changes):
+            dead_count += change
+            steps.append((at_s, dead_count))
+        _add_step_function(metrics, f"swim.dead_peers.{observer}", steps, tally.end_s)
+        any_dead_s = sum(duration_s for count, duration_s in _durations(steps, tally.end_s) if count)
+        metrics.numbers[f"swim.dead_share.{observer}"] = any_dead_s / tally.end_s
+
+
+def _add_snapshot_metrics(metrics: Metrics, tally: EventTotals, snapshots: Iterable[SnapshotFile]) -> None:
+    """Add each node's incarnation number, and how long each registered name took to spread.
+
+    Snapshots supply incarnation numbers only for nodes without `SwimIncarnationBumped` events.
     """
-    known = {node: list(steps) for node, steps in tally.incarnations.items()}
-    for item in snapshots:
-        at_s, snapshot = item.virtual_time_ns / NS_PER_S, item.snapshot
-        own = snapshot.get("self_incarnation")
-        if type(own) is int and item.host_id not in tally.incarnations:
-            known.setdefault(item.host_id, []).append((at_s, own))
-        names = snapshot.get("name_registry")
-        for name in names if isinstance(names, dict) else ():
-            since_s, owner = tally.registered.get(name, (at_s, item.host_id))
-            if item.host_id != owner and at_s >= since_s:
-                numbers.setdefault(f"name.resolution_s.{name}", at_s - since_s)
-    for node, steps in sorted(known.items()):
-        numbers[f"swim.self_incarnation_final.{node}"] = steps[-1][1]
-        paths[f"swim.self_incarnation.{node}"] = ((0.0, 0.0), *steps)
+    incarnations = {node: list(steps) for node, steps in tally.incarnations.items()}
+    for file in snapshots:
+        at_s = file.virtual_time_ns / NS_PER_S
+        incarnation = file.snapshot.get("self_incarnation")
+        if type(incarnation) is int and file.host_id not in tally.incarnations:
+            incarnations.setdefault(file.host_id, []).append((at_s, incarnation))
+
+        registry = file.snapshot.get("name_registry")
+        if not isinstance(registry, dict):
+            continue
+        for name in registry:
+            if name in tally.registered:
+                registered_s, owner = tally.registered[name]
+                if file.host_id != owner and at_s >= registered_s:
+                    metrics.numbers.setdefault(f"name.resolution_s.{name}", at_s - registered_s)
+
+    for node, steps in sorted(incarnations.items()):
+        _, final_incarnation = steps[-1]
+        metrics.numbers[f"swim.self_incarnation_final.{node}"] = final_incarnation
+        metrics.paths[f"swim.self_incarnation.{node}"] = ((0.0, 0.0), *steps)
 
 
-def _delays(parts: Sequence[Part], numbers: dict[str, float], spread: dict[str, Distribution]) -> None:
-    """Add the delays that the network reported for each delivery."""
-    pairs: dict[str, list[Part]] = {}
+def _add_delay_metrics(metrics: Metrics, parts: Sequence[Part]) -> None:
+    """Add the delays that the simulated network reported. `hol` stands for head-of-line."""
+    by_pair: dict[str, list[Part]] = {}
     for part in parts:
-        pairs.setdefault(f"{part.source} -> {part.target}", []).append(part)
-    for pair, taken in sorted(pairs.items()):
-        spread[f"relay.delay_ms.{pair}"] = distribution([(part.at_ns - part.sent_ns) / NS_PER_MS for part in taken])
-        sums = [sum(column) for column in zip(*(terms_ns(part.delay) for part in taken), strict=True)]
-        for term, total in zip(TERMS, sums, strict=True):
-            numbers[f"relay.hol.{pair}.{term}_ms"] = total / len(taken) / NS_PER_MS
-    longest = max(parts, key=_sojourn_ns)
-    numbers["relay.max_sojourn_s"] = _sojourn_ns(longest) / NS_PER_S
-    numbers["relay.burst_after_stall"] = sum(
-        part.target == longest.target
-        and part.tag.endswith("::Ping")
-        and part.sent_ns < longest.at_ns <= part.at_ns < longest.at_ns + _BURST_NS
-        for part in parts
+        by_pair.setdefault(f"{part.source} -> {part.target}", []).append(part)
+    for pair, deliveries in sorted(by_pair.items()):
+        delays_ms = [_sojourn_ns(part) / NS_PER_MS for part in deliveries]
+        metrics.distributions[f"relay.delay_ms.{pair}"] = distribution(delays_ms)
+        breakdowns = [terms_ns(part.delay) for part in deliveries]
+        for index, term in enumerate(TERMS):
+            total_ns = sum(breakdown[index] for breakdown in breakdowns)
+            metrics.numbers[f"relay.hol.{pair}.{term}_ms"] = total_ns / len(deliveries) / NS_PER_MS
+
+    slowest = max(parts, key=_sojourn_ns)
+    metrics.numbers["relay.max_sojourn_s"] = _sojourn_ns(slowest) / NS_PER_S
+    stall_end_ns = slowest.at_ns
+    pings = [part for part in parts if part.target == slowest.target and part.tag.endswith("::Ping")]
+    metrics.numbers["relay.burst_after_stall"] = sum(
+        ping.sent_ns < stall_end_ns <= ping.at_ns < stall_end_ns + _BURST_NS for ping in pings
     )
 
 

@@ -1,4 +1,9 @@
-"""Runs a scenario and compares it with the published figures of the captured run that it reproduces (§11.1, §11.2)."""
+"""Simulate a run that was captured in production, and compare the result with its published figures.
+
+The scenario and the captured run form a *pair*. A scenario file names its captured run in a
+`# pairs with:` comment, and that run's figures are the *reference* (specification §11.1, §11.2).
+`simharness swim calibrate` calls `calibrate` once per pair.
+"""
 
 import re
 from collections.abc import Sequence
@@ -26,7 +31,10 @@ if TYPE_CHECKING:
 _PAIRED: Final = re.compile(r"^# pairs with: (\S+)$", re.MULTILINE)
 
 SEEDS_WITH_FAILING_DIALS: Final = 21
-"""A few failed dials decide such a run, so one seed says little. The medians of so many successive seeds are judged."""
+"""How many seeds to run if connection attempts (dials) can fail.
+
+A handful of failed dials dominates such a run, so we judge the medians of several seeds.
+"""
 
 
 class PairResult(msgspec.Struct, frozen=True, kw_only=True):
@@ -35,7 +43,7 @@ class PairResult(msgspec.Struct, frozen=True, kw_only=True):
     name: str
     seed: int
     seeds: int = 1
-    """Each number of `metrics` is the median of so many seeds, from `seed` on. All else is from the first one."""
+    """How many consecutive seeds ran. `metrics.numbers` holds their medians; the rest is from `seed`."""
     bugs: tuple[str, ...]
     comparison: PairComparison
     metrics: Metrics
@@ -65,41 +73,49 @@ def calibrate(
     """Run a scenario, write its bundle at `out`, and compare it with published figures.
 
     Raises:
-        InputError: If a figure has no tolerance, or the scenario's bugs are not those of the reference's profile (ruling K1).
+        InputError: If a figure has no tolerance, or the scenario uses a different SWIM profile.
         EngineAbort: If the run cannot continue.
     """
     bugs = _checked_bugs(loaded, reference)
-    rows, causes = tolerances_for(reference, tolerances), tolerances.known.get(reference.run_id)
+    run_tolerances = tolerances_for(reference, tolerances)
+    causes = tolerances.known.get(reference.run_id)
     fitted = tolerances.fitted.get(reference.run_id)
 
     def measure(seed: int) -> Metrics:
-        parts, scenario = DelayParts(), msgspec.structs.replace(loaded.scenario, seed=seed & U64_MAX)
-        done = run_to_bundle(loaded._replace(scenario=scenario), out, kinds, drive=drive, observer=parts)
-        return extract(Simulated(Bundle(done.bundle)), parts.parts)
+        parts = DelayParts()
+        scenario = msgspec.structs.replace(loaded.scenario, seed=seed & U64_MAX)
+        finished_run = run_to_bundle(loaded._replace(scenario=scenario), out, kinds, drive=drive, observer=parts)
+        return extract(Simulated(Bundle(finished_run.bundle)), parts.parts)
 
     seeds = SEEDS_WITH_FAILING_DIALS if loaded.scenario.dials_can_fail else 1
-    runs = [measure(loaded.scenario.seed + step) for step in reversed(range(seeds))]  # the last bundle stays
+    # Each run overwrites the bundle at `out`, so the scenario's own seed runs last.
+    runs = [measure(loaded.scenario.seed + offset) for offset in reversed(range(seeds))]
     metrics = msgspec.structs.replace(runs[-1], numbers=median_numbers(runs))
     return PairResult(
         name=name,
         seed=loaded.scenario.seed,
         seeds=seeds,
         bugs=bugs,
-        comparison=against_figures(name, metrics, reference, rows, causes, fitted),
+        comparison=against_figures(name, metrics, reference, run_tolerances, causes, fitted),
         metrics=metrics,
     )
 
 
 def median_numbers(runs: Sequence[Metrics]) -> dict[str, float]:
-    """Return the median of each number that most runs have."""
+    """Return the lower median of each number that more than half of the runs have."""
     values: dict[str, list[float]] = {}
     for run in runs:
         for metric, value in run.numbers.items():
             values.setdefault(metric, []).append(value)
-    return {metric: sorted(some)[(len(some) - 1) // 2] for metric, some in values.items() if 2 * len(some) > len(runs)}
+    medians = {}
+    for metric, samples in values.items():
+        if 2 * len(samples) > len(runs):
+            medians[metric] = sorted(samples)[(len(samples) - 1) // 2]
+    return medians
 
 
 def _checked_bugs(loaded: Loaded, reference: Reference) -> tuple[str, ...]:
+    """Return the scenario's planted bugs, which must be exactly the bugs that the captured run had."""
     profile = PROFILES.get(reference.engine_variant)
     if profile is None:
         rule = f"{reference.engine_variant!r} is not a profile; choose from {', '.join(PROFILES)}"

@@ -1,4 +1,9 @@
-"""Writes a calibration report as text, as JSON, and as one HTML page that loads no other files."""
+"""Format calibration results as text (`table`), JSON data (`plain`) or a standalone HTML `page`.
+
+"Ours" is the simulated side of a comparison, and "theirs" is the production or live side. The
+template `report.html` calls `_ratio_chart` and `_titled_charts` for each comparison, passing a
+prefix that keeps the charts' element ids unique.
+"""
 
 from collections.abc import Mapping, Sequence
 from typing import Any, Final
@@ -8,13 +13,13 @@ import msgspec
 from simharness.report.html import plotting
 from simharness.report.html.templating import render, template_beside
 from simharness.systems.swim.calibration import charts
-from simharness.systems.swim.calibration.compare import JUDGED, MetricVerdict, PairComparison
+from simharness.systems.swim.calibration.compare import JUDGED, MetricRow, MetricVerdict, PairComparison
 from simharness.systems.swim.calibration.corpus import Reference, Tolerance
 from simharness.systems.swim.calibration.metrics import Metrics
 
 _COLUMNS: Final = ("metric", "ours", "theirs", "allowed", "verdict")
-_MARK: Final = ", fitted"
-_ORDER: Final = (
+_MAX_COLUMN_WIDTH: Final = 44
+_VERDICT_ORDER: Final = (
     MetricVerdict.FAIL,
     MetricVerdict.PASS,
     MetricVerdict.REPORT_ONLY,
@@ -37,24 +42,31 @@ class ReportPart(msgspec.Struct, frozen=True, kw_only=True):
 
 def table(comparison: PairComparison) -> list[str]:
     """Return a comparison as lines of text: judged metrics, other metrics, then the coverage."""
-    rows = sorted(comparison.rows, key=lambda row: _ORDER.index(row.verdict))
-    cells = [
-        _COLUMNS,
-        *((row.metric, row.ours, row.theirs, row.allowed, row.verdict + _MARK * bool(row.fitted)) for row in rows),
-    ]
-    widths = [min(44, max(len(row[column]) for row in cells)) for column in range(len(_COLUMNS))]
-    lines = [
-        "  ".join(cell.ljust(width) for cell, width in zip(row, widths, strict=True)).rstrip()
-        for row in map(_cut, cells)
-    ]
+    rows = sorted(comparison.rows, key=lambda row: _VERDICT_ORDER.index(row.verdict))
+    cells = [(row.metric, row.ours, row.theirs, row.allowed, row.verdict + _fitted_mark(row)) for row in rows]
+    lines = _align_columns([_COLUMNS, *cells])
     causes = dict.fromkeys(row.cause or "nobody has found out" for row in rows if row.verdict is MetricVerdict.FAIL)
     lines += [f"cause        {cause}" for cause in causes]
     lines += [f"fitted       {fit}" for fit in dict.fromkeys(row.fitted for row in rows if row.fitted)]
     return [*lines, f"coverage     {comparison.coverage}"]
 
 
-def _cut(row: Sequence[str]) -> list[str]:
-    return [cell if len(cell) <= 44 else cell[:43] + "\u2026" for cell in row]  # noqa: PLR2004  # the widest column
+def _fitted_mark(row: MetricRow) -> str:
+    """Flag a figure that a parameter was fitted to, since matching that figure is no evidence."""
+    return ", fitted" if row.fitted else ""
+
+
+def _align_columns(rows: Sequence[Sequence[str]]) -> list[str]:
+    widths = [min(_MAX_COLUMN_WIDTH, max(map(len, column))) for column in zip(*rows, strict=True)]
+    lines = []
+    for row in rows:
+        cells = [_fit_to_width(cell, width) for cell, width in zip(row, widths, strict=True)]
+        lines.append("  ".join(cells).rstrip())
+    return lines
+
+
+def _fit_to_width(text: str, width: int) -> str:
+    return text.ljust(width) if len(text) <= width else text[: width - 1] + "\N{HORIZONTAL ELLIPSIS}"
 
 
 def plain(comparison: PairComparison) -> dict[str, Any]:
@@ -93,29 +105,39 @@ def _ratio_chart(part: ReportPart, prefix: str) -> str:
     """Draw the ratio ours / published of every judged number, with the band that passes."""
     if part.reference is None:
         return ""
-    shown: list[tuple[str, float, float, float]] = []
-    marks = {row.metric: _MARK * bool(row.fitted) for row in part.comparison.rows}
+    ratio_rows = []
+    labels = {row.metric: row.metric + _fitted_mark(row) for row in part.comparison.rows}
     for metric, tolerance in part.tolerances.items():
-        theirs, ours = part.reference.figures[metric].value, part.ours[0].numbers.get(metric)
-        if tolerance.of or ours is None or ours <= 0 or type(theirs) not in (int, float) or theirs <= 0:
+        theirs = part.reference.figures[metric].value
+        ours = part.ours[0].numbers.get(metric)
+        if tolerance.of or ours is None or type(theirs) not in (int, float):
+            continue
+        # The axis is logarithmic, so both the ratio and its band must be positive.
+        if ours <= 0 or theirs <= 0:
             continue
         if tolerance.rule == "ratio":
-            shown.append((metric + marks[metric], ours / theirs, 1 / tolerance.bound, tolerance.bound))
+            ratio_rows.append(charts.RatioRow(labels[metric], ours / theirs, 1 / tolerance.bound, tolerance.bound))
         elif tolerance.rule == "abs" and theirs > tolerance.bound:
-            band = tolerance.bound / theirs
-            shown.append((metric + marks[metric], ours / theirs, 1 - band, 1 + band))
-    return charts.ratios(shown, f"{prefix}-ratios") if shown else ""
+            margin = tolerance.bound / theirs
+            ratio_rows.append(charts.RatioRow(labels[metric], ours / theirs, 1 - margin, 1 + margin))
+    return charts.ratios(ratio_rows, f"{prefix}-ratios") if ratio_rows else ""
 
 
 def _titled_charts(part: ReportPart, prefix: str) -> list[tuple[str, str]]:
-    ours = charts.Side("simulated", part.ours, charts.OURS)
-    sides = [ours, *([charts.Side(part.comparison.reference, part.theirs, charts.THEIRS)] if part.theirs else [])]
-    drawn = [
+    """Return (title, HTML) for each detailed chart of a comparison."""
+    sides = [charts.Side("simulated", part.ours, charts.OURS)]
+    if part.theirs:
+        sides.append(charts.Side(part.comparison.reference, part.theirs, charts.THEIRS))
+    titled_charts = [
         ("Message sizes, bytes", charts.boxes(sides, "message.size.", "bytes", f"{prefix}-sizes")),
         (
             "Self-incarnation",
             charts.steps(
-                sides, "swim.self_incarnation.", "incarnation", f"{prefix}-incarnation", points=_published(part)
+                sides,
+                "swim.self_incarnation.",
+                "incarnation",
+                f"{prefix}-incarnation",
+                points=_published_incarnations(part),
             ),
         ),
         ("Reasons of transitions", charts.shares(sides, "swim.transition_reasons", f"{prefix}-reasons")),
@@ -124,19 +146,20 @@ def _titled_charts(part: ReportPart, prefix: str) -> list[tuple[str, str]]:
         ("Delay of deliveries by ordered pair", charts.boxes(sides, "relay.delay_ms.", "ms", f"{prefix}-delays")),
     ]
     if part.theirs:
-        drawn += [
+        titled_charts += [
             ("Round trips of probes, ms", charts.boxes(sides, "probe.", "ms", f"{prefix}-rtt")),
             ("From a kill to its detection, s", charts.boxes(sides, "swim.detection", "s", f"{prefix}-detection")),
         ]
-    drawn += [
-        (f"Where the time goes, {side.name}", charts.decomposition(side, f"{prefix}-hol{index}"))
-        for index, side in enumerate(sides)
-        if any(key.startswith("relay.hol.") for run in side.runs for key in run.numbers)
-    ]
-    return drawn
+    for index, side in enumerate(sides):
+        has_delay_terms = any(key.startswith("relay.hol.") for run in side.runs for key in run.numbers)
+        if has_delay_terms:
+            titled_charts.append(
+                (f"Where the time goes, {side.name}", charts.decomposition(side, f"{prefix}-hol{index}"))
+            )
+    return titled_charts
 
 
-def _published(part: ReportPart) -> list[tuple[str, float, float]]:
+def _published_incarnations(part: ReportPart) -> list[tuple[str, float, float]]:
     """Return the published final self-incarnations, placed at the end of the simulated run."""
     if part.reference is None:
         return []

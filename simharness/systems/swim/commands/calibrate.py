@@ -1,4 +1,12 @@
-"""`simharness swim calibrate`: compare scenarios with the captured runs that they reproduce, or with live runs of themselves."""
+"""`simharness swim calibrate`: check that simulated SWIM runs match real ones.
+
+A *pair* is a scenario together with the real run that it should reproduce. By default, that is a
+run captured in production, whose published figures are the *reference*. The command then also
+checks the *relations* between runs, such as the ratio of a metric in two of them. With `--live`,
+each scenario is instead compared with live runs of itself on this machine.
+
+This module handles arguments, files and output. The comparisons are in `swim.calibration`.
+"""
 
 import argparse
 import sys
@@ -36,13 +44,14 @@ from simharness.systems.swim.calibration.pairs import calibrate, paired_run
 
 _SCENARIOS: Final = Path("scenarios", "calibration")
 _LIVE_SCENARIOS: Final = "live_*.toml"
-_OUT: Final = Path(".simharness", "calibration")
-_TITLES: Final = ("Calibration", "Live and simulated")
-_HEAD: Final = 1_000
+_DEFAULT_OUT: Final = Path(".simharness", "calibration")
+_CAPTURED_TITLE: Final = "Calibration"
+_LIVE_TITLE: Final = "Live and simulated"
+_PAGE_HEAD_BYTES: Final = 1_000
 """Number of bytes at the start of a page that contain its title."""
 
-_REPEATS: Final = 8
-_CODES: Final = {
+_DEFAULT_REPEATS: Final = 8
+_EXIT_CODES: Final = {
     MetricVerdict.FAIL: FAILED,
     MetricVerdict.INCONCLUSIVE: INCONCLUSIVE,
     MetricVerdict.KNOWN_MISMATCH: PASSED,
@@ -60,6 +69,7 @@ class _Result(NamedTuple):
     facts: dict[str, Any]
     """Fields of the JSON output beside those of the comparison."""
     metrics: Any
+    """The run's `Metrics`. For a live pair, a dict with the metrics of both sides."""
     bundles: tuple[str, ...]
 
     def plain(self) -> dict[str, Any]:
@@ -87,40 +97,56 @@ def run(args: argparse.Namespace) -> int:
         raise UsageError("--repeats", "only live runs are repeated; add --live")
     if not args.no_html:
         plotting.require_plotly()
-    out = _OUT if args.out is None else Path(args.out)
+    out = _DEFAULT_OUT if args.out is None else Path(args.out)
     _check_output(out)
-    relations = None if args.live else _relations()
+    relations = None if args.live else _load_relations()
     results: list[_Result] = []
-    for result in _live_pairs(args, out) if args.live else _captured_pairs(args, out):
+    run_pairs = _run_live_pairs if args.live else _run_captured_pairs
+    for result in run_pairs(args, out):
         results.append(result)
         if not args.json:
             formatting.print_bugs(result.facts["bugs"])
-            _print(result.text, result.verdict)
-    more: dict[str, Any] = {}
-    parts, verdicts = [result.part for result in results], [result.verdict for result in results]
-    if not args.live:
+            _print_comparison(result.text, result.verdict)
+
+    cross_run = None
+    if relations is not None:
         runs = {result.part.comparison.reference: result.metrics for result in results}
-        between = None if relations is None else across(relations, runs, _tolerances())
-        more["across"] = None if between is None else report.plain(between)
-        if between is not None:
-            parts.append(report.ReportPart(comparison=between, ours=()))
-            verdicts.append(between.verdict)
-            if not args.json:
-                head = f"relations    between the runs of {len(results)} pairs"
-                _print([head, *report.table(between)], between.verdict)
-    full = [result.plain() | {"metrics": formatting.plain(result.metrics)} for result in results]
-    files = {out.joinpath("calibration.json"): canonical_json.pretty({"pairs": full, **more}) + b"\n"}
+        cross_run = across(relations, runs, _load_tolerances())
+    if cross_run is not None and not args.json:
+        heading = f"relations    between the runs of {len(results)} pairs"
+        _print_comparison([heading, *report.table(cross_run)], cross_run.verdict)
+    return _write_reports(args, out, results, cross_run)
+
+
+def _write_reports(
+    args: argparse.Namespace, out: Path, results: Sequence[_Result], cross_run: PairComparison | None
+) -> int:
+    """Write the report files, print their names, and return the exit code of the worst verdict."""
+    parts = [result.part for result in results]
+    verdicts = [result.verdict for result in results]
+    cross_run_json: dict[str, Any] = {} if args.live else {"across": None}
+    if cross_run is not None:
+        parts.append(report.ReportPart(comparison=cross_run, ours=()))
+        verdicts.append(cross_run.verdict)
+        cross_run_json["across"] = report.plain(cross_run)
+
+    pairs_with_metrics = [result.plain() | {"metrics": formatting.plain(result.metrics)} for result in results]
+    document = canonical_json.pretty({"pairs": pairs_with_metrics, **cross_run_json})
+    files = {out.joinpath("calibration.json"): document + b"\n"}
     if not args.no_html:
-        files[out.joinpath("report.html")] = report.page(_TITLES[args.live], parts).encode()
+        title = _LIVE_TITLE if args.live else _CAPTURED_TITLE
+        files[out.joinpath("report.html")] = report.page(title, parts).encode()
     write_files(files)
-    written = [printable(str(file)) for file in (*files, *(bundle for result in results for bundle in result.bundles))]
-    verdict = next(verdict for verdict in _CODES if verdict in verdicts)
+
+    written = [printable(str(file)) for file in files]
+    written += [printable(bundle) for result in results for bundle in result.bundles]
+    verdict = next(verdict for verdict in _EXIT_CODES if verdict in verdicts)
     if args.json:
         pairs = [result.plain() for result in results]
-        formatting.print_json({"verdict": verdict, "files": written, "pairs": pairs, **more})
+        formatting.print_json({"verdict": verdict, "files": written, "pairs": pairs, **cross_run_json})
     else:
         print("\n".join(f"written      {file}" for file in written))
-    return _CODES[verdict]
+    return _EXIT_CODES[verdict]
 
 
 def _check_output(out: Path) -> None:
@@ -135,7 +161,7 @@ def _check_output(out: Path) -> None:
         check_output_file(out / name, recognises, by="this command")
 
 
-def _print(text: Sequence[str], verdict: MetricVerdict) -> None:
+def _print_comparison(text: Sequence[str], verdict: MetricVerdict) -> None:
     print("\n".join([*text, f"verdict      {verdict}\n"]))
 
 
@@ -148,18 +174,20 @@ def _is_calibration(data: bytes) -> bool:
 
 
 def _is_report(data: bytes) -> bool:
-    return any(f"<title>{title}</title>".encode() in data[:_HEAD] for title in _TITLES)
+    return any(
+        f"<title>{title}</title>".encode() in data[:_PAGE_HEAD_BYTES] for title in (_CAPTURED_TITLE, _LIVE_TITLE)
+    )
 
 
-def _text(path: Path) -> str:
+def _read_text(path: Path) -> str:
     with structured_io(path):
         return read_named(path).decode()
 
 
-def _scenario(word: str) -> Path:
+def _scenario_path(argument: str) -> Path:
     """Return the named file. A bare name refers to a file of the default folder."""
-    file = Path(word)
-    return file if file.suffix == ".toml" or len(file.parts) > 1 else _SCENARIOS.joinpath(f"{word}.toml")
+    file = Path(argument)
+    return file if file.suffix == ".toml" or len(file.parts) > 1 else _SCENARIOS.joinpath(f"{argument}.toml")
 
 
 def _check_distinct(names: Sequence[str]) -> None:
@@ -172,67 +200,69 @@ def _check_distinct(names: Sequence[str]) -> None:
 # --- captured runs ----------------------------------------------------------------------------------------------------
 
 
-def _captured_pairs(args: argparse.Namespace, out: Path) -> Iterator[_Result]:
+def _run_captured_pairs(args: argparse.Namespace, out: Path) -> Iterator[_Result]:
     """Run scenarios and compare them with published figures. All input is checked before the first run."""
-    kinds, tolerances = Kinds(), _tolerances()
+    kinds = Kinds()
+    tolerances = _load_tolerances()
     pairs = []
-    for word in args.pairs or _all_captured():
-        scenario, _, figures = word.partition("=")
-        file = _scenario(scenario)
+    for argument in args.pairs or _find_paired_scenarios():
+        scenario, _, figures = argument.partition("=")
+        file = _scenario_path(scenario)
         loaded = load(file, kinds, seed=args.seed)
-        reference = _reference(Path(figures) if figures else _figures_of(file))
+        reference = _load_reference(Path(figures) if figures else _reference_path(file))
         pairs.append((file.stem, loaded, reference, tolerances_for(reference, tolerances)))
     _check_distinct([name for name, *_ in pairs])
     with structured_io(out):
         for name, *_ in pairs:
             check_bundle_output(out.joinpath(name))
-    for name, loaded, reference, rows in pairs:
+
+    for name, loaded, reference, run_tolerances in pairs:
         directory = out.joinpath(name)
-        done = calibrate(loaded, reference, tolerances, directory, kinds, name=name, drive=progress.finish)
+        result = calibrate(loaded, reference, tolerances, directory, kinds, name=name, drive=progress.finish)
         part = report.ReportPart(
-            comparison=done.comparison,
-            ours=(done.metrics,),
+            comparison=result.comparison,
+            ours=(result.metrics,),
             reference=reference,
-            tolerances=rows,
-            facts=(f"{done.seeds_text}; bugs switched on: {', '.join(done.bugs) or 'none'}",),
+            tolerances=run_tolerances,
+            facts=(f"{result.seeds_text}; bugs switched on: {', '.join(result.bugs) or 'none'}",),
         )
-        head = f"pair         {name} against {reference.run_id}  {done.seeds_text}"
-        facts = {"seed": done.seed, "median_of": done.seeds, "bugs": done.bugs}
-        text = [head, *report.table(done.comparison)]
-        yield _Result(part, done.comparison.verdict, text, facts, done.metrics, (str(directory),))
+        heading = f"pair         {name} against {reference.run_id}  {result.seeds_text}"
+        facts = {"seed": result.seed, "median_of": result.seeds, "bugs": result.bugs}
+        text = [heading, *report.table(result.comparison)]
+        yield _Result(part, result.comparison.verdict, text, facts, result.metrics, (str(directory),))
 
 
-def _relations() -> Reference | None:
+def _load_relations() -> Reference | None:
     """Read the relations between captured runs, if the default folder has any."""
     file = _SCENARIOS.joinpath("corpus", RELATIONS)
-    return _reference(file) if file.exists() else None
+    return _load_reference(file) if file.exists() else None
 
 
-def _tolerances() -> corpus.Tolerances:
-    return read_tolerances(_text(Path(corpus.__file__).with_name(corpus.FILE)), corpus.FILE)
+def _load_tolerances() -> corpus.Tolerances:
+    return read_tolerances(_read_text(Path(corpus.__file__).with_name(corpus.FILE)), corpus.FILE)
 
 
-def _all_captured() -> list[str]:
+def _find_paired_scenarios() -> list[str]:
     """Return every scenario of the default folder that names a captured run.
 
     Raises:
         UsageError: If there is none.
     """
-    files = [str(path) for path in sorted(_SCENARIOS.glob("*.toml")) if paired_run(_text(path)) is not None]
+    files = [str(path) for path in sorted(_SCENARIOS.glob("*.toml")) if paired_run(_read_text(path)) is not None]
     if not files:
         rule = f"{_SCENARIOS} holds no scenario with a line `# pairs with: RUN`; name a file"
         raise UsageError("PAIR", rule)
     return files
 
 
-def _reference(directory: Path) -> Reference:
-    with structured_io(directory):
-        data = read_named(directory)
-    return read_reference(data, printable(str(directory)))
+def _load_reference(file: Path) -> Reference:
+    with structured_io(file):
+        data = read_named(file)
+    return read_reference(data, printable(str(file)))
 
 
-def _figures_of(file: Path) -> Path:
-    captured = paired_run(_text(file))
+def _reference_path(file: Path) -> Path:
+    captured = paired_run(_read_text(file))
     if captured is None:
         rule = "the opening comment has no line `# pairs with: RUN`; add it, or write SCENARIO=METRICS"
         raise InputError(file=printable(str(file)), field="# pairs with", rule=rule)
@@ -244,20 +274,22 @@ def _figures_of(file: Path) -> Path:
 # --- live runs --------------------------------------------------------------------------------------------------------
 
 
-def _live_pairs(args: argparse.Namespace, out: Path) -> Iterator[_Result]:
+def _run_live_pairs(args: argparse.Namespace, out: Path) -> Iterator[_Result]:
     """Run scenarios live and simulated. All input is checked before the first run."""
-    kinds, repeats = Kinds(), _REPEATS if args.repeats is None else args.repeats
-    tolerance = live.read_live_tolerance(_text(Path(live.__file__).with_name(live.FILE)), live.FILE)
-    files = [_scenario(word) for word in args.pairs] or sorted(_SCENARIOS.glob(_LIVE_SCENARIOS))
+    kinds = Kinds()
+    repeats = _DEFAULT_REPEATS if args.repeats is None else args.repeats
+    tolerance = live.read_live_tolerance(_read_text(Path(live.__file__).with_name(live.FILE)), live.FILE)
+    files = [_scenario_path(argument) for argument in args.pairs] or sorted(_SCENARIOS.glob(_LIVE_SCENARIOS))
     if not files:
         rule = f"{_SCENARIOS} holds no {_LIVE_SCENARIOS}; name a file"
         raise UsageError("PAIR", rule)
     _check_distinct([file.stem for file in files])
-    for planned in [plan(file, out, kinds, repeats=repeats, seed=args.seed) for file in files]:
-        yield _live_result(run_both_ways(planned, kinds, tolerance, say=_say))
+    plans = [plan(file, out, kinds, repeats=repeats, seed=args.seed) for file in files]
+    for planned in plans:
+        yield _live_result(run_both_ways(planned, kinds, tolerance, say=_print_progress))
 
 
-def _say(line: str) -> None:
+def _print_progress(line: str) -> None:
     """Print the progress, because live runs take long."""
     print(line, file=sys.stderr, flush=True)
 
@@ -265,7 +297,7 @@ def _say(line: str) -> None:
 def _live_result(pair: BothWays) -> _Result:
     seeds = f"seeds {pair.seeds[0]} to {pair.seeds[-1]}"
     late = ", ".join(f"{late_ns // NS_PER_MS} ms" for late_ns in pair.late_ns)
-    machine = (
+    timing_note = (
         f"a hop takes {pair.hop_ns} ns longer than its link; latest ticks {late or '-'} late; "
         f"{pair.left_out} left out, in which a tick came a whole period late"
     )
@@ -276,21 +308,22 @@ def _live_result(pair: BothWays) -> _Result:
         facts=(
             f"ours: simulated; theirs: live; {seeds}",
             f"bugs switched on: {', '.join(pair.bugs) or 'none'}",
-            machine,
+            timing_note,
         ),
     )
     text = [
         f"pair         {pair.name}, simulated (ours) against live (theirs)  {seeds}",
+        # The table's last line is its coverage. Replace it, so that it counts the hidden rows too.
         *report.table(_without_node_events(pair.comparison))[:-1],
         f"coverage     {pair.comparison.coverage}",
-        f"live runs    {machine}",
+        f"live runs    {timing_note}",
     ]
     facts = {name: getattr(pair, name) for name in ("seeds", "bugs", "hop_ns", "late_ns", "left_out")}
     return _Result(part, pair.verdict, text, facts, {"simulated": pair.simulated, "live": pair.live}, pair.bundles)
 
 
 def _without_node_events(comparison: PairComparison) -> PairComparison:
-    """Drop the rows that count the events of each node, unless they fail. There are many of them."""
+    """Shorten a table for the terminal: hide unjudged rows, and the many `events.*` rows that pass."""
     rows = [
         row
         for row in comparison.rows
