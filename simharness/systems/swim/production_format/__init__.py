@@ -1,4 +1,6 @@
-"""Production's format of a run: the archive of its collector (§9.5, ruling B11). It is written from a bundle.
+"""Read and write runs in the format of the real SWIM deployment, "production" (specification §9.5).
 
-`open_run.open_capture` opens a bundle, an archive or an unpacked archive as a `Capture`.
+In production, a *collector* packs the event records and snapshots of all nodes into an *archive*.
+simharness stores its own runs as *bundles*. `open_run.open_capture` opens either as a `Capture`, so
+that the same tools can analyse both, and `export.export` converts a bundle into an archive.
 """

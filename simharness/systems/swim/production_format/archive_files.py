@@ -1,7 +1,13 @@
-"""The files of an archive of production's collector. A packed archive is never extracted to disk.
+"""Give safe access to the files of a run archive from the real SWIM deployment ("production").
 
-A packed archive holds at most 1 GiB of unpacked data. It is kept in memory, with each file compressed. A file has at most 64 MiB.
-Paths that lead out of the archive, links and special files are refused.
+`packed` opens a `.tar.gz` file and `unpacked` opens a directory. Both return an `ArchiveFiles`, whose
+paths are relative to the *top directory*, the one that contains the manifest:
+
+    MANIFEST.json
+    <node>/boot.json, finalize.json, events/, snapshots/, exact/
+
+Archives are untrusted input. A packed archive is never extracted to disk, but is kept in memory with
+each file compressed. Sizes are limited, and links, special files and escaping paths are refused.
 """
 
 import gzip
@@ -38,22 +44,24 @@ MAX_FILES: Final = 1_000_000
 _T = TypeVar("_T")
 _Top = TypeVar("_Top", str, Path)
 _WRONG_TYPE: Final = "neither a directory nor a regular file"
-_LONGEST_HEADERS: Final = 2**20
+_MAX_HEADER_BYTES: Final = 2**20
 """Maximum number of header bytes before the content of a file: its names, its attributes, the map of a sparse file."""
-_FASTEST: Final = 1
-_BROKEN: Final = (tarfile.TarError, EOFError, zlib.error, gzip.BadGzipFile, ValueError, OverflowError)
+_FASTEST_COMPRESSION: Final = 1
+_CHUNK_BYTES: Final = 2**20
+_CORRUPTION_ERRORS: Final = (tarfile.TarError, EOFError, zlib.error, gzip.BadGzipFile, ValueError, OverflowError)
 
 
 class ArchiveFiles:
     """The files below the top directory of a run.
 
     Args:
-        top: The start of every path, as errors show it.
-        files: How to read each file, by sorted path.
+        error_prefix: Prepended to paths in error messages.
+        files: A function that reads each file, keyed by path in sorted order.
     """
 
-    def __init__(self, top: str, files: Mapping[str, Callable[[], bytes]]) -> None:
-        self._top, self._files = top, files
+    def __init__(self, error_prefix: str, files: Mapping[str, Callable[[], bytes]]) -> None:
+        self._error_prefix = error_prefix
+        self._files = files
         self.paths: Collection[str] = files.keys()
 
     def read_json(self, path: str) -> Any:
@@ -69,22 +77,22 @@ class ArchiveFiles:
         except ValueError as error:
             self.refuse(path, "(root)", f"not JSON: {error}")
 
-    def read_typed(self, path: str, form: type[_T]) -> _T:
-        """Read a file as a value of the type `form`.
+    def read_typed(self, path: str, schema: type[_T]) -> _T:
+        """Read a JSON file as a value of the type `schema`.
 
         Raises:
             InputError: If the file is missing or not JSON, or does not match the type.
         """
-        return self.typed(path, self.read_json(path), form)
+        return self.typed(path, self.read_json(path), schema)
 
-    def typed(self, path: str, value: Any, form: type[_T]) -> _T:
-        """Convert plain data of a file to the type `form`.
+    def typed(self, path: str, value: Any, schema: type[_T]) -> _T:
+        """Convert `value`, which was read from `path`, to the type `schema`.
 
         Raises:
             InputError: If it does not match.
         """
         try:
-            return msgspec.convert(value, form)
+            return msgspec.convert(value, schema)
         except msgspec.ValidationError as error:
             self.refuse(path, *fault_of(error))
 
@@ -94,18 +102,15 @@ class ArchiveFiles:
         Raises:
             InputError: Always.
         """
-        raise InputError(file=f"{self._top}{path}", field=field, rule=rule)
+        raise InputError(file=f"{self._error_prefix}{path}", field=field, rule=rule)
 
 
 def unpacked(directory: Path) -> ArchiveFiles:
-    """Return the files of an unpacked archive: a directory with a run's manifest, or whose only subdirectory has it."""
+    """Open an unpacked archive, given its top directory or the parent of that directory."""
     with structured_io(directory):
         subdirectories = [path for path in sorted(directory.iterdir()) if path.is_dir() and not path.is_symlink()]
-        # Compare the exact spelling, also on systems that ignore case.
-        tops = [
-            top for top in (directory, *subdirectories) if MANIFEST in [path.name for path in sorted(top.iterdir())]
-        ]
-        root = _the_only_top(tops, directory)
+        tops = [top for top in (directory, *subdirectories) if _has_manifest(top)]
+        root = _require_single_top(tops, directory)
         files = {}
         for path in sorted(root.rglob("*")):
             if path.is_symlink() or not (path.is_dir() or path.is_file()):
@@ -115,6 +120,11 @@ def unpacked(directory: Path) -> ArchiveFiles:
     return ArchiveFiles(f"{root}/", files)
 
 
+def _has_manifest(directory: Path) -> bool:
+    # On a case-insensitive file system, `exists` would also match a bundle's `manifest.json`.
+    return MANIFEST in sorted(path.name for path in directory.iterdir())
+
+
 def _read(file: Path) -> bytes:
     with structured_io(file):
         return read_regular(file)
@@ -122,25 +132,25 @@ def _read(file: Path) -> bytes:
 
 def packed(archive: Path) -> ArchiveFiles:
     """Return the files of a gzip tar archive with one top directory."""
-    files = _compressed_files(archive)
+    files = _load_members(archive)
     tops = [
         path.removesuffix(MANIFEST) for path in files if path.count("/") <= 1 and path.rpartition("/")[2] == MANIFEST
     ]
-    top = _the_only_top(tops, archive)
+    top = _require_single_top(tops, archive)
     inside = sorted(path for path in files if path.startswith(top))
     return ArchiveFiles(
         f"{archive}:", {path.removeprefix(top): partial(zlib.decompress, files[path]) for path in inside}
     )
 
 
-def _the_only_top(tops: list[_Top], where: Path) -> _Top:
+def _require_single_top(tops: list[_Top], where: Path) -> _Top:
     if len(tops) != 1:
         amount = "no" if not tops else "more than one"
         raise InputError(file=str(where), field=MANIFEST, rule=f"{amount} top directory holds {MANIFEST}")
     return tops[0]
 
 
-class _Header(tarfile.TarInfo):
+class _StrictHeader(tarfile.TarInfo):
     """A tar header. A broken or missing header is an error here, whereas `tarfile` treats it as the end of the archive."""
 
     @classmethod
@@ -159,87 +169,99 @@ class _Header(tarfile.TarInfo):
             raise tarfile.ReadError(str(error)) from None
 
 
-class _Bounded:
-    """Limits reads from a stream: to the maximum size of an archive in total, and to `allowance` bytes until that is set again."""
+class _BoundedReader:
+    """Protects against decompression bombs by limiting how much can be read from a stream.
+
+    The total is always limited. The caller also resets `allowance`, the limit for the next part of
+    the stream. It is small before a tar header, which `tarfile` would load whatever its size.
+    """
 
     def __init__(self, stream: gzip.GzipFile, archive: Path) -> None:
-        self._stream, self._archive, self._left = stream, archive, LONGEST_ARCHIVE
-        self.allowance = _LONGEST_HEADERS
+        self._stream = stream
+        self._archive = archive
+        self._remaining_bytes = LONGEST_ARCHIVE
+        self.allowance = _MAX_HEADER_BYTES
 
     def read(self, size: int) -> bytes:
         """Read up to `size` bytes."""
         data = self._stream.read(size)
-        self._left -= len(data)
+        self._remaining_bytes -= len(data)
         self.allowance -= len(data)
-        if self._left < 0:
-            raise _too_large(self._archive)
+        if self._remaining_bytes < 0:
+            raise _too_large_error(self._archive)
         if self.allowance < 0:
-            raise InputError(file=str(self._archive), field="(headers)", rule=f"longer than {_LONGEST_HEADERS} bytes")
+            raise InputError(file=str(self._archive), field="(headers)", rule=f"longer than {_MAX_HEADER_BYTES} bytes")
         return data
 
 
-def _compressed_files(archive: Path) -> dict[str, bytes]:
+def _load_members(archive: Path) -> dict[str, bytes]:
     """Return the regular files of an archive by path. Each one is compressed, to save memory.
 
     Raises:
-        InputError: If it is not a gzip tar, if it is cut short, or if it contains an entry that no archive of a run contains.
+        InputError: If the archive is corrupt, truncated or too large, or has a forbidden entry.
     """
     files: dict[str, bytes] = {}
     size = 0
-    with _structured(archive), gzip.open(archive) as zipped:
+    with _convert_read_errors(archive), gzip.open(archive) as zipped:
         assert isinstance(zipped, gzip.GzipFile)
-        bounded = _Bounded(zipped, archive)
-        with tarfile.open(fileobj=bounded, mode="r|", tarinfo=_Header) as tar:  # type: ignore[call-overload]  # only read() is used
+        bounded = _BoundedReader(zipped, archive)
+        with tarfile.open(fileobj=bounded, mode="r|", tarinfo=_StrictHeader) as tar:  # type: ignore[call-overload]  # only read() is used
             while (member := tar.next()) is not None:
                 tar.members.clear()  # `tarfile` would keep all headers in memory
                 path = _checked_name(member, archive)
                 size += member.size
                 if size > LONGEST_ARCHIVE:
-                    raise _too_large(archive)
+                    raise _too_large_error(archive)
                 if not member.isdir():
-                    if path in files:
-                        raise _refused(archive, member.name, "(name)", "stands in the archive twice")
-                    if len(files) == MAX_FILES:
-                        rule = f"more than {MAX_FILES} files in one archive"
-                        raise InputError(file=str(archive), field="(files)", rule=rule)
+                    _check_can_add(files, path, member, archive)
                     bounded.allowance = LONGEST_ARCHIVE
                     content = tar.extractfile(member)
                     assert content is not None, "a regular file has content"
-                    files[path] = zlib.compress(content.read(), _FASTEST)
-                bounded.allowance = _LONGEST_HEADERS
+                    files[path] = zlib.compress(content.read(), _FASTEST_COMPRESSION)
+                bounded.allowance = _MAX_HEADER_BYTES
         bounded.allowance = LONGEST_ARCHIVE
-        while bounded.read(1 << 20):  # read to the end, because the checksum is there
+        while bounded.read(_CHUNK_BYTES):  # gzip verifies its checksum only at the end
             pass
     return files
 
 
+def _check_can_add(paths: Collection[str], path: str, member: tarfile.TarInfo, archive: Path) -> None:
+    if path in paths:
+        raise _member_error(archive, member.name, "(name)", "stands in the archive twice")
+    if len(paths) == MAX_FILES:
+        raise InputError(file=str(archive), field="(files)", rule=f"more than {MAX_FILES} files in one archive")
+
+
 def _checked_name(member: tarfile.TarInfo, archive: Path) -> str:
+    """Validate a member's name, type and size, and return its normalised path."""
     parts = member.name.split("/")
     if not all(map(str.isprintable, parts)):
-        raise _refused(archive, repr(member.name), "(name)", "a name is printable text")
+        raise _member_error(archive, repr(member.name), "(name)", "a name is printable text")
     if member.name.startswith("/") or "\\" in member.name or ".." in parts:
-        raise _refused(archive, member.name, "(name)", "leads out of the archive")
+        raise _member_error(archive, member.name, "(name)", "leads out of the archive")
     if not (member.isdir() or member.isreg()):
-        raise _refused(archive, member.name, "(type)", _WRONG_TYPE)
+        raise _member_error(archive, member.name, "(type)", _WRONG_TYPE)
     if member.size > MAX_FILE_BYTES:
-        raise _refused(archive, member.name, "(size)", f"longer than {MAX_FILE_BYTES} bytes")
+        raise _member_error(archive, member.name, "(size)", f"longer than {MAX_FILE_BYTES} bytes")
     return "/".join(part for part in parts if part not in ("", "."))
 
 
 @contextmanager
-def _structured(archive: Path) -> Iterator[None]:
+def _convert_read_errors(archive: Path) -> Iterator[None]:
     with structured_io(archive):
         try:
             yield
-        except _BROKEN as error:
-            text = f"{error}" if f"{error}".isprintable() and f"{error}" else type(error).__name__
+        except _CORRUPTION_ERRORS as error:
+            text = str(error)
+            if not text or not text.isprintable():
+                text = type(error).__name__
             raise InputError(file=str(archive), field="(root)", rule=f"not a whole gzip tar: {text}") from None
 
 
-def _refused(archive: Path, member: str, field: str, rule: str) -> InputError:
+def _member_error(archive: Path, member: str, field: str, rule: str) -> InputError:
     return InputError(file=f"{archive}:{member}", field=field, rule=rule)
 
 
-def _too_large(archive: Path) -> InputError:
+def _too_large_error(archive: Path) -> InputError:
     rule = f"longer than {LONGEST_ARCHIVE} bytes; unpack it and name the directory"
     return InputError(file=str(archive), field="(size)", rule=rule)

@@ -1,4 +1,12 @@
-"""The parts of a run in production's format."""
+"""The value types of a run in the format of the real SWIM deployment ("production").
+
+Both `archive.Archive` and `from_bundle.Simulated` return these types. Nodes are identified by their
+*label*, which is the name of their directory in an archive.
+
+Production's format has less detail than a simharness bundle. `Exact` and `ExactTime` carry the
+missing values, so that an exported bundle can be read back. They are saved as JSON arrays, so the
+order of their fields is part of the file format.
+"""
 
 from typing import Annotated, Any, NamedTuple
 
@@ -17,11 +25,13 @@ class CaptureFacts(NamedTuple):
 
 
 class Exact(NamedTuple):
-    """Data that production's event records have no field for: the time in ns, the line in `events.ndjson`, the kind tag."""
+    """The details of a bundle's event that production's record has no fields for."""
 
     virtual_time_ns: _Count
     line: _Count
+    """The event's line in the bundle's `events.ndjson`."""
     kind_tag: str
+    """The source of the event, such as `swim`, `relay` or `engine`."""
 
 
 class NodeEvent(NamedTuple):
@@ -34,7 +44,7 @@ class NodeEvent(NamedTuple):
 
 
 class ExactTime(NamedTuple):
-    """Data that production's snapshots have no field for: the time in ns, and the kind tag."""
+    """The details of a bundle's snapshot that production's snapshot has no fields for."""
 
     virtual_time_ns: _Count
     kind_tag: str

@@ -1,7 +1,10 @@
-"""Derives production's records of its connection cache from the sends, dials and cache changes of a simulation.
+"""Reconstruct the connection-cache records that the real SWIM deployment ("production") would write.
 
-Production writes one record per send. The simulator writes one per change of state. An export contains both, so that the counts can
-be compared.
+Production records a cache hit or miss for every send, whereas the simulator records only changes in
+a connection's state. `from_bundle` inserts the missing records, so that the counts are comparable.
+
+A *dial* is an attempt to open a connection. A connection's *generation* is the number of dials on
+its link so far. The *emitter* is the node that recorded an event.
 """
 
 from collections import Counter
@@ -10,11 +13,11 @@ from typing import Any
 from simharness.simulator.bundle.reader import EventLine
 from simharness.systems.swim.production_format.node_names import NodeNames
 
-_COOLED = ("idle_cooled", "invalidated")
+_CLOSING_TRANSITIONS = ("idle_cooled", "invalidated")
 
 
 class ConnectionTracker:
-    """Follows the connections of a run.
+    """Derives cache records. Call `derive_record` for every event of a run, in order.
 
     Args:
         hops: The relay between two hosts. Pairs without a relay are connected directly.
@@ -22,37 +25,53 @@ class ConnectionTracker:
     """
 
     def __init__(self, hops: dict[tuple[str, str], str], names: NodeNames) -> None:
-        self._hops, self._names = hops, names
+        self._hops = hops
+        self._names = names
         self._dials = Counter[tuple[str, str]]()
 
-    def before(
+    def derive_record(
         self, emitter: str, line: EventLine, payload: dict[str, Any], following: EventLine | None
     ) -> dict[str, Any] | None:
-        """Return the record that production would have written before this one, or None.
+        """Return the cache record that production would have written just before an event, if any.
 
-        Before a send, it is `ConnectionCacheMiss` if the send dials (the next line tells), else `ConnectionCacheHit`. There is none
-        if the network refused the send immediately. Before a change to cold, it is `ConnectionCacheInvalidated`. The generation of
-        a connection is the number of dials on its edge.
+        Args:
+            emitter: The node that recorded the event.
+            line: The event, as simharness recorded it.
+            payload: The same event in production's format.
+            following: The next event. After a send, it shows whether a dial was needed.
         """
         event = line.event
         if payload["type"] == "MessageSent":
-            return self._send(emitter, event["peer"], payload["peer"], next_of(line, following))
+            return self._lookup_record(emitter, event["peer"], payload["peer"], next_of(line, following))
         if payload["type"] == "DialStarted":
             self._dials[emitter, event["to"]] += 1
-        elif event.get("kind") == "CacheStateChange" and event.get("transition") in _COOLED:
-            to = event.get("to")
-            peer = self._names.id_of(to) if type(to) is str and event.get("from") == emitter else None
-            if type(to) is str and peer is not None:
-                lost = {"type": "ConnectionCacheInvalidated", "peer": peer}
-                return lost | {"generation": self._generation(emitter, to), "reason": "connection-closed"}
+        elif event.get("kind") == "CacheStateChange" and event.get("transition") in _CLOSING_TRANSITIONS:
+            return self._invalidation_record(emitter, event)
         return None
 
-    def _send(self, emitter: str, to: str, peer: list[int], following: dict[str, Any]) -> dict[str, Any] | None:
+    def _invalidation_record(self, emitter: str, event: dict[str, Any]) -> dict[str, Any] | None:
+        to = event.get("to")
+        if type(to) is not str or event.get("from") != emitter:
+            return None
+        peer = self._names.id_of(to)
+        if peer is None:
+            return None
+        return {
+            "type": "ConnectionCacheInvalidated",
+            "peer": peer,
+            "generation": self._generation(emitter, to),
+            "reason": "connection-closed",
+        }
+
+    def _lookup_record(
+        self, emitter: str, to: str, peer: list[int], following: dict[str, Any]
+    ) -> dict[str, Any] | None:
         if following.get("kind") == "DialStart":
             return {"type": "ConnectionCacheMiss", "peer": peer}
         if following.get("kind") == "DropOnSend" and following.get("reason") != "lossy":
-            return None
-        generation = self._generation(emitter, self._hops.get((emitter, to), to))
+            return None  # The network refused the send. A randomly lost message still counts as a hit.
+        first_hop = self._hops.get((emitter, to), to)
+        generation = self._generation(emitter, first_hop)
         return {"type": "ConnectionCacheHit", "peer": peer, "generation": generation}
 
     def _generation(self, emitter: str, hop: str) -> int:
@@ -60,7 +79,7 @@ class ConnectionTracker:
 
 
 def next_of(line: EventLine, following: EventLine | None) -> dict[str, Any]:
-    """Return the event of the next line if the same host wrote it at the same time, else an empty one."""
+    """Return the following event if the same host recorded it at the same instant, or else `{}`."""
     if following is None or (following.virtual_time_ns, following.host_id) != (line.virtual_time_ns, line.host_id):
         return {}
     return following.event

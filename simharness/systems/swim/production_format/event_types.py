@@ -1,7 +1,11 @@
-"""The types of production's event records, their fields, and the names of the same fields in events of a bundle.
+"""The schema of the event records that the real SWIM deployment ("production") writes.
 
-A record is one flat object: an envelope (`node_id`, `monotonic_seq`, `wall_ms`, `type`) and the fields of its type. Node ids are
-arrays of 32 bytes. Production has a fixed set of types; other events use the type `Custom`.
+A record is one flat JSON object, made of the `ENVELOPE` fields and the fields of its type (the
+*payload*). Node ids are arrays of 32 bytes. Production has a fixed set of types, and uses `Custom`
+for everything else.
+
+`TYPES` is the only table to edit when a type changes. The validators are derived from it, and so is
+`SHARED`, which `event_translation` uses to convert between records and simharness events.
 """
 
 from collections.abc import Mapping
@@ -30,15 +34,15 @@ _Outcome = (
 )
 
 _PROBE: Final = {"target": NodeBytes, "sequence": _U64, "kind": str}
-_SIZED: Final = {"peer": NodeBytes, "kind": str, "size": _U32}
+_MESSAGE: Final = {"peer": NodeBytes, "kind": str, "size": _U32}
 _SUBPROCESS: Final = {"label": str, "pid": _U64, "command": str}
 
 ENVELOPE: Final[Mapping[str, Any]] = {"node_id": NodeBytes, "monotonic_seq": _U64, "wall_ms": _U64, "type": str}
 
 TYPES: Final[Mapping[str, Mapping[str, Any]]] = {
     "SwimTransition": {"peer": NodeBytes, "from": _State, "to": _State, "reason": str},
-    "MessageSent": _SIZED,
-    "MessageReceived": _SIZED,
+    "MessageSent": _MESSAGE,
+    "MessageReceived": _MESSAGE,
     "ConnectionCacheHit": {"peer": NodeBytes, "generation": _U64},
     "ConnectionCacheMiss": {"peer": NodeBytes},
     "ConnectionCacheInvalidated": {"peer": NodeBytes, "generation": _U64, "reason": str},
@@ -81,55 +85,59 @@ TYPES: Final[Mapping[str, Mapping[str, Any]]] = {
 """Type -> its fields, in order. A field that may be null may also be missing."""
 
 
-def _struct(name: str, fields: Mapping[str, Any]) -> type[msgspec.Struct]:
+def _define_validator(name: str, fields: Mapping[str, Any]) -> type[msgspec.Struct]:
     """Return a type that accepts the records with these fields. It ignores other fields."""
-    optional = [field for field, form in fields.items() if form is Any or NoneType in get_args(form)]
-    declared = [(field, form, None) if field in optional else (field, form) for field, form in fields.items()]
+    optional = [field for field, schema in fields.items() if schema is Any or NoneType in get_args(schema)]
+    declared = [(field, schema, None) if field in optional else (field, schema) for field, schema in fields.items()]
     return msgspec.defstruct(name, declared, kw_only=True)
 
 
-_ENVELOPE: Final = _struct("Envelope", ENVELOPE)
-_PAYLOADS: Final = {name: _struct(name, fields) for name, fields in TYPES.items()}
+_ENVELOPE_VALIDATOR: Final = _define_validator("Envelope", ENVELOPE)
+_PAYLOAD_VALIDATORS: Final = {name: _define_validator(name, fields) for name, fields in TYPES.items()}
 
 
 class SharedField(NamedTuple):
     """A field that exists in both formats."""
 
-    ours: str
-    theirs: str
+    event_name: str
+    """The field's name in a simharness event."""
+    record_name: str
     is_node: bool
+    """Whether the value is a node: a name in an event, but an id in a record."""
 
 
-def _ours(kind: str, field: str) -> str:
-    """Return the name in a bundle of a production field. In a bundle, `kind` is the type itself."""
-    if field != "kind":
-        return field
-    return "message_kind" if kind.startswith("Message") else "probe_kind"
+def _shared_fields(type_name: str) -> tuple[SharedField, ...]:
+    fields = []
+    for record_name, schema in TYPES[type_name].items():
+        event_name = record_name
+        if record_name == "kind":
+            # A simharness event already uses `kind` for its type.
+            event_name = "message_kind" if type_name.startswith("Message") else "probe_kind"
+        fields.append(SharedField(event_name, record_name, is_node=schema in (NodeBytes, NodeBytes | None)))
+    return tuple(fields)
 
+
+_TRANSLATED_BY_HAND: Final = (CUSTOM, "DialStarted", "DialOutcome", "ConnectionCacheInvalidated")
 
 SHARED: Final[Mapping[str, tuple[SharedField, ...]]] = {
-    name: tuple(
-        SharedField(_ours(name, field), field, form in (NodeBytes, NodeBytes | None)) for field, form in fields.items()
-    )
-    for name, fields in TYPES.items()
-    if name not in (CUSTOM, "DialStarted", "DialOutcome", "ConnectionCacheInvalidated")
+    name: _shared_fields(name) for name in TYPES if name not in _TRANSLATED_BY_HAND
 }
-"""The types that also exist in a bundle, with their fields. Three types on connections differ there (`event_translation`)."""
+"""The types that can be translated field by field."""
 
 
 def payload_fault(payload: Any) -> tuple[str, str] | None:
-    """Return the first mistake in the fields of a record's type as (field, rule), or None. Unknown types are allowed."""
-    return _fault(payload, _PAYLOADS.get(payload["type"], msgspec.Struct))
+    """Return (field, broken rule) for a payload's first error, or None. Unknown types are valid."""
+    return _validate(payload, _PAYLOAD_VALIDATORS.get(payload["type"], msgspec.Struct))
 
 
 def record_fault(record: Any) -> tuple[str, str] | None:
-    """Return the first mistake of an event record as (field, rule), or None. Unknown types and unknown fields are allowed."""
-    return _fault(record, _ENVELOPE) or payload_fault(record)
+    """Like `payload_fault`, but check the envelope too. Unknown fields are allowed."""
+    return _validate(record, _ENVELOPE_VALIDATOR) or payload_fault(record)
 
 
-def _fault(value: Any, form: type[msgspec.Struct]) -> tuple[str, str] | None:
+def _validate(value: Any, schema: type[msgspec.Struct]) -> tuple[str, str] | None:
     try:
-        msgspec.convert(value, form)
+        msgspec.convert(value, schema)
     except msgspec.ValidationError as error:
         return files.fault_of(error)
     return None

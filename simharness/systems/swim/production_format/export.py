@@ -1,7 +1,11 @@
-"""Writes a run as an archive of production's collector. The same run always gives the same bytes.
+"""Convert a simharness bundle into an archive like those of the real SWIM deployment ("production").
 
-The files are written to a hidden directory beside the archive and packed there. The result is then renamed, so that the archive is
-never incomplete.
+This implements `simharness swim export`. `from_bundle.Simulated` translates the events and
+snapshots, and this module writes them in the layout that `archive_files` describes. The *exact*
+files keep the details that production's format has no fields for, such as nanosecond times.
+
+The same bundle always gives the same bytes. The archive is built in a temporary directory and then
+renamed, so it is never seen half-written.
 """
 
 import gzip
@@ -27,24 +31,26 @@ from simharness.systems.swim.production_format.event_types import CUSTOM
 from simharness.systems.swim.production_format.from_bundle import SUBSTITUTIONS, Simulated
 from simharness.systems.swim.production_format.node_names import Node, is_label
 
-_BATCH: Final = 256
-"""Number of records per event file."""
+_RECORDS_PER_FILE: Final = 256
 
 _TREE: Final = "tree"
 _PACKED: Final = "archive.tar.gz"
-_GZIP: Final = b"\x1f\x8b"
-_LEVEL: Final = 6
+_GZIP_MAGIC: Final = b"\x1f\x8b"
+_COMPRESSION_LEVEL: Final = 6
 
 
 class Exported(NamedTuple):
-    """The result of an export. A record is typed, `Custom`, or derived from others."""
+    """Where an archive was written, and how much it contains."""
 
     archive: Path
     sha256: str
     nodes: int
     typed: int
+    """Events that have their own record type in production."""
     custom: int
+    """Events that had to be wrapped in a `Custom` record."""
     derived: int
+    """Records that were added because production would have written them."""
     snapshots: int
     substitutions: tuple[str, ...]
 
@@ -57,7 +63,7 @@ def export(capture: Simulated, final: Path) -> Exported:
             write.
     """
     with structured_io(final):
-        check_output_file(final, lambda data: data.startswith(_GZIP), by="export")
+        check_output_file(final, lambda data: data.startswith(_GZIP_MAGIC), by="export")
         with temporary_directory(final) as temporary:
             writer = _TreeWriter(capture, temporary.joinpath(_TREE))
             writer.write()
@@ -77,25 +83,32 @@ def export(capture: Simulated, final: Path) -> Exported:
 
 
 def substitutions(capture: Simulated) -> tuple[str, ...]:
-    """Return the substitutions for the manifest of an export: those of the bundle, then those of the format (§9.5)."""
+    """Return the notes that list where a stand-in replaces a value that only production has."""
     return (*capture.bundle.manifest["substitutions"], *SUBSTITUTIONS)
 
 
 class _Pending:
-    """The records of one node that are not written yet, and the number of those that are."""
+    """One node's buffered output, already encoded as JSON."""
 
     def __init__(self) -> None:
         self.records: list[bytes] = []
         self.exact: list[bytes] = []
+        """One entry for each of `records`. Both lists are flushed together."""
         self.batches = 0
+        """The number of event files written so far."""
         self.times: list[bytes] = []
+        """The exact time of every snapshot so far. These go into a single file at the end."""
 
 
 class _TreeWriter:
-    """Writes the files of a run. It keeps at most one batch per node in memory."""
+    """Writes the unpacked archive, buffering at most one file of events per node.
+
+    Call `write` once. Afterwards, `counts` holds the totals for `Exported`.
+    """
 
     def __init__(self, capture: Simulated, root: Path) -> None:
-        self._capture, self._root = capture, root
+        self._capture = capture
+        self._root = root
         self._pending = {node.label: _Pending() for node in capture.nodes}
         self.counts = Counter[str]()
 
@@ -103,33 +116,33 @@ class _TreeWriter:
         """Write all files."""
         self._root.mkdir()
         for node in self._capture.nodes:
-            self._node(node)
+            self._create_node_directory(node)
         for event in self._capture.events():
-            self._event(event)
+            self._add_event(event)
         for snapshot in self._capture.snapshots():
-            self._snapshot(snapshot)
+            self._write_snapshot(snapshot)
         for label, pending in self._pending.items():
             self._flush(label, pending)
-            self._put(label, EXACT, EXACT_SNAPSHOTS, data=_array(pending.times))
+            self._write_file(label, EXACT, EXACT_SNAPSHOTS, data=_json_array(pending.times))
         self._root.joinpath(MANIFEST).write_bytes(pretty(self._manifest()))
 
-    def _node(self, node: Node) -> None:
+    def _create_node_directory(self, node: Node) -> None:
         assert is_label(node.label), node.label  # labels become directory names
         for directory in (EVENTS, SNAPSHOTS, EXACT):
             self._root.joinpath(node.label, directory).mkdir(parents=True)
-        self._put(node.label, BOOT, data=pretty(node.identity))
+        self._write_file(node.label, BOOT, data=pretty(node.identity))
         if node.finalize_recorded:
-            self._put(node.label, FINALIZE, data=pretty(node.finalize))
+            self._write_file(node.label, FINALIZE, data=pretty(node.finalize))
 
-    def _event(self, event: NodeEvent) -> None:
+    def _add_event(self, event: NodeEvent) -> None:
         pending = self._pending[event.label]
         pending.records.append(compact(event.record))
-        pending.exact.append(_row(event.exact))
+        pending.exact.append(_encode_exact(event.exact))
         if event.exact is None:
             self.counts["derived"] += 1
         else:
             self.counts["custom" if event.record["type"] == CUSTOM else "typed"] += 1
-        if len(pending.records) == _BATCH:
+        if len(pending.records) == _RECORDS_PER_FILE:
             self._flush(event.label, pending)
 
     def _flush(self, label: str, pending: _Pending) -> None:
@@ -137,25 +150,26 @@ class _TreeWriter:
             return
         pending.batches += 1
         name = f"events-{pending.batches:06}.json"
-        self._put(label, EVENTS, name, data=_array(pending.records))
-        self._put(label, EXACT, name, data=_array(pending.exact))
+        self._write_file(label, EVENTS, name, data=_json_array(pending.records))
+        self._write_file(label, EXACT, name, data=_json_array(pending.exact))
         pending.records.clear()
         pending.exact.clear()
 
-    def _snapshot(self, snapshot: NodeSnapshot) -> None:
+    def _write_snapshot(self, snapshot: NodeSnapshot) -> None:
         self.counts["snapshots"] += 1
         times = self._pending[snapshot.label].times
-        times.append(_row(snapshot.exact))
+        times.append(_encode_exact(snapshot.exact))
         name = f"snapshot-{len(times):06}.json"
-        self._put(snapshot.label, SNAPSHOTS, name, data=pretty(snapshot.document))
+        self._write_file(snapshot.label, SNAPSHOTS, name, data=pretty(snapshot.document))
 
-    def _put(self, *path: str, data: bytes) -> None:
+    def _write_file(self, *path: str, data: bytes) -> None:
         self._root.joinpath(*path).write_bytes(data)
 
     def _manifest(self) -> dict[str, Any]:
         """Return the manifest: production's fields, then the origin of the run and its substitutions."""
-        facts, source = self._capture.facts, self._capture.bundle.manifest
-        stated = (
+        facts = self._capture.facts
+        source = self._capture.bundle.manifest
+        copied_fields = (
             "simulator_version",
             "scenario_path",
             "scenario_sha256",
@@ -169,15 +183,15 @@ class _TreeWriter:
             "run_start_collector_ms": facts.start_ms,
             "run_end_collector_ms": facts.end_ms,
             "finalize_received": facts.finalize_received,
-            "nodes": [self._listed(node) for node in self._capture.nodes],
+            "nodes": [self._manifest_entry(node) for node in self._capture.nodes],
             "simulated": {
-                **{name: value for name, value in source.items() if name in stated},
+                **{name: value for name, value in source.items() if name in copied_fields},
                 "events_ndjson_sha256": source["events_ndjson_sha256"],
             },
             "substitutions": substitutions(self._capture),
         }
 
-    def _listed(self, node: Node) -> dict[str, Any]:
+    def _manifest_entry(self, node: Node) -> dict[str, Any]:
         pending = self._pending[node.label]
         return {
             "node_id_hex": (node.node_id or b"").hex(),
@@ -191,11 +205,11 @@ class _TreeWriter:
         }
 
 
-def _row(exact: Exact | ExactTime | None) -> bytes:
+def _encode_exact(exact: Exact | ExactTime | None) -> bytes:
     return compact(None if exact is None else [*exact])
 
 
-def _array(items: list[bytes]) -> bytes:
+def _json_array(items: list[bytes]) -> bytes:
     return b"[" + b",\n".join(items) + b"]"
 
 
@@ -210,16 +224,16 @@ def _pack(tree: Path, run_id: str, nodes: tuple[Node, ...], packed: Path) -> str
         paths += [directory, *sorted(directory.rglob("*"))]
     with (
         packed.open("wb") as file,
-        gzip.GzipFile(filename="", mode="wb", compresslevel=_LEVEL, fileobj=file, mtime=0) as zipped,
+        gzip.GzipFile(filename="", mode="wb", compresslevel=_COMPRESSION_LEVEL, fileobj=file, mtime=0) as zipped,
         tarfile.open(fileobj=zipped, mode="w", format=tarfile.USTAR_FORMAT) as tar,
     ):
-        tar.addfile(_entry(run_id, tarfile.DIRTYPE, 0o755))
+        tar.addfile(_tar_entry(run_id, tarfile.DIRTYPE, 0o755))
         for path in paths:
             name = f"{run_id}/{path.relative_to(tree).as_posix()}"
             if path.is_dir():
-                tar.addfile(_entry(name, tarfile.DIRTYPE, 0o755))
+                tar.addfile(_tar_entry(name, tarfile.DIRTYPE, 0o755))
                 continue
-            entry = _entry(name, tarfile.REGTYPE, 0o644)
+            entry = _tar_entry(name, tarfile.REGTYPE, 0o644)
             entry.size = path.stat().st_size
             with path.open("rb") as content:
                 tar.addfile(entry, content)
@@ -227,7 +241,8 @@ def _pack(tree: Path, run_id: str, nodes: tuple[Node, ...], packed: Path) -> str
         return hashlib.file_digest(written, "sha256").hexdigest()
 
 
-def _entry(name: str, kind: bytes, mode: int) -> tarfile.TarInfo:
+def _tar_entry(name: str, kind: bytes, mode: int) -> tarfile.TarInfo:
     entry = tarfile.TarInfo(name)  # the defaults are owner 0 without a name, and time 0
-    entry.type, entry.mode = kind, mode
+    entry.type = kind
+    entry.mode = mode
     return entry

@@ -1,4 +1,13 @@
-"""Presents a bundle of a simulated or live run in production's format (§9.5)."""
+"""Present a simharness bundle as if the real SWIM deployment ("production") had recorded it.
+
+A *bundle* is the output directory of a simulated or live run. `Simulated` gives it the same
+interface as `archive.Archive`, so that summaries and calibration work on both, and `export` can
+write it out (specification §9.5).
+
+In production, every record belongs to a node. A bundle also has events from relays and from the
+simulation engine, so those get *synthetic* nodes. Each node has a name (its id in the scenario) and
+a *label* (its directory in an archive).
+"""
 
 import re
 import tomllib
@@ -34,14 +43,18 @@ SUBSTITUTIONS: Final = (
 )
 """Replacements for inputs that only production has (§9.5). The bundle's own manifest lists further ones."""
 
-_NO_NAME: Final = re.compile(r"[^A-Za-z0-9._-]")
-_NAME_CHARS: Final = 64
-_NUMBERED: Final = re.compile(r".*?([0-9]{1,9})")
+_ENGINE_NAME: Final = ""
+_UNSAFE_CHARACTER: Final = re.compile(r"[^A-Za-z0-9._-]")
+_MAX_NAME_LENGTH: Final = 64
+_TRAILING_NUMBER: Final = re.compile(r".*?([0-9]{1,9})")
 _Item = TypeVar("_Item", NodeEvent, NodeSnapshot)
 
 
 class Simulated:
-    """A bundle as a run in production's format. Each call of an iterating method starts again from the beginning.
+    """A bundle, viewed in production's format.
+
+    The constructor scans the bundle to find its nodes, and no field changes afterwards. Each
+    iteration reads and translates the bundle again.
 
     Args:
         bundle: The bundle. Its hashes are not checked here.
@@ -52,31 +65,30 @@ class Simulated:
 
     def __init__(self, bundle: Bundle) -> None:
         self.bundle = bundle
-        scenario = _scenario(bundle)
-        self._hosts = {peer["id"]: peer.get("kind") for peer in _declared(bundle, scenario, "peers")}
-        """Every declared peer in scenario order, then other hosts with records. Each one has its kind."""
-        relays = [relay["id"] for relay in _declared(bundle, scenario, "relays")]
-        self._relays = dict.fromkeys(relay for relay in relays if relay not in self._hosts)
-        self._endings: dict[str, str] = {}
+        scenario = _parse_scenario(bundle)
+        self._host_kinds = {peer["id"]: peer.get("kind") for peer in _declared_entries(bundle, scenario, "peers")}
+        """Host -> its kind. The declared peers come first, then any other hosts with records."""
+        relays = [relay["id"] for relay in _declared_entries(bundle, scenario, "relays")]
+        self._relays = dict.fromkeys(relay for relay in relays if relay not in self._host_kinds)
+        self._exit_reasons: dict[str, str] = {}
         """The exit reason of each process that ended by itself, by host."""
-        self._dead: dict[str, bool] = {}
-        """The peers that were killed, and whether they have not returned."""
+        self._is_dead: dict[str, bool] = {}
+        """For each peer that was killed, whether it was still down at the end of the run."""
         self._hops: dict[tuple[str, str], str] = {}
         """The relay between two hosts, for pairs whose events name one."""
         has_engine = self._read_participants()
-        name = scenario.get("name")
-        text = _NO_NAME.sub("_", name if type(name) is str else "")[:_NAME_CHARS].lstrip(".")
+
         self.facts: CaptureFacts = CaptureFacts(
-            run_id=f"{text or 'run'}-{bundle.manifest['seed']}",
+            run_id=_make_run_id(scenario.get("name"), bundle.manifest["seed"]),
             start_ms=0,
             end_ms=bundle.manifest["termination"]["at_ns"] // NS_PER_MS,
             finalize_received=bundle.manifest["finalize_received"],
         )
-        stages = _stage_indices([host for host, kind in self._hosts.items() if kind == roles.STAGE])
-        nodes = [self._host(host, stages) for host in self._hosts]
-        nodes += [self._node(relay, node_id(relay), roles.RELAY, synthetic=True) for relay in self._relays]
+        stages = _stage_indices([host for host, kind in self._host_kinds.items() if kind == roles.STAGE])
+        nodes = [self._make_host_node(host, stages) for host in self._host_kinds]
+        nodes += [self._make_node(relay, node_id(relay), roles.RELAY, synthetic=True) for relay in self._relays]
         if has_engine:
-            nodes.append(self._node("", roles.ENGINE_ID, roles.ENGINE, synthetic=True))
+            nodes.append(self._make_node(_ENGINE_NAME, roles.ENGINE_ID, roles.ENGINE, synthetic=True))
         self.nodes: tuple[Node, ...] = labelled(nodes)
         self.names: NodeNames = NodeNames(self.nodes)
         self.unknown_types: Mapping[str, int] = MappingProxyType({})
@@ -84,11 +96,13 @@ class Simulated:
 
     def events(self) -> Iterator[NodeEvent]:
         """Yield the event records by (`wall_ms`, label, `monotonic_seq`), derived ones included."""
-        return _by_label((event for _, event in self._made()), lambda event: event.record["wall_ms"])
+        return _break_ties_by_label(
+            (event for _, event in self._translate_events()), lambda event: event.record["wall_ms"]
+        )
 
     def snapshots(self) -> Iterator[NodeSnapshot]:
         """Yield the snapshots by (`wall_ms`, label, `monotonic_seq`)."""
-        return _by_label(self._snapshots(), lambda snapshot: snapshot.document["wall_ms"])
+        return _break_ties_by_label(self._translate_snapshots(), lambda snapshot: snapshot.document["wall_ms"])
 
     def event_lines(self) -> Iterator[EventLine]:
         """Yield the events of the bundle unchanged."""
@@ -101,72 +115,79 @@ class Simulated:
     # --- nodes -----------------------------------------------------------------------------------------------------
 
     def _read_participants(self) -> bool:
-        """Find the hosts with records, how each one ended, and its relays. Return whether any record belongs to the engine."""
+        """Fill in the hosts, their exits and their relays. Return whether the engine needs a node."""
         has_engine = False
         for line in self.bundle.events():
             event = line.event
             if line.host_id is not None:
-                self._hosts.setdefault(line.host_id, line.kind_tag)
+                self._host_kinds.setdefault(line.host_id, line.kind_tag)
                 if event.get("kind") == "worker_exited" and type(event.get("reason")) is str:
-                    self._endings[line.host_id] = event["reason"]
+                    self._exit_reasons[line.host_id] = event["reason"]
                 continue
             if line.kind_tag == "mutation":
                 self._follow_mutation(event.get("mutation"))
             elif event.get("kind") == "RelayEnqueue":
                 self._hops[str(event.get("from")), str(event.get("to"))] = str(event.get("relay"))
-            has_engine = has_engine or self._emitter(line) == ""
+            if self._emitter_name(line) == _ENGINE_NAME:
+                has_engine = True
         for snapshot in self.bundle.snapshots():
-            self._hosts.setdefault(snapshot.host_id, snapshot.kind_tag)
+            self._host_kinds.setdefault(snapshot.host_id, snapshot.kind_tag)
         return has_engine
 
     def _follow_mutation(self, mutation: Any) -> None:
-        """Follow kills and restarts of peers."""
+        """Track kills and restarts of peers. A mutation is an injected fault or its repair."""
         if not isinstance(mutation, dict) or type(mutation.get("peer")) is not str:
             return
         if mutation.get("kind") == "peer_kill":
-            self._dead[mutation["peer"]] = True
+            self._is_dead[mutation["peer"]] = True
         elif mutation.get("kind") == "peer_resurrect":
-            self._dead[mutation["peer"]] = False
-            self._endings.pop(mutation["peer"], None)
+            self._is_dead[mutation["peer"]] = False
+            self._exit_reasons.pop(mutation["peer"], None)
 
-    def _emitter(self, line: EventLine) -> str:
-        """Return the name of the node that a record belongs to: a host, a relay, or the engine, whose name is empty."""
+    def _emitter_name(self, line: EventLine) -> str:
+        """Return the name of the node that an event belongs to: a host, a relay or the engine."""
         if line.host_id is not None:
             return line.host_id
         for name in (line.event.get("relay"), line.event.get("from")):
             if type(name) is str and name in self._relays:
                 return name
-        return ""
+        return _ENGINE_NAME
 
-    def _host(self, host: str, stages: dict[str, int]) -> Node:
-        index = stages.get(host)
-        node = self._node(host, node_id(host), host if index is None else roles.STAGE, index=index, count=len(stages))
-        ended = self.bundle.manifest["termination"]["reason"]
-        reason = self._endings.get(host, None if ended == "aborted" else ended)
-        if self._dead.get(host) or reason is None:
+    def _make_host_node(self, host: str, stages: dict[str, int]) -> Node:
+        if host in stages:
+            node = self._make_node(host, node_id(host), roles.STAGE, stage_index=stages[host], stage_count=len(stages))
+        else:
+            node = self._make_node(host, node_id(host), role=host)
+
+        # A process gets a finalize record unless it was killed or cut short by an aborted run.
+        run_end_reason = self.bundle.manifest["termination"]["reason"]
+        was_cut_short = run_end_reason == "aborted" and host not in self._exit_reasons
+        if self._is_dead.get(host) or was_cut_short:
             return node
+        reason = self._exit_reasons.get(host, run_end_reason)
         return node._replace(finalize={"exit_reason": reason}, finalize_recorded=True)
 
-    def _node(
+    def _make_node(
         self,
         name: str,
-        key: bytes,
+        id_bytes: bytes,
         role: str,
         *,
         synthetic: bool = False,
-        index: int | None = None,
-        count: int | None = None,
+        stage_index: int | None = None,
+        stage_count: int | None = None,
     ) -> Node:
-        text = key.hex()
+        """Build a node and its boot record. The label stays empty until `labelled` assigns it."""
+        id_hex = id_bytes.hex()
         identity = {
-            "node_id_hex": text,
-            "node_id_short": text[: roles.SHORT],
+            "node_id_hex": id_hex,
+            "node_id_short": id_hex[: roles.SHORT],
             "role": role,
             "run_id": self.facts.run_id,
             "process_start_unix_ms": 0,
             "boot_sequence": 0,
-            "stage_index": index,
-            "stage_count": None if index is None else count,
+            "stage_index": stage_index,
+            "stage_count": stage_count,
             "vastai_contract_id": None,
             "host_ip_public": None,
             "host_country": None,
@@ -178,53 +199,73 @@ class Simulated:
             "iroh_version": None,
             "home_relay_url_at_boot": None,
         }
-        return Node("", key, name, identity, role=role, stage_index=index, synthetic=synthetic)
+        return Node(
+            label="",
+            node_id=id_bytes,
+            name=name,
+            identity=identity,
+            role=role,
+            stage_index=stage_index,
+            synthetic=synthetic,
+        )
 
     # --- records ---------------------------------------------------------------------------------------------------
 
-    def _made(self) -> Iterator[tuple[int, NodeEvent]]:
+    def _translate_events(self) -> Iterator[tuple[int, NodeEvent]]:
         """Yield every record with its virtual time, in the order of the bundle's lines."""
         emitters = {node.name: Emitter(node.name, {}) for node in self.nodes}
         connections = ConnectionTracker(self._hops, self.names)
-        written = Counter[str]()
+        record_counts = Counter[str]()
+
+        def add_envelope(payload: dict[str, Any], node: Node, at_ns: int) -> dict[str, Any]:
+            record_counts[node.label] += 1
+            return {
+                "node_id": list(node.node_id or b""),
+                "monotonic_seq": record_counts[node.label],
+                "wall_ms": at_ns // NS_PER_MS,
+                **payload,
+            }
+
         for line, following in pairwise(chain(self.bundle.events(), (None,))):
-            assert line is not None, "only the last has none after it"
-            at_ns, node = line.virtual_time_ns, self._by_name[self._emitter(line)]
+            assert line is not None, "only `following` can be None"
+            at_ns = line.virtual_time_ns
+            node = self._by_name[self._emitter_name(line)]
             payload = to_production(line.event, emitters[node.name], at_ns, self.names)
-            derived = connections.before(node.name, line, payload, following)
+            derived = connections.derive_record(node.name, line, payload, following)
+            if derived is not None:
+                yield at_ns, NodeEvent(node.label, add_envelope(derived, node, at_ns), exact=None)
             exact = Exact(at_ns, line.line, line.kind_tag)
-            for item, exact_values in ((derived, None), (payload, exact)):
-                if item is not None:
-                    written[node.label] += 1
-                    envelope = {
-                        "node_id": [*(node.node_id or b"")],
-                        "monotonic_seq": written[node.label],
-                        "wall_ms": at_ns // NS_PER_MS,
-                    }
-                    yield at_ns, NodeEvent(node.label, envelope | item, exact_values)
+            yield at_ns, NodeEvent(node.label, add_envelope(payload, node, at_ns), exact)
 
-    def _snapshots(self) -> Iterator[NodeSnapshot]:
-        """Yield every snapshot. Records with the same time count as written before it."""
-        known = {node.label: Reachability() for node in self.nodes}
-        written = Counter[str]()
-        events = self._made()
-        ahead = next(events, None)
+    def _translate_snapshots(self) -> Iterator[NodeSnapshot]:
+        """Yield every snapshot, after replaying the events up to and including its time.
+
+        Production's snapshots summarise a node's records so far, which a bundle's snapshots do not.
+        """
+        reachability = {node.label: Reachability() for node in self.nodes}
+        record_counts = Counter[str]()
+        events = self._translate_events()
+        upcoming = next(events, None)
         for item in self.bundle.snapshots():
-            while ahead is not None and ahead[0] <= item.virtual_time_ns:
-                label, record, _ = ahead[1]
-                known[label].follow(record)
-                written[label] += 1
-                ahead = next(events, None)
+            while upcoming is not None:
+                at_ns, event = upcoming
+                if at_ns > item.virtual_time_ns:
+                    break
+                reachability[event.label].follow(event.record)
+                record_counts[event.label] += 1
+                upcoming = next(events, None)
             node = self._by_name[item.host_id]
-            yield self._snapshot(item, node, known[node.label], written[node.label])
+            yield self._translate_snapshot(item, node, reachability[node.label], record_counts[node.label])
 
-    def _snapshot(self, item: SnapshotFile, node: Node, known: Reachability, written: int) -> NodeSnapshot:
+    def _translate_snapshot(
+        self, item: SnapshotFile, node: Node, reachability: Reachability, record_count: int
+    ) -> NodeSnapshot:
         try:
             state = tier2(item.snapshot)
         except ValueError as error:
             path = f"snapshots/{item.host_id}/{item.number}.json"
             raise self.bundle.malformed(path, "snapshot", str(error)) from None
-        body: dict[str, Any] = {"reachability": known.rows(opinions(state))}
+        body: dict[str, Any] = {"reachability": reachability.rows(opinions(state))}
         if state is not None:
             body["swim"] = state
         document = {
@@ -232,36 +273,44 @@ class Simulated:
             "run_id": self.facts.run_id,
             "snapshot_id": f"{(node.node_id or b'').hex()[: roles.SHORT]}-{item.number}",
             "wall_ms": item.virtual_time_ns // NS_PER_MS,
-            "monotonic_seq": written,
+            "monotonic_seq": record_count,
             "trigger": {"kind": "OnDemand"},
             "body": body,
         }
         return NodeSnapshot(node.label, item.number, document, ExactTime(item.virtual_time_ns, item.kind_tag))
 
 
-def _by_label(items: Iterable[_Item], at_ms: Callable[[_Item], int]) -> Iterator[_Item]:
+def _make_run_id(scenario_name: Any, seed: int) -> str:
+    """Return an id that is safe to use as the name of an archive's top directory."""
+    safe_name = ""
+    if type(scenario_name) is str:
+        safe_name = _UNSAFE_CHARACTER.sub("_", scenario_name)[:_MAX_NAME_LENGTH].lstrip(".")
+    return f"{safe_name or 'run'}-{seed}"
+
+
+def _break_ties_by_label(items: Iterable[_Item], at_ms: Callable[[_Item], int]) -> Iterator[_Item]:
     """Sort items of the same millisecond by label. The input is sorted by time, and the items of one node keep their order."""
-    for _, together in groupby(items, key=at_ms):
-        yield from sorted(together, key=lambda item: item.label)
+    for _, simultaneous in groupby(items, key=at_ms):
+        yield from sorted(simultaneous, key=lambda item: item.label)
 
 
 def _stage_indices(stages: list[str]) -> dict[str, int]:
-    """Number the stages by the numbers at the end of their ids. If these are not distinct, use the declared order."""
-    ends = [_NUMBERED.fullmatch(stage) for stage in stages]
-    numbers = [int(end[1]) for end in ends if end is not None]
+    """Number pipeline stages by the digits that end their ids, or by position if that is ambiguous."""
+    matches = [_TRAILING_NUMBER.fullmatch(stage) for stage in stages]
+    numbers = [int(match[1]) for match in matches if match is not None]
     if len(dict.fromkeys(numbers)) != len(stages):
         numbers = [*range(len(stages))]
     return dict(zip(stages, numbers, strict=True))
 
 
-def _scenario(bundle: Bundle) -> dict[str, Any]:
+def _parse_scenario(bundle: Bundle) -> dict[str, Any]:
     try:
         return tomllib.loads(bundle.scenario_text)
     except (ValueError, RecursionError) as error:
         raise bundle.malformed(SCENARIO, "(root)", f"not TOML: {error}") from None
 
 
-def _declared(bundle: Bundle, scenario: dict[str, Any], table: str) -> list[dict[str, Any]]:
+def _declared_entries(bundle: Bundle, scenario: dict[str, Any], table: str) -> list[dict[str, Any]]:
     entries = scenario.get(table, [])
     if not isinstance(entries, list):
         raise bundle.malformed(SCENARIO, table, "must be an array of tables")

@@ -1,4 +1,10 @@
-"""Reads the manifest and the boot records of an archive. They list the nodes of the run."""
+"""Find out which nodes took part in a run, from an archive of the real SWIM deployment.
+
+`Archive` calls `read_index` before it reads any events. The archive's manifest lists the nodes, and
+each node has a directory named after its *label*. That directory may hold a *boot record*, with the
+node's identity, and a *finalize record*, which says how its process ended. A directory that the
+manifest does not list still counts as a node, and is called an *orphan*.
+"""
 
 from typing import Annotated, Any, NamedTuple
 
@@ -15,7 +21,7 @@ _Label = Annotated[str, msgspec.Meta(pattern=rf"^{LABEL}\Z")]
 
 
 class Identity(msgspec.Struct):
-    """The required fields of an identity."""
+    """The required fields of a boot record. Every snapshot repeats them."""
 
     node_id_hex: HexId
     node_id_short: str
@@ -25,7 +31,7 @@ class Identity(msgspec.Struct):
     boot_sequence: _Count
 
 
-class _Listed(msgspec.Struct):
+class _ManifestNode(msgspec.Struct):
     """A node in the manifest."""
 
     label: _Label
@@ -40,7 +46,7 @@ class _Manifest(msgspec.Struct):
 
     run_id: str
     finalize_received: bool
-    nodes: list[_Listed]
+    nodes: list[_ManifestNode]
     run_start_collector_ms: _Count | None = None
     run_end_collector_ms: _Count | None = None
     simulated: dict[str, Any] | None = None
@@ -67,18 +73,21 @@ def read_index(store: ArchiveFiles) -> Index:
         if entry.label in nodes:
             store.refuse(MANIFEST, f"nodes[{index}].label", f"{entry.label} stands in the manifest twice")
         nodes[entry.label] = Node(
-            entry.label,
-            bytes.fromhex(entry.node_id_hex),
-            entry.label,
-            None,
+            label=entry.label,
+            node_id=bytes.fromhex(entry.node_id_hex),
+            name=entry.label,
+            identity=None,
             role=entry.role,
             stage_index=entry.stage_index,
             finalize_recorded=entry.finalize_recorded,
         )
-    for label in dict.fromkeys(path.partition("/")[0] for path in store.paths if "/" in path):
+
+    directories = dict.fromkeys(path.partition("/")[0] for path in store.paths if "/" in path)
+    for label in directories:
         if not is_label(label):
             store.refuse(label, "(directory)", LABEL_RULE)
-        nodes.setdefault(label, Node(label, None, label, None, orphan=True))
+        nodes.setdefault(label, Node(label=label, node_id=None, name=label, identity=None, orphan=True))
+
     simulated = manifest.simulated is not None
     facts = CaptureFacts(
         run_id=manifest.run_id,
@@ -86,22 +95,28 @@ def read_index(store: ArchiveFiles) -> Index:
         end_ms=manifest.run_end_collector_ms,
         finalize_received=manifest.finalize_received,
     )
-    return Index(facts, tuple(_completed(store, node, simulated=simulated) for node in nodes.values()), simulated)
+    return Index(facts, tuple(_read_node_files(store, node, simulated=simulated) for node in nodes.values()), simulated)
 
 
-def _completed(store: ArchiveFiles, node: Node, *, simulated: bool) -> Node:
-    """Add the data from the node's own files."""
-    boot, finalize = f"{node.label}/{BOOT}", f"{node.label}/{FINALIZE}"
-    if boot in store.paths:
-        identity = store.read_json(boot)
-        store.typed(boot, identity, Identity)
-        key = node.node_id or bytes.fromhex(identity["node_id_hex"])
+def _read_node_files(store: ArchiveFiles, node: Node, *, simulated: bool) -> Node:
+    """Complete a node from its boot and finalize records. The manifest's id and role take precedence."""
+    boot_path = f"{node.label}/{BOOT}"
+    finalize_path = f"{node.label}/{FINALIZE}"
+    if boot_path in store.paths:
+        identity = store.read_json(boot_path)
+        store.typed(boot_path, identity, Identity)
+        id_bytes = node.node_id or bytes.fromhex(identity["node_id_hex"])
         role = node.role or identity["role"]
-        node = node._replace(identity=identity, node_id=key, role=role, name=host_of(identity, key) or node.label)
-    if finalize in store.paths:
-        node = node._replace(finalize=store.read_json(finalize), finalize_recorded=True)
+        node = node._replace(
+            identity=identity, node_id=id_bytes, role=role, name=host_of(identity, id_bytes) or node.label
+        )
+    if finalize_path in store.paths:
+        node = node._replace(finalize=store.read_json(finalize_path), finalize_recorded=True)
     if simulated and node.role in (roles.ENGINE, roles.RELAY):
-        engine = node.node_id == roles.ENGINE_ID
-        hosted = node.role == roles.ENGINE and not engine  # a host may be called "engine"
-        node = node._replace(synthetic=not hosted, name="" if engine else node.name)
+        # An export adds synthetic nodes for its relays and for the simulation engine. The engine is
+        # recognised by its id, because a host that is named "engine" has the same role.
+        if node.node_id == roles.ENGINE_ID:
+            node = node._replace(synthetic=True, name="")
+        elif node.role == roles.RELAY:
+            node = node._replace(synthetic=True)
     return node

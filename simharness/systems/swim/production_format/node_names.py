@@ -1,4 +1,10 @@
-"""Maps between the names of a run's nodes: host id, 32-byte node id, label."""
+"""Convert between the three ways of referring to a node.
+
+- The *name* is the host id that a scenario and its events use.
+- The *node id* is the 32-byte key that the real SWIM deployment ("production") uses, as an array of
+  bytes or in hex. A simulated node's id is the SHA-256 of its name.
+- The *label*, such as `stage-0`, names the node's directory in an archive and appears in reports.
+"""
 
 import hashlib
 import re
@@ -10,10 +16,10 @@ from simharness.simulator.scenario.scenario import is_valid_id
 from simharness.systems.swim.ids import ID_BYTES, node_id
 
 ENGINE: Final = "engine"
-"""Role of the node that holds records without a host or relay, such as mutations."""
+"""The role of the node that owns records without a host or relay, such as injected faults."""
 
 ENGINE_ID: Final = hashlib.sha256(b".engine").digest()
-"""Node id of the engine. No host can have it, because a host id does not start with a dot (ruling L9)."""
+"""The engine's node id. It cannot clash with a host's, because host ids never start with a dot."""
 
 RELAY: Final = "relay"
 STAGE: Final = "stage"
@@ -39,8 +45,9 @@ def is_hex_id(text: Any) -> TypeGuard[str]:
 
 def is_node_id(value: Any) -> TypeGuard[list[int]]:
     """Return whether `value` is a node id as an array of 32 bytes."""
-    bytewise = isinstance(value, list) and all(type(byte) is int and byte in range(256) for byte in value)
-    return bytewise and len(value) == ID_BYTES
+    if not isinstance(value, list) or len(value) != ID_BYTES:
+        return False
+    return all(type(byte) is int and byte in range(256) for byte in value)
 
 
 class Node(NamedTuple):
@@ -48,16 +55,17 @@ class Node(NamedTuple):
 
     label: str
     node_id: bytes | None
-    """None for a directory that neither the manifest nor a boot record explains."""
+    """None if the node is missing from the manifest and has no boot record."""
     name: str
     """The host id, or the label if the host id is unknown. Empty for the engine."""
     identity: dict[str, Any] | None
-    """The boot record."""
+    """The boot record, in which a node describes itself when it starts."""
     role: str | None = None
     stage_index: int | None = None
     synthetic: bool = False
     """Whether the node stands for a simulated relay or for the engine, and not for a process. Its records have no host."""
     finalize: Any = None
+    """The finalize record, which says how the node's process ended."""
     finalize_recorded: bool = False
     orphan: bool = False
     """Whether the manifest does not list the node."""
@@ -67,64 +75,67 @@ class NodeNames:
     """Finds the nodes of a run by id or name. An unknown id gets a name that is derived from the id."""
 
     def __init__(self, nodes: Iterable[Node]) -> None:
-        known = [(node, node.node_id) for node in nodes if node.node_id is not None]
-        self._ids = {node.name: [*key] for node, key in known if node.name}
-        self._names = {key: node.name for node, key in known}
-        self._labels = {key: node.label for node, key in known}
+        identified = [(node, node.node_id) for node in nodes if node.node_id is not None]
+        self._ids = {node.name: [*id_bytes] for node, id_bytes in identified if node.name}
+        self._names = {id_bytes: node.name for node, id_bytes in identified}
+        self._labels = {id_bytes: node.label for node, id_bytes in identified}
 
     def id_of(self, name: str) -> list[int] | None:
-        """Return the id of a node by its name. A name that is an id in hex gives that id. None if the name is unknown."""
-        node = self._ids.get(name)
-        if node is None and is_hex_id(name):
-            key = bytes.fromhex(name)
-            return None if key in self._names else [*key]
-        return node
+        """Return the id that `name_of` maps to this name, or None if there is no such id."""
+        if name in self._ids:
+            return self._ids[name]
+        # `name_of` uses hex only for unknown ids. The hex of a known id would not survive a round trip.
+        if is_hex_id(name) and bytes.fromhex(name) not in self._names:
+            return list(bytes.fromhex(name))
+        return None
 
     def name_of(self, node: Sequence[int]) -> str:
         """Return the host id of a node, or its hex if it is unknown."""
-        key = bytes(node)
-        return self._names.get(key) or key.hex()
+        id_bytes = bytes(node)
+        return self._names.get(id_bytes) or id_bytes.hex()
 
     def label_of(self, node: Sequence[int]) -> str:
         """Return the label of a node, or the first hex digits of an unknown one."""
-        key = bytes(node)
-        return self._labels.get(key) or f"node-{key.hex()[:SHORT]}"
+        id_bytes = bytes(node)
+        return self._labels.get(id_bytes) or f"node-{id_bytes.hex()[:SHORT]}"
 
     def label_of_hex(self, text: Any) -> str:
         """Return the label of the node with this id in hex. Other text is returned unchanged."""
         return self.label_of(bytes.fromhex(text)) if is_hex_id(text) else str(text)
 
 
-def host_of(identity: dict[str, Any] | None, key: bytes | None) -> str | None:
+def host_of(identity: dict[str, Any] | None, id_bytes: bytes | None) -> str | None:
     """Return the `hostname` of a boot record if its SHA-256 is the node's id, else None."""
     hostname = None if identity is None else identity.get("hostname")
-    return hostname if isinstance(hostname, str) and is_valid_id(hostname) and node_id(hostname) == key else None
+    if isinstance(hostname, str) and is_valid_id(hostname) and node_id(hostname) == id_bytes:
+        return hostname
+    return None
 
 
 def labelled(nodes: Sequence[Node]) -> tuple[Node, ...]:
-    """Give every node the same label as the collector would, and sort by label.
+    """Label the nodes as production would, and sort them by label.
 
-    The label is the role, with an index for a stage. Without a boot record, it is the first digits of the id. If two labels are
-    equal, the digits are appended to both.
+    Nodes that would share a label are told apart by the first digits of their ids.
     """
-    wanted = [_label(node) for node in nodes]
-    counts = Counter(wanted)
-    unique = [
-        label if counts[label] == 1 else f"{label}-{_short(node)}" for node, label in zip(nodes, wanted, strict=True)
-    ]
-    named = [node._replace(label=label) for node, label in zip(nodes, unique, strict=True)]
-    return tuple(sorted(named, key=lambda node: node.label))
+    label_counts = Counter(_preferred_label(node) for node in nodes)
+    labelled_nodes = []
+    for node in nodes:
+        label = _preferred_label(node)
+        if label_counts[label] > 1:
+            label += f"-{_short_id(node)}"
+        labelled_nodes.append(node._replace(label=label))
+    return tuple(sorted(labelled_nodes, key=lambda node: node.label))
 
 
-def _label(node: Node) -> str:
+def _preferred_label(node: Node) -> str:
     if node.identity is None or node.role is None:
-        return f"node-{_short(node)}"
+        return f"node-{_short_id(node)}"
     if node.role == STAGE and node.stage_index is not None:
         return f"{STAGE}-{node.stage_index}"
     return node.role
 
 
-def _short(node: Node) -> str:
+def _short_id(node: Node) -> str:
     assert node.node_id is not None
     assert len(node.node_id) == ID_BYTES
     return node.node_id.hex()[:SHORT]

@@ -1,4 +1,8 @@
-"""Opens a run in any format: a bundle, a production archive, or an unpacked archive."""
+"""Open a recorded SWIM run, detecting its format from the path.
+
+A run is either a *bundle*, the directory that simharness writes, or an *archive* in the format of
+the real deployment ("production"). The `simharness swim` commands open their input here.
+"""
 
 from pathlib import Path
 
@@ -11,11 +15,11 @@ from simharness.systems.swim.production_format.archive_files import packed, unpa
 from simharness.systems.swim.production_format.from_bundle import Simulated
 
 Capture = Simulated | Archive
-"""A run in production's format."""
+"""A run in production's format. Both classes have the same interface for reading it."""
 
 
 def open_capture(path: Path) -> Capture:
-    """Open a bundle directory (its hashes are checked), a gzip tar of the collector, or an unpacked one.
+    """Open a bundle directory, a `.tar.gz` archive or an unpacked archive.
 
     Raises:
         RefusedError: If it is none of them, or malformed, or a bundle's file does not match its hash.
@@ -27,7 +31,8 @@ def open_capture(path: Path) -> Capture:
             rule = "neither a bundle directory nor a production archive"
             raise InputError(file=str(path), field="(root)", rule=rule)
         names = sorted(entry.name for entry in path.iterdir())
-    if MANIFEST in names:  # compare the exact spelling, because the collector's file is MANIFEST.json
+    # On a case-insensitive file system, `exists` would also match an archive's `MANIFEST.json`.
+    if MANIFEST in names:
         return open_bundle(path)
     return Archive(unpacked(path))
 

@@ -1,13 +1,15 @@
-"""Computes how well a node can reach each of its peers, from the node's own records.
+"""Build the `reachability` block of a snapshot from a node's event records.
 
-Production writes this block into every snapshot. Values that a simulation does not have are null, which means "could not ask".
+The block has a row for each peer, with the latest traffic, the latest connection attempt (dial) and
+the node's SWIM opinion of that peer. The real deployment writes it into every snapshot, so
+`from_bundle` reconstructs it for simharness runs. Values that are not available stay null.
 """
 
 from collections import deque
 from typing import Any, Final
 
-_RING: Final = 32
-_EMPTY: Final[dict[str, Any]] = {
+_HISTORY_LENGTH: Final = 32
+_INITIAL_ROW: Final[dict[str, Any]] = {
     "last_inbound_packet_at_ms": None,
     "last_inbound_via": None,
     "last_outbound_success_at_ms": None,
@@ -24,18 +26,22 @@ _EMPTY: Final[dict[str, Any]] = {
 
 
 class Reachability:
-    """The reachability block of one node."""
+    """One node's view of its peers. Pass its records to `follow` in order, and call `rows` at any time.
+
+    `_peers` and `_histories` always have the same keys, which are node ids in hex.
+    """
 
     def __init__(self) -> None:
         self._peers: dict[str, dict[str, Any]] = {}
-        self._rings: dict[str, deque[dict[str, Any]]] = {}
+        self._histories: dict[str, deque[dict[str, Any]]] = {}
 
     def follow(self, record: dict[str, Any]) -> None:
-        """Process one record of the node, in order."""
+        """Update the row of the peer that a record refers to, if any."""
         peer = record.get("peer")
         if type(peer) is not list:
             return
-        at_ms, changed = record["wall_ms"], dict[str, Any]()
+        at_ms = record["wall_ms"]
+        changed: dict[str, Any] = {}
         match record["type"]:
             case "MessageReceived":
                 changed = {"last_inbound_packet_at_ms": at_ms}
@@ -54,36 +60,40 @@ class Reachability:
                 changed = {"current_swim_opinion": record["to"], "current_swim_opinion_since_ms": at_ms}
         if not changed:
             return
-        key = bytes(peer).hex()
-        self._row(key).update(changed)
-        if "current_swim_opinion" in changed:
-            step = {"from": record["from"], "to": record["to"], "at_ms": at_ms, "reason": record["reason"]}
-            self._rings[key].append(step)
+        peer_hex = bytes(peer).hex()
+        self._ensure_row(peer_hex).update(changed)
+        if record["type"] == "SwimTransition":
+            transition = {"from": record["from"], "to": record["to"], "at_ms": at_ms, "reason": record["reason"]}
+            self._histories[peer_hex].append(transition)
 
     def rows(self, states: dict[str, str]) -> list[dict[str, Any]]:
         """Return the block, sorted by peer.
 
-        `states` holds the latest state by peer in hex, and overrides the followed transitions.
+        `states` holds each peer's SWIM state according to the snapshot. If it differs from the last
+        recorded transition, the snapshot wins and the time of the change is unknown.
         """
-        for key in states:
-            self._row(key)
+        for peer_hex in states:
+            self._ensure_row(peer_hex)
         rows = []
-        for key in sorted(self._peers):
-            row = {"peer_node_id_hex": key, **self._peers[key], "swim_transition_history": [*self._rings[key]]}
-            state = states.get(key, row["current_swim_opinion"])
+        for peer_hex in sorted(self._peers):
+            row = {
+                "peer_node_id_hex": peer_hex,
+                **self._peers[peer_hex],
+                "swim_transition_history": [*self._histories[peer_hex]],
+            }
+            state = states.get(peer_hex, row["current_swim_opinion"])
             if state != row["current_swim_opinion"]:
                 row |= {"current_swim_opinion": state, "current_swim_opinion_since_ms": None}
             rows.append(row)
         return rows
 
-    def _row(self, key: str) -> dict[str, Any]:
-        row = self._peers.get(key)
-        if row is None:
-            row = self._peers[key] = dict(_EMPTY)
-            self._rings[key] = deque(maxlen=_RING)
-        return row
+    def _ensure_row(self, peer_hex: str) -> dict[str, Any]:
+        if peer_hex not in self._peers:
+            self._peers[peer_hex] = dict(_INITIAL_ROW)
+            self._histories[peer_hex] = deque(maxlen=_HISTORY_LENGTH)
+        return self._peers[peer_hex]
 
 
 def outcome_text(outcome: Any) -> str:
-    """Return the outcome of a dial as text."""
+    """Format a dial's outcome, which is either a string or `{"Error": message}`."""
     return f"Error({outcome['Error']})" if isinstance(outcome, dict) else str(outcome)

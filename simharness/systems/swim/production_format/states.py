@@ -1,14 +1,28 @@
-"""Converts snapshots between a bundle and production's format. A bundle adds fields to the tier-2 state of §9.3."""
+"""Convert snapshots between simharness bundles and the real SWIM deployment ("production").
+
+Production calls a node's SWIM state its *tier-2 state* (specification §9.3), and identifies nodes in
+it by hexadecimal ids. A bundle's snapshot has the same fields plus some of its own, such as a host
+name after each id. `tier2` strips these additions for an export, and `from_body` adds the host names
+when an archive is read.
+"""
 
 from typing import Any, Final
 
 from simharness.systems.swim.production_format.node_names import NodeNames, is_hex_id
 
-_TIER2: Final[tuple[str, ...]] = (
-    *("config", "self_node_id_hex", "self_incarnation", "metadata_local_version", "peers", "recent_messages"),
+_TIER2_FIELDS: Final[tuple[str, ...]] = (
+    "config",
+    "self_node_id_hex",
+    "self_incarnation",
+    "metadata_local_version",
+    "peers",
+    "recent_messages",
     "scraped_at_ms",
 )
 """Production's fields, in production's order."""
+
+_PEER_LISTS: Final = ("peers", "recent_messages")
+"""The fields whose entries each refer to a peer."""
 
 
 def tier2(snapshot: dict[str, Any]) -> dict[str, Any] | None:
@@ -19,12 +33,12 @@ def tier2(snapshot: dict[str, Any]) -> dict[str, Any] | None:
     """
     if "self_node_id_hex" not in snapshot:
         return None
-    state: dict[str, Any] = {field: snapshot[field] for field in _TIER2 if field in snapshot}
+    state: dict[str, Any] = {field: snapshot[field] for field in _TIER2_FIELDS if field in snapshot}
     if not is_hex_id(state["self_node_id_hex"]):
         raise ValueError("self_node_id_hex: must be 64 hexadecimal digits")
-    for field in ("peers", "recent_messages"):
+    for field in _PEER_LISTS:
         if field in state:
-            state[field] = [_without_twin(entry) for entry in _entries(state, field)]
+            state[field] = [_without_peer_name(entry) for entry in _checked_peer_entries(state, field)]
     return state
 
 
@@ -35,33 +49,37 @@ def opinions(state: dict[str, Any] | None) -> dict[str, str]:
 
 
 def from_body(body: dict[str, Any], names: NodeNames) -> dict[str, Any]:
-    """Return the snapshot in the form of a bundle: the tier-2 state with host ids beside the hex, and the registered names.
+    """Convert the body of a production snapshot, keeping its SWIM state and its name registry.
 
     Raises:
-        ValueError: If a block is malformed.
+        ValueError: If the SWIM state is malformed. `Archive` parses the message as `field: rule`.
     """
-    snapshot: dict[str, Any] = {}
     swim = body.get("swim")
-    if swim is not None:
-        if not isinstance(swim, dict) or not is_hex_id(swim.get("self_node_id_hex")):
-            raise ValueError("body.swim.self_node_id_hex: must be 64 hexadecimal digits")
-        for field, value in swim.items():
-            if field in ("peers", "recent_messages"):
-                snapshot[field] = [_with_twin(entry, names) for entry in _entries(swim, field)]
-            else:
-                snapshot[field] = value
-            if field == "self_node_id_hex":
-                snapshot["self_id"] = _name(value, names)
+    snapshot = {} if swim is None else _with_host_names(swim, names)
     registry = body.get("registry")
     if isinstance(registry, dict) and isinstance(registry.get("entries"), list):
         live = [entry for entry in registry["entries"] if isinstance(entry, dict) and not entry.get("is_tombstone")]
         snapshot["name_registry"] = {
-            str(entry.get("name")): _name(entry.get("owner_node_id_hex"), names) for entry in live
+            str(entry.get("name")): _host_name(entry.get("owner_node_id_hex"), names) for entry in live
         }
     return snapshot
 
 
-def _entries(state: dict[str, Any], field: str) -> list[dict[str, Any]]:
+def _with_host_names(swim: Any, names: NodeNames) -> dict[str, Any]:
+    if not isinstance(swim, dict) or not is_hex_id(swim.get("self_node_id_hex")):
+        raise ValueError("body.swim.self_node_id_hex: must be 64 hexadecimal digits")
+    state: dict[str, Any] = {}
+    for field, value in swim.items():
+        if field in _PEER_LISTS:
+            state[field] = [_with_peer_name(entry, names) for entry in _checked_peer_entries(swim, field)]
+        else:
+            state[field] = value
+        if field == "self_node_id_hex":
+            state["self_id"] = _host_name(value, names)
+    return state
+
+
+def _checked_peer_entries(state: dict[str, Any], field: str) -> list[dict[str, Any]]:
     entries = state[field]
     if not isinstance(entries, list):
         raise ValueError(f"{field}: must be an array")  # noqa: TRY004  # malformed input is a ValueError here
@@ -71,18 +89,18 @@ def _entries(state: dict[str, Any], field: str) -> list[dict[str, Any]]:
     return entries
 
 
-def _without_twin(entry: dict[str, Any]) -> dict[str, Any]:
+def _without_peer_name(entry: dict[str, Any]) -> dict[str, Any]:
     return {name: value for name, value in entry.items() if name != "peer"}
 
 
-def _with_twin(entry: dict[str, Any], names: NodeNames) -> dict[str, Any]:
-    twin: dict[str, Any] = {}
+def _with_peer_name(entry: dict[str, Any], names: NodeNames) -> dict[str, Any]:
+    named_entry: dict[str, Any] = {}
     for name, value in entry.items():
-        twin[name] = value
+        named_entry[name] = value
         if name == "peer_node_id_hex":
-            twin["peer"] = _name(value, names)
-    return twin
+            named_entry["peer"] = _host_name(value, names)
+    return named_entry
 
 
-def _name(key: Any, names: NodeNames) -> str:
-    return names.name_of(bytes.fromhex(key)) if is_hex_id(key) else str(key)
+def _host_name(id_hex: Any, names: NodeNames) -> str:
+    return names.name_of(bytes.fromhex(id_hex)) if is_hex_id(id_hex) else str(id_hex)

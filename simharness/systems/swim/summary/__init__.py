@@ -1,5 +1,5 @@
-"""Writes the same files as production's post-processor: `summary.md`, `reachability.tsv`, `timeline-*.tsv` (§9.5).
+"""Summarise a SWIM run in the same files as the real deployment's post-processor (specification §9.5).
 
-The input is a `Capture`. The output is therefore the same for a simulated bundle, its export, a live bundle and a production
-archive.
+`write_summary.render` writes `summary.md`, `reachability.tsv` and `timeline-*.tsv`. It reads a
+`Capture`, so it works alike on simulated runs, live runs and production archives.
 """

@@ -351,7 +351,7 @@ def test_nothing_half_written(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -
     def broken(*_args: object) -> str:
         raise KeyboardInterrupt
 
-    monkeypatch.setattr(write_summary, "_text", broken)
+    monkeypatch.setattr(write_summary, "_summary_markdown", broken)
     with pytest.raises(KeyboardInterrupt):
         render(capture, out)
     assert tree(tmp_path) == before
