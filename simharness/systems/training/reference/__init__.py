@@ -1,5 +1,10 @@
-"""The reference computation of data-parallel training: exact integer arithmetic that uses no production code (K7).
+"""An independent reference implementation, against which simulated training is checked.
 
-`problem` draws or reads the samples. `ieee` decodes recorded vectors. `gradients` gives the exact gradient sum of a batch, with a
-bound on the rounding error of float64. `update` computes the exact update with its tolerance, and judges.
+It uses integer arithmetic and shares no code with the training system, so that a bug in that system
+cannot also hide in the check.
+
+- `problem` builds the samples and the initial parameters.
+- `ieee` decodes recorded float64 vectors exactly.
+- `gradients` sums the gradients of a batch, and bounds the rounding error of float64.
+- `update` computes the optimiser step, and judges whether a recorded step is close enough to it.
 """

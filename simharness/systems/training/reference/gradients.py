@@ -1,7 +1,14 @@
-"""Exact gradient sums over a batch, with a bound on what float64 may make of them (training design, 12.5).
+"""Compute the gradient sum of a batch, and bound how far a float64 implementation may be from it.
 
-Parameters come as integers over 2**B, sums are integers over 2**(B + 20). Every bound is rounded away from zero, so that whatever
-the bound allows, the integer bound allows.
+`update.Oracle` turns these sums into the expected optimiser step and its tolerance. The bounds are
+specified in docs/specification/training.md, section 12.5.
+
+All numbers are fixed-point integers. A parameter with `bits` fractional bits stands for
+`value / 2**bits`, and the sums have `bits + FINER` fractional bits. Error bounds are always rounded
+up, so that they never reject a correct result.
+
+In the formulas, x are a sample's d features and y is its target. A step has n samples from N
+workers, and u = 2**-53 is the unit roundoff of float64.
 """
 
 from collections.abc import Sequence
@@ -11,73 +18,96 @@ from typing import Final, NamedTuple
 from simharness.systems.training.reference.problem import FEATURE_BITS, TARGET_BITS, TrainingProblem
 
 FINER: Final = 2 * FEATURE_BITS
-"""A sum has so many more fractional bits than the parameters."""
+"""The extra fractional bits of a gradient, which multiplies a parameter by two features."""
 ROUNDING_BITS: Final = 53
 """The unit round-off u of float64 is 2**-53."""
 _FRACTION_BITS: Final = 256
-_ONE: Final = 1 << FEATURE_BITS
+_BIAS_FEATURE: Final = 1 << FEATURE_BITS
+"""The feature value 1.0. Appending it to a sample lets the bias be treated as one more weight."""
 _TARGET_SHIFT: Final = TARGET_BITS - FEATURE_BITS
 
 
 class Sums(NamedTuple):
-    """Sums over a batch, one entry a trained parameter."""
+    """Sums over a batch. Each list has one entry per trained parameter."""
 
     gradient: list[int]
     magnitude: list[int]
-    """The base of the relative summing errors: the sum of absolute values, with the errors of the summands."""
+    """An upper bound on the sum of the absolute summands. Rounding errors are proportional to it."""
     error: list[int]
-    """How far the summands may be off before they are summed."""
+    """An upper bound on the error that the summands already have before they are added."""
+
+
+def _zero_sums(length: int) -> Sums:
+    return Sums(gradient=[0] * length, magnitude=[0] * length, error=[0] * length)
+
+
+def _accumulate(sums: Sums, index: int, value: int, error: int) -> None:
+    sums.gradient[index] += value
+    sums.error[index] += error
+    sums.magnitude[index] += abs(value) + error + 1
 
 
 def gamma(operations: int, magnitude: int) -> int:
-    """Return an upper bound of gamma_k x magnitude, gamma_k = k u / (1 - k u), for k roundings in a row."""
-    return -(-operations * magnitude // ((1 << ROUNDING_BITS) - operations))
+    """Bound the error that `operations` successive roundings cause in a value of this magnitude.
+
+    This is the standard factor gamma_k = k u / (1 - k u), times the magnitude.
+    """
+    return -(-operations * magnitude // ((1 << ROUNDING_BITS) - operations))  # ceiling division
 
 
 class LinearGradients:
-    """Of 1/2 (x w + b - y)**2, or with `sqhinge` of 1/2 max(0, 1 - y (x w + b))**2.
+    """Exact gradients of the models without a hidden layer.
+
+    The loss is 1/2 (x w + b - y)**2 for `linear`, and 1/2 max(0, 1 - y (x w + b))**2 for `sqhinge`.
+    Every intermediate value of coordinate j is bounded by the magnitude
 
         A_j = sum over i of |x_ij| (sum over l of |x_il| |w_l| + |y_i|)
 
-    bounds every intermediate value of coordinate j, and the mean is reached from the samples in at most d + n + N + 5 roundings:
-    d + 2 for the residual, one for the product with x_ij, n - 1 for the sums of rows, N - 1 over ring or server, one for the
-    division, and room to spare. The hinge's max(0, .) moves no two values further apart, so the same bound holds with 1 for |y|.
+    Computing the mean takes at most d + n + N + 5 roundings: d + 2 for the residual, one for the
+    product with x_ij, n - 1 to add the samples, N - 1 to combine the workers, one for the division,
+    and a few to spare. The hinge's max(0, .) never enlarges an error, so it has the same bound.
     """
 
     least_bits = _TARGET_SHIFT
-    """The fewest fractional bits that the parameters may come with."""
+    """The minimum value of `bits` that `sums` accepts."""
 
     def __init__(self, problem: TrainingProblem) -> None:
         self.operations = problem.features + 5
-        """How many roundings from sample to mean a model adds to n + N."""
-        self._hinge = problem.model == "sqhinge"
+        """The number of roundings between a sample and the mean, in addition to n + N."""
+        self._is_hinge = problem.model == "sqhinge"
         self._targets = problem.targets
-        self._rows = [(*row, _ONE) for row in problem.rows]
-        self._sizes = [tuple(map(abs, row)) for row in self._rows]
+        self._rows = [(*row, _BIAS_FEATURE) for row in problem.rows]
+        self._abs_rows = [tuple(map(abs, row)) for row in self._rows]
 
     def sums(self, parameters: Sequence[int], bits: int, batch: Sequence[int]) -> Sums:
-        """Add up sample by sample."""
-        weights = [*map(abs, parameters)]
-        gradient, magnitude = [0] * len(parameters), [0] * len(parameters)
+        """Sum the gradients of the samples whose indices are in `batch`."""
+        abs_parameters = list(map(abs, parameters))
+        gradient, magnitude, error = _zero_sums(len(parameters))
         for sample in batch:
-            row, sizes = self._rows[sample], self._sizes[sample]
-            goal = self._targets[sample] << bits - _TARGET_SHIFT
-            residual = sum(map(mul, row, parameters)) - goal
-            if self._hinge and residual * goal > 0:
-                residual = 0  # the label is 1 or -1, and the margin is kept
-            reach = sum(map(mul, sizes, weights)) + abs(goal)
-            for at, feature in enumerate(row):
-                gradient[at] += residual * feature
-                magnitude[at] += reach * sizes[at]
-        return Sums(gradient, magnitude, [0] * len(parameters))
+            row = self._rows[sample]
+            abs_row = self._abs_rows[sample]
+            scaled_target = self._targets[sample] << (bits - _TARGET_SHIFT)
+            residual = sum(map(mul, row, parameters)) - scaled_target
+            if self._is_hinge and residual * scaled_target > 0:
+                residual = 0  # The prediction lies beyond its label (1 or -1), where the loss is flat.
+            residual_bound = sum(map(mul, abs_row, abs_parameters)) + abs(scaled_target)
+            for index, feature in enumerate(row):
+                gradient[index] += residual * feature
+                magnitude[index] += residual_bound * abs_row[index]
+        # `error` stays zero, because `operations` already counts the roundings within a summand.
+        return Sums(gradient, magnitude, error)
 
 
 class LayeredGradients:
-    """Of 1/2 (w2 s(W x + b) + b2 - y)**2; parameters in the order W (unit by unit), b, w2, b2.
+    """Gradients of the `mlp` model, with the same interface as `LinearGradients`.
 
-    The model has one hidden layer of softsign units, s(z) = z / (1 + |z|). It is computed in fixed point of at least 256 fractional
-    bits. The derivative is taken as (1 - |s|)**2, not as 1 / (1 + |z|)**2 like production's. Bounds are running errors: each value
-    carries how far float64 may be off. With upper bounds of the magnitudes, u = 2**-53 and gamma_k for k roundings,
+    The model has one hidden layer of h softsign units, s(z) = z / (1 + |z|) with z = W x + b. Its
+    loss is r**2 / 2, where r = w2 s + b2 - y is the residual. The parameters are stored in the order
+    W (unit by unit), b, w2, b2. The slope of s is computed as (1 - |s|)**2, whereas the code under
+    test uses 1 / (1 + |z|)**2.
+
+    The bounds come from a running error analysis, in which each value v carries a bound e_v on its
+    error in float64. With c for the derivative of the loss by z:
 
         e_z = gamma_{d+2} a_z              a_z = sum |W| |x| + |b|
         e_s = 2 e_z + 3 u                  softsign is 1-Lipschitz, its denominator is at least 1
@@ -85,9 +115,11 @@ class LayeredGradients:
         e_r = gamma_{h+2} (a_o + |y|) + sum e_s |w2|     a_o = sum |w2| (|s| + e_s) + |b2|
         e_c = e_r q + c (2 e_D / D + 4 u)  q = |w2| / D**2, c = (|r| + e_r) q
 
-    then products with x and with s, and at most n + N + 2 roundings from those factors to the mean. Products and quotients are cut
-    down to whole units, errors are rounded up; what cutting costs the gradient itself is `_cut`, counted in units and added to the
-    error.
+    The gradient consists of the products c x and r s, which take at most n + N + 2 more roundings
+    to reach the mean.
+
+    Softsign divides, so this reference is not quite exact. It truncates to at least 256 fractional
+    bits, and adds its own truncation error to the bound.
     """
 
     least_bits = _FRACTION_BITS - FINER
@@ -97,92 +129,118 @@ class LayeredGradients:
         self._problem = problem
 
     def sums(self, parameters: Sequence[int], bits: int, batch: Sequence[int]) -> Sums:
-        """Add up sample by sample."""
-        size = len(parameters)
-        gradient, magnitude, error = [0] * size, [0] * size, [0] * size
+        """Sum the gradients of the samples whose indices are in `batch`."""
+        sums = _zero_sums(len(parameters))
         network = _Network(self._problem, parameters, bits)
         for sample in batch:
-            network.add(self._problem.rows[sample], self._problem.targets[sample], gradient, magnitude, error)
-        cut = len(batch) * self._cut(parameters, bits)
-        return Sums(gradient, magnitude, [entry + cut for entry in error])
+            network.add_gradient(self._problem.rows[sample], self._problem.targets[sample], sums)
+        truncation_error = len(batch) * self._truncation_error(parameters, bits)
+        return sums._replace(error=[error + truncation_error for error in sums.error])
 
-    def _cut(self, parameters: Sequence[int], bits: int) -> int:
-        """Return how many units one sample's entries may be off by cutting, if no parameter and no target exceeds `most`.
-
-        s: 1 unit. s': 3. Output and residual: hidden x (most + 1). Their product with w2 and s': residual x most + 3 x |r| most
-        + 3, where |r| <= (hidden + 2) most. The last product: 1 more, or |r| + residual + 1 for the one with s.
-        """
+    def _truncation_error(self, parameters: Sequence[int], bits: int) -> int:
+        """Bound the truncation error of one sample's gradient entries, in units of the last place."""
         hidden = self._problem.hidden
-        largest = max(map(abs, parameters))
-        most = max(largest >> bits, max(map(abs, self._problem.targets)) >> TARGET_BITS) + 1
-        residual, reach = hidden * (most + 1), (hidden + 2) * most
-        return residual * most + 3 * reach * most + 3 + residual + reach + 1
+        largest_parameter = max(map(abs, parameters)) >> bits
+        largest_target = max(map(abs, self._problem.targets)) >> TARGET_BITS
+        value_bound = max(largest_parameter, largest_target) + 1
+        r_bound = (hidden + 2) * value_bound
+
+        # Truncation changes s by at most 1 unit, and its slope by at most 3.
+        r_error = hidden * (value_bound + 1)
+        c_error = r_error * value_bound + 3 * r_bound * value_bound + 3
+        # The last product adds 1 unit for c x. The error of r s is larger, and covers both cases.
+        last_product_error = r_error + r_bound + 1
+        return c_error + last_product_error
+
+
+class _Activation(NamedTuple):
+    """The output of one hidden unit for one sample."""
+
+    s: int
+    s_error: int
+    slope: int
+    slope_relative_error: int
 
 
 class _Network:
-    """The parameters of one step, and what a sample adds to the sums."""
+    """The `mlp` model at fixed parameters. Names follow the formulas of `LayeredGradients`.
+
+    `a * b >> bits` is a fixed-point product. It rounds down, so bounds add 1 for each such product.
+    """
 
     def __init__(self, problem: TrainingProblem, parameters: Sequence[int], bits: int) -> None:
-        d, h = problem.features, problem.hidden
-        self._d, self._h, self._bits = d, h, bits + FINER
-        self._units = [(*parameters[at * d : at * d + d], parameters[d * h + at]) for at in range(h)]
-        self._out = [value << FINER for value in parameters[d * h + h : d * h + 2 * h]]
-        self._bias = parameters[-1] << FINER
+        d = problem.features
+        h = problem.hidden
+        self._bits = bits + FINER
+        self._b_start = d * h
+        self._w2_start = self._b_start + h
+        self._b2_index = self._w2_start + h
 
-    def add(
-        self, features: Sequence[int], target: int, gradient: list[int], magnitude: list[int], error: list[int]
-    ) -> None:
-        """Add one sample's gradient row, its magnitudes and its errors."""
-        bits, h, d = self._bits, self._h, self._d
-        one = 1 << bits
-        u = 1 << bits - ROUNDING_BITS
-        row = (*features, _ONE)
-        shift = FINER - FEATURE_BITS  # a product of parameter and feature has 10 bits more than the parameter
-        out, out_reach, out_error = self._bias, abs(self._bias), 0
-        units: list[tuple[int, int, int, int, int]] = []
-        for weights, w2 in zip(self._units, self._out, strict=True):
-            products = [*map(mul, weights, row)]
-            z = sum(products) << shift
-            z_error = gamma(d + 2, sum(map(abs, products)) << shift)
-            size = abs(z)
-            s = (size << bits) // (one + size)
-            near = one - s  # 1 / D, rounded up
-            s_error = 2 * z_error + 3 * u
-            slope_error = (2 * (z_error + (one + size >> ROUNDING_BITS) + 1) * near >> bits) + 4 * u + 1
-            out += (w2 * s if z >= 0 else -w2 * s) >> bits
-            w2_size = abs(w2)
-            out_reach += (w2_size * (s + 1 + s_error) >> bits) + 1
-            out_error += (w2_size * s_error >> bits) + 1
-            units.append((s if z >= 0 else -s, s_error, near * near >> bits, slope_error, w2))
-        goal = target << bits - TARGET_BITS
-        r = out - goal
-        r_error = out_error + gamma(h + 2, out_reach + abs(goal))
-        r_reach = abs(r) + r_error + 1
-        at, bias_at, out_at = 0, d * h, d * h + h
-        for s, s_error, slope, slope_error, w2 in units:
+        self._hidden_weights: list[tuple[int, ...]] = []
+        """For each hidden unit, its row of W followed by its bias."""
+        for unit in range(h):
+            weights = parameters[unit * d : (unit + 1) * d]
+            self._hidden_weights.append((*weights, parameters[self._b_start + unit]))
+        self._w2 = [value << FINER for value in parameters[self._w2_start : self._b2_index]]
+        self._b2 = parameters[-1] << FINER
+
+    def add_gradient(self, features: Sequence[int], target: int, sums: Sums) -> None:
+        """Run the forward and backward pass for one sample, and add the result to `sums`."""
+        bits = self._bits
+        activations = self._activate_hidden_layer(features)
+        r, r_error = self._compute_residual(activations, target)
+        r_bound = abs(r) + r_error + 1
+
+        for unit, (s, s_error, slope, slope_relative_error) in enumerate(activations):
+            w2 = self._w2[unit]
             c = (r * w2 >> bits) * slope >> bits
-            q = (abs(w2) * (slope + 3) >> bits) + 1
-            c_error = (r_error * q >> bits) + (((r_reach * q >> bits) + 1) * slope_error >> bits) + 2
-            for feature in features:
-                _put(
-                    at,
-                    c * feature >> FEATURE_BITS,
-                    (c_error * abs(feature) >> FEATURE_BITS) + 1,
-                    gradient,
-                    magnitude,
-                    error,
-                )
-                at += 1
-            _put(bias_at, c, c_error, gradient, magnitude, error)
-            s_reach = abs(s) + s_error + 1
-            product_error = (r_error * s_reach >> bits) + (r_reach * s_error >> bits) + 2
-            _put(out_at, r * s >> bits, product_error, gradient, magnitude, error)
-            bias_at += 1
-            out_at += 1
-        _put(out_at, r, r_error, gradient, magnitude, error)
+            q = (abs(w2) * (slope + 3) >> bits) + 1  # The truncated slope may be 3 units off.
+            c_bound = (r_bound * q >> bits) + 1
+            c_error = (r_error * q >> bits) + (c_bound * slope_relative_error >> bits) + 2
+            for index, feature in enumerate(features, start=unit * len(features)):
+                weight_error = (c_error * abs(feature) >> FEATURE_BITS) + 1
+                _accumulate(sums, index, c * feature >> FEATURE_BITS, weight_error)
+            _accumulate(sums, self._b_start + unit, c, c_error)
 
+            s_bound = abs(s) + s_error + 1
+            w2_error = (r_error * s_bound >> bits) + (r_bound * s_error >> bits) + 2
+            _accumulate(sums, self._w2_start + unit, r * s >> bits, w2_error)
+        _accumulate(sums, self._b2_index, r, r_error)
 
-def _put(at: int, value: int, off: int, gradient: list[int], magnitude: list[int], error: list[int]) -> None:
-    gradient[at] += value
-    error[at] += off
-    magnitude[at] += abs(value) + off + 1
+    def _activate_hidden_layer(self, features: Sequence[int]) -> list[_Activation]:
+        bits = self._bits
+        one = 1 << bits
+        u = 1 << (bits - ROUNDING_BITS)
+        row = (*features, _BIAS_FEATURE)
+        shift = FINER - FEATURE_BITS  # A product with a feature already has FEATURE_BITS extra bits.
+
+        activations = []
+        for weights in self._hidden_weights:
+            products = list(map(mul, weights, row))
+            z = sum(products) << shift
+            z_error = gamma(len(features) + 2, sum(map(abs, products)) << shift)
+            denominator = one + abs(z)
+            denominator_error = z_error + (denominator >> ROUNDING_BITS) + 1
+
+            abs_s = (abs(z) << bits) // denominator
+            s = abs_s if z >= 0 else -abs_s
+            s_error = 2 * z_error + 3 * u
+            reciprocal = one - abs_s  # 1 / D, rounded up
+            slope = reciprocal * reciprocal >> bits
+            slope_relative_error = (2 * denominator_error * reciprocal >> bits) + 4 * u + 1
+            activations.append(_Activation(s, s_error, slope, slope_relative_error))
+        return activations
+
+    def _compute_residual(self, activations: Sequence[_Activation], target: int) -> tuple[int, int]:
+        """Return r and its error bound e_r."""
+        bits = self._bits
+        output = self._b2
+        output_bound = abs(self._b2)
+        output_error = 0
+        for activation, w2 in zip(activations, self._w2, strict=True):
+            output += w2 * activation.s >> bits
+            s_bound = abs(activation.s) + activation.s_error + 1
+            output_bound += (abs(w2) * s_bound >> bits) + 1
+            output_error += (abs(w2) * activation.s_error >> bits) + 1
+        y = target << (bits - TARGET_BITS)
+        return output - y, output_error + gamma(len(activations) + 2, output_bound + abs(y))

@@ -1,6 +1,9 @@
-"""IEEE 754 binary64 by integer shifts: what a recorded vector of little-endian bytes says, exactly.
+"""Convert exactly between little-endian float64 vectors and fixed-point integers.
 
-A vector is read as integers over one power of two, so that everything after it is integer arithmetic.
+Training runs record their weights as float64 bytes. The reference implementation decodes them into
+integers with a common power-of-two denominator, so that it can check them without any rounding.
+
+An IEEE 754 float64 consists of a sign bit, an 11-bit exponent field and 52 fraction bits.
 """
 
 from collections.abc import Sequence
@@ -8,10 +11,13 @@ from typing import Final, NamedTuple
 
 _BYTES: Final = 8
 _FRACTION_BITS: Final = 52
-_IMPLICIT: Final = 1 << _FRACTION_BITS
+_IMPLICIT_BIT: Final = 1 << _FRACTION_BITS
+_FRACTION_MASK: Final = _IMPLICIT_BIT - 1
+_SIGN_BIT: Final = 1 << 63
 _BIAS: Final = 1075
-"""The unit of the last place of a number with exponent field e is 2 ** (e - _BIAS)."""
-_NO_NUMBER: Final = 0x7FF
+"""A normal number equals its integer mantissa times 2 ** (exponent field - _BIAS)."""
+_MAX_EXPONENT: Final = 0x7FF
+"""An exponent field of all ones, which marks infinity and NaN."""
 
 
 class Vector(NamedTuple):
@@ -21,56 +27,64 @@ class Vector(NamedTuple):
     bits: int
 
     def over(self, bits: int) -> list[int]:
-        """Return the numerators over `2**bits`, which is at least as fine."""
+        """Return the numerators for the denominator `2**bits`. Requires `bits >= self.bits`."""
         shift = bits - self.bits
         assert shift >= 0
         return [value << shift for value in self.values]
 
 
 def decode(text: str) -> Vector | None:
-    """Decode the hex of float64 numbers; None if the text is malformed, or a number is infinite or NaN."""
+    """Decode a hex string of float64 numbers. Return None if it is malformed or a number is not finite."""
     try:
         data = bytes.fromhex(text)
     except ValueError:
         return None
     if len(data) % _BYTES:
         return None
-    signed: list[tuple[int, int]] = []
-    bits = 0
-    for at in range(0, len(data), _BYTES):
-        word = int.from_bytes(data[at : at + _BYTES], "little")
-        exponent = word >> _FRACTION_BITS & _NO_NUMBER
-        if exponent == _NO_NUMBER:
+    fractions: list[tuple[int, int]] = []  # (numerator, fractional bits) of each number
+    common_bits = 0
+    for offset in range(0, len(data), _BYTES):
+        word = int.from_bytes(data[offset : offset + _BYTES], "little")
+        exponent = (word >> _FRACTION_BITS) & _MAX_EXPONENT
+        if exponent == _MAX_EXPONENT:
             return None
-        mantissa = word & (_IMPLICIT - 1)
+        mantissa = word & _FRACTION_MASK
         if exponent:
-            mantissa |= _IMPLICIT
+            mantissa |= _IMPLICIT_BIT
+        else:
+            exponent = 1  # A subnormal number has the smallest normal exponent, but no implicit bit.
         if not mantissa:
-            signed.append((0, 0))
+            fractions.append((0, 0))
             continue
-        zeros = (mantissa & -mantissa).bit_length() - 1
-        down = _BIAS - (exponent or 1) - zeros  # the number is the odd part of the mantissa over 2**down
-        mantissa >>= zeros
-        if down < 0:
-            mantissa, down = mantissa << -down, 0
-        bits = max(bits, down)
-        signed.append((-mantissa if word >> 63 else mantissa, down))
-    return Vector(tuple(value << bits - down for value, down in signed), bits)
+
+        # Reduce the fraction, to keep the common denominator small. `x & -x` is the lowest set bit.
+        trailing_zeros = (mantissa & -mantissa).bit_length() - 1
+        mantissa >>= trailing_zeros
+        bits = _BIAS - exponent - trailing_zeros
+        if bits < 0:
+            mantissa <<= -bits
+            bits = 0
+        common_bits = max(common_bits, bits)
+        fractions.append((-mantissa if word & _SIGN_BIT else mantissa, bits))
+    return Vector(tuple(numerator << (common_bits - bits) for numerator, bits in fractions), common_bits)
 
 
 def encode(values: Sequence[int], bits: int) -> bytes:
-    """Encode the numbers `values[j] / 2**bits`, each of at most 53 significant bits and in the range of normal numbers."""
-    return b"".join(_word(value, bits).to_bytes(_BYTES, "little") for value in values)
+    """Encode the numbers `values[j] / 2**bits`. Each must be zero or exactly a normal float64."""
+    return b"".join(_encode_word(value, bits).to_bytes(_BYTES, "little") for value in values)
 
 
-def _word(value: int, bits: int) -> int:
+def _encode_word(value: int, bits: int) -> int:
     if not value:
         return 0
     mantissa = abs(value)
     length = mantissa.bit_length()
-    assert length - ((mantissa & -mantissa).bit_length() - 1) <= _FRACTION_BITS + 1, "not a float64"
-    up = _FRACTION_BITS + 1 - length
-    mantissa = mantissa << up if up >= 0 else mantissa >> -up
-    exponent = _BIAS - bits - up
-    assert 0 < exponent < _NO_NUMBER, "out of the range of normal numbers"
-    return (value < 0) << 63 | exponent << _FRACTION_BITS | mantissa & (_IMPLICIT - 1)
+    trailing_zeros = (mantissa & -mantissa).bit_length() - 1
+    assert length - trailing_zeros <= _FRACTION_BITS + 1, "not a float64"
+    # Normalise: move the leading 1 to the position of the implicit bit.
+    shift = _FRACTION_BITS + 1 - length
+    mantissa = mantissa << shift if shift >= 0 else mantissa >> -shift
+    exponent = _BIAS - bits - shift
+    assert 0 < exponent < _MAX_EXPONENT, "out of the range of normal numbers"
+    sign = _SIGN_BIT if value < 0 else 0
+    return sign | (exponent << _FRACTION_BITS) | (mantissa & _FRACTION_MASK)

@@ -1,22 +1,26 @@
-"""The update that one process would have made of a committed step, how far float64 may be from it, and the verdict (12.1-12.5).
+"""Judge a training step by comparing it with the update that a single process would have made.
 
-    v' = mu v + g,  w' = w - eta v',  g = G / n the mean gradient over the union of the contributions
+The training checkers pass the recorded states before and after a step to `Oracle.judge`. The oracle
+repeats the step, SGD with momentum, over all n samples of the N contributing workers:
 
-Everything is an integer over D = n x (denominator of mu) x (denominator of eta) x 2**T, T fine enough for every number at hand: the
-reference is exact (mlp: up to the bound on cutting), and so is a recorded float64. The tolerance of coordinate j is
+    v' = mu v + g       v is the momentum, and g the mean gradient
+    w' = w - eta v'     w are the weights, and eta the learning rate
 
-    E_g = (errors of the summands + gamma_k M_j) / n     k = n + N and what the model adds, M_j the magnitude of the sum
+To avoid rounding, every number is an integer numerator over the common denominator
+D = n * (denominator of mu) * (denominator of eta) * 2**T, for a sufficiently large T.
+
+The workers use float64, with unit roundoff u, so each coordinate has a tolerance. It holds for any
+order of additions, and is rounded up (docs/specification/training.md, section 12.5):
+
+    E_g = (errors of the summands + gamma_k M) / n      for k roundings of a sum of magnitude M
     E_v = E_g (1 + 4u) + u |mu v| + u (|mu v| + |g| + E_g)
     E_w = eta E_v (1 + 4u) + u eta (|v'| + E_v) + u (|w| + eta (|v'| + E_v))
 
-for n samples of N contributors, each rounded up to a whole unit of 1 / D, so that an honest result is never beyond it; the verdict
-is |actual - reference| <= tolerance between integers. It holds for any order of additions, so for ring and server alike. Below the
-normal range of float64 errors are absolute: at most 2**-1074 for each of the P + n + 16 operations or so that make an entry.
-
-A step discriminates if a known wrong weighting gives an update that is more than 1000 tolerances off (`_wrong_weightings`).
+A passing step proves little if wrong code would give the same result, as with equal batch sizes.
+A step *discriminates* if a known weighting mistake would have put it far outside the tolerance.
 """
 
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from typing import Final, Literal, NamedTuple
 
 from simharness.systems.training.reference.gradients import (
@@ -31,7 +35,8 @@ from simharness.systems.training.reference.ieee import Vector, encode
 from simharness.systems.training.reference.problem import FEATURE_BITS, TARGET_BITS, TrainingProblem
 
 DISCRIMINATION: Final = 1000
-_LONGEST: Final = 3
+"""A wrong weighting must be off by more than this many tolerances for a step to discriminate."""
+_MAX_PLAIN_DIGITS: Final = 3
 _SMALLEST_BITS: Final = 1074
 """The smallest positive float64 is 2**-1074."""
 
@@ -46,7 +51,7 @@ class DecodedState(NamedTuple):
 
 
 class Worst(NamedTuple):
-    """The coordinate that is furthest off, measured in its own tolerance."""
+    """The coordinate with the largest ratio of deviation to tolerance."""
 
     vector: VectorName
     coordinate: int
@@ -61,15 +66,15 @@ class Worst(NamedTuple):
     @property
     def ratio_ppm(self) -> int:
         """Deviation over tolerance in millionths, rounded up."""
-        return -(-1_000_000 * self.deviation // self.tolerance)
+        return _ceil_div(1_000_000 * self.deviation, self.tolerance)
 
     @property
     def shown(self) -> str:
-        """The ratio in decimals."""
+        """The ratio for display, such as `0.125` or `3.1e9`."""
         digits = str(self.deviation // self.tolerance)
-        if len(digits) > _LONGEST:
+        if len(digits) > _MAX_PLAIN_DIGITS:
             return f"{digits[0]}.{digits[1]}e{len(digits) - 1}"
-        thousandths = -(-1000 * self.deviation // self.tolerance)
+        thousandths = _ceil_div(1000 * self.deviation, self.tolerance)
         return f"{thousandths // 1000}.{thousandths % 1000:03}"
 
 
@@ -77,7 +82,7 @@ class ExactUpdate(NamedTuple):
     """An exact update; all numbers are integers over the common denominator D."""
 
     bits: int
-    """T; D is `multiple` x 2**T."""
+    """The exponent T. The denominator D is `multiple * 2**bits`."""
     multiple: int
     weights: tuple[int, ...]
     momentum: tuple[int, ...]
@@ -86,7 +91,7 @@ class ExactUpdate(NamedTuple):
     discriminates: bool
 
     def judge(self, actual: DecodedState) -> Worst:
-        """Compare with what was computed. The vectors have the reference's length and no more than T fractional bits."""
+        """Compare with a recorded state, which must have the same length and at most T fractional bits."""
         return self.compare(
             [value * self.multiple for value in actual.weights.over(self.bits)],
             [value * self.multiple for value in actual.momentum.over(self.bits)],
@@ -94,16 +99,17 @@ class ExactUpdate(NamedTuple):
 
     def compare(self, weights: Sequence[int], momentum: Sequence[int]) -> Worst:
         """Compare with numbers over D; ties go to the first coordinate, weights before momentum."""
-        worst = Worst("weights", 0, 0, 1)
+        worst = Worst("weights", coordinate=0, deviation=0, tolerance=1)
         sides: tuple[tuple[VectorName, Sequence[int], Sequence[int], Sequence[int]], ...] = (
             ("weights", weights, self.weights, self.weights_tolerance),
             ("momentum", momentum, self.momentum, self.momentum_tolerance),
         )
         for vector, actual, exact, tolerances in sides:
-            for at, (a, b, tolerance) in enumerate(zip(actual, exact, tolerances, strict=True)):
-                off = abs(a - b)
-                if off * worst.tolerance > worst.deviation * tolerance:
-                    worst = Worst(vector, at, off, tolerance)
+            for index, (value, expected, tolerance) in enumerate(zip(actual, exact, tolerances, strict=True)):
+                deviation = abs(value - expected)
+                # Compare the two ratios by cross-multiplying.
+                if deviation * worst.tolerance > worst.deviation * tolerance:
+                    worst = Worst(vector, index, deviation, tolerance)
         return worst
 
 
@@ -114,53 +120,69 @@ class StepJudgement(NamedTuple):
     discriminates: bool
 
 
+class WeightedMean(NamedTuple):
+    """A way to average gradient sums: micro-batch i has the weight `numerators[i] / denominator`."""
+
+    denominator: int
+    numerators: list[int]
+
+
 class Oracle:
-    """The reference of one problem. Keeps products of the data, nothing of a run."""
+    """Computes exact updates for one problem. It keeps no state between steps."""
 
     def __init__(self, problem: TrainingProblem) -> None:
         self.problem = problem
         self.length = len(problem.start)
-        self._gradients = (LayeredGradients if problem.model == "mlp" else LinearGradients)(problem)
+        self._gradients: LayeredGradients | LinearGradients = (
+            LayeredGradients(problem) if problem.model == "mlp" else LinearGradients(problem)
+        )
 
     def start(self) -> tuple[bytes, bytes]:
-        """Return weights and momentum of state 0 as recorded bytes."""
+        """Return the initial weights and momentum as float64 bytes."""
         return encode(self.problem.start, TARGET_BITS), bytes(8 * self.length)
 
     def fits(self, state: DecodedState) -> bool:
-        """Tell whether the vectors have the problem's length."""
+        """Return whether both vectors have the right length for this problem."""
         return len(state.weights.values) == len(state.momentum.values) == self.length
 
     def judge(
         self, before: DecodedState, after: DecodedState, batches: Sequence[Sequence[int]], divisors: Sequence[int] = ()
     ) -> StepJudgement:
-        """Judge one update, given each contributor's samples; there is at least one sample.
+        """Judge the step from `before` to `after`.
 
-        `divisors` are the numbers by which a wrong weighting may divide the sum.
+        Args:
+            before: The recorded state before the step.
+            after: The recorded state after the step.
+            batches: Each contributing worker's sample indices. There must be at least one sample.
+            divisors: Numbers that buggy code might divide the gradient sum by, instead of n.
         """
         bits = max(after.weights.bits, after.momentum.bits)
         reference = self.reference(before, batches, bits, divisors)
         return StepJudgement(reference.judge(after), reference.discriminates)
 
     def reach(self, before: DecodedState, batches: Sequence[Sequence[int]]) -> int:
-        """Return how many bits the largest number of a state, or of its exact update, has before the point."""
+        """Return roughly how many integer bits the largest number has, before or after the exact update."""
         exact = self.reference(before, batches)
-        unit = exact.bits + exact.multiple.bit_length()
-        after = max(abs(value) for value in (*exact.weights, *exact.momentum)).bit_length() - unit
-        sides = (before.weights, before.momentum)
-        return max(after, *(abs(value).bit_length() - side.bits for side in sides for value in side.values))
+        denominator_bits = exact.bits + exact.multiple.bit_length()
+        integer_bits = [value.bit_length() - denominator_bits for value in (*exact.weights, *exact.momentum)]
+        for vector in (before.weights, before.momentum):
+            integer_bits += [value.bit_length() - vector.bits for value in vector.values]
+        return max(integer_bits)
 
     def reference(
         self, before: DecodedState, batches: Sequence[Sequence[int]], fine: int = 0, divisors: Sequence[int] = ()
     ) -> ExactUpdate:
-        """Return the exact update of a state; T is at least `fine`. For `divisors` see `judge`."""
+        """Compute the exact update with at least `fine` fractional bits. See `judge` for the rest."""
         bits = max(before.weights.bits, before.momentum.bits, self._gradients.least_bits, fine)
         weights = before.weights.over(bits)
-        pieces = [self._pieces(batch) for batch in batches if batch]
-        parts = [
-            self._gradients.sums(weights[: self.problem.trained], bits, piece) for of_one in pieces for piece in of_one
-        ]
-        total = Sums(*([sum(column) for column in zip(*lists, strict=True)] for lists in zip(*parts, strict=True)))
         samples = [sample for batch in batches for sample in batch]
+        split_batches = [self._split_batch(batch) for batch in batches if batch]
+        micro_batches = [micro_batch for split_batch in split_batches for micro_batch in split_batch]
+
+        # Sum each micro-batch separately, so that the wrong weightings can reuse the sums.
+        trained_weights = weights[: self.problem.trained]
+        parts = [self._gradients.sums(trained_weights, bits, micro_batch) for micro_batch in micro_batches]
+        total = _add_sums(parts)
         roundings = len(samples) + len(batches)
         errors = [
             error + gamma(roundings + self._gradients.operations, magnitude)
@@ -168,21 +190,27 @@ class Oracle:
         ]
         gradient = total.gradient
         sums = [part.gradient for part in parts]
+
         if self.problem.track_stats:
-            moments = [self._moments(bits, piece) for of_one in pieces for piece in of_one]
-            sums = [first + more for first, more in zip(sums, moments, strict=True)]
-            # The gradient of a running mean is n x (entry - batch mean), its magnitude n |entry| + sum |x|.
-            own = [len(samples) * entry << FINER for entry in weights[self.problem.trained :]]
-            sizes = self._moments(bits, samples, of=abs)
-            gradient = gradient + [entry - sum(column) for entry, *column in zip(own, *moments, strict=True)]
-            roundings += self.problem.features + 5
-            errors += [gamma(roundings, abs(entry) + size) for entry, size in zip(own, sizes, strict=True)]
+            # Running means of x and x**2 are updated like weights. The gradient sum of such an entry
+            # is n * entry - sum(x), and its magnitude is n * |entry| + sum(|x|).
+            moments = [self._sum_moments(bits, micro_batch) for micro_batch in micro_batches]
+            sums = [gradient_sums + moment_sums for gradient_sums, moment_sums in zip(sums, moments, strict=True)]
+            moment_totals = _add_vectors(moments)
+            moment_magnitudes = self._sum_moments(bits, samples, absolute=True)
+            roundings += self.problem.features + 5  # the same allowance as in `LinearGradients`
+            for index, entry in enumerate(weights[self.problem.trained :]):
+                scaled_entry = (len(samples) * entry) << FINER
+                gradient.append(scaled_entry - moment_totals[index])
+                errors.append(gamma(roundings, abs(scaled_entry) + moment_magnitudes[index]))
+
         scale = _Scale(self.problem, bits + FINER, len(samples))
         updated = [
-            scale.update(w << FINER, v << FINER, g, e)
-            for w, v, g, e in zip(weights, before.momentum.over(bits), gradient, errors, strict=True)
+            scale.update(w << FINER, v << FINER, gradient_sum, error)
+            for w, v, gradient_sum, error in zip(weights, before.momentum.over(bits), gradient, errors, strict=True)
         ]
         new_weights, new_momentum, w_tolerance, v_tolerance = zip(*updated, strict=True)
+        sizes = [list(map(len, split_batch)) for split_batch in split_batches]
         return ExactUpdate(
             bits=scale.bits,
             multiple=scale.multiple,
@@ -190,104 +218,138 @@ class Oracle:
             momentum=new_momentum,
             weights_tolerance=w_tolerance,
             momentum_tolerance=v_tolerance,
-            discriminates=scale.discriminates(
-                sums,
-                _wrong_weightings([list(map(len, of_one)) for of_one in pieces], divisors),
-                w_tolerance,
-                v_tolerance,
-            ),
+            discriminates=scale.discriminates(sums, _wrong_weightings(sizes, divisors), w_tolerance, v_tolerance),
         )
 
-    def _pieces(self, batch: Sequence[int]) -> list[Sequence[int]]:
+    def _split_batch(self, batch: Sequence[int]) -> list[Sequence[int]]:
         """Return the micro-batches of a batch."""
         size = self.problem.micro_batch_size or len(batch)
-        return [batch[at : at + size] for at in range(0, len(batch), size)]
+        return [batch[index : index + size] for index in range(0, len(batch), size)]
 
-    def _moments(self, bits: int, batch: Sequence[int], of: Callable[[int], int] = int) -> list[int]:
-        """Return the sums of x and of x**2 over a batch, on the scale of gradient sums."""
+    def _sum_moments(self, bits: int, batch: Sequence[int], *, absolute: bool = False) -> list[int]:
+        """Return each feature's sum of x (or |x|), then each sum of x**2, scaled like gradient sums."""
         columns = list(zip(*[self.problem.rows[sample] for sample in batch], strict=True))
-        return [
-            sum([of(value) ** power for value in column]) << bits + FINER - power * FEATURE_BITS
-            for power in (1, 2)
-            for column in columns
-        ]
+        if absolute:
+            columns = [tuple(map(abs, column)) for column in columns]
+        moments: list[int] = []
+        for power in (1, 2):
+            shift = bits + FINER - power * FEATURE_BITS
+            for column in columns:
+                total = sum([value**power for value in column])
+                moments.append(total << shift)
+        return moments
 
 
 class _Scale:
-    """The common denominator of one step, and the update over it."""
+    """Evaluates the module's formulas over one step's denominator, D = `multiple * 2**bits`."""
 
     def __init__(self, problem: TrainingProblem, bits: int, samples: int) -> None:
-        (self._a, self._b), (self._c, self._e) = problem.momentum, problem.learning_rate
-        self.bits, self._n = bits, samples
-        self.multiple = samples * self._b * self._e
+        self._mu_numerator, self._mu_denominator = problem.momentum
+        self._eta_numerator, self._eta_denominator = problem.learning_rate
+        self._samples = samples
+        self.bits = bits
+        self.multiple = samples * self._mu_denominator * self._eta_denominator
+        # Below the normal range of float64, errors are absolute rather than relative. Allow the
+        # smallest float64 for each of the roughly this many operations that produce a coordinate.
         operations = len(problem.start) + samples + 16
-        self._absolute = (operations * self.multiple << bits >> _SMALLEST_BITS) + 1
+        self._underflow_error = ((operations * self.multiple << bits) >> _SMALLEST_BITS) + 1
 
-    def update(self, w: int, v: int, g: int, error: int) -> tuple[int, int, int, int]:
-        """Return w', v' and their tolerances over D. Takes w and v over 2**T, the gradient sum and its error likewise."""
-        a, b, c, e = self._a, self._b, self._c, self._e
-        kept = e * self._n * a * v  # mu v
-        mean = b * e * g
-        new_v = kept + mean
-        down = c * new_v  # eta v', over e x D
-        new_w = w * self.multiple - -(-down // e)
-        e_g = b * e * error
-        e_v = e_g + _u(5 * e_g + 2 * abs(kept) + abs(mean)) + self._absolute
-        reach = abs(new_v) + e_v
-        e_w = -(-c * e_v // e) + _u(-(-c * (4 * e_v + 2 * reach) // e) + abs(w) * self.multiple) + self._absolute
+    def update(self, w: int, v: int, gradient_sum: int, error: int) -> tuple[int, int, int, int]:
+        """Return (w', v', E_w, E_v) of one coordinate, over D. The arguments are over 2**T."""
+        # Converting a sum to the denominator D and dividing it by n leaves this factor.
+        sum_to_mean = self._mu_denominator * self._eta_denominator
+        g = gradient_sum * sum_to_mean
+        mu_v = v * self._mu_numerator * self._eta_denominator * self._samples
+        old_w = w * self.multiple
+        new_v = mu_v + g
+        new_w = old_w - self._times_eta(new_v)
+
+        e_g = error * sum_to_mean
+        e_v = e_g + _roundoff(5 * e_g + 2 * abs(mu_v) + abs(g)) + self._underflow_error
+        new_v_bound = abs(new_v) + e_v
+        w_rounding = _roundoff(self._times_eta(4 * e_v + 2 * new_v_bound) + abs(old_w))
+        e_w = self._times_eta(e_v) + w_rounding + self._underflow_error
         return new_w, new_v, e_w, e_v
+
+    def _times_eta(self, value: int) -> int:
+        return -(-value * self._eta_numerator // self._eta_denominator)  # ceiling division
 
     def discriminates(
         self,
         sums: Sequence[Sequence[int]],
-        weightings: "Sequence[WeightedMean]",
+        weightings: Sequence[WeightedMean],
         w_tolerance: Sequence[int],
         v_tolerance: Sequence[int],
     ) -> bool:
-        """Tell whether a wrong weighting of these sums would be beyond 1000 tolerances in any coordinate."""
-        for at, (w, v) in enumerate(zip(w_tolerance, v_tolerance, strict=True)):
-            column = [entry[at] for entry in sums]
+        """Return whether any weighting of the micro-batch `sums` puts a coordinate far out of tolerance."""
+        for index, (e_w, e_v) in enumerate(zip(w_tolerance, v_tolerance, strict=True)):
+            column = [entry[index] for entry in sums]
             total = sum(column)
-            for below, weights in weightings:
-                wrong = sum([weight * entry for weight, entry in zip(weights, column, strict=True)])
-                off = abs(self._n * wrong - below * total) * self._b
-                if off * self._e > DISCRIMINATION * below * v or off * self._c > DISCRIMINATION * below * w:
+            for denominator, numerators in weightings:
+                weighted_total = sum([weight * entry for weight, entry in zip(numerators, column, strict=True)])
+                # The mean is off by |weighted_total / denominator - total / n|. That shifts v' by as
+                # much, and w' by eta times as much. Both shifts are over D * denominator.
+                difference = abs(self._samples * weighted_total - denominator * total) * self._mu_denominator
+                v_shift = difference * self._eta_denominator
+                w_shift = difference * self._eta_numerator
+                threshold = DISCRIMINATION * denominator
+                if v_shift > threshold * e_v or w_shift > threshold * e_w:
                     return True
         return False
 
 
-class WeightedMean(NamedTuple):
-    """A mean of sums: each times its weight, all divided by `below`."""
-
-    below: int
-    weights: list[int]
-
-
 def _wrong_weightings(sizes: Sequence[Sequence[int]], divisors: Sequence[int]) -> list[WeightedMean]:
-    """Return the known wrong ways to make a mean of gradient sums, without those that are right for these sizes.
-
-    One divides the whole sum by a wrong divisor. The second is the unweighted mean of the workers' means. The third is, for each
-    worker, the unweighted mean of the means of its micro-batches.
+    """Return the known mistakes in averaging gradients, except those that are harmless at these sizes.
 
     Args:
-        sizes: Samples in each micro-batch of each contributor that has any.
-        divisors: Numbers by which a wrong weighting may divide.
+        sizes: The micro-batch sizes of each worker that has samples.
+        divisors: Numbers that buggy code might divide the gradient sum by.
     """
     samples = sum(map(sum, sizes))
-    wrong = [[(1, divisor) for own in sizes for _ in own] for divisor in divisors]
-    wrong.append([(1, len(sizes) * sum(own)) for own in sizes for _ in own])
-    wrong.append([(sum(own), samples * len(own) * size) for own in sizes for size in own])
-    return [_over_one_number(weights) for weights in wrong if any(up * samples != down for up, down in weights)]
+    micro_batch_count = sum(map(len, sizes))
+
+    # Each candidate gives every micro-batch a weight, as (numerator, denominator).
+    wrong_divisors = [[(1, divisor)] * micro_batch_count for divisor in divisors]
+    mean_of_worker_means = []
+    mean_of_micro_batch_means = []  # within each worker; the workers are weighted correctly
+    for worker_sizes in sizes:
+        worker_samples = sum(worker_sizes)
+        for size in worker_sizes:
+            mean_of_worker_means.append((1, len(sizes) * worker_samples))
+            mean_of_micro_batch_means.append((worker_samples, samples * len(worker_sizes) * size))
+
+    weightings = []
+    for weights in (*wrong_divisors, mean_of_worker_means, mean_of_micro_batch_means):
+        is_correct = all(numerator * samples == denominator for numerator, denominator in weights)
+        if not is_correct:
+            weightings.append(_with_common_denominator(weights))
+    return weightings
 
 
-def _over_one_number(fractions: Sequence[tuple[int, int]]) -> WeightedMean:
-    below = 1
-    for _, down in fractions:
-        if below % down:
-            below *= down
-    return WeightedMean(below, [up * below // down for up, down in fractions])
+def _with_common_denominator(fractions: Sequence[tuple[int, int]]) -> WeightedMean:
+    common = 1
+    for _, denominator in fractions:
+        if common % denominator:
+            common *= denominator
+    return WeightedMean(common, [numerator * common // denominator for numerator, denominator in fractions])
 
 
-def _u(value: int) -> int:
-    """Return an upper bound of u x value."""
+def _add_sums(parts: Sequence[Sums]) -> Sums:
+    return Sums(
+        gradient=_add_vectors([part.gradient for part in parts]),
+        magnitude=_add_vectors([part.magnitude for part in parts]),
+        error=_add_vectors([part.error for part in parts]),
+    )
+
+
+def _add_vectors(vectors: Sequence[Sequence[int]]) -> list[int]:
+    return [sum(column) for column in zip(*vectors, strict=True)]
+
+
+def _ceil_div(numerator: int, denominator: int) -> int:
+    return -(-numerator // denominator)
+
+
+def _roundoff(value: int) -> int:
+    """Return an upper bound on u * value, the error of rounding `value` to float64."""
     return (value >> ROUNDING_BITS) + 1

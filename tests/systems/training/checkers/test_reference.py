@@ -98,7 +98,7 @@ def test_cutting_costs_next_to_nothing() -> None:
     posed = problem("mlp", hidden=16)
     bits = 236
     gradients = Oracle(posed)._gradients
-    assert gradients._cut([255 << bits] * posed.trained, bits) < 1 << bits + FINER - 230
+    assert gradients._truncation_error([255 << bits] * posed.trained, bits) < 1 << bits + FINER - 230
 
 
 # --- the tolerance -------------------------------------------------------------------------------------------------
