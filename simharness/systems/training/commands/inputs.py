@@ -1,4 +1,9 @@
-"""Reads the inputs of the training commands: scenario files by path or bare name, rows of a sweep, a table of planted bugs."""
+"""Read and validate the files that a user passes to `simharness training`.
+
+These are scenario files, the results of a sweep (a run of many random seeds), and the results of
+`simharness bugs`. A scenario in `scenarios/training` may be given by its *bare name*, without the
+directory and `.toml`. All input is read up front, so that mistakes are reported before a long run.
+"""
 
 from collections.abc import Sequence
 from functools import partial
@@ -23,22 +28,28 @@ _T = TypeVar("_T")
 
 
 def files_of(names: Sequence[str], kinds: Kinds) -> list[File]:
-    """Return scenario files: those given, or all of the default place; each holds a training job.
+    """Open and validate the named scenarios, or all of `SCENARIOS` if `names` is empty.
 
     Raises:
-        InputError: If there is none.
-        ScenarioError: If any cannot be read or is refused, with the mistakes of all of them: nothing has been run then.
+        InputError: If a name is unknown, or there are no scenarios.
+        ScenarioError: If any file is not a valid training job. It lists the problems of all files.
     """
-    paths = [_path(name) for name in names] or sorted(SCENARIOS.glob("*.toml"))
+    paths = [_resolve_scenario(name) for name in names] or sorted(SCENARIOS.glob("*.toml"))
     if not paths:
-        what = "holds no scenario" if SCENARIOS.is_dir() else "is not a directory here: go to where it is"
-        raise UsageError("NAME", f"{SCENARIOS} {what}, or name scenario files")
+        reason = "holds no scenario" if SCENARIOS.is_dir() else "is not a directory here: go to where it is"
+        raise UsageError("NAME", f"{SCENARIOS} {reason}, or name scenario files")
     files: list[File] = []
     problems: list[Problem] = []
     for path in paths:
         try:
-            files.append(File(printable(path.stem), _text(path), partial(_load, path, kinds), printable(str(path))))
-            reference_job(files[-1], files[-1].load(None).scenario)
+            file = File(
+                name=printable(path.stem),
+                text=_read_text(path),
+                load=partial(_load, path, kinds),
+                shown=printable(str(path)),
+            )
+            reference_job(file, file.load(None).scenario)  # raises unless it is a training job
+            files.append(file)
         except RefusedError as error:
             problems += error.problems
     if problems:
@@ -46,11 +57,11 @@ def files_of(names: Sequence[str], kinds: Kinds) -> list[File]:
     return files
 
 
-def _path(name: str) -> Path:
-    """Return a file, which may be named by its bare name if it is in the default place.
+def _resolve_scenario(name: str) -> Path:
+    """Return the path of a scenario that is given by its path or its bare name.
 
     Raises:
-        InputError: If it is a directory, or a bare name that nothing there has.
+        InputError: If `name` is a directory or an unknown bare name.
     """
     path = Path(name)
     if path.is_dir():
@@ -59,8 +70,10 @@ def _path(name: str) -> Path:
         return path
     shipped = SCENARIOS.joinpath(f"{name}.toml")
     if not shipped.exists():
-        known = [each.stem for each in sorted(SCENARIOS.glob("*.toml"))]
-        rule = f"neither a file nor a scenario of {SCENARIOS}" + (f", which are {', '.join(known)}" if known else "")
+        rule = f"neither a file nor a scenario of {SCENARIOS}"
+        known_names = [file.stem for file in sorted(SCENARIOS.glob("*.toml"))]
+        if known_names:
+            rule += f", which are {', '.join(known_names)}"
         raise InputError(file=printable(name), field="NAME", rule=rule)
     return shipped
 
@@ -71,16 +84,16 @@ def read_input(name: str) -> bytes:
         return read_named(Path(name))
 
 
-def read_json(name: str, form: type[_T], where: str = "(root)") -> _T:
+def read_json(name: str, schema: type[_T], where: str = "(root)") -> _T:
     """Read a JSON document that the user names.
 
     Raises:
-        InputError: If it does not have the form.
+        InputError: If the document does not match `schema`. The error names `where` as its field.
     """
-    return _decoded(name, where, read_input(name), form)
+    return _decode_json(name, where, read_input(name), schema)
 
 
-def _text(path: Path) -> str:
+def _read_text(path: Path) -> str:
     try:
         return read_input(str(path)).decode()
     except UnicodeDecodeError:
@@ -98,48 +111,49 @@ def sweep_rows(name: str) -> tuple[TrainingRow, ...]:
     """Read the rows that `sweep training --out` has written.
 
     Raises:
-        InputError: If there is none, or one is cut off, malformed or there twice.
+        InputError: If there are no rows, or a row is truncated, malformed or a duplicate.
     """
     by_key: dict[tuple[int, str, str], TrainingRow] = {}
-    for number, plain in read_rows(Path(name))[1]:
+    _, numbered_rows = read_rows(Path(name))
+    for number, plain in numbered_rows:
         line = f"line {number}"
-        row = _decoded(name, line, msgspec.json.encode(plain), TrainingRow)
+        row = _decode_json(name, line, msgspec.json.encode(plain), TrainingRow)
         key = row.seed, row.strategy, row.policy
         if key in by_key:
             rule = f"seed {row.seed}, {row.strategy}, {row.policy} stands in a line before"
-            raise _refused(name, line, rule)
+            raise _input_error(name, line, rule)
         by_key[key] = row
-    return tuple(_some(name, list(by_key.values())))
+    return tuple(_require_rows(name, list(by_key.values())))
 
 
 def bug_rows(name: str) -> tuple[BugRow, ...]:
     """Read the table that `simharness bugs --json` has printed.
 
     Raises:
-        InputError: If it has no row, or one is malformed or there twice.
+        InputError: If there are no rows, or a row is malformed or a duplicate.
     """
     by_key: dict[tuple[str, str, str], BugRow] = {}
     for number, item in enumerate(read_json(name, list[msgspec.Raw], "(rows)"), 1):
-        row = _decoded(name, f"row {number}", bytes(item), BugRow)
+        row = _decode_json(name, f"row {number}", bytes(item), BugRow)
         key = row.system, row.bug, row.variant
         if key in by_key:
-            raise _refused(name, f"row {number}", f"{row.bug} is in an earlier row")
+            raise _input_error(name, f"row {number}", f"{row.bug} is in an earlier row")
         by_key[key] = row
-    return tuple(_some(name, list(by_key.values())))
+    return tuple(_require_rows(name, list(by_key.values())))
 
 
-def _decoded(name: str, where: str, data: bytes, form: type[_T]) -> _T:
+def _decode_json(name: str, where: str, data: bytes, schema: type[_T]) -> _T:
     try:
-        return msgspec.json.decode(data, type=form)
+        return msgspec.json.decode(data, type=schema)
     except (msgspec.MsgspecError, RecursionError) as error:
-        raise _refused(name, where, text_of(error)) from None
+        raise _input_error(name, where, text_of(error)) from None
 
 
-def _some(name: str, rows: list[_T]) -> list[_T]:
+def _require_rows(name: str, rows: list[_T]) -> list[_T]:
     if not rows:
-        raise _refused(name, "(rows)", "it holds no row")
+        raise _input_error(name, "(rows)", "it holds no row")
     return rows
 
 
-def _refused(name: str, where: str, rule: str) -> InputError:
+def _input_error(name: str, where: str, rule: str) -> InputError:
     return InputError(file=printable(name), field=where, rule=rule)

@@ -1,4 +1,12 @@
-"""`simharness training`: the report on data-parallel training, and the parts that it is made of."""
+"""`simharness training`: check simulated data-parallel training, and report the results.
+
+`report` produces the full report. `scenarios` and `bench` each run one part of it, and `crosscheck`
+compares our arithmetic with PyTorch. This module handles arguments, files and exit codes, and leaves
+the work to `training.report`.
+
+A scenario uses one of two *strategies*, ring all-reduce or a parameter server. The server variant
+of `X.toml` is `X_ps.toml`. A *sweep* runs many randomly generated scenarios.
+"""
 
 import argparse
 import tempfile
@@ -30,7 +38,7 @@ from simharness.systems.training.kind import require_numpy
 from simharness.systems.training.report import page, report
 from simharness.systems.training.report.bench import bench
 from simharness.systems.training.report.first_failure import advice_for
-from simharness.systems.training.report.report_schema import Finding, Report, ReportedRun, TrainingRow
+from simharness.systems.training.report.report_schema import Finding, Invisible, Report, ReportedRun, TrainingRow
 from simharness.systems.training.report.runner import (
     BUG_NAMES,
     File,
@@ -43,21 +51,21 @@ from simharness.systems.training.report.runner import (
 from simharness.systems.training.sweep import Jobs
 
 FINDINGS: Final = Path(page.__file__).with_name("findings")
-_OUT: Final = Path(".simharness", "training")
-_CODES: Final = {"Fail": FAILED, "Abort": ABORTED, "Inconclusive": INCONCLUSIVE, "Pass": PASSED}
-"""From the worst on."""
-_QUICK: Final = ("clean_own", "one_death", "death_mid_reduce", "hub_crash", "lossy")
-_SEEDS: Final = {False: 50, True: 2}
-"""How many seeds a report sweeps, by whether it is quick."""
+_DEFAULT_OUT: Final = Path(".simharness", "training")
+_EXIT_CODES: Final = {"Fail": FAILED, "Abort": ABORTED, "Inconclusive": INCONCLUSIVE, "Pass": PASSED}
+"""The exit code of each outcome, worst first."""
+_QUICK_SCENARIOS: Final = ("clean_own", "one_death", "death_mid_reduce", "hub_crash", "lossy")
+_SWEEP_SEEDS: Final = 50
+_QUICK_SWEEP_SEEDS: Final = 2
+# Extra runs of the correct code, which show how much a loss curve varies from seed to seed.
+_NOISE_SEEDS: Final = 4
+_QUICK_NOISE_SEEDS: Final = 2
 
-_OTHERS: Final = {False: 4, True: 2}
-"""Under how many other seeds the clean run shows its noise, likewise."""
-
-_HEAD: Final = 1_000
-_CLEAN: Final = "clean_own"
+_PAGE_HEAD_BYTES: Final = 1_000
+_FAULT_FREE_SCENARIO: Final = "clean_own"
 _MODELS: Final = ("linear", "sqhinge", "mlp")
 
-_SCENARIO: Final = "scenario file, or a name in scenarios/training (default: all)"
+_SCENARIO_HELP: Final = "scenario file, or a name in scenarios/training (default: all)"
 
 
 def add_options(parser: argparse.ArgumentParser) -> None:
@@ -70,7 +78,7 @@ def add_options(parser: argparse.ArgumentParser) -> None:
     }
     report, scenarios, bench, crosscheck = add_actions(parser, summaries)
 
-    report.add_argument("names", nargs="*", metavar="NAME", help=_SCENARIO)
+    report.add_argument("names", nargs="*", metavar="NAME", help=_SCENARIO_HELP)
     report.add_argument("--out", metavar="DIR", help="output directory (default: .simharness/training)")
     report.add_argument(
         "--from", dest="source", metavar="FILE", help="render this report.json without running anything"
@@ -80,7 +88,7 @@ def add_options(parser: argparse.ArgumentParser) -> None:
     report.add_argument("--sweep", metavar="FILE", help="use this --out file of a sweep instead of running one")
     report.add_argument("--bugs", metavar="FILE", help="include this output of `simharness bugs --json`")
 
-    scenarios.add_argument("names", nargs="*", metavar="NAME", help=_SCENARIO)
+    scenarios.add_argument("names", nargs="*", metavar="NAME", help=_SCENARIO_HELP)
     scenarios.add_argument(
         "--bug",
         metavar="NAME",
@@ -100,10 +108,10 @@ def add_options(parser: argparse.ArgumentParser) -> None:
 def run(args: argparse.Namespace) -> int:
     """Run the action."""
     actions: dict[str, Callable[[argparse.Namespace], int]] = {
-        "report": _report,
-        "scenarios": _scenarios,
-        "bench": _bench,
-        "crosscheck": _crosscheck,
+        "report": _report_action,
+        "scenarios": _scenarios_action,
+        "bench": _bench_action,
+        "crosscheck": _crosscheck_action,
     }
     return actions[args.action](args)
 
@@ -111,14 +119,15 @@ def run(args: argparse.Namespace) -> int:
 # --- scenarios -------------------------------------------------------------------------------------------------------
 
 
-def _scenarios(args: argparse.Namespace) -> int:
-    """Run files, each under its own strategy; say of one that fails when it broke, of one that is stopped when, where and why."""
+def _scenarios_action(args: argparse.Namespace) -> int:
+    """Run each scenario, and print its outcome with the first violation or the reason for an abort."""
     require_numpy()
-    kinds, bugs = Kinds(), choose_bugs(args.bug, BUG_NAMES)
-    files = _with_bugs(files_of(args.names, kinds), bugs, named=bool(args.names))
+    kinds = Kinds()
+    bugs = choose_bugs(args.bug, BUG_NAMES)
+    files = _files_supporting_bugs(files_of(args.names, kinds), bugs, named=bool(args.names))
     if not args.json:
         formatting.print_bugs(bugs)
-        print(report.MARKS, flush=True)
+        print(report.VERDICT_LEGEND, flush=True)
     runs: list[ReportedRun] = []
     for file in files:
         progress.step(file.shown)
@@ -127,46 +136,50 @@ def _scenarios(args: argparse.Namespace) -> int:
         if not args.json:
             print("\n".join(_run_lines(runs[-1])), flush=True)
     if args.json:
-        formatting.print_json({"runs": [_plain_run(each) for each in runs]})
-    elif further := advice_for([each.aborted.rule for each in runs if each.aborted is not None]):
-        print(f"to go on     {further}")
-    return _worst([each.outcome for each in runs])
+        formatting.print_json({"runs": [_run_as_json(result) for result in runs]})
+    else:
+        advice = advice_for([result.aborted.rule for result in runs if result.aborted is not None])
+        if advice:
+            print(f"to go on     {advice}")
+    return _worst_exit_code([result.outcome for result in runs])
 
 
-def _with_bugs(files: Sequence[File], bugs: Sequence[str], *, named: bool) -> list[File]:
-    """Return the files whose strategy has code for every bug.
+def _files_supporting_bugs(files: Sequence[File], bugs: Sequence[str], *, named: bool) -> list[File]:
+    """Drop the files whose strategy lacks one of the planted `bugs`.
 
     Raises:
-        UsageError: If a file that was named is of the other strategy, or none is left.
+        UsageError: If no file is left, or if the user `named` the files and one would be dropped.
     """
-    kept = []
+    if not bugs:
+        return list(files)
+    supported_files = []
     for file in files:
-        strategy = str(file.load(None).scenario.peers[0].kind_config.get("strategy", "")) if bugs else ""
-        foreign = foreign_to(strategy, bugs)
-        if not foreign:
-            kept.append(file)
+        strategy = str(file.load(None).scenario.peers[0].kind_config.get("strategy", ""))
+        unsupported_bugs = foreign_to(strategy, bugs)
+        if not unsupported_bugs:
+            supported_files.append(file)
         elif named:
-            rule = f"{file.shown} is of strategy {strategy!r}, which has no code for {foreign[0]}"
+            rule = f"{file.shown} is of strategy {strategy!r}, which has no code for {unsupported_bugs[0]}"
             raise UsageError("--bug", rule)
-    if not kept:
+    if not supported_files:
         raise UsageError("--bug", "no strategy has all of these")
-    return kept
+    return supported_files
 
 
 def _run_lines(run: ReportedRun) -> list[str]:
-    line = f"{formatting.coloured(run.outcome)} {run.name}  {run.strategy}  {report.marks(run)}  "
+    line = f"{formatting.coloured(run.outcome)} {run.name}  {run.strategy}  {report.verdict_symbols(run)}  "
     line += f"{formatting.count(len(run.steps), 'step')}, "
     line += f"{run.discriminating} discriminating, {formatting.count(run.counters.get('TrainRollback', 0), 'rollback')}"
-    return [line, *(f"{'':13}{words}" for words in report.ends(run))]
+    return [line, *(f"{'':13}{words}" for words in report.failure_lines(run))]
 
 
-def _plain_run(run: ReportedRun) -> dict[str, Any]:
+def _run_as_json(run: ReportedRun) -> dict[str, Any]:
     return {
         "name": run.name,
         "strategy": run.strategy,
         "bugs": run.bugs,
         "outcome": run.outcome,
-        "marks": report.marks(run),
+        "marks": report.verdict_symbols(run),
         "steps": len(run.steps),
         "discriminating": run.discriminating,
         "rollbacks": run.counters.get("TrainRollback", 0),
@@ -176,74 +189,84 @@ def _plain_run(run: ReportedRun) -> dict[str, Any]:
     }
 
 
-def _worst(outcomes: Sequence[str]) -> int:
-    return next(code for word, code in _CODES.items() if word in outcomes or word == "Pass")
+def _worst_exit_code(outcomes: Sequence[str]) -> int:
+    for outcome, code in _EXIT_CODES.items():
+        if outcome in outcomes:
+            return code
+    return PASSED
 
 
 # --- report ----------------------------------------------------------------------------------------------------------
 
 
-def _report(args: argparse.Namespace) -> int:
-    """Run everything, or take it from a file; write `report.json` and `index.html`; print the summary."""
+def _report_action(args: argparse.Namespace) -> int:
+    """Build or load the report, write `report.json` and `index.html`, and print a summary."""
     if args.source:
         refuse_with(args, "--from", "names", "sweep", "bugs", "quick")
     else:
         require_numpy()
     if not args.no_html:
         plotting.require_plotly()
-    out = _OUT if args.out is None else Path(args.out)
-    places = [out.joinpath("report.json"), *([] if args.no_html else [out.joinpath("index.html")])]
-    for target in places:
-        check_output_file(
-            target, _is_page if target.suffix == ".html" else _is(Report), by="training report", field="--out"
-        )
-    content = report.decode(read_input(args.source), printable(args.source)) if args.source else _made(args)
-    texts = [report.encode(content), *([] if args.no_html else [page.page(content).encode()])]
+
+    # Check the output paths before the slow part. Only an earlier report may be overwritten.
+    out = _DEFAULT_OUT if args.out is None else Path(args.out)
+    json_path = out.joinpath("report.json")
+    html_path = out.joinpath("index.html")
+    check_output_file(json_path, _json_recogniser(Report), by="training report", field="--out")
+    if not args.no_html:
+        check_output_file(html_path, _is_page, by="training report", field="--out")
+
+    content = report.decode(read_input(args.source), printable(args.source)) if args.source else _build_report(args)
+    outputs = {json_path: report.encode(content)}
+    if not args.no_html:
+        outputs[html_path] = page.page(content).encode()
     with structured_io(out):
         out.mkdir(parents=True, exist_ok=True)
         ignore_in_git(out)
-        write_files(dict(zip(places, texts, strict=True)))
-    files = [printable(str(target)) for target in places]
-    code = _CODES[report.outcome_of(content)]
+        write_files(outputs)
+
+    files = [printable(str(path)) for path in outputs]
+    code = _EXIT_CODES[report.outcome_of(content)]
     if args.json:
-        formatting.print_json({"files": files, "runs": [_plain_run(each) for each in content.runs]})
+        formatting.print_json({"files": files, "runs": [_run_as_json(result) for result in content.runs]})
     else:
         print("\n".join([*map(printable, report.lines(content)), *(f"written      {file}" for file in files)]))
     return code
 
 
-def _is(form: type[Any]) -> Callable[[bytes], bool]:
-    """Return what tells whether a file is a JSON document of ours."""
+def _json_recogniser(schema: type[Any]) -> Callable[[bytes], bool]:
+    """Return a predicate that tests whether a file's content is JSON of the type `schema`."""
 
-    def known(data: bytes) -> bool:
+    def matches_schema(data: bytes) -> bool:
         try:
-            msgspec.json.decode(data, type=form)
+            msgspec.json.decode(data, type=schema)
         except (msgspec.MsgspecError, RecursionError):
             return False
         return True
 
-    return known
+    return matches_schema
 
 
 def _is_page(data: bytes) -> bool:
-    return f"<title>{page.TITLE}</title>".encode() in data[:_HEAD]
+    return f"<title>{page.TITLE}</title>".encode() in data[:_PAGE_HEAD_BYTES]
 
 
-def _made(args: argparse.Namespace) -> Report:
+def _build_report(args: argparse.Namespace) -> Report:
     kinds = Kinds()
-    files = _by_name(files_of(args.names, kinds))
+    files = _index_by_name(files_of(args.names, kinds))
     if args.quick and not args.names:
-        files = {name: file for name, file in files.items() if name.removesuffix("_ps") in _QUICK}
+        files = {name: file for name, file in files.items() if name.removesuffix("_ps") in _QUICK_SCENARIOS}
     sweep = () if args.sweep is None else sweep_rows(args.sweep)
     bugs = () if args.bugs is None else bug_rows(args.bugs)
     pairs = run_pairs(files, kinds, progress=progress.step)
-    curves = []
-    for model in (_MODELS[:1] if args.quick else _MODELS) if _CLEAN in files else ():
-        progress.step(f"{_CLEAN} with the model {model}, and with a wrong weighting")
-        curves.append(invisible(files[_CLEAN], model, kinds, others=_OTHERS[args.quick]))
+    curves = (
+        _compare_loss_curves(files[_FAULT_FREE_SCENARIO], kinds, quick=args.quick)
+        if _FAULT_FREE_SCENARIO in files
+        else []
+    )
     if args.sweep is None:
-        sweep = _swept(_SEEDS[args.quick])
-    figures = bench(kinds, quick=args.quick, progress=progress.step)
+        sweep = _run_sweep(_QUICK_SWEEP_SEEDS if args.quick else _SWEEP_SEEDS)
+    benchmarks = bench(kinds, quick=args.quick, progress=progress.step)
     progress.step("")
     content = Report(
         version=simulator_version(),
@@ -252,17 +275,28 @@ def _made(args: argparse.Namespace) -> Report:
         invisible=tuple(curves),
         sweep=sweep,
         bugs=bugs,
-        bench=figures,
+        bench=benchmarks,
         findings=all_findings(),
     )
     return report.normal(content)
 
 
-def _by_name(files: Sequence[File]) -> dict[str, File]:
-    """Return files by their bare names, by which a report tells a schedule and its twin.
+def _compare_loss_curves(file: File, kinds: Kinds, *, quick: bool) -> list[Invisible]:
+    """Measure, for each model, how much a gradient-weighting bug changes the loss curve."""
+    models = _MODELS[:1] if quick else _MODELS
+    noise_seeds = _QUICK_NOISE_SEEDS if quick else _NOISE_SEEDS
+    comparisons = []
+    for model in models:
+        progress.step(f"{file.name} with the model {model}, and with a wrong weighting")
+        comparisons.append(invisible(file, model, kinds, others=noise_seeds))
+    return comparisons
+
+
+def _index_by_name(files: Sequence[File]) -> dict[str, File]:
+    """Index files by name, which is how the report pairs `X` with `X_ps`.
 
     Raises:
-        InputError: If two have one name.
+        InputError: If two files have the same name.
     """
     by_name: dict[str, File] = {}
     for file in files:
@@ -273,7 +307,7 @@ def _by_name(files: Sequence[File]) -> dict[str, File]:
     return by_name
 
 
-def _swept(seeds: int) -> tuple[TrainingRow, ...]:
+def _run_sweep(seeds: int) -> tuple[TrainingRow, ...]:
     """Run the first seeds of the sweep under both strategies and both data policies."""
     jobs = Jobs("training")
     rows = []
@@ -286,7 +320,7 @@ def _swept(seeds: int) -> tuple[TrainingRow, ...]:
 # --- the other parts -------------------------------------------------------------------------------------------------
 
 
-def _bench(args: argparse.Namespace) -> int:
+def _bench_action(args: argparse.Namespace) -> int:
     """Print assumed and simulated step times."""
     require_numpy()
     result = bench(Kinds(), quick=args.quick, progress=progress.step)
@@ -298,8 +332,8 @@ def _bench(args: argparse.Namespace) -> int:
     return PASSED
 
 
-def _crosscheck(args: argparse.Namespace) -> int:
-    """Run PyTorch's DDP in two processes, or read what it gave, and compare."""
+def _crosscheck_action(args: argparse.Namespace) -> int:
+    """Compare our gradients with PyTorch's, either from a fresh run or from a recording."""
     require_numpy()
     from simharness.systems.training.report import crosscheck  # noqa: PLC0415  # it computes with numpy
 
@@ -309,7 +343,9 @@ def _crosscheck(args: argparse.Namespace) -> int:
     else:
         target = None if args.out is None else Path(args.out)
         if target is not None:
-            check_output_file(target, _is(crosscheck.TorchRecording), by="training crosscheck", field="--out")
+            check_output_file(
+                target, _json_recogniser(crosscheck.TorchRecording), by="training crosscheck", field="--out"
+            )
         with tempfile.TemporaryDirectory(prefix="simharness-ddp-") as scratch:
             recorded = crosscheck.record(str(Path(scratch, "store")))
         if target is not None:
@@ -329,6 +365,6 @@ def _crosscheck(args: argparse.Namespace) -> int:
 
 
 def all_findings() -> tuple[Finding, ...]:
-    """Return the findings, those first that would have given a confident but wrong result."""
+    """Load the write-ups of this project's own past mistakes, with the misleading ones first."""
     findings = [msgspec.toml.decode(path.read_bytes(), type=Finding) for path in sorted(FINDINGS.glob("*.toml"))]
     return tuple(sorted(findings, key=lambda finding: not finding.confidently_wrong))

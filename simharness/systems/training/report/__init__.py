@@ -1,1 +1,6 @@
-"""The world of data-parallel training (ruling K5): its runs as step tables, benchmarks, cross-check, findings, and the report."""
+"""The report of `simharness training`, on the correctness of simulated data-parallel training.
+
+`runner` runs the scenarios and `bench` measures step times. Their results are stored in the types
+of `report_schema`, which `report` formats as JSON or text, and `page` as HTML. `crosscheck` is a
+separate comparison with PyTorch.
+"""

@@ -1,6 +1,11 @@
-"""Counts the effects of faults in a run (ruling K8), and names those that are deliberately no violation.
+"""List the effects of faults that look alarming but are allowed, and count how often they occur.
 
-The list is the training design's section 15. Each entry names the schedule that produces it and the counters that prove it did.
+The report shows each entry of `NOT_VIOLATIONS` with a count, as evidence that the effect really
+happened in a scenario. The runner calls `counters` for each run, and the HTML page then calls
+`count_occurrences` for each entry. The list follows docs/specification/training.md, section 15.
+
+A *view* is the current set of workers. A rollback starts a new *generation* from an earlier step,
+and the abandoned steps form a *dead branch*.
 """
 
 from collections.abc import Mapping, Sequence
@@ -11,10 +16,10 @@ from simharness.systems.training.checkers.job_facts import TrainingFacts
 from simharness.systems.training.coverage import covered
 from simharness.systems.training.report.report_schema import Pair
 
-_REASONED: Final = ("TrainReject", "TrainEvict", "TrainPause")
-_HOLDING: Final = ("TrainApply", "TrainAdopt", "TrainInstall")
+_EVENTS_WITH_REASON: Final = ("TrainReject", "TrainEvict", "TrainPause")
+_STATE_CHANGING_EVENTS: Final = ("TrainApply", "TrainAdopt", "TrainInstall")
 Line = EventRecord | MutationRecord
-"""The records of event lines."""
+"""A record in a run's event log: a host's event or an injected fault."""
 
 
 class AllowedEvent(NamedTuple):
@@ -22,9 +27,9 @@ class AllowedEvent(NamedTuple):
 
     description: str
     scenario: str
-    """The schedule that shows it."""
+    """The name of a scenario that produces the effect."""
     counters: tuple[str, ...]
-    """One of these must count, under either strategy. Each is the name of a counter, or the part before its colon."""
+    """The counters that show the effect. `TrainReject` also matches `TrainReject:<reason>`."""
 
 
 NOT_VIOLATIONS: Final = (
@@ -85,42 +90,46 @@ NOT_VIOLATIONS: Final = (
 
 
 def count_occurrences(allowed: AllowedEvent, pairs: Mapping[str, Pair]) -> int | None:
-    """Return how often an entry of the list was seen in its scenario; None if that was not run."""
+    """Count an effect in both runs of its scenario. Return None if the scenario was not run."""
     pair = pairs.get(allowed.scenario)
     if pair is None:
         return None
-    counts = [run.counters for run in pair.runs] + [_between(pair)]
-    return sum(
-        count
-        for counters in counts
-        for name, count in counters.items()
-        if name in allowed.counters or name.partition(":")[0] in allowed.counters
-    )
+    total = 0
+    for counts in (pair.ring.counters, pair.ps.counters, _count_strategy_differences(pair)):
+        for name, count in counts.items():
+            kind, _, _ = name.partition(":")
+            if name in allowed.counters or kind in allowed.counters:
+                total += count
+    return total
 
 
-def _between(pair: Pair) -> dict[str, int]:
-    """Count what shows between the two strategies."""
-    times = zip(pair.ring.steps, pair.ps.steps, strict=False)
+def _count_strategy_differences(pair: Pair) -> dict[str, int]:
+    """Count the differences between the ring all-reduce run and the parameter-server run."""
+    step_pairs = zip(pair.ring.steps, pair.ps.steps, strict=False)
     return {
         "other last weights": int(pair.ring.last_weights != pair.ps.last_weights),
-        "step at another time": sum(earlier.at_ns != other.at_ns for earlier, other in times),
+        "step at another time": sum(ring.at_ns != server.at_ns for ring, server in step_pairs),
     }
 
 
 def counters(facts: TrainingFacts, events: Sequence[Line]) -> dict[str, int]:
-    """Count what event lines show, by name, sorted: the coverage of the run, records by kind and reason, and a little more."""
+    """Return a run's nonzero counters, sorted by name.
+
+    These are the coverage counters, one counter per kind of training event, and two counters that
+    `NOT_VIOLATIONS` needs.
+    """
     counts = covered(facts, events)
-    held: dict[str, int] = {}
+    step_by_worker: dict[str, int] = {}
     for record in events:
         event = record.event
         kind = str(event["kind"])
         if not kind.startswith("Train"):
             continue
-        counts[f"{kind}:{event['why']}" if kind in _REASONED else kind] += 1
-        if kind == "TrainView":
-            counts["view without a worker"] += len(event["members"]) < len(facts.workers)
+        counts[f"{kind}:{event['why']}" if kind in _EVENTS_WITH_REASON else kind] += 1
+        if kind == "TrainView" and len(event["members"]) < len(facts.workers):
+            counts["view without a worker"] += 1
         elif kind == "TrainRollback":
-            counts["holder of a dead branch"] += sum(step > event["step"] for step in held.values())
-        elif kind in _HOLDING and record.host_id in facts.workers:
-            held[record.host_id] = event["step"]
-    return dict(sorted((+counts).items()))
+            counts["holder of a dead branch"] += sum(step > event["step"] for step in step_by_worker.values())
+        elif kind in _STATE_CHANGING_EVENTS and record.host_id in facts.workers:
+            step_by_worker[record.host_id] = event["step"]
+    return {name: count for name, count in sorted(counts.items()) if count > 0}

@@ -1,6 +1,15 @@
-"""The benchmarks of a report: assumed and simulated step times, and an explanation where they differ (training design, section 19).
+"""Compare simulated training step times with a cost model (docs/specification/training.md, section 19).
 
-`assumed` is a closed form. `simulated` is a run on the virtual clock, which adds control messages and queues.
+A *layout* is ring all-reduce, a parameter server with a private link to each worker, or a server
+whose traffic shares one network interface (NIC). Each layout has three step times:
+
+- *assumed*: the textbook formula;
+- *explained*: that formula, corrected for the known effects in `EXPLANATIONS`;
+- *simulated*: measured on the virtual clock, including control messages and queueing.
+
+The report shows the assumed and simulated times. If they differ, the explained time must match the
+simulation, or `bench` raises an error. The *crossover* is the model size above which the ring is
+faster than the server behind one NIC.
 """
 
 from collections.abc import Callable, Sequence
@@ -16,18 +25,19 @@ from simharness.simulator.run import simulate
 from simharness.simulator.scenario.links import LinkOverrides, LinkPolicy, RelayDecl
 from simharness.simulator.scenario.scenario import LinkDecl, Scenario
 from simharness.support.errors import InputError
-from simharness.support.units import NS_PER_S
+from simharness.support.units import NS_PER_MS, NS_PER_S
 from simharness.systems.training.report.report_schema import TAGS, Bench, Cell, Crossover, Disagreement
 from simharness.systems.training.strategies import HUB, training_job
 
-SILENT: Final = 0.01
-"""Up to this relative difference nothing needs to be said."""
+MAX_UNEXPLAINED: Final = 0.01
+"""The largest relative difference between two step times that needs no explanation."""
 
+# The model sizes (in parameters) and worker counts to measure, keyed by the `quick` flag.
 _SIZES: Final = {False: (1_000, 100_000, 1_000_000), True: (1_000, 100_000)}
 _WORKERS: Final = {False: (1, 2, 4, 8, 16), True: (1, 2, 4)}
-_CROSSED: Final = {False: (2, 4, 8, 16), True: (2, 4)}
-_MS: Final = 1_000_000
-_SPEEDUP_OF: Final = 100_000
+_CROSSOVER_WORKERS: Final = {False: (2, 4, 8, 16), True: (2, 4)}
+_BYTES_PER_PARAMETER: Final = 8
+_SPEEDUP_MODEL_SIZE: Final = 100_000
 
 Layout = Literal["ring", "server", "server_nic"]
 LAYOUTS: Final[tuple[Layout, ...]] = ("ring", "server", "server_nic")
@@ -38,9 +48,10 @@ LAYOUT_NAMES: Final[dict[Layout, str]] = {
 }
 BATCH: Final = 4
 _STEPS: Final = 4
-"""The first opens the run; the time of the other three is taken."""
-_FREE_BPS: Final = 10**15
-_LONG_NS: Final = 3_600 * NS_PER_S
+"""Steps per simulation. The first includes start-up, so only the others are timed."""
+_UNLIMITED_BPS: Final = 10**15
+_UNLIMITED_BYTES: Final = 2**62
+_LONG_TIMEOUT_NS: Final = 3_600 * NS_PER_S
 _SLACK_NS: Final = 100_000_000
 
 
@@ -50,40 +61,39 @@ class LinkAssumptions(msgspec.Struct, frozen=True, kw_only=True):
     alpha_ns: int = 100_000
     """One-way latency."""
     bandwidth_bps: int = 1_250_000_000
-    """Bytes a second, of a link and of the hub's NIC."""
+    """Bytes (not bits) per second, for each link and for the server's NIC."""
     compute_ns: int = 4_000_000
-    """Of one step of one worker."""
+    """The time that a worker needs to compute one step's gradient."""
 
     def wire_ns(self, parameters: int) -> Fraction:
-        """Return how long a vector occupies a link."""
-        return Fraction(8 * parameters * NS_PER_S, self.bandwidth_bps)
+        """Return the transmission time of a vector with this many parameters."""
+        return Fraction(_BYTES_PER_PARAMETER * parameters * NS_PER_S, self.bandwidth_bps)
 
     def described(self) -> str:
-        """Say it in words."""
-        return (
-            f"one-way latency {self.alpha_ns / 1e6:g} ms, links and NIC {self.bandwidth_bps / 1e9:g} GB/s, "
-            f"{self.compute_ns / 1e6:g} ms of compute a step and worker, float64, no loss, no fault"
-        )
+        """Describe the assumptions for the report."""
+        network = f"one-way latency {self.alpha_ns / 1e6:g} ms, links and NIC {self.bandwidth_bps / 1e9:g} GB/s"
+        return f"{network}, {self.compute_ns / 1e6:g} ms of compute a step and worker, float64, no loss, no fault"
 
 
 def assumed_ns(layout: Layout, workers: int, parameters: int, link: LinkAssumptions) -> Fraction:
     """Return the textbook's step time."""
-    n, a, m = workers, link.alpha_ns, link.wire_ns(parameters)
+    vector_ns = link.wire_ns(parameters)
     if layout == "ring":
-        return link.compute_ns + 2 * (n - 1) * (a + m / n)
+        # Reduce-scatter and all-gather each take N - 1 rounds, which send 1/N of the vector.
+        return link.compute_ns + 2 * (workers - 1) * (link.alpha_ns + vector_ns / workers)
+    push_and_pull_ns = 2 * (link.alpha_ns + vector_ns)
     if layout == "server":
-        return link.compute_ns + 2 * (a + m)
-    return link.compute_ns + 2 * a + 2 * m + 2 * n * m
+        return link.compute_ns + push_and_pull_ns
+    return link.compute_ns + push_and_pull_ns + 2 * workers * vector_ns
 
 
 def explained_ns(layout: Layout, workers: int, parameters: int, link: LinkAssumptions) -> Fraction:
-    """Return the step time with what the textbook leaves out; see EXPLANATIONS."""
+    """Return the step time including the effects that the textbook omits (see `EXPLANATIONS`)."""
     if layout == "ring":
         return assumed_ns(layout, workers, parameters, link) + 2 * link.alpha_ns
     if layout == "server":
         return assumed_ns(layout, workers, parameters, link)
-    m = link.wire_ns(parameters)
-    return link.compute_ns + 2 * link.alpha_ns + 2 * m + (workers + 1) * m
+    return assumed_ns("server", workers, parameters, link) + (workers + 1) * link.wire_ns(parameters)
 
 
 EXPLANATIONS: Final[dict[Layout, str]] = {
@@ -93,25 +103,28 @@ EXPLANATIONS: Final[dict[Layout, str]] = {
     "server_nic": "The textbook lets all pulls and all pushes queue at the NIC, 2 N vectors. Pulls leave one after the other, so "
     "the workers finish one after the other, and pushes overlap with pulls: N + 1 vectors remain.",
 }
-"""Why the two differ, for a layout whose difference `explained_ns` accounts for."""
+"""The report's text on why `explained_ns` differs from `assumed_ns`."""
 
 
 def crossover_textbook(workers: int, link: LinkAssumptions) -> Fraction:
-    """Return from how many parameters on the ring wins over a server behind a NIC, by the textbook's two forms."""
-    n = workers
-    return Fraction(2 * (n - 2) * link.alpha_ns * link.bandwidth_bps, 8 * NS_PER_S) / (
-        2 + 2 * n - Fraction(2 * n - 2, n)
-    )
+    """Return the model size at which `assumed_ns` is equal for `ring` and `server_nic`."""
+    return _crossover(workers, link, extra_ring_latencies=2 * (workers - 2), server_vectors=2 * workers + 2)
 
 
 def crossover_explained(workers: int, link: LinkAssumptions) -> Fraction:
-    """Return the same by the forms with commit and overlap: M* = 2 (N - 1) alpha B / (N + 3 - 2 (N - 1) / N)."""
-    n = workers
-    return Fraction(2 * (n - 1) * link.alpha_ns * link.bandwidth_bps, 8 * NS_PER_S) / (n + 3 - Fraction(2 * n - 2, n))
+    """Return the model size at which `explained_ns` is equal for `ring` and `server_nic`."""
+    return _crossover(workers, link, extra_ring_latencies=2 * (workers - 1), server_vectors=workers + 3)
+
+
+def _crossover(workers: int, link: LinkAssumptions, *, extra_ring_latencies: int, server_vectors: int) -> Fraction:
+    """Return the size at which the ring saves as much transmission time as it adds latency."""
+    ring_vectors = Fraction(2 * (workers - 1), workers)
+    saved_ns_per_parameter = (server_vectors - ring_vectors) * link.wire_ns(1)
+    return extra_ring_latencies * link.alpha_ns / saved_ns_per_parameter
 
 
 def simulated_ns(layout: Layout, workers: int, parameters: int, link: LinkAssumptions, kinds: KindRegistry) -> Fraction:
-    """Return the step time of a run of the engine, from commit to commit."""
+    """Simulate a job, and return the mean time between its commits."""
     run = simulate(scenario_of(layout, workers, parameters, link), kinds)
     commits = [
         record.virtual_time_ns
@@ -123,19 +136,23 @@ def simulated_ns(layout: Layout, workers: int, parameters: int, link: LinkAssump
 
 
 def simulated_crossover(workers: int, link: LinkAssumptions, kinds: KindRegistry) -> int:
-    """Return the smallest number of parameters at which the ring is at least as fast as the server behind a NIC, by bisection."""
+    """Find the simulated crossover by bisection, between half and twice the predicted size."""
     low = int(crossover_explained(workers, link)) // 2
     high = 4 * low
     while high - low > 1:
         middle = (low + high) // 2
-        ring, server = (simulated_ns(layout, workers, middle, link, kinds) for layout in ("ring", "server_nic"))
-        low, high = (low, middle) if ring <= server else (middle, high)
+        ring_ns = simulated_ns("ring", workers, middle, link, kinds)
+        server_ns = simulated_ns("server_nic", workers, middle, link, kinds)
+        if ring_ns <= server_ns:
+            high = middle
+        else:
+            low = middle
     return high
 
 
 def scenario_of(layout: Layout, workers: int, parameters: int, link: LinkAssumptions) -> Scenario:
-    """Return a job of the payload model, which sends zeros of the right length. No timeout expires in it."""
-    table = {
+    """Build a job without faults or timeouts. Its `payload` model only sends zeros of the right length."""
+    config = {
         "strategy": "ring" if layout == "ring" else "ps",
         "model": "payload",
         "features": parameters,
@@ -143,13 +160,13 @@ def scenario_of(layout: Layout, workers: int, parameters: int, link: LinkAssumpt
         "batch_size": BATCH,
         "shard_sizes": [BATCH * _STEPS] * workers,
         "compute_ns_per_sample": link.compute_ns // BATCH,
-        "lease_ns": _LONG_NS,
-        "retry_ns": _LONG_NS,
+        "lease_ns": _LONG_TIMEOUT_NS,
+        "retry_ns": _LONG_TIMEOUT_NS,
         "record_state": "none",
         "allow_even": True,
     }
     job = training_job(
-        table,
+        config,
         workers=workers,
         link=LinkPolicy(latency_ns=link.alpha_ns, bandwidth_bps=link.bandwidth_bps, occupancy="wire"),
         duration_ns=_SLACK_NS + 3 * _STEPS * int(explained_ns(layout, workers, parameters, link)),
@@ -158,40 +175,51 @@ def scenario_of(layout: Layout, workers: int, parameters: int, link: LinkAssumpt
 
 
 def _behind_nic(job: Scenario, link: LinkAssumptions) -> Scenario:
-    """Put two relays in front of the hub: each route still costs the latency and the link once, and the NIC is shared."""
-    nic, half, rest = link.bandwidth_bps, link.alpha_ns // 2, link.alpha_ns - link.alpha_ns // 2
-    legs = [("nic_in", HUB, rest, _FREE_BPS), (HUB, "nic_out", half, _FREE_BPS)]
-    for peer in job.peers[1:]:
-        legs += [(peer.id, "nic_in", half, nic), ("nic_out", peer.id, rest, nic)]
-    return msgspec.structs.replace(
-        job,
-        meshes=(),
-        relays=tuple(
-            [
-                RelayDecl(id=name, ingress_capacity_bps=into, egress_capacity_bps_per_link=out, queue_depth_bytes=2**62)
-                for name, into, out in (("nic_in", _FREE_BPS, nic), ("nic_out", nic, _FREE_BPS))
-            ]
+    """Model the server's NIC as two relays, one per direction, that all workers share.
+
+    Each route now has two legs. They split the latency, and only the worker's leg limits the
+    bandwidth, so that a message still pays for its link exactly once.
+    """
+    bps = link.bandwidth_bps
+    first_leg_ns = link.alpha_ns // 2
+    second_leg_ns = link.alpha_ns - first_leg_ns
+    legs = [_leg("nic_in", HUB, second_leg_ns, _UNLIMITED_BPS), _leg(HUB, "nic_out", first_leg_ns, _UNLIMITED_BPS)]
+    for worker in job.peers[1:]:  # The first peer is the server, `HUB`.
+        legs.append(_leg(worker.id, "nic_in", first_leg_ns, bps))
+        legs.append(_leg("nic_out", worker.id, second_leg_ns, bps))
+    relays = (
+        RelayDecl(
+            id="nic_in",
+            ingress_capacity_bps=_UNLIMITED_BPS,
+            egress_capacity_bps_per_link=bps,
+            queue_depth_bytes=_UNLIMITED_BYTES,
         ),
-        links=tuple(
-            [
-                LinkDecl(source=a, target=b, overrides=LinkOverrides(latency_ns=latency_ns, bandwidth_bps=bps))
-                for a, b, latency_ns, bps in legs
-            ]
+        RelayDecl(
+            id="nic_out",
+            ingress_capacity_bps=bps,
+            egress_capacity_bps_per_link=_UNLIMITED_BPS,
+            queue_depth_bytes=_UNLIMITED_BYTES,
         ),
     )
+    return msgspec.structs.replace(job, meshes=(), relays=relays, links=tuple(legs))
+
+
+def _leg(source: str, target: str, latency_ns: int, bandwidth_bps: int) -> LinkDecl:
+    overrides = LinkOverrides(latency_ns=latency_ns, bandwidth_bps=bandwidth_bps)
+    return LinkDecl(source=source, target=target, overrides=overrides)
 
 
 def bench(kinds: KindRegistry, *, quick: bool, progress: Callable[[str], object]) -> Bench:
-    """Compute and simulate. `progress` is called with what is done next.
+    """Run all benchmarks. `progress` receives a description of each before it starts.
 
     Raises:
         InputError: If two figures disagree by more than 1 % and nothing explains it.
     """
     link = LinkAssumptions()
-    cells, disagreements = _steps(link, kinds, quick=quick, progress=progress)
+    cells, disagreements = _measure_step_times(link, kinds, quick=quick, progress=progress)
     speedups = _speedups(cells)
     crossovers = []
-    for workers in _CROSSED[quick]:
+    for workers in _CROSSOVER_WORKERS[quick]:
         progress(f"crossover of {workers} workers")
         crossovers.append(
             Crossover(
@@ -213,40 +241,39 @@ def bench(kinds: KindRegistry, *, quick: bool, progress: Callable[[str], object]
 
 
 def check_explained(disagreements: Sequence[Disagreement]) -> None:
-    """Refuse a document in which figures disagree in silence.
+    """Check that every significant difference between two step times has an explanation.
 
     Raises:
         InputError: If a relative difference is above 1 % and has no explanation.
     """
-    for each in disagreements:
-        if abs(each.relative) > SILENT and not each.explanation:
-            where = f"{each.what}, {each.workers} workers, {each.parameters} parameters"
-            rule = (
-                f"{each.one_tag} and {each.other_tag} differ by {100 * each.relative:+.1f} %, and nothing explains it"
-            )
+    for disagreement in disagreements:
+        if abs(disagreement.relative) > MAX_UNEXPLAINED and not disagreement.explanation:
+            where = f"{disagreement.what}, {disagreement.workers} workers, {disagreement.parameters} parameters"
+            sources = f"{disagreement.one_tag} and {disagreement.other_tag}"
+            rule = f"{sources} differ by {100 * disagreement.relative:+.1f} %, and nothing explains it"
             raise InputError(file="(report)", field=where, rule=rule)
 
 
-def _steps(
+def _measure_step_times(
     link: LinkAssumptions, kinds: KindRegistry, *, quick: bool, progress: Callable[[str], object]
 ) -> tuple[list[Cell], list[Disagreement]]:
     """Return step times of every layout and size, assumed and simulated, and where the two disagree."""
     cells: list[Cell] = []
     disagreements: list[Disagreement] = []
     for parameters, layout, workers in product(_SIZES[quick], LAYOUTS, _WORKERS[quick]):
-        what = LAYOUT_NAMES[layout]
-        progress(f"{what}, {workers} workers, {parameters} parameters")
-        assumed = float(assumed_ns(layout, workers, parameters, link)) / _MS
-        explained = float(explained_ns(layout, workers, parameters, link)) / _MS
-        simulated = float(simulated_ns(layout, workers, parameters, link, kinds)) / _MS
+        layout_name = LAYOUT_NAMES[layout]
+        progress(f"{layout_name}, {workers} workers, {parameters} parameters")
+        assumed = float(assumed_ns(layout, workers, parameters, link)) / NS_PER_MS
+        explained = float(explained_ns(layout, workers, parameters, link)) / NS_PER_MS
+        simulated = float(simulated_ns(layout, workers, parameters, link, kinds)) / NS_PER_MS
         cells += [
-            Cell(tag=tag, what=what, workers=workers, parameters=parameters, value=value, unit="ms")
+            Cell(tag=tag, what=layout_name, workers=workers, parameters=parameters, value=value, unit="ms")
             for tag, value in zip(TAGS, (assumed, simulated), strict=True)
         ]
-        if abs(simulated / assumed - 1) > SILENT:
+        if abs(simulated / assumed - 1) > MAX_UNEXPLAINED:
             disagreements.append(
                 Disagreement(
-                    what=what,
+                    what=layout_name,
                     workers=workers,
                     parameters=parameters,
                     one=assumed,
@@ -254,23 +281,25 @@ def _steps(
                     other=simulated,
                     other_tag="simulated",
                     unit="ms",
-                    explanation=EXPLANATIONS[layout] if abs(simulated / explained - 1) <= SILENT else "",
+                    explanation=EXPLANATIONS[layout] if abs(simulated / explained - 1) <= MAX_UNEXPLAINED else "",
                 )
             )
     return cells, disagreements
 
 
 def _speedups(cells: Sequence[Cell]) -> tuple[Cell, ...]:
-    """Return N b / T(N) over b / T(1) for the middle size, by tag."""
-    at = {(cell.tag, cell.what, cell.workers): cell.value for cell in cells if cell.parameters == _SPEEDUP_OF}
+    """Return the throughput of N workers relative to one, N * T(1) / T(N), for a single model size."""
+    step_times = {
+        (cell.tag, cell.what, cell.workers): cell.value for cell in cells if cell.parameters == _SPEEDUP_MODEL_SIZE
+    }
     return tuple(
         Cell(
             tag=tag,
-            what=what,
+            what=layout_name,
             workers=workers,
-            parameters=_SPEEDUP_OF,
-            value=workers * at[tag, what, 1] / value,
+            parameters=_SPEEDUP_MODEL_SIZE,
+            value=workers * step_times[tag, layout_name, 1] / value,
             unit="x",
         )
-        for (tag, what, workers), value in at.items()
+        for (tag, layout_name, workers), value in step_times.items()
     )

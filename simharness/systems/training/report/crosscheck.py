@@ -1,10 +1,14 @@
-"""Our arithmetic against real data-parallel training, case by case (training design, section 21).
+"""Check the simulator's gradient arithmetic against PyTorch's DistributedDataParallel (DDP).
 
-That is PyTorch's DistributedDataParallel over gloo, in two processes on the CPU (extra `torch`). Vectors are the hex of
-little-endian float64 bytes, so that nothing is rounded on the way.
+`record` trains a small linear model in two PyTorch processes (*ranks*) with unequal batches, once
+for each of `CASES`. `checks` repeats every step with the simulator's own gradient kernel, and needs
+only the recording, not PyTorch. Both gradients must be within the rounding tolerance of the exact
+result (docs/specification/training.md, sections 12.5 and 21).
 
-The reference computes the exact result of a case; what PyTorch gave and what our kernel gives must both lie within
-the derived tolerance of it (12.5), so within twice the tolerance of each other. A bug is right where PyTorch has it too.
+By default, DDP weights all ranks equally, whatever their batch sizes. The simulator models that as
+a planted bug, so these cases also confirm that the planted bugs are realistic.
+
+Vectors are stored as the hex of little-endian float64 bytes, so that saving them loses no precision.
 """
 
 import struct
@@ -29,31 +33,38 @@ from simharness.systems.training.reference.problem import FEATURE_BITS, TARGET_B
 from simharness.systems.training.reference.update import DecodedState, Oracle
 
 WORLD: Final = 2
+"""The number of ranks, which PyTorch calls the world size."""
 CASES: Final = ("mean", "sum", "join_initial", "join_active")
-"""Loss per rank: its mean; its sum times world over n; its mean with a rank that runs out of data, divided by the world at the
-start, or by the ranks that still have some."""
+"""The ways in which the ranks' losses are combined.
+
+- `mean`: each rank uses the mean loss of its own batch.
+- `sum`: each rank rescales its summed loss, so that all samples have the same weight.
+- `join_initial`: like `mean`, but a rank runs out of data. DDP still divides by the world size.
+- `join_active`: the same, but DDP divides by the number of ranks that have data.
+"""
 
 COMMAND: Final = "simharness training crosscheck --out tests/systems/training/report/data/ddp.json"
 _SEED: Final = 21
 _FEATURES: Final = 5
-_RATE: Final = (1, 16)
+_LEARNING_RATE: Final = (1, 16)
+# Each rank's sample indices in the first and second step. Only the `join` cases have a second step.
 FIRST: Final = (tuple(range(8)), tuple(range(8, 11)))
 _SECOND: Final = (tuple(range(11, 16)), ())
 _SAMPLES: Final = 16
 FINE: Final = 128
-"""Bits behind the point: bounds are rounded up to whole units, which must be small beside them. The weights alone have 16."""
+"""Fractional bits of the exact result. The weights have only 16, which would round the tolerance up too far."""
 
-_U: Final = Fraction(1, 1 << 53)
-_ROUNDINGS: Final = 4
-"""By which a route may round more often than 12.5 counts: times world, over n, over world, plus world means."""
+_UNIT_ROUNDOFF: Final = Fraction(1, 1 << 53)
+_EXTRA_ROUNDINGS: Final = 4
+"""Roundings that the usual tolerance omits: times world size, over n, over world size, and adding the means."""
 
-_BUGS: Final[dict[str, tuple[str, ...]]] = {
+_MATCHING_BUGS: Final[dict[str, tuple[str, ...]]] = {
     "mean": ("UNWEIGHTED_MEAN",),
     "sum": (),
     "join_initial": ("UNWEIGHTED_MEAN", "OLD_DIVISOR"),
     "join_active": ("UNWEIGHTED_MEAN",),
 }
-"""Which of our bugs computes what PyTorch computes. With one rank left, the mean of the means is the mean again."""
+"""The planted bugs that make our kernel compute the same as PyTorch in each case."""
 
 
 class Inputs(msgspec.Struct, frozen=True, kw_only=True):
@@ -80,13 +91,13 @@ class RankValues(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def numbers(text: str) -> list[float]:
-    """Return the numbers of a hex string."""
+    """Decode a vector from its hex form."""
     data = bytes.fromhex(text)
     return list(struct.unpack(f"<{len(data) // 8}d", data))
 
 
 def hexed(values: Sequence[float]) -> str:
-    """Return numbers as hex."""
+    """Encode a vector in its hex form."""
     return struct.pack(f"<{len(values)}d", *values).hex()
 
 
@@ -94,13 +105,14 @@ class TorchRecording(msgspec.Struct, frozen=True, kw_only=True):
     """The recorded results of a run of PyTorch."""
 
     torch: str
+    """The version of PyTorch."""
     command: str
     inputs: Inputs
     outputs: tuple[RankValues, ...]
 
 
 class Check(NamedTuple):
-    """One step of one case."""
+    """The result of comparing one step of one case."""
 
     case: str
     step: int
@@ -109,30 +121,31 @@ class Check(NamedTuple):
     same_bits: bool
     """Whether all ranks that took part held the same bits."""
     difference: float
-    """Largest, between PyTorch and our kernel."""
+    """The largest difference between PyTorch's gradient and ours, over all coordinates."""
     tolerance: float
-    """Smallest, of a coordinate."""
+    """The smallest tolerance of any coordinate."""
     within: bool
     """Whether both lie within the tolerance of the exact result, in every coordinate."""
     from_right: float
-    """Largest distance of PyTorch's result from the mean over the union."""
+    """How far PyTorch's gradient is from the correctly weighted mean over all samples."""
 
     @property
     def holds(self) -> bool:
-        """Whether the case came out as it must."""
+        """Whether the check passed."""
         return self.same_bits and self.within
 
 
 def inputs() -> Inputs:
-    """Return what both sides compute on."""
+    """Return the data that both sides train on, converted from fixed point to float64."""
     problem = _problem()
-    features, targets = float(1 << FEATURE_BITS), float(1 << TARGET_BITS)
+    feature_scale = float(1 << FEATURE_BITS)
+    target_scale = float(1 << TARGET_BITS)
     joined = (FIRST, _SECOND)
     return Inputs(
-        rows=tuple([hexed([value / features for value in row]) for row in problem.rows]),
-        targets=hexed([value / targets for value in problem.targets]),
-        weights=hexed([value / targets for value in problem.start]),
-        learning_rate=hexed([_RATE[0] / _RATE[1]]),
+        rows=tuple(hexed([value / feature_scale for value in row]) for row in problem.rows),
+        targets=hexed([value / target_scale for value in problem.targets]),
+        weights=hexed([value / target_scale for value in problem.start]),
+        learning_rate=hexed([_LEARNING_RATE[0] / _LEARNING_RATE[1]]),
         batches={case: joined if case.startswith("join") else (FIRST,) for case in CASES},
     )
 
@@ -141,45 +154,43 @@ def checks(recorded: TorchRecording) -> tuple[Check, ...]:
     """Compare a run of PyTorch with our kernel and with the exact result.
 
     Raises:
-        InputError: If it is a run on other inputs, or a rank's vectors are none.
+        InputError: If the recording used different inputs, or is incomplete or malformed.
     """
     if recorded.inputs != inputs():
         raise InputError(file="(recorded)", field="inputs", rule="are not those of this version; record them again")
     _check_outputs(recorded)
     outputs: dict[tuple[str, int], list[RankValues]] = {}
-    for each in recorded.outputs:
-        outputs.setdefault((each.case, each.step), []).append(each)
+    for output in recorded.outputs:
+        outputs.setdefault((output.case, output.step), []).append(output)
     results = []
     for case, steps in recorded.inputs.batches.items():
-        config = _config(_BUGS[case])
-        weights, weighting = recorded.inputs.weights, with_bugs(Weighting, config.bugs)(config)
+        config = _config(_MATCHING_BUGS[case])
+        weighting = with_bugs(Weighting, config.bugs)(config)
+        weights = recorded.inputs.weights
         for step, batches in enumerate(steps):
             ranks = outputs[case, step]
-            results.append(_check(case, step, weights, batches, ranks, weighting))
+            results.append(_check_step(case, step, weights, batches, ranks, weighting))
+            # Continue from PyTorch's weights, so that rounding differences do not accumulate.
             weights = ranks[0].weights
     return tuple(results)
 
 
 def _check_outputs(recorded: TorchRecording) -> None:
-    """Check that every step is there, and that every vector is as many numbers as the weights.
-
-    Raises:
-        InputError: If one is not.
-    """
+    """Raise `InputError` unless every step was recorded, with finite vectors of the right length."""
     length = len(recorded.inputs.weights)
-    for index, each in enumerate(recorded.outputs):
-        for name, text in (("gradient", each.gradient), ("weights", each.weights)):
+    for index, output in enumerate(recorded.outputs):
+        for name, text in (("gradient", output.gradient), ("weights", output.weights)):
             if len(text) != length or decode(text) is None:
                 rule = f"is not the hex of {length // 16} finite numbers of 64 bits"
                 raise InputError(file="(recorded)", field=f"outputs[{index}].{name}", rule=rule)
-    there = [(each.case, each.step) for each in recorded.outputs]
+    recorded_steps = [(output.case, output.step) for output in recorded.outputs]
     for case, steps in recorded.inputs.batches.items():
         for step in range(len(steps)):
-            if (case, step) not in there:
+            if (case, step) not in recorded_steps:
                 raise InputError(file="(recorded)", field="outputs", rule=f"lack step {step} of the case {case}")
 
 
-def _check(
+def _check_step(
     case: str,
     step: int,
     weights: str,
@@ -187,51 +198,73 @@ def _check(
     ranks: Sequence[RankValues],
     weighting: Weighting,
 ) -> Check:
-    theirs, ours = numbers(ranks[0].gradient), numbers(_ours(weights, batches, weighting).hex())
-    exact, tolerance = exact_of(case, weights, batches)
-    right, _ = exact_of("sum", weights, batches)
-    sides = [[Fraction(value) for value in side] for side in (theirs, ours)]
+    torch_gradient = numbers(ranks[0].gradient)
+    our_gradient = numbers(_our_gradient(weights, batches, weighting).hex())
+    exact, tolerances = exact_of(case, weights, batches)
+    correctly_weighted, _ = exact_of("sum", weights, batches)
+    ranks_agree = len({(rank.gradient, rank.weights) for rank in ranks}) == 1
+    active_ranks = sum(1 for batch in batches if batch)
     return Check(
         case=case,
         step=step,
-        ours=" ".join(_BUGS[case]) or "clean",
-        same_bits=len({(each.gradient, each.weights) for each in ranks}) == 1 and len(ranks) == sum(map(bool, batches)),
-        difference=max(abs(a - b) for a, b in zip(theirs, ours, strict=True)),
-        tolerance=float(min(tolerance)),
-        within=all(abs(a - b) <= bound for side in sides for a, b, bound in zip(side, exact, tolerance, strict=True)),
-        from_right=float(max(abs(a - b) for a, b in zip(sides[0], right, strict=True))),
+        ours=" ".join(_MATCHING_BUGS[case]) or "clean",
+        same_bits=ranks_agree and len(ranks) == active_ranks,
+        difference=max(abs(a - b) for a, b in zip(torch_gradient, our_gradient, strict=True)),
+        tolerance=float(min(tolerances)),
+        within=_is_within(torch_gradient, exact, tolerances) and _is_within(our_gradient, exact, tolerances),
+        from_right=float(max(_deviations(torch_gradient, correctly_weighted))),
     )
+
+
+def _deviations(gradient: Sequence[float], exact: Sequence[Fraction]) -> list[Fraction]:
+    return [abs(Fraction(value) - expected) for value, expected in zip(gradient, exact, strict=True)]
+
+
+def _is_within(gradient: Sequence[float], exact: Sequence[Fraction], tolerances: Sequence[Fraction]) -> bool:
+    deviations = _deviations(gradient, exact)
+    return all(deviation <= tolerance for deviation, tolerance in zip(deviations, tolerances, strict=True))
 
 
 def exact_of(
     case: str, weights: str, batches: Sequence[Sequence[int]], *, fine: int = FINE
 ) -> tuple[list[Fraction], list[Fraction]]:
-    """Return the gradient that a case must give, and each coordinate's tolerance, rounded up to units of 2**-`fine` at most."""
+    """Return a case's exact gradient and each coordinate's tolerance, using at least `fine` fractional bits."""
     if case == "sum":
-        return _mean_of(weights, batches, fine)
-    means = [_mean_of(weights, (batch,), fine) for batch in batches if batch]
+        return _exact_mean(weights, batches, fine)
+    means = [_exact_mean(weights, (batch,), fine) for batch in batches if batch]
     divisor = WORLD if case == "join_initial" else len(means)
-    exact = [sum(column, Fraction()) / divisor for column in zip(*(mean for mean, _ in means), strict=True)]
-    sums = [sum(map(abs, column), Fraction()) for column in zip(*(mean for mean, _ in means), strict=True)]
-    errors = [sum(column, Fraction()) / divisor for column in zip(*(bound for _, bound in means), strict=True)]
-    return exact, [bound + _ROUNDINGS * _U * size for bound, size in zip(errors, sums, strict=True)]
+    exact = []
+    tolerances = []
+    for index in range(_FEATURES + 1):  # the weights and the bias
+        values = [mean[index] for mean, _ in means]
+        inherited_error = sum((bounds[index] for _, bounds in means), Fraction()) / divisor
+        magnitude = sum(map(abs, values), Fraction())
+        exact.append(sum(values, Fraction()) / divisor)
+        tolerances.append(inherited_error + _EXTRA_ROUNDINGS * _UNIT_ROUNDOFF * magnitude)
+    return exact, tolerances
 
 
-def _mean_of(weights: str, batches: Sequence[Sequence[int]], fine: int) -> tuple[list[Fraction], list[Fraction]]:
-    """Return the exact mean gradient of the union, and the tolerance of 12.5. Without momentum v' is the gradient."""
+def _exact_mean(weights: str, batches: Sequence[Sequence[int]], fine: int) -> tuple[list[Fraction], list[Fraction]]:
+    """Return the exact mean gradient over all samples of `batches`, and its tolerances."""
     start = decode(weights)
     assert start is not None, "our own inputs, or what a run of PyTorch gave"
-    still = Vector((0,) * len(start.values), 0)
-    reference = Oracle(_problem()).reference(DecodedState(start, still), [batch for batch in batches if batch], fine)
-    unit = reference.multiple << reference.bits
-    exact = [Fraction(value, unit) for value in reference.momentum]
-    bounds = [Fraction(value, unit) for value in reference.momentum_tolerance]
-    return exact, [bound + _ROUNDINGS * _U * abs(value) for bound, value in zip(bounds, exact, strict=True)]
+    # The oracle returns a whole optimiser step. From zero momentum, the new momentum is the gradient.
+    zero_momentum = Vector((0,) * len(start.values), 0)
+    reference = Oracle(_problem()).reference(
+        DecodedState(start, zero_momentum), [batch for batch in batches if batch], fine
+    )
+    denominator = reference.multiple << reference.bits
+    exact = [Fraction(value, denominator) for value in reference.momentum]
+    bounds = [Fraction(value, denominator) for value in reference.momentum_tolerance]
+    return exact, [
+        bound + _EXTRA_ROUNDINGS * _UNIT_ROUNDOFF * abs(value) for bound, value in zip(bounds, exact, strict=True)
+    ]
 
 
-def _ours(weights: str, batches: Sequence[Sequence[int]], weighting: Weighting) -> bytes:
-    """Return what our kernel makes of the step, weighted as the case's bugs have it."""
-    config, problem = _config(()), _problem()
+def _our_gradient(weights: str, batches: Sequence[Sequence[int]], weighting: Weighting) -> bytes:
+    """Compute a step's mean gradient with the code that the simulated workers use."""
+    config = _config(())
+    problem = _problem()
     kernel = GradientKernel(config, Data(problem.rows, problem.targets))
     total = zeros(config.entries)
     for batch in batches:
@@ -242,7 +275,7 @@ def _ours(weights: str, batches: Sequence[Sequence[int]], weighting: Weighting) 
     return weighting.mean(kernel, total, contributions, members, scale=1)
 
 
-def _table(bugs: Sequence[str]) -> dict[str, object]:
+def _config_table(bugs: Sequence[str]) -> dict[str, object]:
     return {
         "strategy": "ring",
         "model": "linear",
@@ -250,7 +283,7 @@ def _table(bugs: Sequence[str]) -> dict[str, object]:
         "samples": _SAMPLES,
         "shard_sizes": [11, 5],
         "batch_size": 8,
-        "learning_rate": list(_RATE),
+        "learning_rate": list(_LEARNING_RATE),
         "momentum": [0, 1],
         "init": "grid",
         "bugs": list(bugs),
@@ -258,12 +291,12 @@ def _table(bugs: Sequence[str]) -> dict[str, object]:
 
 
 def _problem() -> TrainingProblem:
-    return problem_of(_table(()), _SEED)
+    return problem_of(_config_table(()), _SEED)
 
 
 def _config(bugs: Sequence[str]) -> TrainConfig:
-    table, wrong = resolve(_table(bugs), tick_period_ns=10_000_000, workers=WORLD)
-    assert not wrong, wrong
+    table, problems = resolve(_config_table(bugs), tick_period_ns=10_000_000, workers=WORLD)
+    assert not problems, problems
     return config_from(table, workers=("w0", "w1"), hub="hub", tick_period_ns=10_000_000)
 
 
@@ -271,7 +304,7 @@ def _config(bugs: Sequence[str]) -> TrainConfig:
 
 
 def require_torch() -> str:
-    """Return the public version of PyTorch, without what it was built for.
+    """Return PyTorch's version, without a build suffix such as `+cpu`.
 
     Raises:
         OperationalError: If the extra `torch` is not installed.
@@ -288,38 +321,39 @@ def require_torch() -> str:
 
 
 def record(store: str) -> TorchRecording:
-    """Run every case in two processes that meet at the file `store`, which must not exist.
+    """Run every case in PyTorch. `store` is the processes' rendezvous file, which must not exist yet.
 
     Raises:
-        InputError: If the extra `torch` is not installed.
+        OperationalError: If the extra `torch` is not installed.
     """
-    version, given = require_torch(), inputs()
+    version = require_torch()
+    torch_inputs = inputs()
     from torch import multiprocessing  # noqa: PLC0415  # optional, and slow to import
 
     queue = multiprocessing.get_context("spawn").SimpleQueue()
-    multiprocessing.spawn(_rank, args=(msgspec.json.encode(given), store, queue), nprocs=WORLD, join=True)
+    multiprocessing.spawn(_run_rank, args=(msgspec.json.encode(torch_inputs), store, queue), nprocs=WORLD, join=True)
     values: list[RankValues] = []
     for _ in range(WORLD):
         values += msgspec.json.decode(queue.get(), type=list[RankValues])
-    outputs = sorted(values, key=lambda each: (CASES.index(each.case), each.step, each.rank))
-    return TorchRecording(torch=version, command=COMMAND, inputs=given, outputs=tuple(outputs))
+    outputs = sorted(values, key=lambda output: (CASES.index(output.case), output.step, output.rank))
+    return TorchRecording(torch=version, command=COMMAND, inputs=torch_inputs, outputs=tuple(outputs))
 
 
-def _rank(rank: int, data: bytes, store: str, queue: Any) -> None:
-    """Be one rank: all cases, one after another."""
+def _run_rank(rank: int, data: bytes, store: str, queue: Any) -> None:
+    """Run all cases in one child process, and put the results on `queue` as JSON."""
     import torch  # noqa: PLC0415  # optional, and slow to import
     from torch import distributed  # noqa: PLC0415  # torch is optional
 
     inputs = msgspec.json.decode(data, type=Inputs)
     torch.set_num_threads(1)
     distributed.init_process_group("gloo", init_method=f"file://{store}", rank=rank, world_size=WORLD)
-    values = [each for case in CASES for each in _case(case, rank, inputs)]
+    values = [output for case in CASES for output in _run_case(case, rank, inputs)]
     distributed.barrier()
     distributed.destroy_process_group()
     queue.put(msgspec.json.encode(values))
 
 
-def _case(case: str, rank: int, inputs: Inputs) -> list[RankValues]:
+def _run_case(case: str, rank: int, inputs: Inputs) -> list[RankValues]:
     import torch  # noqa: PLC0415  # optional, and slow to import
     from torch.nn.parallel import DistributedDataParallel  # noqa: PLC0415  # torch is optional
 
@@ -333,9 +367,9 @@ def _case(case: str, rank: int, inputs: Inputs) -> list[RankValues]:
     model = DistributedDataParallel(linear)
     optimiser = torch.optim.SGD(model.parameters(), lr=numbers(inputs.learning_rate)[0])
     joined = case.startswith("join")
-    divided = model.join(divide_by_initial_world_size=case == "join_initial") if joined else nullcontext()
+    join_context = model.join(divide_by_initial_world_size=case == "join_initial") if joined else nullcontext()
     values: list[RankValues] = []
-    with divided:
+    with join_context:
         for step, batches in enumerate(inputs.batches[case]):
             batch = list(batches[rank])
             if not batch:

@@ -1,7 +1,12 @@
-"""When, where and why a run broke or was stopped: one reading of verdicts and aborts, for rows, scenarios, traces and pages."""
+"""Find and describe the first thing that went wrong in a training run.
+
+A run *breaks* when it violates an invariant, which shows as a failing verdict. It *aborts* when it
+cannot continue, for example because a *guard*, a sanity check inside the training code, detects an
+impossible state. The terminal output and the HTML report both take their wording from here.
+"""
 
 from collections.abc import Sequence
-from typing import Final
+from typing import Final, NamedTuple
 
 import simharness as sim
 from simharness.simulator.engine.records import EventRecord, Record
@@ -10,48 +15,67 @@ from simharness.support.units import NS_PER_S
 from simharness.systems.training.assertions import TRAINING_INVARIANTS
 from simharness.systems.training.report.report_schema import Break, ReportedRun, RunAbort
 
-GUARD: Final = "training-guard-"
-"""The start of an abort's rule if a guard of production raised it (ruling G8)."""
+_GUARD_RULE_PREFIX: Final = "training-guard-"
 
 GUARD_ADVICE: Final = (
     "a guard of production's own stopped it: `simharness shrink` shrinks the file (of a sweep: by --emit) as it is; with "
     "`guards = false` for every peer in it the invariants judge the run"
 )
-INVARIANTS: Final = tuple([str(kind.__struct_config__.tag) for kind in TRAINING_INVARIANTS])
-_FAR: Final = 1 << 63
+INVARIANTS: Final = tuple(str(kind.__struct_config__.tag) for kind in TRAINING_INVARIANTS)
+"""The names of the invariants. Reports number them from 1, in this order."""
+_AFTER_ALL_EVENTS: Final = 1 << 63
+
+
+class _Failure(NamedTuple):
+    verdict: Verdict
+    evidence: Evidence
 
 
 def first_break(verdicts: Sequence[Verdict], events: Sequence[Record]) -> Break | None:
-    """Return the earliest violation; of several that one record shows, that of the first invariant. Events are a bundle's lines."""
-    failed = [(failing, verdict) for verdict in verdicts if (failing := verdict.failing)]
-    if not failed:
+    """Return the earliest violation, if any. If one event fails several verdicts, the first is used.
+
+    `events` must be the run's complete event log, because verdicts refer to events by their index.
+    """
+    failures = [_Failure(verdict, verdict.failing) for verdict in verdicts if verdict.failing]
+    if not failures:
         return None
-    failing, first = min(failed, key=lambda pair: (pair[0].virtual_time_ns, _line(pair[0])))
-    record = events[_line(failing)] if _line(failing) < len(events) else None
+    verdict, evidence = min(
+        failures, key=lambda failure: (failure.evidence.virtual_time_ns, _event_index(failure.evidence))
+    )
+
+    index = _event_index(evidence)
+    record = events[index] if index < len(events) else None
+    worker = "-"
+    if record is not None and record.host_id:
+        worker = record.host_id
     return Break(
-        step=_step(record) if isinstance(record, EventRecord) else _due(events, failing.virtual_time_ns),
-        at_ns=failing.virtual_time_ns,
-        worker=(None if record is None else record.host_id) or "-",
-        invariant=first.kind,
-        note=first.note or "",
-        reference=failing.event_or_snapshot_ref,
+        step=_step_number(record)
+        if isinstance(record, EventRecord)
+        else _next_uncommitted_step(events, evidence.virtual_time_ns),
+        at_ns=evidence.virtual_time_ns,
+        worker=worker,
+        invariant=verdict.kind,
+        note=verdict.note or "",
+        reference=evidence.event_or_snapshot_ref,
     )
 
 
-def _line(evidence: Evidence) -> int:
-    """Return the line of an event; past all lines for what should have been in the stream and is not."""
-    line = evidence.event_or_snapshot_ref.partition(":")[2]
-    return int(line) if line else _FAR
+def _event_index(evidence: Evidence) -> int:
+    """Return the index in a `<file>:<index>` reference. A violation by a missing event has no index."""
+    _, _, index = evidence.event_or_snapshot_ref.partition(":")
+    return int(index) if index else _AFTER_ALL_EVENTS
 
 
-def _step(record: EventRecord) -> int:
-    """Return the step that a record is of: an apply names the state that it has made."""
-    event = record.event
-    return max(0, int(event.get("step", 0)) - (event.get("kind") == "TrainApply"))
+def _step_number(record: EventRecord) -> int:
+    step = int(record.event.get("step", 0))
+    if record.event.get("kind") == "TrainApply":
+        # This event carries the number of the resulting state, and step k produces state k + 1.
+        step -= 1
+    return max(0, step)
 
 
-def _due(events: Sequence[Record], at_ns: int) -> int:
-    """Return the step that should have come, and has not by then."""
+def _next_uncommitted_step(events: Sequence[Record], at_ns: int) -> int:
+    """Return the step that follows the last commit up to `at_ns`."""
     commits = [
         record.event["step"]
         for record in events
@@ -61,7 +85,7 @@ def _due(events: Sequence[Record], at_ns: int) -> int:
 
 
 def abort_of(run: sim.Run) -> RunAbort | None:
-    """Return what stopped a run, by the virtual time at which it did."""
+    """Return why and when a run was aborted, or None if it ended normally."""
     abort = run.abort
     if abort is None:
         return None
@@ -69,13 +93,16 @@ def abort_of(run: sim.Run) -> RunAbort | None:
 
 
 def describe_abort(abort: RunAbort) -> str:
-    """Say when, where and why a run was stopped."""
+    """Describe an abort in one line."""
     where = "" if abort.host is None else f", at {abort.host}"
     return f"aborted at {abort.at_ns / NS_PER_S:.6f} s virtual{where}: {abort.rule}, {abort.detail}"
 
 
 def when_it_fails(run: ReportedRun) -> str:
-    """Say which invariant fails at which step, or that a run was stopped."""
+    """Describe a run's failure, for the comparison of loss curves with and without a weighting bug.
+
+    Invariant 1 is expected to catch that bug, so it is also named if nothing failed.
+    """
     if run.broken is None:
         return "invariant 1 stays silent" if run.aborted is None else describe_abort(run.aborted)
     kind = run.broken.invariant
@@ -84,5 +111,5 @@ def when_it_fails(run: ReportedRun) -> str:
 
 
 def advice_for(rules: Sequence[str]) -> str:
-    """Say what to do next if any of these rules is a guard's; empty if none is."""
-    return GUARD_ADVICE if any(rule.startswith(GUARD) for rule in rules) else ""
+    """Given the rules that aborted some runs, return advice if one is a guard, or else an empty string."""
+    return GUARD_ADVICE if any(rule.startswith(_GUARD_RULE_PREFIX) for rule in rules) else ""

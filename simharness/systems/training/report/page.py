@@ -1,4 +1,11 @@
-"""The report as one HTML page that needs no other file. `page.html` is its template."""
+"""Render the training report as a single, self-contained HTML page.
+
+The layout and most of the prose are in the Jinja template `page.html`. This module supplies the
+template's values and helper functions. Each `_*_rows` function yields the rows of one table, whose
+column headings are in the template, so the two must be changed together.
+
+`report_schema` describes the data and defines its terms.
+"""
 
 from collections import Counter
 from collections.abc import Iterator, Sequence
@@ -11,7 +18,7 @@ from simharness.support.units import NS_PER_S
 from simharness.systems.training.coverage import REQUIRED
 from simharness.systems.training.report import charts
 from simharness.systems.training.report.allowed_events import NOT_VIOLATIONS, count_occurrences
-from simharness.systems.training.report.bench import SILENT
+from simharness.systems.training.report.bench import MAX_UNEXPLAINED
 from simharness.systems.training.report.first_failure import INVARIANTS, describe_abort, when_it_fails
 from simharness.systems.training.report.report import clean_fails, coverage_line, curve_words, outcome_of
 from simharness.systems.training.report.report_schema import (
@@ -24,7 +31,7 @@ from simharness.systems.training.report.report_schema import (
 )
 
 TITLE: Final = "Correctness of data-parallel training"
-_PARTS: Final = {
+_SECTION_TITLES: Final = {
     "result": "Result",
     "scenarios": "Fault scenarios",
     "sweep": "Randomized sweep",
@@ -35,7 +42,7 @@ _PARTS: Final = {
     "not-violations": "Deliberately not violations",
     "findings": "Findings",
 }
-_RULES: Final = (
+_INVARIANT_DESCRIPTIONS: Final = (
     "Each update is the one that a single process would have made of the union of the contributing batches.",
     "All replicas of one generation and step are equal, byte for byte.",
     "In each epoch every sample of the workers that are there contributes exactly once.",
@@ -43,6 +50,8 @@ _RULES: Final = (
     "A contribution weighs as many samples as it holds; the weights of a step add up to one.",
     "What is in a step was computed for it, by a member of the view, and had reached the hub.",
 )
+"""One sentence for each invariant, in the order of `INVARIANTS`."""
+
 RELATED_ISSUES: Final = (
     ("DDP averages over ranks, whatever their batch sizes", "pytorch 37359, 31579; fairseq 494", "UNWEIGHTED_MEAN"),
     ("world size baked into the graph, wrong averages after an elastic rescale", "horovod 1955", "OLD_DIVISOR"),
@@ -77,48 +86,65 @@ RELATED_ISSUES: Final = (
     ("batch statistics combined with the local count", "pytorch 22192; Paddle 32464", "STATS_MEAN_OF_MEANS"),
     ("are replicas bit-identical after an all-reduce", "horovod 1927; nccl 434, 855", "RECIPROCAL"),
 )
-"""Public bugs of the field: the problem, its issues, and the planted bug that corresponds to it (training design, section 27)."""
-_PLAIN: Final = frozenset(ascii_letters + digits + "_-.")
-_LARGE: Final = 1_000
+"""Bugs reported in real training frameworks, as (problem, upstream issues, matching planted bugs)."""
+
+_SAFE_ID_CHARACTERS: Final = frozenset(ascii_letters + digits + "_-.")
+_WHOLE_NUMBERS_FROM: Final = 1_000
 
 
 def page(report: Report) -> str:
-    """Return the page. Equal reports give an equal page.
+    """Return the report as HTML. The same report always gives the same page.
 
     Raises:
         InputError: If plotly is not installed.
     """
     plotting.require_plotly()
-    functions = {function.__name__.strip("_"): function for function in _FUNCTIONS}
+    functions = {function.__name__.strip("_"): function for function in _TEMPLATE_FUNCTIONS}
     template = template_beside(__file__)
-    return render(template, title=TITLE, plotly_script=plotting.plotly_script(), **functions, **_values(report))
+    return render(
+        template, title=TITLE, plotly_script=plotting.plotly_script(), **functions, **_template_values(report)
+    )
 
 
-def _values(report: Report) -> dict[str, Any]:
-    """Return what the template shows."""
-    absent = {"sweep": not report.sweep, "bugs": not report.bugs, "benchmarks": report.bench is None}
-    absent["findings"] = not report.findings
+def _template_values(report: Report) -> dict[str, Any]:
+    sections = dict(_SECTION_TITLES)
+    optional_content = {
+        "sweep": report.sweep,
+        "bugs": report.bugs,
+        "benchmarks": report.bench,
+        "findings": report.findings,
+    }
+    for name, content in optional_content.items():
+        if not content:
+            del sections[name]
+
     runs = [(pair, run) for pair in report.pairs for run in pair.runs]
+    # Each strategy's first run without faults or bugs is the baseline in its charts.
+    baselines: dict[str, ReportedRun] = {}
+    for _, run in runs:
+        if not run.windows and not run.bugs:
+            baselines.setdefault(run.strategy, run)
+
     pairs = {pair.name: pair for pair in report.pairs}
     return {
         "report": report,
         "charts": charts,
-        "parts": {name: title for name, title in _PARTS.items() if not absent.get(name)},
+        "parts": sections,
         "runs": runs,
         "steps": sum(len(run.steps) for _, run in runs),
-        "clean": {run.strategy: run for _, run in reversed(runs) if not run.windows and not run.bugs},
+        "clean": baselines,
         "judged": [step for run in report.runs for step in run.steps],
         "strategies": STRATEGY_NAMES,
-        "rules": dict(zip(INVARIANTS, _RULES, strict=True)),
+        "rules": dict(zip(INVARIANTS, _INVARIANT_DESCRIPTIONS, strict=True)),
         "allowed_events": [(allowed, count_occurrences(allowed, pairs)) for allowed in NOT_VIOLATIONS],
         "known": RELATED_ISSUES,
-        "silent": SILENT,
+        "silent": MAX_UNEXPLAINED,
     }
 
 
 def _ident(name: str) -> str:
-    """Return a name as a part of an id that means the same in markup, in addresses and in scripts."""
-    return "".join([sign if sign in _PLAIN else f"~{ord(sign):x}~" for sign in name])
+    """Escape a name for use in an element id, so that it is safe in HTML, URLs and JavaScript."""
+    return "".join([char if char in _SAFE_ID_CHARACTERS else f"~{ord(char):x}~" for char in name])
 
 
 def _run_id(pair: Pair, run: ReportedRun) -> str:
@@ -153,59 +179,99 @@ def _fault_rows(run: ReportedRun) -> Iterator[Sequence[object]]:
 
 def _sweep_rows(report: Report) -> Iterator[Sequence[object]]:
     for row in report.sweep:
-        judged = row.policy, row.outcome, " ".join(row.failed), row.steps, row.discriminating, row.rollbacks
-        yield row.seed, row.workers, STRATEGY_NAMES[row.strategy], *judged, row.ratio_words, row.replay
+        yield (
+            row.seed,
+            row.workers,
+            STRATEGY_NAMES[row.strategy],
+            row.policy,
+            row.outcome,
+            " ".join(row.failed),
+            row.steps,
+            row.discriminating,
+            row.rollbacks,
+            row.ratio_words,
+            row.replay,
+        )
 
 
 def _bug_rows(report: Report) -> Iterator[Sequence[object]]:
     for bug in report.bugs:
-        result = "found" if bug.found else "exempt" if bug.exempt else "NOT FOUND"
+        if bug.found:
+            result = "found"
+        elif bug.exempt:
+            result = "exempt"
+        else:
+            result = "NOT FOUND"
         yield bug.bug, bug.variant, result, bug.by or "", bug.runs, "" if bug.size is None else bug.size
 
 
 def _effect_rows(report: Report) -> Iterator[Sequence[str]]:
-    """Yield how often the sweep has reached each required effect, by strategy."""
+    """Yield the sweep's total for each required coverage counter, with a column per strategy."""
     counters = {strategy: Counter[str]() for strategy in STRATEGY_NAMES}
     for row in report.sweep:
         counters[row.strategy].update(row.counters)
-    for name, needed in REQUIRED.items():
-        yield name, *(f"{counters[strategy][name]:,}" if strategy in needed else "" for strategy in STRATEGY_NAMES)
+    for name, required_for in REQUIRED.items():
+        yield (
+            name,
+            *(f"{counters[strategy][name]:,}" if strategy in required_for else "" for strategy in STRATEGY_NAMES),
+        )
 
 
 def _invariant_rows(report: Report) -> Iterator[Sequence[object]]:
-    for number, (kind, words) in enumerate(zip(INVARIANTS, _RULES, strict=True), 1):
-        outcomes = [judged.outcome for run in report.runs for judged in run.verdicts if judged.kind == kind]
-        yield number, *[outcomes.count(word) for word in ("Pass", "Fail", "Inconclusive")], words, kind
+    for number, (kind, description) in enumerate(zip(INVARIANTS, _INVARIANT_DESCRIPTIONS, strict=True), 1):
+        outcomes = Counter(verdict.outcome for run in report.runs for verdict in run.verdicts if verdict.kind == kind)
+        yield number, outcomes["Pass"], outcomes["Fail"], outcomes["Inconclusive"], description, kind
 
 
 def _by_workers(cells: Sequence[Cell]) -> tuple[list[str], list[list[str]]]:
-    """Return the head and the rows of a table of figures: a row for each layout and size, a column for each number of workers."""
-    workers = sorted(dict.fromkeys(cell.workers for cell in cells))
-    several = len(dict.fromkeys(cell.parameters for cell in cells)) > 1
-    values = {(cell.what, cell.parameters, cell.unit, cell.workers): cell.value for cell in cells}
+    """Pivot benchmark results into (headings, rows): a row per layout and size, a column per worker count."""
+    worker_counts = sorted(dict.fromkeys(cell.workers for cell in cells))
+    has_several_sizes = len(dict.fromkeys(cell.parameters for cell in cells)) > 1
+    headings = ["", "parameters", "unit"] if has_several_sizes else ["", "unit"]
+    headings += [f"N = {count}" for count in worker_counts]
+
+    table: dict[tuple[str, int, str], dict[int, str]] = {}
+    for cell in cells:
+        values = table.setdefault((cell.what, cell.parameters, cell.unit), {})
+        values[cell.workers] = _format_number(cell.value)
+
     rows = []
-    for what, parameters, unit in dict.fromkeys((cell.what, cell.parameters, cell.unit) for cell in cells):
-        size = [f"{parameters:,}"] if several else []
-        figures = [values.get((what, parameters, unit, each)) for each in workers]
-        rows.append([what, *size, unit, *("" if value is None else _figure(value) for value in figures)])
-    return ["", *(["parameters"] if several else []), "unit", *(f"N = {each}" for each in workers)], rows
+    for (layout, parameters, unit), values in table.items():
+        labels = [layout, f"{parameters:,}", unit] if has_several_sizes else [layout, unit]
+        rows.append(labels + [values.get(count, "") for count in worker_counts])
+    return headings, rows
 
 
-def _figure(value: float) -> str:
-    return f"{value:,.0f}" if abs(value) >= _LARGE else f"{value:#.3g}".rstrip(".")
+def _format_number(value: float) -> str:
+    return f"{value:,.0f}" if abs(value) >= _WHOLE_NUMBERS_FROM else f"{value:#.3g}".rstrip(".")
 
 
-def _by_explanation(others: Sequence[Disagreement]) -> list[list[Disagreement]]:
-    """Return the disagreements in groups with one explanation, in each the largest first."""
+def _by_explanation(disagreements: Sequence[Disagreement]) -> list[list[Disagreement]]:
+    """Group benchmark disagreements by layout and explanation, with the largest first in each group."""
     groups: dict[tuple[str, str], list[Disagreement]] = {}
-    for each in others:
-        groups.setdefault((each.what, each.explanation), []).append(each)
-    return [sorted(some, key=lambda each: -abs(each.relative)) for some in groups.values()]
+    for disagreement in disagreements:
+        groups.setdefault((disagreement.what, disagreement.explanation), []).append(disagreement)
+    return [sorted(group, key=lambda disagreement: -abs(disagreement.relative)) for group in groups.values()]
 
 
-_FUNCTIONS: Final = (
-    *(describe_abort, clean_fails, curve_words, outcome_of, coverage_line, when_it_fails),
-    *(_ident, _run_id, _seconds, _step_rows, _verdict_rows, _fault_rows, _sweep_rows, _bug_rows, _effect_rows),
-    *(_invariant_rows, _by_workers, _by_explanation),
+_TEMPLATE_FUNCTIONS: Final = (
+    describe_abort,
+    clean_fails,
+    curve_words,
+    outcome_of,
+    coverage_line,
+    when_it_fails,
+    _ident,
+    _run_id,
+    _seconds,
+    _step_rows,
+    _verdict_rows,
+    _fault_rows,
+    _sweep_rows,
+    _bug_rows,
+    _effect_rows,
+    _invariant_rows,
+    _by_workers,
+    _by_explanation,
 )
-"""The functions that the template calls, by their names."""
+"""The template calls these by name, without the leading underscore. Renaming one changes `page.html` too."""

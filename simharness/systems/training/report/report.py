@@ -1,4 +1,13 @@
-"""The report as data and on a terminal: a line a schedule and strategy, and for a run that failed when it broke."""
+"""Save, load and judge a training report, and format it for the terminal.
+
+`simharness training` builds a `Report` (see `report_schema`) and passes it here. The HTML page
+reuses some of the sentences. A report has these main parts:
+
+- *Pairs*: each fault scenario, run with ring all-reduce and with a parameter server.
+- *Invisible* bugs: the loss curve of a correct ("clean") run, beside a run that weights its
+  gradients wrongly. The curves may look alike, but an invariant must catch the bug.
+- A *sweep* of random scenarios, a table of planted bugs, and benchmarks.
+"""
 
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Final
@@ -16,50 +25,55 @@ from simharness.systems.training.report.report_schema import (
     TAGS,
     Bench,
     Break,
-    Disagreement,
     Invisible,
     Pair,
     Report,
     ReportedRun,
     TrainingRow,
+    worst_outcome,
 )
 from simharness.systems.training.sweep import MIN_SEEDS, coverage_gaps, with_figures
 
 if TYPE_CHECKING:
-    from simharness.systems.training.report.crosscheck import Check  # which needs numpy: a report is rendered without
+    # `crosscheck` imports numpy, and rendering a saved report must work without numpy.
+    from simharness.systems.training.report.crosscheck import Check
 
-_SIGNS: Final = {"Pass": "+", "Fail": "X", "Inconclusive": "?"}
+_OUTCOME_SYMBOLS: Final = {"Pass": "+", "Fail": "X", "Inconclusive": "?"}
+VERDICT_LEGEND: Final = "1 to 6: the invariants, + Pass, X Fail, ? Inconclusive, - not asked"
 
 
 def normal(report: Report) -> Report:
-    """Return a report with the numbers that a reader of its JSON gets: whole figures are floats too.
+    """Normalise a report by a round trip through JSON, which turns ints in float fields into floats.
 
-    From there on page and document are the same bytes, however often they are read and written.
+    A fresh report then renders to the same bytes as a report that was saved and loaded again.
     """
     return msgspec.json.decode(msgspec.json.encode(report), type=Report)
 
 
 def outcome_of(report: Report) -> str:
-    """Return the worst that a report shows: of its runs, of its sweep and what that lacks, of its planted bugs.
+    """Return the overall outcome: Fail, Inconclusive or Pass.
 
-    A run that was stopped counts as one that failed, and so does a wrong weighting that invariant 1 does not see.
+    Aborted runs and undetected bugs count as failures. Gaps in the sweep's coverage are inconclusive.
     """
-    runs = [*report.runs, *(each.clean for each in report.invisible)]
+    runs = [*report.runs, *(comparison.clean for comparison in report.invisible)]
     outcomes = ["Fail" if run.aborted is not None else run.outcome for run in runs]
     outcomes += ["Fail" if row.failing else row.outcome for row in report.sweep]
-    outcomes += ["Fail" for each in report.invisible if not _seen(each.wrong)]
-    outcomes += ["Fail" for bug in report.bugs if not bug.found and not bug.exempt]
-    outcomes += ["Inconclusive" for _ in _uncovered(report.sweep) or ()]
-    return next(word for word in ("Fail", "Inconclusive", "Pass") if word in outcomes or word == "Pass")
+    if not all(_update_invariant_fails(comparison.wrong) for comparison in report.invisible):
+        outcomes.append("Fail")
+    if any(not bug.found and not bug.exempt for bug in report.bugs):
+        outcomes.append("Fail")
+    if _count_seeds(report.sweep) >= MIN_SEEDS and _find_coverage_gaps(report.sweep):
+        outcomes.append("Inconclusive")
+    return worst_outcome(outcomes)
 
 
-def _seen(run: ReportedRun) -> bool:
-    """Tell whether invariant 1 fails in a run."""
-    return any(judged.outcome == "Fail" for judged in run.verdicts if judged.kind == INVARIANTS[0])
+def _update_invariant_fails(run: ReportedRun) -> bool:
+    """Return whether a run violates invariant 1, which compares each update with the exact result."""
+    return any(verdict.outcome == "Fail" for verdict in run.verdicts if verdict.kind == INVARIANTS[0])
 
 
 def encode(report: Report) -> bytes:
-    """Return `report.json`.
+    """Return the content of `report.json`.
 
     Raises:
         InputError: If two figures disagree by more than 1 % and nothing explains it.
@@ -73,7 +87,7 @@ def decode(data: bytes, file: str) -> Report:
     """Read `report.json`.
 
     Raises:
-        InputError: If it is none, or one that must not be built.
+        InputError: If the data is not a report, or has an unexplained benchmark difference.
     """
     try:
         report = msgspec.json.decode(data, type=Report)
@@ -84,46 +98,42 @@ def decode(data: bytes, file: str) -> Report:
     return report
 
 
-def marks(run: ReportedRun) -> str:
-    """Return the six verdicts as six signs: + Pass, X Fail, ? Inconclusive."""
-    outcomes = {judged.kind: judged.outcome for judged in run.verdicts}
-    return "".join(_SIGNS.get(outcomes.get(kind, ""), "-") for kind in INVARIANTS)
+def verdict_symbols(run: ReportedRun) -> str:
+    """Return one character per invariant, as explained in `VERDICT_LEGEND`."""
+    outcomes = {verdict.kind: verdict.outcome for verdict in run.verdicts}
+    return "".join(_OUTCOME_SYMBOLS.get(outcomes.get(kind, ""), "-") for kind in INVARIANTS)
 
 
-def broke(broken: Break) -> str:
-    """Say when a run broke."""
-    return (
-        f"broke at step {broken.step}, {broken.at_ns / NS_PER_S:.6f} s virtual, at {broken.worker}: {broken.invariant} "
-        f"({broken.reference}) {broken.note}"
-    )
+def _describe_break(broken: Break) -> str:
+    where = f"step {broken.step}, {broken.at_ns / NS_PER_S:.6f} s virtual, at {broken.worker}"
+    return f"broke at {where}: {broken.invariant} ({broken.reference}) {broken.note}"
 
 
-def ends(run: ReportedRun) -> list[str]:
-    """Say when a run broke, and what stopped it; nothing of one that did neither."""
-    sentences = [] if run.broken is None else [broke(run.broken)]
-    return sentences if run.aborted is None else [*sentences, describe_abort(run.aborted)]
-
-
-MARKS: Final = "1 to 6: the invariants, + Pass, X Fail, ? Inconclusive, - not asked"
+def failure_lines(run: ReportedRun) -> list[str]:
+    """Describe a run's first violation and its abort, if it has them."""
+    descriptions = []
+    if run.broken is not None:
+        descriptions.append(_describe_break(run.broken))
+    if run.aborted is not None:
+        descriptions.append(describe_abort(run.aborted))
+    return descriptions
 
 
 def run_lines(pairs: Sequence[Pair]) -> list[str]:
-    """Return the table of schedules, each failing run followed by when it broke, and one that was stopped by what stopped it."""
+    """Return a table with a row for each run, and the details of any failure below that row."""
     width = max([len(pair.name) for pair in pairs], default=0)
     lines = [f"{'schedule':{width}}  strategy  1 to 6  steps  discriminating  rollbacks  outcome"]
     for pair in pairs:
         for run in pair.runs:
-            rolled = run.counters.get("TrainRollback", 0)
-            lines.append(
-                f"{pair.name:{width}}  {run.strategy:8}  {marks(run)}  {len(run.steps):5}  {run.discriminating:14}  {rolled:9}  "
-                f"{run.outcome}"
-            )
-            lines += [f"{'':{width}}  {words}" for words in ends(run)]
+            rollbacks = run.counters.get("TrainRollback", 0)
+            counts = f"{len(run.steps):5}  {run.discriminating:14}  {rollbacks:9}"
+            lines.append(f"{pair.name:{width}}  {run.strategy:8}  {verdict_symbols(run)}  {counts}  {run.outcome}")
+            lines += [f"{'':{width}}  {line}" for line in failure_lines(run)]
     return lines
 
 
 def curve_words(invisible: Invisible) -> str:
-    """Say how far the wrong weighting moves a loss curve, and how far another seed does; of two wrong curves how they differ."""
+    """Describe how much the weighting bug changes the loss, compared with a change of seed."""
     if clean_fails(invisible):
         return f"the two losses differ by at most {100 * invisible.largest_difference:.1f} %"
     moved = f"the unweighted mean moves the loss by at most {100 * invisible.largest_difference:.1f} %"
@@ -135,7 +145,7 @@ def curve_words(invisible: Invisible) -> str:
 
 
 def clean_fails(invisible: Invisible) -> str:
-    """Say that the clean run itself fails; empty if it does not."""
+    """Return a warning if even the run without the bug fails, or else an empty string."""
     if invisible.clean.outcome in ("Pass", "Inconclusive"):
         return ""
     return f"the clean run itself fails ({when_it_fails(invisible.clean)}): neither loss is the right one"
@@ -148,21 +158,23 @@ def sweep_line(rows: Sequence[TrainingRow]) -> str:
     return f"{summary}; first: {failing[0].replay}" if failing else f"{summary}; {coverage_line(rows)}"
 
 
-def _uncovered(rows: Sequence[TrainingRow]) -> list[str] | None:
-    """Return the gaps in the coverage of a sweep; None if it has too few seeds to require coverage."""
-    if len({row.seed for row in rows}) < MIN_SEEDS:
-        return None
+def _count_seeds(rows: Sequence[TrainingRow]) -> int:
+    return len({row.seed for row in rows})
+
+
+def _find_coverage_gaps(rows: Sequence[TrainingRow]) -> list[str]:
+    """Describe the required coverage that a sweep missed. Only meaningful with `MIN_SEEDS` or more."""
+    # Convert back to the sweep's own row format, which `Totals` expects.
     plain = [with_figures(msgspec.to_builtins(row)) | {"case": {"strategy": row.strategy}} for row in rows]
     return coverage_gaps(Totals(plain))
 
 
 def coverage_line(rows: Sequence[TrainingRow]) -> str:
     """Return the coverage of a sweep in words."""
-    gaps = _uncovered(rows)
-    if gaps is None:
-        seeds = len({row.seed for row in rows})
+    seeds = _count_seeds(rows)
+    if seeds < MIN_SEEDS:
         return f"too few runs to ask for coverage: {seeds} seeds of the {MIN_SEEDS} from which on every counter is due"
-    return "; ".join(gaps) or "every required counter was met"
+    return "; ".join(_find_coverage_gaps(rows)) or "every required counter was met"
 
 
 def bug_lines(bugs: Sequence[BugRow]) -> list[str]:
@@ -171,29 +183,27 @@ def bug_lines(bugs: Sequence[BugRow]) -> list[str]:
     return [*missed, f"found        {sum(bug.found for bug in bugs)} of {len(bugs)} planted bugs"]
 
 
-def largest(bench: Bench) -> Disagreement | None:
-    """Return the largest disagreement between an assumed and a simulated figure."""
-    return max(bench.disagreements, key=lambda each: abs(each.relative), default=None)
-
-
 def bench_lines(bench: Bench) -> list[str]:
-    """Return the largest disagreement."""
-    most = largest(bench)
-    if most is None:
+    """Describe the largest difference between an assumed and a simulated step time, if any."""
+    if not bench.disagreements:
         return []
-    words = (
-        f"largest disagreement: {most.what}, N = {most.workers}, {most.parameters:,} parameters: {most.one_tag} {most.one:.2f} "
-        f"{most.unit}, {most.other_tag} {most.other:.2f} {most.unit}: {most.explanation}"
-    )
-    return [words]
+    largest = max(bench.disagreements, key=lambda disagreement: abs(disagreement.relative))
+    where = f"{largest.what}, N = {largest.workers}, {largest.parameters:,} parameters"
+    first = f"{largest.one_tag} {largest.one:.2f} {largest.unit}"
+    second = f"{largest.other_tag} {largest.other:.2f} {largest.unit}"
+    return [f"largest disagreement: {where}: {first}, {second}: {largest.explanation}"]
 
 
 def lines(report: Report) -> list[str]:
     """Return the summary of a report for a terminal."""
     output = run_lines(report.pairs)
-    for each in report.invisible:
-        words = [clean_fails(each), curve_words(each), f"with the unweighted mean {when_it_fails(each.wrong)}"]
-        output.append(f"loss curve   {each.model}: {'; '.join(filter(None, words))}")
+    for comparison in report.invisible:
+        words = [
+            clean_fails(comparison),
+            curve_words(comparison),
+            f"with the unweighted mean {when_it_fails(comparison.wrong)}",
+        ]
+        output.append(f"loss curve   {comparison.model}: {'; '.join(filter(None, words))}")
     if report.sweep:
         output.append(f"sweep        {sweep_line(report.sweep)}")
     if report.bugs:
@@ -207,26 +217,23 @@ def lines(report: Report) -> list[str]:
 
 
 def bench_table(bench: Bench) -> list[str]:
-    """Return every figure of a benchmark, a table for each tag, then where they disagree."""
+    """Return the output of `training bench`: step times, crossovers and the largest disagreement."""
     output = [f"assumed      {bench.assumptions}"]
     for tag in TAGS:
         output += ["", tag]
-        output += [
-            f"  {cell.what:40} N = {cell.workers:<3} P = {cell.parameters:<10,} {cell.value:12.4g} {cell.unit}"
-            for cell in bench.cells
-            if cell.tag == tag
-        ]
+        for cell in bench.cells:
+            if cell.tag == tag:
+                size = f"N = {cell.workers:<3} P = {cell.parameters:<10,}"
+                output.append(f"  {cell.what:40} {size} {cell.value:12.4g} {cell.unit}")
     output += ["", "from how many parameters on the ring wins"]
     output += [
-        f"  N = {cross.workers:<3} assumed {cross.assumed:,.0f}, simulated {cross.simulated:,.0f}"
-        for cross in bench.crossovers
+        f"  N = {crossover.workers:<3} assumed {crossover.assumed:,.0f}, simulated {crossover.simulated:,.0f}"
+        for crossover in bench.crossovers
     ]
     return [*output, "", *bench_lines(bench)]
 
 
 def check_line(check: "Check") -> str:
-    """Return one step of the cross-check in words."""
-    return (
-        f"{check.case}, step {check.step}: {check.ours} differs by {check.difference:.1e}, tolerance {check.tolerance:.1e}, "
-        f"{check.from_right:.1e} from the right answer"
-    )
+    """Describe one step of the comparison with PyTorch."""
+    difference = f"{check.ours} differs by {check.difference:.1e}, tolerance {check.tolerance:.1e}"
+    return f"{check.case}, step {check.step}: {difference}, {check.from_right:.1e} from the right answer"

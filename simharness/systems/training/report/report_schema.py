@@ -1,5 +1,16 @@
-"""The schema of `report.json`. Durations are nanoseconds of virtual time unless a name says otherwise."""
+"""The data of a training report. `Report` is the root, and is saved as `report.json`.
 
+Field names are part of the file format, and the template `page.html` uses them too. All times are
+virtual. The terms are:
+
+- *Strategy*: how gradients are combined, by ring all-reduce or by a parameter server (`ps`).
+- *View*: a numbered set of workers. *Generation*: a number that increases with each rollback.
+- *Reference*: the exact result of a step. Its *tolerance* is the rounding error that float64 allows.
+- *Discriminating* step: a step in which wrongly weighted gradients would have been detected.
+- *Sweep*: a batch of randomly generated scenarios, one per seed.
+"""
+
+from collections.abc import Collection
 from typing import Annotated, Final, Literal
 
 import msgspec
@@ -9,13 +20,14 @@ from simharness.sweep.planted_bugs import BugRow
 from simharness.systems.training.config import Policy, Strategy
 
 Tag = Literal["assumed", "simulated"]
+"""Whether a benchmark value comes from a formula or from a simulation."""
 TAGS: Final[tuple[Tag, ...]] = ("assumed", "simulated")
 Outcome = Literal["Pass", "Fail", "Inconclusive"]
 STRATEGY_NAMES: Final = {"ring": "ring all-reduce", "ps": "parameter server"}
 
 
 Count = Annotated[int, msgspec.Meta(ge=0, le=U63_MAX)]
-"""Counts and instants, limited to 64 bits."""
+"""A count or a time that fits into a signed 64-bit integer."""
 
 Seed = Annotated[int, msgspec.Meta(ge=0)]
 """At most 2**64-1, see `Seeded`."""
@@ -23,26 +35,35 @@ Seed = Annotated[int, msgspec.Meta(ge=0)]
 Positive = Annotated[float, msgspec.Meta(gt=0)]
 
 MAX_RATIO_PPM: Final = U63_MAX
-"""A row holds numbers of 64 bits: a deviation of so many millionths of the tolerance is that or more."""
+"""The value at which `TrainingRow.ratio_ppm` saturates."""
+
+
+def worst_outcome(outcomes: Collection[str]) -> Outcome:
+    """Combine several outcomes into one. An empty collection passes."""
+    if "Fail" in outcomes:
+        return "Fail"
+    if "Inconclusive" in outcomes:
+        return "Inconclusive"
+    return "Pass"
 
 
 class Form(msgspec.Struct, frozen=True, kw_only=True):
-    """A part of the document."""
+    """The base class of all parts of a report."""
 
 
 class Seeded(Form, frozen=True, kw_only=True):
-    """A part about one seed."""
+    """The base class of parts that belong to one random seed."""
 
     seed: Seed
 
     def __post_init__(self) -> None:
-        """Check what a type cannot say: that the seed has at most 64 bits."""
+        """Check the seed's upper limit, which is too large for a msgspec constraint."""
         if self.seed > U64_MAX:
             raise ValueError(f"a seed is at most {U64_MAX}")
 
 
 class ReportedStep(Form, frozen=True, kw_only=True):
-    """One committed step, as invariant 1 judged it."""
+    """One committed training step, compared with the reference."""
 
     step: Count
     at_ns: Count
@@ -50,17 +71,18 @@ class ReportedStep(Form, frozen=True, kw_only=True):
     view: Count
     epoch: Count
     batch: Count
-    """The effective batch: samples that contributed."""
+    """The effective batch size, which is the sum of `counts`."""
     counts: tuple[Count, ...]
+    """The number of samples from each contributing worker."""
     ratio: float
-    """Largest deviation from the reference, in tolerances."""
+    """The largest deviation from the reference, divided by its tolerance. Above 1, the step is wrong."""
     discriminates: bool
     loss: float
     """Mean loss over all samples after the step."""
 
 
 class Mark(Form, frozen=True, kw_only=True):
-    """Something that happened between two steps: view, abort, rollback, epoch_end, pause, evict."""
+    """An event to mark in a run's chart. `kind` is a key of `charts.MARKS`, such as `rollback`."""
 
     kind: str
     at_ns: Count
@@ -69,7 +91,7 @@ class Mark(Form, frozen=True, kw_only=True):
 
 
 class FaultWindow(Form, frozen=True, kw_only=True):
-    """A fault, and which part of the step axis it covers."""
+    """The period in which a fault was active, both in time and in fractional step numbers."""
 
     kind: str
     text: str
@@ -80,7 +102,7 @@ class FaultWindow(Form, frozen=True, kw_only=True):
 
 
 class Judged(Form, frozen=True, kw_only=True):
-    """A verdict."""
+    """The verdict of one assertion. `at_ns` and `reference` locate its last piece of evidence."""
 
     kind: str
     outcome: Outcome
@@ -90,7 +112,7 @@ class Judged(Form, frozen=True, kw_only=True):
 
 
 class Break(Form, frozen=True, kw_only=True):
-    """When a run broke: the first record that violates an invariant, or, nothing having come, the step that was due."""
+    """A run's first violation. If an expected event never came, `step` is the step that was due."""
 
     step: Count
     at_ns: Count
@@ -98,6 +120,7 @@ class Break(Form, frozen=True, kw_only=True):
     invariant: str
     note: str
     reference: str
+    """The location of the evidence in the run's event log."""
 
 
 class RunAbort(Form, frozen=True, kw_only=True):
@@ -116,6 +139,7 @@ class ReportedRun(Seeded, frozen=True, kw_only=True):
     name: str
     reproduces: str
     expected: str
+    """Like `reproduces`, this is copied from the scenario file's opening comment, if it has one."""
     strategy: Strategy
     model: str
     workers: Count
@@ -132,7 +156,7 @@ class ReportedRun(Seeded, frozen=True, kw_only=True):
     """Digest of the weights that were applied last."""
     broken: Break | None = None
     aborted: RunAbort | None = None
-    """Then steps, marks and digest are those up to there."""
+    """If set, the other fields describe the run up to the abort."""
 
     @property
     def discriminating(self) -> int:
@@ -141,11 +165,10 @@ class ReportedRun(Seeded, frozen=True, kw_only=True):
 
     @property
     def outcome(self) -> str:
-        """The worst verdict; Abort if it could not go on."""
+        """The worst verdict, or `Abort` if the run was aborted."""
         if self.aborted is not None:
             return "Abort"
-        outcomes = [judged.outcome for judged in self.verdicts]
-        return next(word for word in ("Fail", "Inconclusive", "Pass") if word in outcomes or word == "Pass")
+        return worst_outcome([verdict.outcome for verdict in self.verdicts])
 
 
 class Pair(Form, frozen=True, kw_only=True):
@@ -157,38 +180,41 @@ class Pair(Form, frozen=True, kw_only=True):
 
     @property
     def runs(self) -> tuple[ReportedRun, ReportedRun]:
-        """Both, the ring first."""
+        """The ring run and the parameter-server run."""
         return self.ring, self.ps
 
 
 class Curve(Seeded, frozen=True, kw_only=True):
-    """The clean run under another seed: other samples, orders and delays."""
+    """The loss after each step of a correct run with a different seed."""
 
     losses: tuple[float, ...]
-    """After each step."""
 
 
 class Invisible(Form, frozen=True, kw_only=True):
-    """The clean run of a model beside that of the unweighted mean, same schedule, and beside clean runs with other seeds."""
+    """An experiment that shows whether a gradient-weighting bug is visible in a loss curve.
+
+    `clean` and `wrong` run the same scenario without and with the bug `UNWEIGHTED_MEAN`. `others`
+    repeat the clean run with different seeds, to measure the normal variation.
+    """
 
     model: str
     clean: ReportedRun
     wrong: ReportedRun
     largest_difference: float
-    """The difference of the two losses at one step, relative to the clean one."""
+    """The largest relative difference between the losses of `clean` and `wrong`, reached at `at_step`."""
     at_step: Count
     others: tuple[Curve, ...] = ()
     largest_noise: float = 0.0
-    """The same difference between clean runs with different seeds."""
+    """The largest relative difference between the losses of `clean` and any of `others`."""
 
     @property
     def passes_for_noise(self) -> bool:
-        """Whether another seed makes a larger difference than the wrong weighting."""
+        """Whether a change of seed moves the loss at least as much as the bug does."""
         return self.largest_difference <= self.largest_noise
 
 
 class TrainingRow(Seeded, frozen=True, kw_only=True):
-    """One seed under one strategy."""
+    """One run of a sweep, identified by its seed, strategy and data policy."""
 
     workers: Count
     strategy: Strategy
@@ -198,31 +224,32 @@ class TrainingRow(Seeded, frozen=True, kw_only=True):
     discriminating: Count
     rollbacks: Count
     ratio_ppm: Count
-    """Worst deviation from the reference, in millionths of its tolerance, at most `MAX_RATIO_PPM`: a row file holds no floats."""
+    """`ratio` in millionths, because sweep files hold no floats. Capped at `MAX_RATIO_PPM`."""
     digest: str
     replay: str
+    """The command that repeats the run."""
     failed: tuple[str, ...]
     counters: dict[str, Count]
     """Counters of the run, by the names of `coverage`."""
 
     @property
     def failing(self) -> bool:
-        """Whether it broke an invariant, was aborted, or did not give the same bytes twice."""
+        """Whether the run violated an invariant, was aborted, or was not deterministic."""
         return self.outcome not in ("Pass", "Inconclusive")
 
     @property
     def ratio(self) -> float:
-        """Worst deviation, in tolerances."""
+        """The largest deviation from the reference, divided by its tolerance."""
         return self.ratio_ppm / 1_000_000
 
     @property
     def ratio_words(self) -> str:
-        """The same in words, which say if the row could not hold more."""
+        """`ratio` for display, prefixed with "at least" if it was capped."""
         return f"{'at least ' if self.ratio_ppm >= MAX_RATIO_PPM else ''}{self.ratio:.3g}"
 
 
 class Cell(Form, frozen=True, kw_only=True):
-    """One figure of a benchmark. Figures of different tags never share a table."""
+    """One benchmark value. `what` names the network layout, and `parameters` is the model size."""
 
     tag: Tag
     what: str
@@ -233,7 +260,7 @@ class Cell(Form, frozen=True, kw_only=True):
 
 
 class Disagreement(Form, frozen=True, kw_only=True):
-    """Two figures for one thing, from two tables."""
+    """Two differing values for the same benchmark. The tags say where `one` and `other` come from."""
 
     what: str
     workers: Count
@@ -247,18 +274,18 @@ class Disagreement(Form, frozen=True, kw_only=True):
 
     @property
     def relative(self) -> float:
-        """The other divided by the one, less 1."""
+        """The difference between the values, as a fraction of `one`."""
         return self.other / self.one - 1
 
 
 class Crossover(Form, frozen=True, kw_only=True):
-    """How many parameters a model has from which on the ring beats the server."""
+    """The number of model parameters above which the ring is faster than a server behind one NIC."""
 
     workers: Count
     textbook: float
-    """By the two forms that leave out commit and overlap."""
+    """According to the textbook formulas."""
     assumed: float
-    """By the forms that have them."""
+    """According to formulas that include the ring's commit and the server's overlapping transfers."""
     simulated: float
 
 
@@ -268,13 +295,13 @@ class Bench(Form, frozen=True, kw_only=True):
     assumptions: str
     cells: tuple[Cell, ...]
     speedups: tuple[Cell, ...]
-    """N b / T(N) over b / T(1)."""
+    """The throughput of N workers, relative to a single worker."""
     disagreements: tuple[Disagreement, ...]
     crossovers: tuple[Crossover, ...]
 
 
 class Finding(Form, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """A bug of the code, of the tests or of the analysis, that this project met."""
+    """A write-up of a mistake made in this project, loaded from `findings/*.toml`."""
 
     title: str
     about: Literal["protocol", "checker", "suite", "analysis", "cost_model", "code"]
@@ -284,6 +311,7 @@ class Finding(Form, frozen=True, kw_only=True, forbid_unknown_fields=True):
     test: str
     """The test that shows the effect with the bug, and not without it."""
     confidently_wrong: bool = False
+    """Whether the mistake would have led to a convincing but false result, `wrong_conclusion`."""
     wrong_conclusion: str = ""
 
 
@@ -301,5 +329,5 @@ class Report(Form, frozen=True, kw_only=True):
 
     @property
     def runs(self) -> tuple[ReportedRun, ...]:
-        """Every run of the pairs, each file once."""
+        """The runs of all pairs. A ring run that several pairs share is listed only once."""
         return tuple({run.file: run for pair in self.pairs for run in pair.runs}.values())

@@ -1,4 +1,10 @@
-"""A run's records as a table of steps, with what happened between them and the faults on the same axis."""
+"""Extract the data for a training run's chart: its steps, notable events (*marks*) and fault windows.
+
+`runner.run_file` calls `steps_of` first, because marks and faults are placed relative to the steps.
+
+A *view* is a numbered set of workers. A rollback starts a new *generation* and reuses step numbers,
+so a step is identified by (generation, step). A *mutation* is a scheduled fault or its repair.
+"""
 
 from bisect import bisect_left
 from collections.abc import Iterable, Sequence
@@ -15,34 +21,37 @@ from simharness.systems.training.report.report_schema import FaultWindow, Mark, 
 
 _PPM: Final = 1_000_000
 _MAX_PPM: Final = _PPM * int(float_info.max)
-"""A tolerance below the normal range makes a quotient that no float holds."""
+"""Caps the ratio of deviation to tolerance, which overflows a float if the tolerance is tiny."""
 
-_MARKED: Final = {"TrainRollback": "rollback", "TrainPause": "pause", "TrainEvict": "evict"}
+_MARK_KINDS: Final = {"TrainRollback": "rollback", "TrainPause": "pause", "TrainEvict": "evict"}
 _ENDED_BY: Final = {"partition": "heal", "peer_kill": "peer_resurrect"}
 
 
 def steps_of(scenario: Scenario, facts: TrainingFacts, events: Iterable[Line]) -> tuple[ReportedStep, ...]:
-    """Return the committed steps of a job whose model has a reference. Records come in the order of a bundle."""
+    """Return the committed steps, by replaying the event log through the checker of updates."""
     from simharness.systems.training.report.losses import Losses  # noqa: PLC0415  # a report is rendered without numpy
 
     losses = Losses(facts.problem)
     checker = TrainUpdateMatchesReferenceChecker(scenario)
-    handlers = {each.kind: each.handler for each in checker.subscriptions()}
-    committed: dict[tuple[int, int], bytes] = {}
+    handlers = {subscription.kind: subscription.handler for subscription in checker.subscriptions()}
+    weights_by_state: dict[tuple[int, int], bytes] = {}
     for line, record in enumerate(events):
         event = record.event
         kind = event["kind"]
         if kind in handlers:
             handlers[kind](record.virtual_time_ns, record.host_id, event, line)
         if kind == "TrainApply" and event["weights"] is not None:
-            committed.setdefault((event["generation"], event["step"]), bytes.fromhex(event["weights"]))
-    return tuple(
-        [step_of(judged, losses.at(committed[judged.generation, judged.step + 1])) for judged in checker.steps]
-    )
+            weights_by_state.setdefault((event["generation"], event["step"]), bytes.fromhex(event["weights"]))
+
+    steps = []
+    for judged in checker.steps:
+        weights = weights_by_state[judged.generation, judged.step + 1]  # Step k produces state k + 1.
+        steps.append(step_of(judged, losses.at(weights)))
+    return tuple(steps)
 
 
 def step_of(judged: JudgedStep, loss: float) -> ReportedStep:
-    """Return a step as a part of the document, with the loss after it."""
+    """Convert the checker's result for a step, adding the loss after that step."""
     return ReportedStep(
         step=judged.step,
         at_ns=judged.at_ns,
@@ -58,77 +67,91 @@ def step_of(judged: JudgedStep, loss: float) -> ReportedStep:
 
 
 def marks_of(events: Iterable[Line], steps: Sequence[ReportedStep]) -> tuple[Mark, ...]:
-    """Return views after the first, steps that were begun anew, rollbacks, pauses, evictions and ends of epochs."""
+    """Return the view changes, restarted steps, rollbacks, pauses, evictions and epoch ends, by time."""
     marks = [
         Mark(kind="epoch_end", at_ns=last.at_ns, step=last.step, text=f"epoch {last.epoch} ends")
         for last, following in pairwise(steps)
         if following.generation == last.generation and following.epoch > last.epoch
     ]
-    begun: dict[tuple[int, int], int] = {}
-    first = True
+    started_in_view: dict[tuple[int, int], int] = {}
+    is_initial_view = True
     for record in events:
-        event, at_ns = record.event, record.virtual_time_ns
+        event = record.event
+        at_ns = record.virtual_time_ns
         kind = event["kind"]
         if kind == "TrainGradient":
-            begun[event["generation"], event["step"]] = event["view"]
+            started_in_view[event["generation"], event["step"]] = event["view"]
         elif kind == "TrainView":
             step = event["step"]
-            if begun.get((event["generation"], step), event["view"]) != event["view"]:
+            # A step that was started in another view has to start again.
+            earlier_view = started_in_view.get((event["generation"], step))
+            if earlier_view is not None and earlier_view != event["view"]:
                 marks.append(Mark(kind="abort", at_ns=at_ns, step=step, text=f"step {step} begun anew"))
             members = " ".join(f"{worker}.{incarnation}" for worker, incarnation in event["members"])
             text = f"view {event['view']}: {members} ({event['reason']})"
-            if not first:
+            if not is_initial_view:
                 marks.append(Mark(kind="view", at_ns=at_ns, step=step, text=text))
-            first = False
-        elif kind in _MARKED:
-            marks.append(Mark(kind=_MARKED[kind], at_ns=at_ns, step=event["step"], text=_text(event)))
+            is_initial_view = False
+        elif kind in _MARK_KINDS:
+            marks.append(Mark(kind=_MARK_KINDS[kind], at_ns=at_ns, step=event["step"], text=_describe_mark(event)))
     return tuple(sorted(marks, key=lambda mark: (mark.at_ns, mark.step, mark.kind)))
 
 
-def _text(event: dict[str, Any]) -> str:
+def _describe_mark(event: dict[str, Any]) -> str:
     if event["kind"] == "TrainRollback":
         return f"rollback to step {event['step']}, generation {event['generation']}"
     peer = f"{event['peer']} " if event.get("peer") else ""
-    return f"{_MARKED[event['kind']]}: {peer}{event['why']}"
+    return f"{_MARK_KINDS[event['kind']]}: {peer}{event['why']}"
 
 
 def windows_of(scenario: Scenario, steps: Sequence[ReportedStep]) -> tuple[FaultWindow, ...]:
-    """Return each fault with the time at which it ends: its own, that of what undoes it, or the end of the run."""
+    """Return the period in which each of the scenario's faults is active."""
     windows = []
     mutations = scenario.mutations
     for index, mutation in enumerate(mutations):
-        table = as_table(mutation)
-        kind = kind_of(mutation)
-        if kind in ("heal", "peer_resurrect", "worker_exit") or (kind.startswith("clock_") and not _clock(table)):
+        if not _opens_window(mutation):
             continue
-        until = mutation.at_ns + table["duration_ns"] if "duration_ns" in table else scenario.duration_ns
-        until = min([until, scenario.duration_ns, *_undone(mutation, mutations[index + 1 :])])
+        until = _end_time_ns(mutation, mutations[index + 1 :], scenario.duration_ns)
         windows.append(
             FaultWindow(
-                kind=kind,
-                text=_words(table),
+                kind=kind_of(mutation),
+                text=_describe_fault(as_table(mutation)),
                 from_ns=mutation.at_ns,
                 until_ns=until,
-                from_step=_on_axis(mutation.at_ns, steps),
-                until_step=_on_axis(until, steps),
+                from_step=_position_on_step_axis(mutation.at_ns, steps),
+                until_step=_position_on_step_axis(until, steps),
             )
         )
     return tuple(windows)
 
 
-def _clock(table: dict[str, Any]) -> int:
-    value: int = table.get("offset_ns", table.get("drift_ppm", 0))
-    return value
+def _opens_window(mutation: Mutation) -> bool:
+    kind = kind_of(mutation)
+    if kind.startswith("clock_"):
+        # Setting the offset or the drift to zero is a repair.
+        table = as_table(mutation)
+        return bool(table.get("offset_ns") or table.get("drift_ppm"))
+    return kind not in ("heal", "peer_resurrect", "worker_exit")
 
 
-def _undone(mutation: Mutation, later: Iterable[Mutation]) -> list[int]:
-    """Return when a later mutation ends this one."""
-    kind, peer = kind_of(mutation), getattr(mutation, "peer", None)
-    by = _ENDED_BY.get(kind, kind if kind.startswith("clock_") else "")
-    return [other.at_ns for other in later if kind_of(other) == by and getattr(other, "peer", None) == peer][:1]
+def _end_time_ns(fault: Mutation, later_mutations: Iterable[Mutation], run_end_ns: int) -> int:
+    """Return when a fault expires, is repaired or reaches the end of the run, whichever comes first."""
+    end_ns = run_end_ns
+    table = as_table(fault)
+    if "duration_ns" in table:
+        end_ns = min(end_ns, fault.at_ns + table["duration_ns"])
+
+    kind = kind_of(fault)
+    # A clock fault lasts until the same setting is changed again.
+    ending_kind = kind if kind.startswith("clock_") else _ENDED_BY.get(kind)
+    peer = getattr(fault, "peer", None)
+    for mutation in later_mutations:
+        if kind_of(mutation) == ending_kind and getattr(mutation, "peer", None) == peer:
+            return min(end_ns, mutation.at_ns)
+    return end_ns
 
 
-def _words(table: dict[str, Any]) -> str:
+def _describe_fault(table: dict[str, Any]) -> str:
     parts = [str(table["kind"]).replace("_", " ")]
     if "peer" in table:
         parts.append(table["peer"])
@@ -145,15 +168,17 @@ def _words(table: dict[str, Any]) -> str:
     return " ".join(parts)
 
 
-def _on_axis(at_ns: int, steps: Sequence[ReportedStep]) -> float:
-    """Return where a time lies on the axis of steps, between the steps before and after it."""
-    times = [step.at_ns for step in steps]
-    index = bisect_left(times, at_ns)
+def _position_on_step_axis(at_ns: int, steps: Sequence[ReportedStep]) -> float:
+    """Convert a time to a fractional step number, by interpolating between the neighbouring steps."""
     if not steps:
         return 0.0
-    if index in (0, len(steps)):
-        return float(steps[index - 1].step if index else steps[0].step)
-    before, after = steps[index - 1], steps[index]
-    if after.step <= before.step:
+    index = bisect_left(steps, at_ns, key=lambda step: step.at_ns)
+    if index == 0:
+        return float(steps[0].step)
+    if index == len(steps):
+        return float(steps[-1].step)
+    before = steps[index - 1]
+    after = steps[index]
+    if after.step <= before.step:  # There was a rollback in between.
         return float(before.step)
     return round(before.step + (at_ns - before.at_ns) / (after.at_ns - before.at_ns), 3)

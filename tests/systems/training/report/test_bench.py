@@ -90,10 +90,10 @@ def test_an_explanation_that_does_not_hold_is_none(monkeypatch: pytest.MonkeyPat
     """What explains a difference is a form of its own: where the run does not follow it, the words are not used."""
     monkeypatch.setitem(bench._SIZES, True, (1_000,))
     monkeypatch.setitem(bench._WORKERS, True, (2,))
-    cells, disagreements = bench._steps(LINK, KINDS, quick=True, progress=lambda _: None)
+    cells, disagreements = bench._measure_step_times(LINK, KINDS, quick=True, progress=lambda _: None)
     assert {(each.what, bool(each.explanation)) for each in disagreements} == {("ring", True)}
     assert [cell.tag for cell in cells] == ["assumed", "simulated"] * 3
     monkeypatch.setattr(bench, "explained_ns", bench.assumed_ns)
-    _, disagreements = bench._steps(LINK, KINDS, quick=True, progress=lambda _: None)
+    _, disagreements = bench._measure_step_times(LINK, KINDS, quick=True, progress=lambda _: None)
     with pytest.raises(InputError, match="nothing explains it"):
         bench.check_explained(disagreements)
