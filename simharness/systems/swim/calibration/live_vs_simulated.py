@@ -174,7 +174,7 @@ def wake_ns(runs: "Mapping[int, Path]", scenario: Scenario) -> int:
 
 
 def _add_latency(loaded: Loaded, extra_ns: int) -> Loaded:
-    """Return the scenario with `by_ns` more latency on each leg of every link."""
+    """Return the scenario with `extra_ns` more latency on each leg of every link."""
 
     def slower(overrides: LinkOverrides) -> LinkOverrides:
         latency_ns = overrides.latency_ns
