@@ -1,7 +1,15 @@
-"""Faults that follow an event, such as an election: how they are drawn (ruling M9)."""
+"""Draw faults that are triggered by an event, such as a leader election.
+
+A fault at a random time rarely lands in a short-lived state, so these faults wait until a host
+records an event. We cannot know in advance which peer that will be. The faults therefore target
+the placeholders `RECORDER`, `OTHERS` and `SAME_KIND`, which the engine resolves when they fire.
+
+The rule `SimulationMachine.after_event` asks the injector which fault kinds are available, and
+then draws its faults from `triggered`.
+"""
 
 from collections.abc import Mapping, Sequence
-from typing import Final, Protocol
+from typing import Final, NamedTuple, Protocol
 
 import msgspec
 from hypothesis import strategies as st
@@ -43,123 +51,186 @@ from simharness.simulator.scenario.mutations import (
 from simharness.stateful.fault_injectors.drawn_times import DrawnTimesInjector, Pace
 from simharness.support.units import NS_PER_MS
 
+_PEER_FAULTS: Final = kinds_in(PeerKill, PeerPause, PeerSlow, ProcessExit, Restart, ClockFault, DiskFault)
+_MESSAGE_FAULTS: Final = kinds_in(MessageLoss, MessageDelay)
+_NETWORK_FAULTS: Final = kinds_in(Cut, LatencySpike, PolicyMutation)
 
-def aimable(kind: str, now: FaultState) -> bool:
-    """Tell whether a fault of this kind can be aimed at the peer that records an event, whichever it is."""
-    if kind in _AIMABLE_AT_PEERS:
-        return now.all_accept(kind)
-    if kind in (MessageLoss.kind, MessageDelay.kind):
-        return bool(now.message_kinds)
-    return kind in _AIMABLE_AT_LINKS
+_STARTUP_EVENTS: Final = (PROGRAM_STARTED, PROGRAM_PRINTED)
+
+# Some bugs only appear after the same fault has struck many times.
+_REPEATS: Final = 12
+# Two restarts are enough for the second to interrupt recovery from the first.
+_REPEATS_IN_RESTART_LOOP: Final = 2
+
+# In these strategies, a value is repeated to make it more likely.
+_EVENT_RANKS: Final = st.sampled_from((0, 0, 0, 1, 1, 2, 3, 4, 5, 6))
+_VICTIMS: Final = st.sampled_from((RECORDER, RECORDER, OTHERS))
+_FAR_SIDES: Final = st.sampled_from((SAME_KIND, SAME_KIND, OTHERS))
+_DIRECTIONS: Final = st.sampled_from(("both", "both", "from", "to"))
+# Frequent events come in bursts, so we sometimes react to only every tenth one.
+_STRIDES: Final = st.sampled_from((1, 1, 1, 10))
+# Staggering two faults lets a delayed message arrive after a restart, for example.
+_STAGGER_PERCENT: Final = st.sampled_from((0, 0, 50, 100))
+# Usually wait a little: a new leader has nothing to lose until it has done some work.
+_DELAYS_MS: Final = st.just(0) | logarithmic(10, 1_000) | logarithmic(100, 1_000)
 
 
-_AIMABLE_AT_PEERS: Final = kinds_in(PeerKill, PeerPause, PeerSlow, ProcessExit, Restart, ClockFault, DiskFault)
-_AIMABLE_AT_LINKS: Final = kinds_in(Cut, LatencySpike, PolicyMutation)
+def aimable(kind: str, state: FaultState) -> bool:
+    """Return whether this kind of fault can follow an event, no matter which peer records it."""
+    if kind in _PEER_FAULTS:
+        return state.all_accept(kind)
+    if kind in _MESSAGE_FAULTS:
+        return bool(state.message_kinds)
+    return kind in _NETWORK_FAULTS
 
 
 class AfterEventsInjector(FaultInjector):
-    """Lets the rules add faults only after events. A fault at a drawn time seldom hits a short state, such as an election."""
+    """Lets the built-in rules add event-triggered faults, and no others."""
 
     def __init__(self, run: Simulation, allowed: Faults, pace: Pace) -> None:
         super().__init__(run)
-        self._events, self._pace = allowed.events, pace
+        # An empty tuple allows any event, whereas None turns triggered faults off.
+        self._named_events = allowed.events
+        self._pace = pace
 
     def kinds_after_event(self) -> tuple[str, ...]:
-        """Return the fault kinds that a rule may now tie to an event."""
-        if self._events is None or not self._pace.allows_after_event or not (self._events or self._run.event_counts):
+        """Return the kinds of fault that a rule may attach to an event right now."""
+        if self._named_events is None or not self._pace.allows_after_event:
             return ()
-        return tuple([kind for kind in self._pace.kinds if aimable(kind, self._run.fault_state)])
+        if not self._named_events and not self._run.event_counts:
+            return ()
+        return tuple(kind for kind in self._pace.kinds if aimable(kind, self._run.fault_state))
 
     def or_fallback(self) -> FaultInjector:
-        """Give up after a quarter of the time without events. Else hosts that record nothing would often have no fault."""
-        is_silent = self._run.now_ns >= self._pace.last_ns // 4 and not self._run.event_counts
-        return DrawnTimesInjector(self._run, after_events=self) if is_silent else self
+        """Fall back to randomly timed faults if the first event takes too long to arrive.
+
+        Otherwise a system that records no events would often run without any faults.
+        """
+        deadline_ns = self._pace.last_ns // 4
+        if self._run.now_ns >= deadline_ns and not self._run.event_counts:
+            return DrawnTimesInjector(self._run, after_events=self)
+        return self
 
 
 class Events(Protocol):
-    """The events that the hosts of a run have recorded so far."""
+    """A run's events so far, counting only the peers that faults are allowed to hit."""
 
     now_ns: int
-    """The current time."""
 
     @property
     def event_counts(self) -> Mapping[str, int]:
-        """How often the peers that faults may hit have recorded each kind."""
+        """How many times each event has been recorded."""
 
     def since(self, event: str) -> int:
-        """Return the nanoseconds since the latest event of a kind, at the peers that faults may hit."""
+        """Return the nanoseconds since `event` was last recorded."""
+
+
+class _Target(NamedTuple):
+    """Where a fault strikes. Each kind of fault uses at most one of the fields."""
+
+    peer: str
+    cut: LinkRef
+    links: tuple[LinkRef, ...]
+
+
+class _TimedMutation(NamedTuple):
+    """A fault or a repair, timed from the start of its incident."""
+
+    mutation: Mutation
+    offset_ns: int
 
 
 @composite
 def triggered(
-    draw: st.DrawFn, kinds: Sequence[str], allowed: Faults, now: FaultState, run: Events
+    draw: st.DrawFn, kinds: Sequence[str], allowed: Faults, state: FaultState, run: Events
 ) -> tuple[Triggered, ...]:
-    """Return faults that follow the latest event of a kind and the next ones, and their ends.
+    """Draw an event and an incident, which is one or two faults and their repairs.
 
-    Two faults hit the same peer and take the same time, such as a pause and a cut. The second one may begin later.
-
-    Rare events are preferred: what happens seldom, such as an election, often changes the state of many hosts.
+    The incident follows the event's most recent occurrence, if any, and several future ones.
 
     Args:
-        draw: Given by Hypothesis.
-        kinds: The fault kinds; see `aimable`.
-        allowed: The events and the numbers.
-        now: The active faults.
-        run: The events so far.
+        draw: Supplied by Hypothesis.
+        kinds: The kinds of fault to choose from. All must be `aimable`.
+        allowed: The property's fault settings.
+        state: The peers and the faults that are currently active.
+        run: The events recorded so far.
     """
-    counts = run.event_counts
-    events = allowed.events or sorted(counts, key=lambda event: (counts[event], event))
-    event = events[draw(_RANKS) % len(events)]
-    soon_ns = draw(_SOON_MS) * NS_PER_MS
-    peer = draw(st.sampled_from((RECORDER, RECORDER, OTHERS)))
-    others = draw(st.sampled_from((SAME_KIND, SAME_KIND, OTHERS)))
-    if now.recorders is not None or len(now.peers) == 1:
-        peer = RECORDER  # no fault may hit some of the others, or there are none
-    if not now.reaches_alike:
-        others = OTHERS
-    direction, length_ns = draw(_DIRECTIONS), draw(allowed.duration_ms) * NS_PER_MS
-    steps: list[tuple[Mutation, int]] = []
-    for kind in draw(st.lists(pick(kinds), min_size=min(2, len(kinds)), max_size=2, unique=True)):
-        drawn = draw(FAULTS[kind].draws(allowed, now, run.now_ns))
-        fault = _redirected(drawn, peer, others, direction)
-        if isinstance(fault, TimedFault):
-            fault = msgspec.structs.replace(fault, duration_ns=length_ns)
-        later_ns = length_ns * draw(_PERCENT_LATER) // 100 if steps else 0
-        steps.append((fault, later_ns))
-        steps += [(end, later_ns + length_ns) for end in fault.end(0, now.scenario) if kind_of(end) in allowed.kinds]
-    first, faults = max(1, counts.get(event, 0)), []
-    step = draw(_STEPS)
-    restarts = any(isinstance(mutation, Restart | PeerResurrect | DiskCrash) for mutation, _ in steps)
-    times = _TIMES_AFTER_START if restarts and event in _START_EVENTS and not allowed.events else _TIMES
-    for nth in range(first, first + times * step, step):
-        passed_ns = -(-run.since(event) // NS_PER_MS) * NS_PER_MS if nth == counts.get(event, 0) else 0
-        for mutation, after_ns in steps:
-            after = After(event=event, nth=nth, delay_ns=passed_ns + soon_ns + after_ns, peers=now.recorders)
+    event = _draw_event(draw, allowed, run.event_counts)
+    delay_ns = draw(_DELAYS_MS) * NS_PER_MS
+    incident = _draw_incident(draw, kinds, allowed, state, run.now_ns)
+    stride = draw(_STRIDES)
+
+    occurrences = run.event_counts.get(event, 0)
+    first_nth = max(1, occurrences)
+    faults = []
+    for repeat in range(_repeat_count(event, incident, allowed)):
+        nth = first_nth + repeat * stride
+        start_ns = delay_ns
+        if nth == occurrences:
+            # This occurrence has already happened, and the engine refuses faults in the past.
+            start_ns += _round_up_to_ms(run.since(event))
+        for mutation, offset_ns in incident:
+            after = After(event=event, nth=nth, delay_ns=start_ns + offset_ns, peers=state.recorders)
             faults.append(Triggered(after=after, mutation=mutation))
     return tuple(faults)
 
 
-_RANKS: Final = st.sampled_from((0, 0, 0, 1, 1, 2, 3, 4, 5, 6))
-"""The place of an event in the order from rare to frequent."""
-_STEPS: Final = st.sampled_from((1, 1, 1, 10))
-"""The faults follow every event, or every tenth. Frequent events come in groups."""
-_TIMES: Final = 12
-"""After how many events the faults come. Some bugs need them often."""
-_START_EVENTS: Final = (PROGRAM_STARTED, PROGRAM_PRINTED)
-"""A server records these again at each start, so a restart after them triggers the next one."""
-_TIMES_AFTER_START: Final = 2
-"""How many restarts follow such events. The second one can hit the recovery from the first."""
-_SOON_MS: Final = st.just(0) | logarithmic(10, 1_000) | logarithmic(100, 1_000)
-"""Most faults come later than the event, because a new leader, for example, has nothing to lose before it has done some work."""
-_PERCENT_LATER: Final = st.sampled_from((0, 0, 50, 100))
-"""When the second fault begins, in percent of the duration of the first: an old message may arrive after a restart."""
+def _draw_event(draw: st.DrawFn, allowed: Faults, counts: Mapping[str, int]) -> str:
+    # Favour rare events, such as elections: they tend to change the state of many hosts.
+    rarest_first = sorted(counts, key=lambda event: (counts[event], event))
+    candidates = allowed.events or rarest_first
+    return candidates[draw(_EVENT_RANKS) % len(candidates)]
 
 
-_DIRECTIONS: Final = st.sampled_from(("both", "both", "from", "to"))
+def _draw_incident(
+    draw: st.DrawFn, kinds: Sequence[str], allowed: Faults, state: FaultState, now_ns: int
+) -> list[_TimedMutation]:
+    """Draw two different faults (one, if there is only one kind) and the repairs that end them."""
+    target = _draw_target(draw, state)
+    duration_ns = draw(allowed.duration_ms) * NS_PER_MS
+    drawn_kinds = draw(st.lists(pick(kinds), min_size=min(2, len(kinds)), max_size=2, unique=True))
+
+    incident = []
+    for index, kind in enumerate(drawn_kinds):
+        fault = draw(FAULTS[kind].draws(allowed, state, now_ns))
+        fault = fault.aimed_at(peer=target.peer, cut=target.cut, links=target.links)
+        if isinstance(fault, TimedFault):
+            fault = msgspec.structs.replace(fault, duration_ns=duration_ns)
+
+        stagger_percent = 0 if index == 0 else draw(_STAGGER_PERCENT)
+        offset_ns = duration_ns * stagger_percent // 100
+        incident.append(_TimedMutation(fault, offset_ns))
+
+        repairs = [repair for repair in fault.end(0, state.scenario) if kind_of(repair) in allowed.kinds]
+        incident.extend(_TimedMutation(repair, offset_ns + duration_ns) for repair in repairs)
+    return incident
 
 
-def _redirected(fault: Mutation, peer: str, others: str, direction: str) -> Mutation:
-    """Return a fault that hits `peer`, or the links between the peer that records the event and `others`."""
-    outward, inward = LinkRef(source=RECORDER, target=others), LinkRef(source=others, target=RECORDER)
-    links = {"both": (outward, inward), "from": (outward,), "to": (inward,)}[direction]
-    return fault.aimed_at(peer=peer, cut=outward, links=links)
+def _draw_target(draw: st.DrawFn, state: FaultState) -> _Target:
+    victim = draw(_VICTIMS)
+    if state.recorders is not None or len(state.peers) == 1:
+        # `OTHERS` would either include peers that faults must spare, or be empty.
+        victim = RECORDER
+
+    far_side = draw(_FAR_SIDES)
+    if not state.reaches_alike:
+        # Peers of the same kind have no links to disturb.
+        far_side = OTHERS
+
+    outbound = LinkRef(source=RECORDER, target=far_side)
+    inbound = LinkRef(source=far_side, target=RECORDER)
+    links_by_direction = {"both": (outbound, inbound), "from": (outbound,), "to": (inbound,)}
+    return _Target(peer=victim, cut=outbound, links=links_by_direction[draw(_DIRECTIONS)])
+
+
+def _repeat_count(event: str, incident: Sequence[_TimedMutation], allowed: Faults) -> int:
+    # A restarted server records its start-up events again, so each restart would trigger the next.
+    # Keep that loop short, unless the user asked for this event by name.
+    restarts_a_peer = any(isinstance(mutation, Restart | PeerResurrect | DiskCrash) for mutation, _ in incident)
+    if restarts_a_peer and event in _STARTUP_EVENTS and not allowed.events:
+        return _REPEATS_IN_RESTART_LOOP
+    return _REPEATS
+
+
+def _round_up_to_ms(time_ns: int) -> int:
+    return (time_ns + NS_PER_MS - 1) // NS_PER_MS * NS_PER_MS
