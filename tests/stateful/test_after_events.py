@@ -110,3 +110,27 @@ def test_few_restarts_follow_the_events_of_a_start(event, is_named, is_limited):
     restarts = [examples.example(seed).scenario.triggered for seed in range(10)]
     assert {restart.after.event for example in restarts for restart in example} == {event}
     assert (max(map(len, restarts)) <= 4) == is_limited
+
+
+MANY_EVENTS = tuple("ABCDEFGHI")
+
+
+class Announcer(sim.Node):
+    def on_start(self):
+        for event in MANY_EVENTS:
+            self.record(event)
+
+
+@pytest.mark.parametrize("named", [MANY_EVENTS[:7], MANY_EVENTS[:8], MANY_EVENTS, ()], ids=len)
+def test_each_of_many_events_can_trigger_a_fault(named):
+    """There are only seven ranks, which must not limit the number of events."""
+
+    class Pauses(SimulationMachine):
+        scenarios = meshes(sim.JsonKind("announcer", Announcer), peers=1)
+        faults = sim.faults(fault.PeerPause, after_events(*named))
+        max_duration_ms = 2_000
+        max_steps = 8
+
+    examples = SeededExamples("pauses", Pauses)
+    triggers = {entry.after.event for seed in range(150) for entry in examples.example(seed).scenario.triggered}
+    assert triggers == set(named or MANY_EVENTS)

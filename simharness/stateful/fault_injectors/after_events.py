@@ -62,8 +62,11 @@ _REPEATS: Final = 12
 # Two restarts are enough for the second to interrupt recovery from the first.
 _REPEATS_IN_RESTART_LOOP: Final = 2
 
+# An event's rank is its index among the named events, or else among all events, rarest first.
+_LAST_RANK: Final = 6
+
 # In these strategies, a value is repeated to make it more likely.
-_EVENT_RANKS: Final = st.sampled_from((0, 0, 0, 1, 1, 2, 3, 4, 5, 6))
+_EVENT_RANKS: Final = st.sampled_from((0, 0, 0, 1, 1, 2, 3, 4, 5, _LAST_RANK))
 _VICTIMS: Final = st.sampled_from((RECORDER, RECORDER, OTHERS))
 _FAR_SIDES: Final = st.sampled_from((SAME_KIND, SAME_KIND, OTHERS))
 _DIRECTIONS: Final = st.sampled_from(("both", "both", "from", "to"))
@@ -177,9 +180,18 @@ def triggered(
 
 def _draw_event(draw: st.DrawFn, allowed: Faults, counts: Mapping[str, int]) -> str:
     # Favour rare events, such as elections: they tend to change the state of many hosts.
+    if allowed.events and len(allowed.events) > _LAST_RANK + 1:
+        # There are not enough ranks, and each event that the user has named needs a fair share.
+        return draw(pick(allowed.events))
+
+    # Favour rare events, such as elections: they tend to change the state of many hosts.
     rarest_first = sorted(counts, key=lambda event: (counts[event], event))
     candidates = allowed.events or rarest_first
-    return candidates[draw(_EVENT_RANKS) % len(candidates)]
+    rank = draw(_EVENT_RANKS)
+    if rank == _LAST_RANK and len(candidates) > _LAST_RANK + 1:
+        # The most frequent events share the last rank.
+        return draw(pick(candidates[_LAST_RANK:]))
+    return candidates[rank % len(candidates)]
 
 
 def _draw_incident(
