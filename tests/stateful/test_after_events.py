@@ -1,5 +1,7 @@
 """Faults of a property that wait for an event: they are found, written and replayed like every other one (ruling M9)."""
 
+from unittest.mock import Mock
+
 import pytest
 
 import simharness as sim
@@ -8,7 +10,9 @@ from simharness.search.session_options import FIX
 from simharness.simulator.checks.counts import EventCount
 from simharness.simulator.plugins.registry import KINDS
 from simharness.simulator.run import simulate
+from simharness.simulator.scenario.mutations import FAULT_TYPES
 from simharness.simulator.scenario_files.loader import loads
+from simharness.stateful.fault_injectors.after_events import aimable
 from simharness.stateful.seeded_examples import SeededExamples
 from tests.stateful.running import explore
 from tests.stateful.toy import StreamKind
@@ -134,3 +138,31 @@ def test_each_of_many_events_can_trigger_a_fault(named):
     examples = SeededExamples("pauses", Pauses)
     triggers = {entry.after.event for seed in range(150) for entry in examples.example(seed).scenario.triggered}
     assert triggers == set(named or MANY_EVENTS)
+
+
+NEVER_DRAWN_AFTER_EVENTS = (
+    # Repairs come with the fault that they end.
+    fault.Heal,
+    fault.PeerResurrect,
+    fault.RelayBoot,
+    # These name a relay, but the placeholders of a triggered fault stand for peers.
+    fault.RelayKill,
+    fault.RelayCapacityChange,
+    fault.RelayPeerConnDown,
+    # Properties inject these only at drawn times. Adding one changes the examples of existing seeds.
+    fault.RelayBuffer,
+    fault.DuplicateBurst,
+    fault.WorkerExit,
+    fault.ProcessSignal,
+    fault.Stall,
+    fault.ConnectionReset,
+    fault.ConnectionDrop,
+    fault.DnsFailure,
+    fault.DnsDelay,
+)
+
+
+def test_every_fault_can_follow_an_event_or_is_a_listed_exception():
+    permissive_state = Mock(all_accept=lambda kind: True, message_kinds={"ping": 1})
+    never_drawn = {cls for kind, cls in FAULT_TYPES.items() if not aimable(kind, permissive_state)}
+    assert never_drawn == set(NEVER_DRAWN_AFTER_EVENTS), "add a new fault to `aimable`, or to the exceptions above"

@@ -51,6 +51,7 @@ from simharness.simulator.scenario.mutations import (
 from simharness.stateful.fault_injectors.drawn_times import DrawnTimesInjector, Pace
 from simharness.support.units import NS_PER_MS
 
+# The faults that can follow an event. `tests/stateful/test_after_events.py` lists all the others.
 _PEER_FAULTS: Final = kinds_in(PeerKill, PeerPause, PeerSlow, ProcessExit, Restart, ClockFault, DiskFault)
 _MESSAGE_FAULTS: Final = kinds_in(MessageLoss, MessageDelay)
 _NETWORK_FAULTS: Final = kinds_in(Cut, LatencySpike, PolicyMutation)
