@@ -1,4 +1,12 @@
-"""The uses of the internals of Hypothesis' state machines. `search/draws/_hypothesis.py` has all other private names."""
+"""Wrap the private parts of `hypothesis.stateful`, so that an upgrade can only break this module.
+
+The harness needs more control than Hypothesis' public API gives: it chooses rules itself, replays
+saved steps outside Hypothesis' loop, and redirects `run_state_machine_as_test` to its own search.
+`search/draws/_hypothesis.py` wraps the internals that are not about state machines.
+
+Hypothesis stores a bundle as a list of `VarReference`s, which are keys into the machine's
+`names_to_values`.
+"""
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
@@ -26,7 +34,7 @@ from simharness.search.draws._hypothesis import (
     Draws,
 )
 
-_DECORATED: Final = "_hypothesis_internal_settings_applied"
+_SETTINGS_APPLIED: Final = "_hypothesis_internal_settings_applied"
 """The attribute that `@settings` sets on a machine, to refuse a second one."""
 
 
@@ -39,19 +47,23 @@ class Rules(NamedTuple):
 
 
 def choose_rules_with(machine: RuleBasedStateMachine, choose: Callable[[Draws], tuple[Any, dict[str, Any]]]) -> None:
-    """Let a function choose each rule and its arguments, also those of `@initialize`.
+    """Make `choose` select each rule and its arguments, including the `@initialize` rules.
 
-    Hypothesis' own choice switches rules off by draws that depend on imported modules, and does not tell which choices a step took.
+    Hypothesis' own selection disables rules by draws that depend on the imported modules, and does
+    not reveal which random choices belong to which step.
     """
     machine._initialize_rules_to_run = []  # noqa: SLF001  # private API
     machine._rules_strategy = Chooser(choose)  # type: ignore[assignment]  # noqa: SLF001  # private API
 
 
 def rules_of(machine: type[RuleBasedStateMachine]) -> Rules:
-    """Return the parts of a machine, by name. This does not fill Hypothesis' cache, so the class may still change."""
+    """Collect a class's rules, sorted by name. This bypasses Hypothesis' cache, so the class may still change."""
     members = [getattr_static(machine, name) for name in dir(machine)]
-    markers = RULE_MARKER, INITIALIZE_RULE_MARKER, INVARIANT_MARKER
-    return Rules(*([getattr(member, marker) for member in members if hasattr(member, marker)] for marker in markers))
+
+    def marked_with(marker: str) -> list[Any]:
+        return [getattr(member, marker) for member in members if hasattr(member, marker)]
+
+    return Rules(marked_with(RULE_MARKER), marked_with(INITIALIZE_RULE_MARKER), marked_with(INVARIANT_MARKER))
 
 
 def is_possible(machine: RuleBasedStateMachine, rule: Any) -> bool:
@@ -61,13 +73,15 @@ def is_possible(machine: RuleBasedStateMachine, rule: Any) -> bool:
 
 
 def strategies_of(rule: Any) -> Mapping[str, st.SearchStrategy[Any]]:
-    """Return the strategy of each argument of a rule. That of a bundle draws a reference; see `resolve_reference`."""
+    """Return a rule's strategies by argument name. Bundles draw references; see `resolve_reference`."""
     return rule.arguments_strategies  # type: ignore[no-any-return]  # a `Rule`
 
 
-def resolve_reference(machine: RuleBasedStateMachine, drawn: object) -> tuple[str, Any]:
-    """Return the name and the value of a reference into a bundle. Anything else has the name ""."""
-    return (drawn.name, machine.names_to_values[drawn.name]) if isinstance(drawn, VarReference) else ("", drawn)
+def resolve_reference(machine: RuleBasedStateMachine, drawn: object) -> tuple[str | None, Any]:
+    """Return the name and value of a bundle reference, or `(None, drawn)` for any other value."""
+    if isinstance(drawn, VarReference):
+        return drawn.name, machine.names_to_values[drawn.name]
+    return None, drawn
 
 
 def multiple_values(result: object) -> Sequence[Any] | None:
@@ -83,7 +97,10 @@ def add_to_bundle(machine: RuleBasedStateMachine, bundle: str, name: str, value:
 
 @contextmanager
 def bundle_narrowed(machine: RuleBasedStateMachine, bundle: str, name: str) -> Iterator[bool]:
-    """Let a bundle have only the value of this name in a block, and tell whether it has it. A consumed value stays away."""
+    """Temporarily hide all of a bundle's values except `name`, and yield whether that value exists.
+
+    If the block consumes the value, it is not restored.
+    """
     references = machine.bundle(bundle)
     before = references.copy()
     references[:] = [item for item in before if item.name == name]
@@ -96,17 +113,17 @@ def bundle_narrowed(machine: RuleBasedStateMachine, bundle: str, name: str) -> I
 @contextmanager
 def bundles_read(machine: Any) -> Iterator[dict[str, list[Any]]]:
     """Collect the values of each bundle that the strategies in a block read, however deeply they are nested."""
-    read: dict[str, list[Any]] = {}
-    get = machine.bundle
+    values_by_bundle: dict[str, list[Any]] = {}
+    original_bundle = machine.bundle
 
     def bundle(name: str) -> Any:
-        if name not in read:
-            read[name] = [machine.names_to_values[item.name] for item in get(name)]
-        return get(name)
+        if name not in values_by_bundle:
+            values_by_bundle[name] = [machine.names_to_values[item.name] for item in original_bundle(name)]
+        return original_bundle(name)
 
     machine.bundle = bundle
     try:
-        yield read
+        yield values_by_bundle
     finally:
         del machine.bundle
 
@@ -114,7 +131,7 @@ def bundles_read(machine: Any) -> Iterator[dict[str, list[Any]]]:
 def drawn_source(value: object) -> str:
     """Return a drawn value as Hypothesis prints it. An object without a `repr` appears as the call that has built it."""
     printer = RepresentationPrinter(context=current_build_context())
-    printer.max_width = 1 << 30
+    printer.max_width = 1 << 30  # never wrap lines
     printer.pretty(value)
     return printer.getvalue()
 
@@ -123,8 +140,8 @@ def plain_test_case(machine: type[RuleBasedStateMachine]) -> Any:
     """Return the `TestCase` that Hypothesis makes for a machine, also if a base class has replaced that attribute."""
     # Before 6.179, Hypothesis counts `@settings` on a base class as a first one on this class.
     for base in reversed(machine.__mro__[1:]):
-        if hasattr(base, _DECORATED):
-            delattr(base, _DECORATED)
+        if hasattr(base, _SETTINGS_APPLIED):
+            delattr(base, _SETTINGS_APPLIED)
     return getattr_static(RuleBasedStateMachine, "TestCase").__get__(None, machine)
 
 
@@ -133,50 +150,55 @@ def has_target() -> bool:
     return bool(current_build_context().data.target_observations)
 
 
-class _OwnMachine(BaseException):
-    """A factory has built a machine of ours. Hypothesis passes a `BaseException` on at once."""
+class _SimulationMachineBuilt(BaseException):
+    """Escapes from Hypothesis' loop, which lets a `BaseException` through without retrying."""
 
 
 def take_over_searches(base: type[RuleBasedStateMachine], search: Callable[..., None]) -> None:
-    """Make `run_state_machine_as_test` call `search(machine, factory, settings, **options)` for subclasses of `base`.
+    """Patch `run_state_machine_as_test` to call `search` for subclasses of `base`.
 
-    Hypothesis has no hook before a search. With `settings=` or a factory it would use a deadline and a seed that no report names.
-    Other machines run as before. `machine` is the class, or the first instance if the factory is no class.
+    Hypothesis has no hook before a search. Given `settings=` or a factory, it would otherwise use a
+    deadline, and a seed that our reports do not show. Other state machines run as before.
+
+    The call is `search(machine, factory, settings, **options)`, where `machine` is the class, or
+    the first instance if the factory is a function.
     """
 
-    def test_of(factory: Any, *, settings: settings | None = None, **options: Any) -> Callable[..., None]:
+    def get_test(factory: Any, *, settings: settings | None = None, **options: Any) -> Callable[..., None]:
         if isinstance(factory, type):
             if issubclass(factory, base):
                 return lambda *_: search(factory, factory, settings, **options)
             return get_state_machine_test(factory, settings=settings, **options)  # type: ignore[arg-type]  # Hypothesis checks it
 
+        # Only calling the factory reveals what it builds. Start Hypothesis' normal test, and
+        # escape from it if the machine turns out to be ours.
         @wraps(factory)
         def build() -> Any:
             machine = factory()
             if isinstance(machine, base):
-                raise _OwnMachine(machine)
+                raise _SimulationMachineBuilt(machine)
             return machine
 
-        plain = get_state_machine_test(build, settings=settings, **options)  # type: ignore[arg-type]  # any factory will do
+        hypothesis_test = get_state_machine_test(build, settings=settings, **options)  # type: ignore[arg-type]  # any factory will do
 
-        @wraps(plain)
+        @wraps(hypothesis_test)
         def test() -> None:
             __tracebackhide__ = True
             try:
-                return plain()
-            except _OwnMachine as own:
-                (machine,) = own.args
+                return hypothesis_test()
+            except _SimulationMachineBuilt as built:
+                (machine,) = built.args
             return search(machine, factory, settings, **options)
 
         return test
 
-    hypothesis.stateful.get_state_machine_test = test_of  # type: ignore[assignment]  # the same arguments
+    hypothesis.stateful.get_state_machine_test = get_test  # type: ignore[assignment]  # the same arguments
 
 
-def example_runner(machine: Any, chosen: settings, **options: Any) -> Callable[[st.DataObject], object]:
+def example_runner(machine: Any, test_settings: settings, **options: Any) -> Callable[[st.DataObject], object]:
     """Return Hypothesis' loop of rules and invariants as a function. It runs one example inside another test.
 
     `machine` is a class or a function that builds one.
     """
-    test: Any = get_state_machine_test(machine, settings=chosen, **options)
+    test: Any = get_state_machine_test(machine, settings=test_settings, **options)
     return test.hypothesis.inner_test  # type: ignore[no-any-return]  # `given` adds it

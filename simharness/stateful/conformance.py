@@ -1,10 +1,13 @@
-"""The conformance suite for host kinds (§6.4).
+"""A reusable test suite that checks a host kind against the engine's contract (§6.4).
 
-Subclass `HostKindConformance` in a test module, name the kind, a raw `kind_config` and a strategy for its messages; pytest then
-collects its tests. It works for host kinds of any project.
+A *host* is the code of one simulated peer: it receives messages and ticks, and returns actions. Its
+*kind* validates its configuration, builds it and encodes its messages. These tests call a host
+directly, without an engine. Methods named `test_*` are ordinary tests. Each method named `law_*`
+becomes a Hypothesis test named `test_*` in every subclass.
 """
 
 from collections.abc import Sequence
+from itertools import chain
 from types import FunctionType
 from typing import Any, ClassVar
 
@@ -40,7 +43,7 @@ from simharness.simulator.scenario_files.kind_config import resolve_config
 from simharness.support import canonical_json
 
 HostInput = tuple[int, HostMessage | None]
-"""(nanoseconds since the input before, what reaches `recv`, or None for a tick)."""
+"""One call of a host: the nanoseconds since the previous call, and a message, or None for a tick."""
 
 
 class HostKindConformance:
@@ -74,20 +77,22 @@ class HostKindConformance:
     """The ids of all peers."""
 
     def __init_subclass__(cls) -> None:
-        """Copy the test functions into each subclass. Hypothesis stores examples by function; host kinds must not share them."""
+        """Give the subclass its own copy of each law, because Hypothesis stores examples per function."""
         for name in [name for name in dir(HostKindConformance) if name.startswith("law_")]:
             law = getattr(HostKindConformance, name)
-            own = FunctionType(law.__code__, law.__globals__, name.replace("law_", "test_", 1))
-            own.__doc__, own.__qualname__ = law.__doc__, f"{cls.__qualname__}.{own.__name__}"
-            own.__module__, own.__annotations__ = cls.__module__, dict(law.__annotations__)
-            setattr(cls, own.__name__, given(data=st.data())(own))
+            test = FunctionType(law.__code__, law.__globals__, name.replace("law_", "test_", 1))
+            test.__doc__ = law.__doc__
+            test.__qualname__ = f"{cls.__qualname__}.{test.__name__}"
+            test.__module__ = cls.__module__
+            test.__annotations__ = dict(law.__annotations__)
+            setattr(cls, test.__name__, given(data=st.data())(test))
 
     def __getattr__(self, name: str) -> Any:
         """Raise a helpful error for a subclass without `kind`."""
-        what = f"{type(self).__qualname__} has "
+        prefix = f"{type(self).__qualname__} has "
         if name == "kind":
-            raise AttributeError(what + "to define `kind`, an instance of the host kind, such as: kind = KIND")
-        raise AttributeError(what + f"no attribute {name!r}")
+            raise AttributeError(prefix + "to define `kind`, an instance of the host kind, such as: kind = KIND")
+        raise AttributeError(prefix + f"no attribute {name!r}")
 
     def messages(self) -> st.SearchStrategy[Any]:
         """Return a strategy for the host kind's messages, in the form that its hosts pass to `Send`.
@@ -130,35 +135,40 @@ class HostKindConformance:
                 disk=CrashDisk(),
             )
         )
-        wrong = describe_invalid_host(host, ticked=self.kind.ticks)
-        assert wrong is None, wrong
+        problem = describe_invalid_host(host, ticked=self.kind.ticks)
+        assert problem is None, problem
         return host
 
     def steps(self) -> st.SearchStrategy[list[HostInput]]:
         """Return a strategy for call sequences: ticks, messages, timers, failures and slowdowns, at increasing times."""
+        ticks = [st.none()] if self.kind.ticks else []
+        other_peers = st.sampled_from(self.peer_ids[1:])
         arriving: st.SearchStrategy[HostMessage | None] = st.one_of(
-            *([st.none()] if self.kind.ticks else []),
-            st.builds(Received, self.messages(), st.sampled_from(self.peer_ids[1:])),
+            *ticks,
+            st.builds(Received, self.messages(), other_peers),
             st.builds(TimerFired, st.integers(0, 7)),
-            st.builds(SendFailed, st.sampled_from(self.peer_ids[1:]), st.just("lossy")),
+            st.builds(SendFailed, other_peers, st.just("lossy")),
         )
         if PeerSlow.kind in accepted_mutations(self.kind):
             arriving = st.one_of(arriving, st.builds(SlowedDown, st.sampled_from((100, 50, 300, 2_000))))
-        return st.lists(st.tuples(st.sampled_from((0, 1, self.tick_period_ns)), arriving), max_size=12)
+        gaps_ns = st.sampled_from((0, 1, self.tick_period_ns))
+        return st.lists(st.tuples(gaps_ns, arriving), max_size=12)
 
     def drive(self, host: Host, inputs: Sequence[HostInput]) -> list[list[Action]]:
         """Make the calls and return the actions of each, without the final state snapshot."""
-        now_ns, answers = 0, []
+        now_ns = 0
+        actions_per_call = []
         if hasattr(host, "start"):
-            answers.append(list(host.start(now_ns)))
+            actions_per_call.append(list(host.start(now_ns)))
         for gap_ns, message in inputs:
             now_ns += gap_ns
-            answers.append(list(host.tick(now_ns) if message is None else host.recv(message, now_ns)))
-        return answers
+            actions_per_call.append(list(host.tick(now_ns) if message is None else host.recv(message, now_ns)))
+        return actions_per_call
 
     def test_trait_conformance(self) -> None:
         """§6.4 Trait conformance: the members of §6.1 exist, and the tag is not empty."""
-        assert (why := describe_invalid_kind(self.kind)) is None, f"`kind` is not a host kind: {why}"
+        problem = describe_invalid_kind(self.kind)
+        assert problem is None, f"`kind` is not a host kind: {problem}"
         host = self.build()
         assert self.kind.kind_tag
         assert host.kind_tag == self.kind.kind_tag
@@ -182,15 +192,18 @@ class HostKindConformance:
 
     def law_host_determinism(self, data: st.DataObject) -> None:
         """§6.4 Host determinism: same configuration, seed and calls give the same actions and the same snapshot."""
-        inputs, seed = data.draw(self.steps()), data.draw(st.integers(0, 3))
-        first, second = self.build(seed), self.build(seed)
+        inputs = data.draw(self.steps())
+        seed = data.draw(st.integers(0, 3))
+        first = self.build(seed)
+        second = self.build(seed)
         assert self.drive(first, inputs) == self.drive(second, inputs)
         assert first.snapshot() == second.snapshot()
 
     def law_actions_are_well_formed(self, data: st.DataObject) -> None:
         """Every returned action follows §4.6: events can be written, targets are known, and encodings match the codec."""
         host = self.build()
-        for action in (item for answer in self.drive(host, data.draw(self.steps())) for item in answer):
+        actions_per_call = self.drive(host, data.draw(self.steps()))
+        for action in chain.from_iterable(actions_per_call):
             assert type(action) in (Send, RecordEvent, ScheduleTimer, Halt), action
             if isinstance(action, RecordEvent):
                 assert next(iter(action.event)) == "kind"

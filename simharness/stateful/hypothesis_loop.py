@@ -1,4 +1,12 @@
-"""Runs the examples of a property in Hypothesis' own loop. A state machine draws while it runs, so Hypothesis must drive it."""
+"""Run the examples of a property inside Hypothesis' `@given` loop.
+
+A state machine draws values while it runs, so Hypothesis has to drive it. `search/runner.py` calls
+`SearchableProperty.loop`, and each finished example goes to the `Judge` through `hand_over`.
+
+Errors take two routes. The judge reproduces and shrinks failures of the simulated system itself, so
+those bypass Hypothesis. Any other error, such as a bug in a strategy, goes to Hypothesis, which
+repeats the example and reports the error as usual.
+"""
 
 from collections.abc import Callable
 from contextlib import nullcontext
@@ -22,11 +30,14 @@ from simharness.support.run_context.progress import at_checkpoints
 ExampleRunner = Callable[[st.DataObject], object]
 """Draws one example and runs it."""
 Keep = Callable[[Example, Callable[[], Origin]], object]
-"""Takes an example and its origin in place of a `Judge`. A sweep gives the verdict itself."""
+"""A callback that receives examples instead of a `Judge`. Sweeps use it to judge examples themselves."""
 
 
 class _SearchEnded(BaseException):
-    """Ends a search with a failure or an interrupt, or because its time is up. Hypothesis passes a `BaseException` on at once."""
+    """Escapes from Hypothesis' loop, which lets a `BaseException` through without retrying.
+
+    `error` is the failure or interrupt to raise afterwards, or None if the budget ended the search.
+    """
 
     def __init__(self, error: BaseException | None = None) -> None:
         super().__init__()
@@ -38,34 +49,41 @@ class SearchableProperty(Searchable):
     """A property, ready for a search or a sweep."""
 
     runner: Callable[[Judge | Keep, SearchSettings], ExampleRunner]
-    """Returns the function that runs its examples under some settings, and hands each one over."""
+    """Builds the function that runs one example and passes it to the given judge or callback."""
 
     def loop(self, judge: Judge, chosen: SearchSettings, budget: Budget) -> None:
-        """Let Hypothesis draw the examples and count them."""
+        """Run examples until Hypothesis has drawn enough, the budget is spent, or a failure ends the search."""
         __tracebackhide__ = True
         result = judge.session.stats(self.name)
-        run_example, has_failed = self.runner(replace(judge, prints_blob=chosen.prints_blob), chosen), False
+        run_example = self.runner(replace(judge, prints_blob=chosen.prints_blob), chosen)
+        hypothesis_saw_error = False
 
         def example(data: st.DataObject) -> None:
             __tracebackhide__ = True
-            nonlocal has_failed
+            nonlocal hypothesis_saw_error
             try:
-                with at_checkpoints(None) if has_failed else nullcontext():  # the time limit must not hide an error
+                # Checkpoints enforce the time limit, which must not cut off the repetition of an error.
+                with at_checkpoints(None) if hypothesis_saw_error else nullcontext():
                     run_example(data)
             except PropertyFailedError as error:
-                # The judge has repeated and shrunk it. Hypothesis would run it twice more, and call lost determinism flaky.
+                # Hypothesis would run the failure twice more, and report nondeterminism as flakiness.
                 if ends_search(error.failure, judge):
                     raise _SearchEnded(error) from None
             except BaseException as error:
-                if (has_failed or result.failures) and is_skip(error):  # the examples after a failure must not hide it
+                if (hypothesis_saw_error or result.failures) and is_skip(error):
+                    # Skipping the test now would hide the earlier failure.
                     hypothesis.reject()
-                if is_interrupt(error):  # Hypothesis would repeat and shrink `pytest.xfail` and `pytest.exit`
+                if is_interrupt(error):
+                    # Hypothesis would repeat and shrink `pytest.xfail` and `pytest.exit`.
                     raise _SearchEnded(error) from None
-                has_failed |= not isinstance(error, _hypothesis.REJECTED)
-                if has_failed or not budget.is_time_up():  # the limit also holds if `assume` rejects every example
+                if not isinstance(error, _hypothesis.REJECTED):
+                    hypothesis_saw_error = True
+                # Swallow a rejection once time is up, so that the search ends below even if
+                # `assume` rejects every example.
+                if hypothesis_saw_error or not budget.is_time_up():
                     raise
-            # Hypothesis repeats an example with another error. If that passes, it must still report the first run.
-            if not has_failed and budget.ends_early():
+            # After an error, let Hypothesis finish and report it, even if this repetition passed.
+            if not hypothesis_saw_error and budget.ends_early():
                 raise _SearchEnded
 
         _run_to_end(_as_hypothesis_test(example, self, chosen))
@@ -82,14 +100,15 @@ def _run_to_end(loop: Callable[[], object]) -> None:
 
 
 def hand_over(judge: Judge | Keep, example: Example, origin: Callable[[], Origin], *, twice: bool) -> None:
-    """Give a finished example to the judge of a search, or to a sweep.
+    """Pass a finished example to the judge or callback. `twice` asks the judge for a determinism check.
 
     Raises:
         PropertyFailedError: If the judge finds that it has failed.
     """
     __tracebackhide__ = True
     if isinstance(judge, Judge):
-        # The example has ended, and may have failed, so it is not abandoned any more. Workers go on during its second run.
+        # The example may have failed, so the time limit must no longer abandon it. Use the
+        # checkpoints only to keep the worker pool busy.
         with at_checkpoints(judge.session.workers.serve):
             judge.judge(example, origin, twice=twice)
     else:

@@ -1,4 +1,10 @@
-"""Turns the scenario of a known failure into an example of the current property (ruling V22)."""
+"""Adapt the saved scenario of a known failure to the current version of its property.
+
+A failure from an earlier session is replayed before the next search. If the user has edited the
+property since, the old scenario could fail for a reason that no longer applies. So we draw its
+*base* (the scenario from the property's strategy) again, and add the saved faults and steps that
+are still allowed. The saved `Provenance` tells what the property looked like at the time.
+"""
 
 from collections.abc import Iterator, Sequence
 
@@ -22,66 +28,90 @@ from simharness.stateful.machine_example import Property
 from simharness.stateful.steps.rules_hold import RulesHold
 
 
-def update_for_property(machine: Property, saved: Scenario, then: Provenance | None) -> Scenario:
-    """Return the scenario of a known failure with the current settings, fault kinds and assertions of a property. Its steps stay.
+def update_for_property(machine: Property, saved: Scenario, provenance: Provenance | None) -> Scenario:
+    """Return `saved` with the property's current settings, fault kinds and assertions.
 
     Raises:
         OutdatedError: If its faults or its times do not fit the property any more.
     """
-    if then is None:
+    if provenance is None:
         return saved
-    choices = choices_of(then)
-    same = (base for base in redrawn(machine.scenarios, choices) if fingerprint(emit(base)) == then.base)
-    base = next(same, None) or nearest(machine.scenarios, choices)
-    if [peer.id for peer in base.peers] != [peer.id for peer in saved.peers] or fingerprint(
-        faults_of(base)
-    ) != then.scripted:
-        raise OutdatedError("the property now has different peers or scripted faults")
-    needs_time = then.quiet_from_ns is not None or any(map(_is_decided_at_end, saved.assertions))
-    if needs_time and then.durations != (base.duration_ns, machine.max_duration_ms, machine.quiet_ms):
-        raise OutdatedError("the property now has a different duration")
-    kept = ("name", "duration_ns", "mutations", "triggered", "snapshots", "assertions", "shrink")
-    scenario = replace(base, **{field: getattr(saved, field) for field in kept})
-    scenario = passes.without_each(
-        scenario, [fault for fault in faults_of(saved) if _is_ruled_out(fault, machine, base, then)]
-    )
+    base = _redraw_base(machine, provenance)
+    _check_compatible(machine, base, saved, provenance)
+
+    saved_fields = ("name", "duration_ns", "mutations", "triggered", "snapshots", "assertions", "shrink")
+    scenario = replace(base, **{field: getattr(saved, field) for field in saved_fields})
+    ruled_out = [fault for fault in faults_of(saved) if _is_ruled_out(fault, machine, base, provenance)]
+    scenario = passes.without_each(scenario, ruled_out)
+
     facts = Facts(
-        scenario=base, end_ns=saved.duration_ns, quiet_from_ns=then.quiet_from_ns, mutations=scenario.mutations
+        scenario=base, end_ns=saved.duration_ns, quiet_from_ns=provenance.quiet_from_ns, mutations=scenario.mutations
     )
-    claims = bound(machine.assertions, facts)
-    if not set(then.assertions).issubset(map(fingerprint, claims)):
-        successors = [new for old in saved.assertions for new in _successors(old, claims, base)]
-        scenario = passes.cut_at(passes.with_assertions(scenario, successors, claims), saved.duration_ns)
+    current_assertions = bound(machine.assertions, facts)
+    assertions_changed = not set(provenance.assertions).issubset(map(fingerprint, current_assertions))
+    if assertions_changed:
+        successors = [new for old in saved.assertions for new in _successors(old, current_assertions, base)]
+        scenario = passes.cut_at(passes.with_assertions(scenario, successors, current_assertions), saved.duration_ns)
     return scenario
 
 
-def _is_decided_at_end(claim: Assertion) -> bool:
+def _redraw_base(machine: Property, provenance: Provenance) -> Scenario:
+    """Return the original base if the strategy still draws it, or else the nearest one."""
+    choices = choices_of(provenance)
+    for base in redrawn(machine.scenarios, choices):
+        if fingerprint(emit(base)) == provenance.base:
+            return base
+    return nearest(machine.scenarios, choices)
+
+
+def _check_compatible(machine: Property, base: Scenario, saved: Scenario, provenance: Provenance) -> None:
+    """Raise `OutdatedError` if the saved faults and times cannot be carried over to `base`."""
+    has_same_peers = [peer.id for peer in base.peers] == [peer.id for peer in saved.peers]
+    if not has_same_peers or fingerprint(faults_of(base)) != provenance.scripted:
+        raise OutdatedError("the property now has different peers or scripted faults")
+
+    duration_matters = provenance.quiet_from_ns is not None or any(map(_is_decided_at_end, saved.assertions))
+    if duration_matters and provenance.durations != (base.duration_ns, machine.max_duration_ms, machine.quiet_ms):
+        raise OutdatedError("the property now has a different duration")
+
+
+def _is_decided_at_end(assertion: Assertion) -> bool:
     """Tell whether a longer run could satisfy an assertion that has failed."""
-    if isinstance(claim, RulesHold):
-        return ErrorSignature.parse(claim.error or "").function == TEARDOWN
-    return bool(claim.min) if isinstance(claim, EventCount) else not claim.is_safety
+    if isinstance(assertion, RulesHold):
+        return ErrorSignature.parse(assertion.error or "").function == TEARDOWN
+    return bool(assertion.min) if isinstance(assertion, EventCount) else not assertion.is_safety
 
 
-def _is_ruled_out(entry: Mutation | Triggered, machine: Property, base: Scenario, then: Provenance) -> bool:
+def _is_ruled_out(entry: Mutation | Triggered, machine: Property, base: Scenario, provenance: Provenance) -> bool:
     """Tell whether the built-in rules have injected a fault whose kind or target the property no longer allows."""
-    fault, allowed = mutation_of(entry), machine.faults
-    if kind_of(fault) not in then.fault_kinds or fault.is_end(base):
+    fault = mutation_of(entry)
+    allowed = machine.faults
+    if kind_of(fault) not in provenance.fault_kinds or fault.is_end(base):
         return False
     if kind_of(fault) not in allowed.kinds:
         return True
-    if allowed.peers in ((), then.fault_peers) or not fault.peers_hit():
+    if allowed.peers in ((), provenance.fault_peers) or not fault.peers_hit():
         return False
     exposed = [peer.id for peer in base.peers if peer.id in allowed.peers or peer.kind in allowed.peers]
-    if isinstance(entry, Triggered):  # the event may be that of any of these peers
-        return not set(entry.after.peers or [peer.id for peer in base.peers]).issubset(exposed)
-    return not (all if isinstance(fault, Restart) else any)(peer in exposed for peer in fault.peers_hit())
+    if isinstance(entry, Triggered):
+        # The target depends on which peer records the event, so all of them must be allowed.
+        recorders = entry.after.peers or [peer.id for peer in base.peers]
+        return not set(recorders).issubset(exposed)
+    if isinstance(fault, Restart):
+        return not all(peer in exposed for peer in fault.peers_hit())
+    # A network fault needs only one allowed end.
+    return not any(peer in exposed for peer in fault.peers_hit())
 
 
-def _successors(old: Assertion, claims: Sequence[Assertion], base: Scenario) -> Iterator[Assertion]:
-    """Yield the current forms of a saved assertion. The run may be cut short, so correct code could fail any other."""
+def _successors(old: Assertion, current_assertions: Sequence[Assertion], base: Scenario) -> Iterator[Assertion]:
+    """Yield the current versions of a saved assertion.
+
+    Shrinking may have cut the run short, so correct code could fail the property's other
+    assertions, or a lower bound that the saved assertion lacks.
+    """
     if isinstance(old, RulesHold | Applies):
         yield old
-    for new in claims:
+    for new in current_assertions:
         if isinstance(old, EventCount) and isinstance(new, EventCount) and old.min is None:
             if new.event_kind == old.event_kind and new.max is not None:
                 yield replace(new, min=None)

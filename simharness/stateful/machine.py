@@ -1,7 +1,16 @@
-"""The state machine: its rules inject faults, give commands and advance time; its invariants judge the run.
+"""`SimulationMachine`, the Hypothesis state machine that users subclass to write a property.
 
-Rules act at the current time of the machine. The run advances step by step, and gives the same records as an uninterrupted run of
-its scenario file. Hypothesis draws the steps. `MachineExample` begins and ends each example, and `StepRunner` runs a user's code.
+Its rules inject faults, send commands and advance virtual time, and its invariants check the run.
+Although the run advances step by step, it produces the same records as an uninterrupted run of the
+resulting scenario file. One example goes like this:
+
+1. `_begin` creates a `MachineExample`, which draws a scenario and a fault injector.
+2. Hypothesis repeatedly calls `_choose_rule`, the chosen rule and `check_invariants`. `StepRunner`
+   records the calls of the user's code, and `TimeStepper` advances time.
+3. `_end_example` finishes the run and passes it to the judge, which reports failures.
+
+A machine can also run without a search, in `steps/replay.py` or after `from_file`. It then has no
+`MachineExample`, and its run begins with a direct call of `_start`.
 """
 
 import re
@@ -18,7 +27,7 @@ from msgspec.structs import replace
 
 from simharness.search import session_options
 from simharness.search.coverage.goals import Goal, GoalKind
-from simharness.search.coverage.vacuity import add_goals, can_fail
+from simharness.search.coverage.vacuity import add_goals
 from simharness.search.declared_assertions import Declared
 from simharness.search.draws._hypothesis import Draws, composite, current_draws
 from simharness.search.draws.numbers import pick
@@ -39,6 +48,7 @@ from simharness.simulator.scenario.mutations import FAULT_TYPES, GiveCommand, La
 from simharness.simulator.scenario.scenario import Scenario
 from simharness.stateful import _hypothesis
 from simharness.stateful._hypothesis import Rules, rules_of
+from simharness.stateful.can_fail import can_fail
 from simharness.stateful.fault_injectors.after_events import triggered
 from simharness.stateful.hypothesis_loop import Keep
 from simharness.stateful.machine_example import AssertionFailedError, MachineExample, Setup
@@ -54,13 +64,11 @@ from simharness.support.errors import ArgumentError, InputError, choose
 from simharness.support.safe_repr import shown
 from simharness.support.units import NS_PER_MS
 
-_UNTIL_OTHERS: Final = st.just(0)
-"""A fault that lasts until another rule ends it, or until the quiet phase."""
-
-"""The kinds of faults that last until another mutation ends them."""
+_NO_SCHEDULED_END: Final = st.just(0)
+"""The `lasts_ms` of a fault that stays until another rule or the quiet phase ends it."""
 
 
-def _own(get: "Callable[[SimulationMachine], st.SearchStrategy[Any]]") -> st.SearchStrategy[Any]:
+def _from_machine(get: "Callable[[SimulationMachine], st.SearchStrategy[Any]]") -> st.SearchStrategy[Any]:
     """Return a strategy that the running machine provides."""
     return st.runner().flatmap(get)
 
@@ -82,24 +90,28 @@ def peers(kind: Kind | str | None = None) -> st.SearchStrategy[str]:
         ...     def read(self, client, key):
         ...         self.call(client, "get", key)
     """
-    return _own(lambda machine: pick(SimulationMachine.peers(machine, kind)))
+    return _from_machine(lambda machine: pick(SimulationMachine.peers(machine, kind)))
 
 
-def _fault(kind: str) -> Any:
+def _make_fault_rule(kind: str) -> Any:
     """Return the rule that injects faults of one kind."""
 
     def inject(self: "SimulationMachine", fault: Mutation, lasts_ms: int = 0) -> None:
         self.inject(fault, lasts_ms)
 
-    inject.__name__, inject.__doc__ = kind, f"Inject a `{kind}` now (§5.5)."
-    fault = _own(lambda machine: FAULTS[kind].draws(machine.faults, machine.run.fault_state, machine.run.now_ns))
-    if not issubclass(FAULT_TYPES[kind], LastingFault):
-        drawn: Any = rule(fault=fault)
-    else:
-        drawn = rule(fault=fault, lasts_ms=_own(lambda machine: _UNTIL_OTHERS | machine.faults.duration_ms))
-    return precondition(lambda self: self._stepper.injector.has_fault_rules and self.may(FAULT_TYPES[kind]))(
-        drawn(inject)
+    inject.__name__ = kind
+    inject.__doc__ = f"Inject a `{kind}` now (§5.5)."
+    fault = _from_machine(
+        lambda machine: FAULTS[kind].draws(machine.faults, machine.run.fault_state, machine.run.now_ns)
     )
+    if not issubclass(FAULT_TYPES[kind], LastingFault):
+        as_rule: Any = rule(fault=fault)
+    else:
+        as_rule = rule(
+            fault=fault, lasts_ms=_from_machine(lambda machine: _NO_SCHEDULED_END | machine.faults.duration_ms)
+        )
+    when_allowed = precondition(lambda self: self._stepper.injector.has_fault_rules and self.may(FAULT_TYPES[kind]))
+    return when_allowed(as_rule(inject))
 
 
 class SimulationMachine(RuleBasedStateMachine):
@@ -152,18 +164,23 @@ class SimulationMachine(RuleBasedStateMachine):
     """The property's name in reports; derived from the class name if empty."""
 
     _stepper_or_none: TimeStepper | None = None
+    """None until `_start` has created the run."""
     _example: MachineExample | None = None
     """None outside a search: in a replay, and after `from_file`."""
     _is_property = True
+    """Lets modules that cannot import this class recognise its subclasses."""
     _is_scripted = False
     """Whether the drawn scenario is the whole example, with its own length, faults and snapshots. Steps only check it."""
     _own_settings: Mapping[str, Any] = MappingProxyType({})
     """The values from `@settings`, apart from the attributes above."""
     _judge: Judge | Keep
+    """Receives the finished example. `machine_search.py` sets it on each machine of a search."""
     _parts = Rules([], [], [])
-    _own_code: tuple[Callable[..., Any], ...] = ()
+    """All rules and invariants of the class, including the built-in ones."""
+    _user_functions: tuple[Callable[..., Any], ...] = ()
     """The rules, invariants and `teardown` that a user wrote."""
     _factory: "partial[Any]"
+    """Builds a fresh machine like this one, to replay its steps."""
 
     def __init_subclass__(cls) -> None:
         """Set the name and the Hypothesis settings of the class, and keep only the fault rules that it can use.
@@ -172,23 +189,31 @@ class SimulationMachine(RuleBasedStateMachine):
             TypeError: If an attribute is misspelt or has a wrong type (`validate_property`).
         """
         super().__init_subclass__()
-        slip = first_error(cls, SimulationMachine)
-        if slip is not None:
-            raise TypeError(f"{cls.__module__}.{cls.__qualname__}: {slip}")
+        mistake = first_error(cls, SimulationMachine)
+        if mistake is not None:
+            raise TypeError(f"{cls.__module__}.{cls.__qualname__}: {mistake}")
         if "name" not in cls.__dict__:
             cls.name = re.sub(r"(?<!^)(?=[A-Z])", "_", cls.__name__).lower()
-        for kind in FAULTS:
-            if getattr(cls, kind, None) in (None, _RULES[kind]):
-                setattr(cls, kind, _RULES[kind] if kind in cls.faults.kinds else None)
-        if cls.after_event in (None, _AFTER_EVENT):
-            is_aimed = cls.faults.events is not None and cls.faults.kinds
-            cls.after_event = _AFTER_EVENT if is_aimed else None  # type: ignore[method-assign, assignment]  # None removes a rule
-        cls._parts = parts = rules_of(cls)
-        parts.rules.sort(key=lambda item: item.function.__name__ != "advance")  # the first example only lets time pass
-        functions = [*[item.function for items in parts for item in items], cls.teardown]
-        cls._own_code = tuple([function for function in functions if not _is_built_in(function)])
-        cls._is_scripted = cls.max_duration_ms is None and not (cls.faults.kinds or cls._own_code)
+        cls._select_fault_rules()
+
+        cls._parts = rules_of(cls)
+        # Hypothesis' first example always picks the first rule, and should only advance time.
+        cls._parts.rules.sort(key=lambda item: item.function.__name__ != "advance")
+        functions = [item.function for items in cls._parts for item in items]
+        functions.append(cls.teardown)
+        cls._user_functions = tuple([function for function in functions if not _is_built_in(function)])
+        cls._is_scripted = cls.max_duration_ms is None and not (cls.faults.kinds or cls._user_functions)
         cls.TestCase = test_case_of(cls)  # type: ignore[assignment]  # in place of Hypothesis' descriptor
+
+    @classmethod
+    def _select_fault_rules(cls) -> None:
+        """Enable the built-in rules that `faults` allows, and set the others to None. Keep overrides."""
+        for kind, built_in_rule in _FAULT_RULES.items():
+            if getattr(cls, kind, None) in (None, built_in_rule):
+                setattr(cls, kind, built_in_rule if kind in cls.faults.kinds else None)
+        if cls.after_event in (None, _AFTER_EVENT):
+            has_triggers = cls.faults.events is not None and bool(cls.faults.kinds)
+            cls.after_event = _AFTER_EVENT if has_triggers else None  # type: ignore[method-assign, assignment]  # None removes a rule
 
     def __new__(cls, *args: Any, **kwargs: Any) -> Self:
         """Keep the arguments: shrinking builds the machine again."""
@@ -200,9 +225,12 @@ class SimulationMachine(RuleBasedStateMachine):
         super().__init__()
         _hypothesis.choose_rules_with(self, self._choose_rule)
         self._session = session_options.current()
-        self._steps = StepRunner(self, self._parts, self._own_code)
-        self._last_ns, self._snapped_at_ns = 0, -1
+        self._steps = StepRunner(self, self._parts, self._user_functions)
+        self._last_ns = 0
+        """The time at which the built-in rules stop advancing the run and injecting faults."""
+        self._last_snapshot_ns = -1
         self._outer_error = sys.exc_info()[1]
+        """An exception that the caller was already handling, which is not an error of this example."""
 
     # --- what a user's rules and invariants call -------------------------------------------------------------------
 
@@ -250,11 +278,14 @@ class SimulationMachine(RuleBasedStateMachine):
             >>> state.peers(CLIENT)
             ('b', 'c')
         """
-        tag, declared = kind.kind_tag if isinstance(kind, Kind) else kind, self.run.base.peers
+        tag = kind.kind_tag if isinstance(kind, Kind) else kind
+        declared = self.run.base.peers
         ids = tuple([peer.id for peer in declared if tag in (None, peer.kind)])
         if not ids:
-            rule = f"no peer has the kind {tag}; choose from {', '.join(dict.fromkeys(peer.kind for peer in declared))}"
-            raise ArgumentError(f"{self.name}.peers", rule)
+            problem = (
+                f"no peer has the kind {tag}; choose from {', '.join(dict.fromkeys(peer.kind for peer in declared))}"
+            )
+            raise ArgumentError(f"{self.name}.peers", problem)
         return ids
 
     def call(self, peer: str, call: str, key: Any = None, argument: Any = None, *, timeout_ms: int = 2_000) -> Answer:
@@ -267,8 +298,8 @@ class SimulationMachine(RuleBasedStateMachine):
             7
         """
         # Through the class: a user's rule may be called `submit` or `wait`.
-        number = SimulationMachine.submit(self, peer, call, key, argument)
-        return SimulationMachine.wait(self, number, timeout_ms=timeout_ms)
+        command_id = SimulationMachine.submit(self, peer, call, key, argument)
+        return SimulationMachine.wait(self, command_id, timeout_ms=timeout_ms)
 
     def submit(self, peer: str, call: str, key: Any = None, argument: Any = None) -> int:
         """Give a peer a `Command` and return the command id without waiting, so that several can run concurrently.
@@ -291,20 +322,25 @@ class SimulationMachine(RuleBasedStateMachine):
         """
         state = self.run.fault_state
         if peer not in state.peers:
-            rule = f"{shown(peer)} is not a peer; choose from {', '.join(state.peers)}"
+            problem = f"{shown(peer)} is not a peer; choose from {', '.join(state.peers)}"
         elif not state.accepts(GiveCommand.kind, peer):
-            rule = f"the kind of {peer} takes no commands; if its hosts handle them, add `sim.fault.GiveCommand` to its `accepts`"
+            problem = (
+                f"the kind of {peer} takes no commands; "
+                "if its hosts handle them, add `sim.fault.GiveCommand` to its `accepts`"
+            )
         elif type(call) is not str:
-            rule = f'a command name must be a string, not {shown(call)}; write `self.call(peer, "put", key, argument)`'
+            problem = (
+                f'a command name must be a string, not {shown(call)}; write `self.call(peer, "put", key, argument)`'
+            )
         elif (reason := unwritable({"key": key, "argument": argument})) is not None:
-            rule = (
+            problem = (
                 f"{reason}. Draw text, booleans, integers with bounds, lists and dictionaries; write bytes as `.hex()`"
             )
         else:
             command = GiveCommand(at_ns=self.now_ns, peer=peer, call=call, key=in_file(key), argument=in_file(argument))
             self._stepper.inject(command, by_step=bool(self._steps.running))
             return len(self.run.mutations) - 1
-        raise ArgumentError(f"{self.name}.command", rule)
+        raise ArgumentError(f"{self.name}.command", problem)
 
     def wait(self, command: int, *, timeout_ms: int = 2_000) -> Answer:
         """Advance virtual time until the command with this id is answered, and return the answer.
@@ -314,12 +350,12 @@ class SimulationMachine(RuleBasedStateMachine):
         Raises:
             InputError: If no command has this id.
         """
-        given = self.run.mutations[command] if command in range(len(self.run.mutations)) else None
-        if not isinstance(given, GiveCommand):
+        submitted = self.run.mutations[command] if command in range(len(self.run.mutations)) else None
+        if not isinstance(submitted, GiveCommand):
             raise ArgumentError(f"{self.name}.wait", f"{shown(command)} is not an id returned by `submit`")
         answer = self._stepper.wait(command, timeout_ms)
         if self._example is not None:
-            add_goals(self._example.goals, {Goal(GoalKind.ANSWER, given.call): answer.ok})
+            add_goals(self._example.goals, {Goal(GoalKind.ANSWER, submitted.call): answer.ok})
         return answer
 
     def may(self, fault_class: type[Mutation]) -> bool:
@@ -333,9 +369,11 @@ class SimulationMachine(RuleBasedStateMachine):
             ...         return self.now_ns >= 2 * S and super().may(fault_class)
         """
         kind = fault_class.kind
-        if self._example is None:  # the pace depends on the draws of a search
+        if self._example is None:
+            # Only a search draws a subset of the faults and a rate limit.
             is_allowed = kind in self.faults.kinds
-        else:  # In a replay, the faults of an instant come before its steps. So they do here.
+        else:
+            # A replay applies the faults of an instant before its steps, so keep that order here.
             is_allowed = self._example.pace.allows(kind) and not self._stepper.is_after_step
         return is_allowed and FAULTS[kind].possible(self.run.fault_state)
 
@@ -357,8 +395,8 @@ class SimulationMachine(RuleBasedStateMachine):
         if not isinstance(fault, Triggered):
             self._stepper.inject(fault, lasts_ms, by_step=bool(self._steps.running))
         elif self._steps.running:
-            rule = "a rule cannot add a fault that follows an event; use `sim.after_events` in `faults`"
-            raise ArgumentError(f"{self.name}.inject", rule)
+            problem = "a rule cannot add a fault that follows an event; use `sim.after_events` in `faults`"
+            raise ArgumentError(f"{self.name}.inject", problem)
         else:
             self.run.inject_after(fault)
 
@@ -376,13 +414,15 @@ class SimulationMachine(RuleBasedStateMachine):
             >>> answers = state.call("b", "put", "x", 7), state.call("c", "get", "x")
             >>> state.judge()
         """
-        scenario, machine = load(file), cls()
-        claims = tuple([claim for claim in scenario.assertions if not isinstance(claim, RulesHold)])
-        machine._start(replace(scenario, mutations=(), triggered=()), claims)
+        scenario = load(file)
+        machine = cls()
+        assertions = tuple([assertion for assertion in scenario.assertions if not isinstance(assertion, RulesHold)])
+        machine._start(replace(scenario, mutations=(), triggered=()), assertions)
+        # Hypothesis is not driving this machine, so wrap the rules to check the invariants.
         for name in ("advance", *[item.function.__name__ for item in (*cls._parts.rules, *cls._parts.initializers)]):
-            if name == "advance" or any(function.__name__ == name for function in cls._own_code):
+            if name == "advance" or any(function.__name__ == name for function in cls._user_functions):
                 setattr(machine, name, partial(machine._steps.run_by_hand, name))
-        machine._steps.run_by_hand("advance", ms=0)
+        machine._steps.run_by_hand("advance", ms=0)  # checks the initial state
         return machine
 
     def judge(self) -> None:
@@ -402,14 +442,15 @@ class SimulationMachine(RuleBasedStateMachine):
     @initialize()
     def _begin(self) -> None:
         """Draw a scenario and a fault injector, and start the run."""
-        draws, cls = current_draws(), type(self)
+        draws = current_draws()
+        cls = type(self)
         self.teardown = self._end_example  # type: ignore[method-assign]  # so a subclass need not call `super().teardown()`
         setup = Setup(
             kinds=self._session.kinds,
             limits=limits_of(self),
             factory=self._factory,
             claims=self._own_claims(),
-            has_own_fault_rules=any(getattr(cls, kind) not in (None, _RULES[kind]) for kind in FAULTS),
+            has_own_fault_rules=any(getattr(cls, kind) not in (None, _FAULT_RULES[kind]) for kind in FAULTS),
             has_own_may=cls.may is not SimulationMachine.may,
         )
         self._example = example = MachineExample(self, setup, self._steps, draws)
@@ -417,7 +458,7 @@ class SimulationMachine(RuleBasedStateMachine):
         example.start(self._start(example.base, self.assertions, example.observer), draws)
 
     @precondition(lambda self: self.now_ns < self._last_ns)
-    @rule(ms=_own(lambda machine: machine._steps_of_time()))  # noqa: SLF001  # its own class
+    @rule(ms=_from_machine(lambda machine: machine._advance_durations_ms()))  # noqa: SLF001  # its own class
     def advance(self, ms: int, ns: int = 0) -> None:
         """Advance virtual time by `ms` milliseconds and `ns` nanoseconds. This is a built-in rule; your rules may call it too.
 
@@ -429,7 +470,7 @@ class SimulationMachine(RuleBasedStateMachine):
         self._stepper.advance(self.now_ns + ms * NS_PER_MS + ns)
         self._stepper.injector = self._stepper.injector.or_fallback()
 
-    @precondition(lambda self: not self._is_scripted and self._snapped_at_ns < self.now_ns < self._last_ns)
+    @precondition(lambda self: not self._is_scripted and self._last_snapshot_ns < self.now_ns < self._last_ns)
     @rule()
     def snapshot(self) -> None:
         """Take a state snapshot of every live host, for checks and reports. This is a built-in rule.
@@ -438,7 +479,7 @@ class SimulationMachine(RuleBasedStateMachine):
             >>> state.advance(100)
             >>> state.snapshot()
         """
-        self._snapped_at_ns = self.now_ns
+        self._last_snapshot_ns = self.now_ns
         self.run.snapshot(self.now_ns)
 
     @precondition(lambda self: self.now_ns >= self._last_ns)
@@ -449,8 +490,12 @@ class SimulationMachine(RuleBasedStateMachine):
         :meta private:
         """
 
-    @precondition(lambda self: self._aimable)
-    @rule(fault=_own(lambda self: triggered(self._aimable, self.faults, self.run.fault_state, self.run)))
+    @precondition(lambda self: self._kinds_after_event)
+    @rule(
+        fault=_from_machine(
+            lambda self: triggered(self._kinds_after_event, self.faults, self.run.fault_state, self.run)
+        )
+    )
     def after_event(self, fault: tuple[Triggered, ...]) -> None:
         """Inject a fault that follows an event.
 
@@ -461,7 +506,7 @@ class SimulationMachine(RuleBasedStateMachine):
         self.run.inject_after(*fault)
 
     @property
-    def _aimable(self) -> tuple[str, ...]:
+    def _kinds_after_event(self) -> tuple[str, ...]:
         """The fault kinds that an event may trigger now."""
         return tuple([kind for kind in self._stepper.injector.kinds_after_event() if self.may(FAULT_TYPES[kind])])
 
@@ -474,8 +519,11 @@ class SimulationMachine(RuleBasedStateMachine):
         if self._example is not None and isinstance(self._judge, Judge) and self.run.newly_failed() is not None:
             raise AssertionFailedError
 
-    def _steps_of_time(self) -> st.SearchStrategy[int]:
-        longest_ms = -(-min(self._last_ns // MIN_STEPS or 1, self._last_ns - self.now_ns) // NS_PER_MS)
+    def _advance_durations_ms(self) -> st.SearchStrategy[int]:
+        """Return a strategy for the argument of `advance`, capped to leave room for `MIN_STEPS` steps."""
+        remaining_ns = self._last_ns - self.now_ns
+        longest_ns = min(max(1, self._last_ns // MIN_STEPS), remaining_ns)
+        longest_ms = (longest_ns + NS_PER_MS - 1) // NS_PER_MS
         return st.just(longest_ms) if self._is_scripted else _at_most(self.step_ms, longest_ms)
 
     # --- the parts of an example, and the hooks of Hypothesis' loop -------------------------------------------------
@@ -496,8 +544,12 @@ class SimulationMachine(RuleBasedStateMachine):
     @classmethod
     @cache
     def _own_claims(cls) -> tuple[str, ...]:
-        """Return the names of the user's functions that can fail. A function that they call may be defined after the class."""
-        return tuple([function.__name__ for function in cls._own_code if can_fail(function, cls)])
+        """Return the names of the user's functions that can fail, for example with an `assert`.
+
+        This is computed on first use, because they may call helpers that are defined after the
+        class.
+        """
+        return tuple([function.__name__ for function in cls._user_functions if can_fail(function, cls)])
 
     def _choose_rule(self, draws: Draws) -> tuple[Any, dict[str, Any]]:
         return (_BEGIN, {}) if self._example is None else self._steps.choose_rule(draws)
@@ -510,14 +562,17 @@ class SimulationMachine(RuleBasedStateMachine):
         if not hasattr(self, "_session"):
             raise ArgumentError(f"{self.name}.__init__", "must call `super().__init__()`")
         if self._stepper_or_none is not None:
-            if self.run.abort is not None:  # a rule has caught it
+            if self.run.abort is not None:  # a user's rule has swallowed the exception
                 raise self.run.abort
             self._steps.check_invariants()
 
     def _end_example(self) -> None:
-        """Stand in for `teardown`. Hypothesis calls that in a `finally`, so it also sees the error of a step."""
+        """Finish the example. Hypothesis calls this as `teardown`, in a `finally` block.
+
+        If a step has raised an exception, that exception is therefore still in `sys.exc_info`.
+        """
         __tracebackhide__ = True
-        del self.teardown  # a cycle of references
+        del self.teardown  # break the reference cycle that `_begin` created
         error = sys.exc_info()[1]
         if self._example is not None:
             self._example.end(None if error is self._outer_error else error, self._judge)
@@ -530,12 +585,12 @@ def _is_built_in(function: Callable[..., Any]) -> bool:
 _hypothesis.take_over_searches(SimulationMachine, search_machine)
 (_BEGIN,) = rules_of(SimulationMachine).initializers
 _AFTER_EVENT: Final = SimulationMachine.after_event
-_RULES: Final = {kind: _fault(kind) for kind in FAULTS}
+_FAULT_RULES: Final = {kind: _make_fault_rule(kind) for kind in FAULTS}
 """A rule for each fault kind. A subclass may override them."""
 
 
 def property_named(name: str) -> type[SimulationMachine]:
-    """Return the property that a system has under a name.
+    """Load the property that a plugin has registered under `name`.
 
     Raises:
         InputError: If there is none, or if it cannot be loaded.
@@ -544,6 +599,6 @@ def property_named(name: str) -> type[SimulationMachine]:
     assert plugin is not None
     machine = load_reference(plugin.properties[name], field=f"property {name}")
     if not (isinstance(machine, type) and issubclass(machine, SimulationMachine)):
-        rule = "must be a subclass of SimulationMachine"
-        raise InputError(file=plugin.properties[name], field=f"property {name}", rule=rule)
+        problem = "must be a subclass of SimulationMachine"
+        raise InputError(file=plugin.properties[name], field=f"property {name}", rule=problem)
     return machine

@@ -1,4 +1,9 @@
-"""`MachineExample`: one example of a property, from its first draw until the judge gets it."""
+"""The life cycle of one example of a property, from its first draw to its verdict.
+
+`SimulationMachine` delegates the start and the end of each example to `MachineExample`. The *base*
+is the scenario that the property's strategy draws, before rules add faults and commands. *Goals*
+record what the example has exercised, so that the search can detect a vacuous Pass.
+"""
 
 from collections.abc import Sequence
 from contextlib import suppress
@@ -14,6 +19,7 @@ from simharness.search.coverage.goals import CLAIM, EFFECT, Goal, GoalKind, Goal
 from simharness.search.coverage.vacuity import goals_of_faults
 from simharness.search.declared_assertions import Declared
 from simharness.search.draws._hypothesis import Draws
+from simharness.search.example.simulation import Simulation
 from simharness.search.example.step import StepError, is_step_error
 from simharness.search.example.while_working import is_one_program, let_program_end
 from simharness.search.faults.allowed import Faults
@@ -67,14 +73,23 @@ class Setup(NamedTuple):
     claims: Sequence[str]
     """The names of the user's functions that can fail."""
     has_own_fault_rules: bool
+    """Whether the property overrides a built-in fault rule."""
     has_own_may: bool
+    """Whether the property overrides `SimulationMachine.may`."""
 
 
 class MachineExample:
-    """One example of a search. Building it draws its scenario, the policy of its faults, and its rules."""
+    """One example of a search.
+
+    The constructor draws the base, the fault policy and the enabled rules. The machine then creates
+    a run from `base` and `observer`, and calls `start`, which sets `pace` and `goals`. `end` comes
+    last, and is called even if creating the run failed.
+    """
 
     def __init__(self, machine: Property, setup: Setup, steps: StepRunner, draws: Draws) -> None:
-        self._machine, self._setup, self._steps = machine, setup, steps
+        self._machine = machine
+        self._setup = setup
+        self._steps = steps
         self.base, self._base_choices = draws.with_choices(machine.scenarios)
         allowed = machine.faults
         if allowed.is_default:
@@ -88,50 +103,53 @@ class MachineExample:
         self.last_ns = self.base.duration_ns if max_ms is None else max_ms * NS_PER_MS
         """The latest time for rules."""
         self.goals: Goals = {}
-        self._scripted = [kind_of(mutation_of(fault)) for fault in faults_of(self.base)]
+        self._scripted_kinds = [kind_of(mutation_of(fault)) for fault in faults_of(self.base)]
+        """The kinds of the mutations that the base already contains."""
         self._effects = Effects()
         self._stepper: TimeStepper | None = None
 
     @property
     def observer(self) -> Effects | None:
-        """The observer of the run. It costs time at each message, so it is None if no fault can need it."""
-        kinds = (*self._policy.kinds, *[kind for kind in self._scripted if kind in FAULTS])
-        return self._effects if needs_observer(kinds) or self._machine.quiet_ms or self._steps.own_code else None
+        """The run's observer, or None if nothing needs one. Observing slows down every message."""
+        kinds = (*self._policy.kinds, *[kind for kind in self._scripted_kinds if kind in FAULTS])
+        return self._effects if needs_observer(kinds) or self._machine.quiet_ms or self._steps.user_functions else None
 
     @property
-    def _runs_on(self) -> bool:
-        """Whether one program may run beyond its scenario. Only its own errors count then, so no claim depends on the duration."""
+    def _runs_until_program_ends(self) -> bool:
+        """Whether a single program may outlast the scenario, because no check depends on the duration."""
         machine = self._machine
-        has_claims = machine.assertions or self._steps.own_code
+        has_claims = machine.assertions or self._steps.user_functions
         return is_one_program(self.base) and machine.max_duration_ms is None and not (machine.quiet_ms or has_claims)
 
     def start(self, stepper: TimeStepper, draws: Draws) -> None:
         """Give a new run of `base` its fault injector."""
-        self._stepper, faults, claims = stepper, self._machine.faults, self._setup.claims
+        self._stepper = stepper
+        faults = self._machine.faults
+        claims = self._setup.claims
         self._steps.start_recording()
         self.goals = goals_of_faults(faults, stepper.run.fault_state)
-        self.goals |= {EFFECT: False} if any(kind in FAULTS for kind in self._scripted) else {}
-        self.goals |= {Goal(GoalKind.STEP, name): False for name in claims} | {CLAIM: bool(claims)}
+        if any(kind in FAULTS for kind in self._scripted_kinds):
+            self.goals[EFFECT] = False
+        for name in claims:
+            self.goals[Goal(GoalKind.STEP, name)] = False
+        self.goals[CLAIM] = bool(claims)
         stepper.allowed_ends = faults.kinds
         stepper.injector, self.pace = self._policy.start(draws, stepper.run, self.last_ns)
 
     def end(self, error: BaseException | None, judge: Judge | Keep) -> None:
-        """Take the last steps, unless an error has ended the example. Then hand it to the judge, and close the run."""
+        """Finish, judge and close the run. `error` is the exception that ended the steps, if any."""
         __tracebackhide__ = True
         stepper = self._stepper
         if stepper is None:
-            if isinstance(error, EngineAbort):  # a host cannot be built
-                empty: dict[str, Any] = {"mutations": (), "triggered": (), "snapshots": (), "assertions": ()}
-                self._hand_over(self._run(replace(self.base, name=self._machine.name, duration_ns=1, **empty)), judge)
+            if isinstance(error, EngineAbort):
+                # A host could not be built. The shortest possible run reproduces that.
+                bare = replace(self.base, mutations=(), triggered=(), snapshots=(), assertions=())
+                self._hand_over(self._run(replace(bare, name=self._machine.name, duration_ns=1)), judge)
             return
         try:
             if error is None:
                 try:
-                    stepper.advance(self.last_ns if self._machine.max_duration_ms is None else 0)
-                    stepper.finish(self._machine.quiet_ms)
-                    if self._runs_on:
-                        let_program_end(stepper.run)
-                    self._steps.take_last_steps()
+                    self._run_to_end(stepper)
                 except BaseException as last_error:
                     self._conclude(stepper, last_error, judge)
                     raise
@@ -139,41 +157,69 @@ class MachineExample:
         finally:
             self._steps.clean_up(stepper.run)
 
-    def _conclude(self, stepper: TimeStepper, error: BaseException | None, judge: Judge | Keep) -> None:
-        """Judge the example, unless an error has ended it that is not a failure of the system, as that of `assume`."""
+    def _run_to_end(self, stepper: TimeStepper) -> None:
+        """Run what follows the last rule: remaining time, the quiet phase and the final checks."""
         __tracebackhide__ = True
-        failed_in, run, name, limits = self._steps.running, stepper.run, self._machine.name, self._setup.limits
+        # A scenario's own duration is always used up, whereas `max_duration_ms` is only a limit.
+        stepper.advance(self.last_ns if self._machine.max_duration_ms is None else 0)
+        stepper.finish(self._machine.quiet_ms)
+        if self._runs_until_program_ends:
+            let_program_end(stepper.run)
+        self._steps.take_last_steps()
+
+    def _conclude(self, stepper: TimeStepper, error: BaseException | None, judge: Judge | Keep) -> None:
+        """Judge the example, unless `error` says nothing about the system, as with a failed `assume`."""
+        __tracebackhide__ = True
         if isinstance(judge, Judge) and _hypothesis.has_target():
             rule = "the examples of a property are independent, so no score can guide them. Remove the call, or use `event`"
             raise ArgumentError("hypothesis.target", rule)
+        run = stepper.run
+        failed_function = self._steps.running
         self._steps.close_step()
-        if run.abort is None and (error is None or isinstance(error, AssertionFailedError)):
-            with suppress(EngineAbort):  # it is in `run.abort` then
-                example = Example(run.finish(name), self._effects, limits)
-        elif run.abort is None:
-            if not (error is not None and failed_in and is_step_error(error)):
-                if isinstance(error, UnsatisfiedAssumption) and isinstance(judge, Judge):
-                    judge.abandon()
-                return
-            example = self._example_of(stepper, StepError(failed_in, error))
-        if run.abort is not None:
-            example = Example(run.aborted(name, run.abort), self._effects, limits)
-        elif isinstance(error, AssertionFailedError) and worst_outcome(example.run.verdicts) != "Fail":
+
+        if run.abort is not None or error is None or isinstance(error, AssertionFailedError):
+            example = self._finish_run(run)
+        elif failed_function and is_step_error(error):
+            example = self._replay_failed_step(stepper, StepError(failed_function, error))
+        else:
+            if isinstance(error, UnsatisfiedAssumption) and isinstance(judge, Judge):
+                judge.abandon()
+            return
+
+        must_fail = run.abort is None and isinstance(error, AssertionFailedError)
+        if must_fail and worst_outcome(example.run.verdicts) != "Fail":
             rule = (
                 "failed after a step and holds with later events; remove `safety=True`, or derive it from `Assertion`"
             )
             raise ArgumentError(kind_of(example.run.scenario.assertions[0]), rule) from None
-        goals = self.goals | {Goal(GoalKind.STEP, claim): claim in self._steps.called for claim in self._setup.claims}
-        self._hand_over(example._replace(goals=goals | run.goals(example.run.scenario.duration_ns)), judge)
 
-    def _example_of(self, stepper: TimeStepper, error: StepError) -> Example:
-        """Return the example of a step that has failed. Its run is cut short, so its other assertions say nothing."""
+        step_goals = {Goal(GoalKind.STEP, name): name in self._steps.called for name in self._setup.claims}
+        goals = self.goals | step_goals | run.goals(example.run.scenario.duration_ns)
+        self._hand_over(example._replace(goals=goals), judge)
+
+    def _finish_run(self, run: Simulation) -> Example:
+        """Collect the result of a run, which may have aborted already or may abort while finishing."""
+        if run.abort is None:
+            with suppress(EngineAbort):  # the run stores it in `abort`
+                result = run.finish(self._machine.name)
+        if run.abort is not None:
+            result = run.aborted(self._machine.name, run.abort)
+        return Example(result, self._effects, self._setup.limits)
+
+    def _replay_failed_step(self, stepper: TimeStepper, error: StepError) -> Example:
+        """Turn an exception in the user's code into a scenario that replays the steps, and run it.
+
+        The exception cut the run short, so the property's other assertions are dropped.
+        """
         scenario = stepper.run.scenario(self._machine.name)
-        example = self._run(with_rules_hold(scenario, self._setup.factory, self._steps.taken, stepper.of_steps, error))
+        example = self._run(
+            with_rules_hold(scenario, self._setup.factory, self._steps.taken, stepper.injected_by_steps, error)
+        )
         return example._replace(step_error=f"{error.function} raised {describe_exception(error.error)}")
 
     def _run(self, scenario: Scenario) -> Example:
-        with at_checkpoints(None):  # this run repeats a failure, which the end of the search's time must not discard
+        """Run a scenario that reproduces a failure. The search's time limit must not discard it."""
+        with at_checkpoints(None):
             return run_example(scenario, self._setup.kinds, self._setup.limits)
 
     def _hand_over(self, example: Example, judge: Judge | Keep) -> None:
@@ -181,22 +227,24 @@ class MachineExample:
         hand_over(judge, example, self.origin, twice=self._runs_twice)
 
     def origin(self) -> MachineOrigin:
-        """Return what the property could have drawn in place of this example."""
-        machine, stepper = self._machine, self._stepper
-        of_rules = tuple([kind for kind in machine.faults.kinds if kind not in self._scripted])
+        """Describe how this example was drawn, so that the shrinker can draw simpler variants."""
+        machine = self._machine
+        stepper = self._stepper
+        rule_fault_kinds = tuple([kind for kind in machine.faults.kinds if kind not in self._scripted_kinds])
         return MachineOrigin(
             scenarios=machine.scenarios,
             declared=machine.assertions,
-            # A subclass that limits faults by its own `may` can rely on its peers. Without choices, the base stays.
+            # An overridden `may` can depend on particular peers. Withholding the choices keeps
+            # the shrinker from changing the base.
             choices=() if self._setup.has_own_may else self._base_choices,
             fixed_choices=self._base_choices,
             base=self.base,
             durations_ms=(machine.max_duration_ms, machine.quiet_ms),
-            faults=replace(machine.faults, kinds=of_rules),
-            is_whole=machine.max_duration_ms is None and not self._runs_on,
+            faults=replace(machine.faults, kinds=rule_fault_kinds),
+            is_whole=machine.max_duration_ms is None and not self._runs_until_program_ends,
             quiet_from_ns=None if stepper is None else stepper.run.quiet_from_ns,
             factory=self._setup.factory,
             steps=tuple(self._steps.taken),
-            injected=() if stepper is None else tuple(stepper.of_steps),
+            injected=() if stepper is None else tuple(stepper.injected_by_steps),
             initial=tuple([item.function.__name__ for item in self._steps.parts.initializers]),
         )

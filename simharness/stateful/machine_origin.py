@@ -1,4 +1,12 @@
-"""Shrinks the steps of a property together with its scenario (ruling K11)."""
+"""Let the shrinker simplify the steps of a failing example together with its scenario.
+
+A *step* is a recorded call of the user's code. The commands in a scenario come from such steps, and
+may depend on earlier answers, so the shrinker cannot edit them directly. Instead it edits the steps
+or the faults, and `completed` replays the steps to get the new commands.
+
+`search/shrink/origin.py` explains origins. The base class `DrawnOrigin` handles the base scenario
+and the faults of the built-in rules.
+"""
 
 from collections.abc import Iterator
 from dataclasses import dataclass, replace
@@ -26,20 +34,20 @@ from simharness.support.units import NS_PER_MS
 
 @dataclass(frozen=True, kw_only=True)
 class MachineOrigin(DrawnOrigin):
-    """An example with the steps of a user's rules. They run again in each candidate, and give its commands."""
+    """The origin of a state machine's example. It is immutable, and each candidate has its own copy."""
 
     durations_ms: tuple[int | None, ...] = ()
     """`max_duration_ms` and `quiet_ms` of the property."""
     fixed_choices: Choices = ()
-    """The choices of a base that must not shrink, and so has no `choices`."""
+    """The choices that drew the base. Unlike `choices`, they are set even if the base must not shrink."""
     factory: partial[Any]
     """Builds the machine, to run `steps` again."""
     steps: tuple[Step, ...] = ()
     initial: tuple[str, ...] = ()
-    """The names of the rules with `@initialize`. Every example has them."""
+    """The names of the `@initialize` rules, whose steps must not be removed."""
     dispatches: int = 0
     replayed: Replayed | None = None
-    """The run of the steps, once they have run again."""
+    """The result of the latest replay by `completed`, if any."""
 
     @property
     def rule_steps(self) -> int:
@@ -50,29 +58,30 @@ class MachineOrigin(DrawnOrigin):
         """Return the assertions that the property has for a scenario."""
         result = self.replayed
         if result is not None and result.error is not None:
-            # The run is cut short there, so other assertions say nothing.
+            # The error cut the run short, so correct code could fail the other assertions.
             return (RulesHold.of(reference_to(self.factory), result.steps, result.injected, result.error),)
         return super().assertions(scenario)
 
     def completed(self, scenario: Scenario, draws: Draws | None = None) -> Iterator[Candidate]:
-        """Yield a scenario with the commands and faults that the steps give in it now. Answers and bundles may have changed."""
+        """Replay the steps in `scenario` and yield the result, or nothing if they are not valid there."""
         if not (self.steps or self.injected):
             yield Candidate(scenario, replace(self, replayed=None, dispatches=0))
             return
+        without_step_mutations = self._on_base(scenario, self.base, self._of_rules(scenario))
         try:
-            result = replay(
-                self.factory, self._on_base(scenario, self.base, self._of_rules(scenario)), self.steps, draws
-            )
+            result = replay(self.factory, without_step_mutations, self.steps, draws)
         except RefusedError:  # a rule names a peer that is gone, for example
             return
         quiet_ns = self.quiet_from_ns
-        is_late = quiet_ns is not None and any(step.at_ns < quiet_ns < step.end_ns for step in result.steps)
-        if result.is_valid and not is_late:
+        runs_into_quiet_phase = quiet_ns is not None and any(
+            step.at_ns < quiet_ns < step.end_ns for step in result.steps
+        )
+        if result.is_valid and not runs_into_quiet_phase:
             origin = replace(
                 self, steps=result.steps, injected=result.injected, dispatches=result.dispatches, replayed=result
             )
-            claims = scenario.assertions if result.error is None else origin.assertions(scenario)
-            yield Candidate(structs.replace(result.scenario, assertions=claims), origin)
+            assertions = scenario.assertions if result.error is None else origin.assertions(scenario)
+            yield Candidate(structs.replace(result.scenario, assertions=assertions), origin)
 
     def replayed_in(self, scenario: Scenario) -> Replayed | None:
         """Run the steps in a scenario, for a report. None if there are none, or if they cannot run there."""
@@ -81,28 +90,36 @@ class MachineOrigin(DrawnOrigin):
 
     def with_fewer_steps(self, scenario: Scenario) -> Iterator[Candidate]:
         """Yield the scenario without some successive steps."""
-        optional = tuple([index for index, step in enumerate(self.steps) if step.rule not in self.initial])
-        for kept in passes.sublists(optional):
-            for steps in without_steps(self.steps, set(optional).difference(kept)):
+        removable = tuple([index for index, step in enumerate(self.steps) if step.rule not in self.initial])
+        for kept in passes.sublists(removable):
+            for steps in without_steps(self.steps, set(removable).difference(kept)):
                 yield Candidate(scenario, replace(self, steps=steps))
         # The last step may only let time pass until an invariant sees the failure.
-        if optional and optional[-1] == len(self.steps) - 1 and self.steps[-1].rule not in (CHECK, TEARDOWN):
+        if removable and removable[-1] == len(self.steps) - 1 and self.steps[-1].rule not in (CHECK, TEARDOWN):
             check = Step(self.steps[-1].end_ns, CHECK)
             yield Candidate(scenario, replace(self, steps=(*self.steps[:-1], check)))
 
     def with_earlier_steps(self, scenario: Scenario) -> Iterator[Candidate]:
-        """Yield the scenario with all steps without pauses, or with one step earlier."""
+        """Yield a candidate with no pauses between steps, then candidates with one step moved earlier."""
         # `teardown` follows the quiet phase, so it stays.
         movable = [index for index, step in enumerate(self.steps) if step.rule != TEARDOWN]
-        moves = [dict.fromkeys(movable, 0)]
-        for index in movable:
-            free_ns = self.steps[index - 1].end_ns if index else 0
-            halfway_ns = (free_ns + self.steps[index].at_ns) // 2 // NS_PER_MS * NS_PER_MS
-            times = {free_ns, halfway_ns, *[mutation.over_ns() + NS_PER_MS for mutation in scenario.mutations]}
-            moves += [{index: at_ns} for at_ns in sorted(times) if free_ns <= at_ns < self.steps[index].at_ns]
-        for move in moves if len(moves) > 1 else ():
+        single_moves = [{index: at_ns} for index in movable for at_ns in self._earlier_times(index, scenario)]
+        if not single_moves:
+            return
+        # A step at time 0 runs as soon as the previous step has ended.
+        without_pauses = dict.fromkeys(movable, 0)
+        for move in (without_pauses, *single_moves):
             steps = [step._replace(at_ns=move.get(index, step.at_ns)) for index, step in enumerate(self.steps)]
             yield Candidate(scenario, replace(self, steps=tuple(steps)))
+
+    def _earlier_times(self, index: int, scenario: Scenario) -> list[int]:
+        """Return the times worth trying in the pause before a step, earliest first."""
+        earliest_ns = self.steps[index - 1].end_ns if index else 0
+        current_ns = self.steps[index].at_ns
+        halfway_ms = (earliest_ns + current_ns) // 2 // NS_PER_MS
+        just_after_mutations = [mutation.over_ns() + NS_PER_MS for mutation in scenario.mutations]
+        times = sorted({earliest_ns, halfway_ms * NS_PER_MS, *just_after_mutations})
+        return [at_ns for at_ns in times if earliest_ns <= at_ns < current_ns]
 
     def provenance(self, scenario: Scenario) -> Provenance:
         """Return what a later session needs to draw a scenario again."""

@@ -1,4 +1,12 @@
-"""Describes a `SimulationMachine` to the search, with the settings of its class (ruling K16)."""
+"""Connect a `SimulationMachine` to the generic search in `search/runner.py`.
+
+`searchable_machine` describes a property to the search or to a sweep. `search_machine` replaces
+Hypothesis' `run_state_machine_as_test`, and `test_case_of` replaces its `TestCase`.
+
+Settings passed to one search override those of the class, which come from attributes such as
+`max_examples` or from `@settings`. Machines are typed as `Any` because `machine.py` imports this
+module.
+"""
 
 from collections.abc import Callable
 from functools import partial
@@ -20,9 +28,9 @@ from simharness.stateful.steps.rules_hold import reference_to
 from simharness.stateful.steps.runner import tracking_checkers
 
 MIN_STEPS: Final = 8
-"""The fewest steps of time in one example. Faults come between them."""
-_ATTRIBUTES: Final = {"max_examples": "max_examples", "stateful_step_count": "max_steps"}
-"""The settings that are attributes of a property."""
+"""An example's time is split into at least this many steps, so that faults can come between them."""
+_ATTRIBUTE_BY_SETTING: Final = {"max_examples": "max_examples", "stateful_step_count": "max_steps"}
+"""The Hypothesis settings that a property stores as class attributes."""
 _NO_EXAMPLES: Final = (
     "a property takes no `@example`: its steps depend on the run. "
     "Keep the scenario file of the example as a test, with `simharness_scenarios` in the pytest configuration"
@@ -47,7 +55,7 @@ def search_machine(machine: Any, factory: Callable[[], Any], given: settings | N
 def searchable_machine(
     machine: Any, factory: Callable[[], Any] | None = None, given: settings | None = None, **options: Any
 ) -> SearchableProperty:
-    """Return a property as a thing to search.
+    """Describe a property to the search: its settings, its limits, and how to run one example.
 
     Args:
         machine: A subclass of `SimulationMachine`, or the first instance that `factory` has built.
@@ -58,20 +66,26 @@ def searchable_machine(
     Raises:
         SettingError: If `given` has a setting that cannot work.
     """
-    cls, new_machine = _class_of(machine), factory or machine
-    unused, rebuild = [] if machine is cls else [machine], _rebuilder(cls, new_machine)
-    reference_to(rebuild)  # the file of a known failure may name it, although no import can find it
+    cls = _class_of(machine)
+    new_machine = factory or machine
+    # An instance that the factory has already built serves as the first example.
+    prebuilt = [] if machine is cls else [machine]
+    rebuild = _named_factory(cls, new_machine)
+    # Register the factory now: a known failure may refer to a machine that cannot be imported.
+    reference_to(rebuild)
 
     def runner(judge: Judge | Keep, search_settings: SearchSettings) -> ExampleRunner:
         def build() -> Any:
-            state = unused.pop() if unused else new_machine()
-            state._judge, state._factory = judge, rebuild  # noqa: SLF001  # kept for this module
-            return state
+            instance = prebuilt.pop() if prebuilt else new_machine()
+            instance._judge = judge  # noqa: SLF001  # kept for this module
+            instance._factory = rebuild  # noqa: SLF001  # kept for this module
+            return instance
 
-        chosen = search_settings.hypothesis
+        hypothesis_settings = search_settings.hypothesis
         if machine._is_scripted:  # noqa: SLF001  # kept for this module
-            chosen = settings(chosen, stateful_step_count=1 + MIN_STEPS)
-        run_steps = _hypothesis.example_runner(build, chosen, **options)
+            # One step starts the run, and the others only advance time.
+            hypothesis_settings = settings(hypothesis_settings, stateful_step_count=1 + MIN_STEPS)
+        run_steps = _hypothesis.example_runner(build, hypothesis_settings, **options)
 
         def run_example(data: Any) -> None:
             __tracebackhide__ = True
@@ -101,45 +115,48 @@ def _class_of(machine: Any) -> Any:
     return machine if isinstance(machine, type) else type(machine)
 
 
-def _rebuilder(cls: Any, factory: Callable[[], Any]) -> "partial[Any]":
-    """Return what builds the machine again, to repeat steps. It has the name of the class."""
+def _named_factory(cls: Any, factory: Callable[[], Any]) -> "partial[Any]":
+    """Wrap a factory so that it has the name of the class, by which scenario files refer to it."""
     if factory is cls:
         return partial(cls)
 
     def rebuild() -> Any:
         return factory()
 
-    rebuild.__module__, rebuild.__name__ = cls.__module__, cls.__name__
+    rebuild.__module__ = cls.__module__
+    rebuild.__name__ = cls.__name__
     return partial(rebuild)
 
 
 def _own_settings(machine: Any, factory: object = None, given: settings | None = None) -> OwnSettings:
-    """Return the settings of a class, and above them those of one search."""
+    """Merge the settings that the user has chosen. `given` overrides those of the class."""
     owners = dict.fromkeys((machine, *_class_of(machine).__mro__))
-    # The last owner of an attribute is `SimulationMachine`, which has its default.
+    # `SimulationMachine` defines each default, so a second definition must be the user's.
     attributes = {
         name: getattr(machine, attribute)
-        for name, attribute in _ATTRIBUTES.items()
+        for name, attribute in _ATTRIBUTE_BY_SETTING.items()
         if sum(attribute in owner.__dict__ for owner in owners) > 1
     }
-    of_search = {} if given is None else _changes(given, machine)
+    search_overrides = {} if given is None else _explicit_settings(given, machine)
 
-    def decorated(attribute: str) -> Any:
+    def decorator_value(attribute: str) -> Any:
         return getattr(factory, attribute, getattr(machine, attribute, None))
 
     return OwnSettings(
-        values={**machine._own_settings, **attributes, **of_search},  # noqa: SLF001  # kept for this module
-        seed=decorated(SEED),
-        reproduce_failure=decorated(REPRODUCE_FAILURE),
+        values={**machine._own_settings, **attributes, **search_overrides},  # noqa: SLF001  # kept for this module
+        seed=decorator_value(SEED),
+        reproduce_failure=decorator_value(REPRODUCE_FAILURE),
     )
 
 
-def _changes(given: settings, machine: Any) -> dict[str, Any]:
-    return changed_settings(given, machine.name, None if "max_examples" in machine.__dict__ else machine.max_examples)
+def _explicit_settings(given: settings, machine: Any) -> dict[str, Any]:
+    """Return the values that the user has changed in `given`, by setting name."""
+    inherited_examples = None if "max_examples" in machine.__dict__ else machine.max_examples
+    return changed_settings(given, machine.name, inherited_examples)
 
 
 class _TestCaseType(type):
-    """Makes `TestCase.settings` a property of the class. `@settings` assigns to it."""
+    """A metaclass that forwards `TestCase.settings`, which `@settings` assigns, to the machine class."""
 
     machine: Any
 
@@ -152,8 +169,8 @@ class _TestCaseType(type):
     @settings.setter
     def settings(cls, given: Any) -> None:
         machine = cls.machine
-        changes = _changes(given, machine)
-        for name, attribute in _ATTRIBUTES.items():
+        changes = _explicit_settings(given, machine)
+        for name, attribute in _ATTRIBUTE_BY_SETTING.items():
             if name in changes:
                 setattr(machine, attribute, changes.pop(name))
         machine._own_settings = {**machine._own_settings, **changes}  # noqa: SLF001  # kept for this module

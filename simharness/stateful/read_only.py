@@ -1,7 +1,14 @@
-"""Read-only views of hosts. A rule that changed a host would make a run that no scenario file can repeat.
+"""Read-only views of hosts, which rules and invariants get from `SimulationMachine.hosts`.
 
-Containers are copied when they are read. Other objects get a proxy, on which their Python code runs. Like the containment of
-programs, this stops accidents: global variables and class attributes stay writable.
+If a rule changed a host directly, no scenario file could reproduce the run. So `read_only` wraps
+everything that is reachable from a host:
+
+- Immutable values are returned as they are.
+- Standard containers are copied into subclasses whose mutating methods raise an error.
+- Other objects get a `_View` proxy. Their Python methods run with the proxy as `self`, so writes
+  inside a method are caught too. Methods written in C run on a deep copy instead.
+
+This prevents accidents but is not a sandbox: globals and class attributes stay writable.
 """
 
 from collections import Counter, OrderedDict, defaultdict, deque
@@ -19,7 +26,7 @@ from simharness.support.errors import ArgumentError
 
 _IMMUTABLE: Final = (str, bytes, Number, type(None), Enum, range, type)
 _MAPPINGS: Final = (dict, defaultdict, OrderedDict, Counter)
-_CHANGES: Final = (
+_MUTATING_METHODS: Final = (
     *("append", "appendleft", "extend", "extendleft", "insert", "remove", "pop", "popleft", "popitem", "clear", "sort"),
     *("reverse", "rotate", "add", "discard", "update", "setdefault", "subtract", "move_to_end", "difference_update"),
     *("intersection_update", "symmetric_difference_update", "__setitem__", "__delitem__", "__iadd__", "__imul__"),
@@ -28,19 +35,14 @@ _CHANGES: Final = (
 """The methods that change a container of the standard library."""
 _ARITHMETIC: Final = ("add", "sub", "mul", "truediv", "floordiv", "mod", "and", "or", "xor")
 _OPERATORS: Final = (
-    *("len", "getitem", "hash", "int", "float", "index", "neg", "abs", "next", "eq", "ne", "lt", "le", "gt", "ge"),
-    *(
-        "iter",
-        "reversed",
-        "contains",
-        "bool",
-        "call",
-        "enter",
-        "exit",
-        *_ARITHMETIC,
-        *[f"r{name}" for name in _ARITHMETIC],
-    ),
+    *("len", "getitem", "iter", "next", "reversed", "contains"),
+    *("hash", "bool", "int", "float", "index", "neg", "abs"),
+    *("eq", "ne", "lt", "le", "gt", "ge"),
+    *("call", "enter", "exit"),
+    *_ARITHMETIC,
+    *[f"r{name}" for name in _ARITHMETIC],
 )
+"""The special methods that `_View` forwards. Python looks them up on the class, bypassing `__getattribute__`."""
 _ABSENT: Final = object()
 
 
@@ -48,7 +50,7 @@ def _refusal(rule: str) -> ArgumentError:
     return ArgumentError("hosts", rule)
 
 
-def _refuse(*_arguments: object, **_keywords: object) -> NoReturn:
+def _refuse_change(*_arguments: object, **_keywords: object) -> NoReturn:
     raise _refusal(
         "a rule or an invariant changes the state of a host, or calls a method that does. "
         "Read its attributes, or give the peer a command: `self.call(peer, ...)`"
@@ -65,12 +67,14 @@ def read_only(value: Any, enclosing: tuple[tuple[Any, Any], ...] = ()) -> Any:
     base = type(value)
     if base is _View or isinstance(value, _IMMUTABLE):
         return value
-    if base in (tuple, frozenset) or (isinstance(value, tuple) and hasattr(base, "_make")):
-        return getattr(base, "_make", base)([read_only(item, enclosing) for item in value])
+    if base in (tuple, frozenset):
+        return base([read_only(item, enclosing) for item in value])
+    if isinstance(value, tuple) and hasattr(base, "_make"):  # a named tuple
+        return base._make([read_only(item, enclosing) for item in value])
     if base in (list, set, deque, bytearray, *_MAPPINGS):
         return _frozen_copy(value, enclosing)
     if base is MethodType:
-        # The cache of `functools.cache` would keep the result, and the host would get it later.
+        # Bypass `functools.cache`, which would later hand our read-only result to the host.
         function = value.__func__.__wrapped__ if hasattr(value.__func__, "cache_info") else value.__func__
         return MethodType(function, read_only(value.__self__))
     if base in (BuiltinMethodType, MethodWrapperType) and not isinstance(value.__self__, ModuleType | type | None):
@@ -79,26 +83,29 @@ def read_only(value: Any, enclosing: tuple[tuple[Any, Any], ...] = ()) -> Any:
 
 
 def _frozen_copy(value: Any, enclosing: tuple[tuple[Any, Any], ...]) -> Any:
+    """Copy a container into its frozen subclass, filling it through the base class's methods."""
     for container, copy in enclosing:
         if container is value:
             return copy
     base: Any = type(value)
-    copy = base.__new__(_frozen(base))
+    copy = base.__new__(_frozen_subclass(base))
     enclosing = (*enclosing, (value, copy))
     if base in _MAPPINGS:
         if base is defaultdict:
             copy.default_factory = value.default_factory
         for key, item in value.items():
             base.__setitem__(copy, read_only(key), read_only(item, enclosing))
+    elif base is deque:
+        base.__init__(copy, [read_only(item, enclosing) for item in value], value.maxlen)
     else:
-        base.__init__(copy, [read_only(item, enclosing) for item in value], *([value.maxlen] if base is deque else []))
+        base.__init__(copy, [read_only(item, enclosing) for item in value])
     return copy
 
 
 @cache
-def _frozen(base: Any) -> Any:
+def _frozen_subclass(base: Any) -> Any:
     """Return a subclass of a container that refuses changes. Its copies are plain containers."""
-    members: dict[str, Any] = {name: _refuse for name in _CHANGES if hasattr(base, name)}
+    members: dict[str, Any] = {name: _refuse_change for name in _MUTATING_METHODS if hasattr(base, name)}
     members["__new__"] = lambda _, *arguments, **keywords: base(*arguments, **keywords)
     if base is set:  # a subclass would print as `set({1})`
         members["__repr__"] = lambda copy: base.__repr__(copy)[len("set(") : -1] or "set()"
@@ -108,6 +115,7 @@ def _frozen(base: Any) -> Any:
 
 
 def _default_value(mapping: Any, key: object) -> Any:
+    """Return a `defaultdict`'s default for a missing key, without storing it."""
     if mapping.default_factory is None:
         raise KeyError(key)
     return read_only(read_only(mapping.default_factory)())
@@ -118,10 +126,10 @@ def _method_in_c(owner: object, name: str) -> Any:
     view = read_only(owner)
     if type(view) is not _View:
         return getattr(view, name)
-    return _refuse if name in _CHANGES else getattr(_copy(owner), name)
+    return _refuse_change if name in _MUTATING_METHODS else getattr(_deep_copy(owner), name)
 
 
-def _copy(value: Any) -> Any:
+def _deep_copy(value: Any) -> Any:
     try:
         return deepcopy(value)
     except TypeError as error:  # it must not count as a failure of the rule
@@ -129,15 +137,15 @@ def _copy(value: Any) -> Any:
 
 
 class _View:
-    """Any other object. Its methods and properties run on the view, so they cannot change it either."""
+    """A proxy that refuses writes, and returns read-only views of an object's attributes."""
 
     __slots__ = ("__weakref__", "_viewed")
 
     def __init__(self, viewed: object) -> None:
-        _SLOT.__set__(self, viewed)
+        _VIEWED_SLOT.__set__(self, viewed)
 
     def __getattribute__(self, name: str) -> Any:
-        viewed = _plain(self)
+        viewed = _unwrap(self)
         if name in ("__copy__", "__deepcopy__"):
             return object.__getattribute__(self, name)
         member = getattr_static(viewed, name, _ABSENT)
@@ -149,45 +157,49 @@ class _View:
             return fallback(self, name)
         return read_only(getattr(viewed, name))
 
-    __setattr__ = __delattr__ = __setitem__ = __delitem__ = _refuse
+    __setattr__ = __delattr__ = __setitem__ = __delitem__ = _refuse_change
 
     def __repr__(self) -> str:
-        return repr(_plain(self))
+        return repr(_unwrap(self))
 
     def __str__(self) -> str:
-        return str(_plain(self))
+        return str(_unwrap(self))
 
     def __deepcopy__(self, _memo: object = None) -> Any:
-        return _copy(_plain(self))
+        return _deep_copy(_unwrap(self))
 
     __copy__ = __deepcopy__  # a shallow copy would share the members
 
 
-_SLOT: Final = _View.__dict__["_viewed"]
+_VIEWED_SLOT: Final = _View.__dict__["_viewed"]
+"""The slot's descriptor. `view._viewed` would not work, because views forward attribute access."""
 
 
-def _plain(value: Any) -> Any:
-    return _SLOT.__get__(value) if type(value) is _View else value
+def _unwrap(value: Any) -> Any:
+    return _VIEWED_SLOT.__get__(value) if type(value) is _View else value
 
 
-def _operator(name: str) -> Callable[..., Any]:
+def _make_operator(name: str) -> Callable[..., Any]:
+    """Build the special method `name` for `_View`."""
+
     def operate(view: _View, /, *operands: Any, **keywords: Any) -> Any:
-        viewed = _plain(view)
+        viewed = _unwrap(view)
         method = getattr(type(viewed), name, None)
         if isinstance(method, FunctionType):
             return method(view, *operands, **keywords)
         if name == "__call__":
             return read_only(_with_read_only_state(viewed)(*operands, **keywords))
-        if name in ("__enter__", "__exit__") and method is not None:  # a lock: no host runs meanwhile
+        if name in ("__enter__", "__exit__") and method is not None:  # skip locking: no host runs during a rule
             return None
         if isinstance(viewed, Iterator) or (name == "__getitem__" and hasattr(type(viewed), "__missing__")):
-            viewed = _copy(viewed)  # reading changes these
-        return _operate_in_c(viewed, name, [_plain(operand) for operand in operands])
+            viewed = _deep_copy(viewed)  # reading would advance the iterator or insert a key
+        return _operate_in_c(viewed, name, [_unwrap(operand) for operand in operands])
 
     return operate
 
 
 def _operate_in_c(viewed: Any, name: str, operands: list[Any]) -> Any:
+    """Apply a special method that the object implements in C, or does not define at all."""
     match name:
         case "__iter__":
             return map(read_only, viewed)
@@ -198,9 +210,11 @@ def _operate_in_c(viewed: Any, name: str, operands: list[Any]) -> Any:
         case "__contains__":
             return operands[0] in viewed
     method = getattr(type(viewed), name, None)
-    if method is None and name.strip("_").removeprefix("r") not in _ARITHMETIC:
+    if method is None:
+        if name.strip("_").removeprefix("r") in _ARITHMETIC:
+            return NotImplemented  # Python then tries the other operand
         raise TypeError(f"{type(viewed).__name__} has no {name}")
-    result = NotImplemented if method is None else method(viewed, *operands)
+    result = method(viewed, *operands)
     return result if result is NotImplemented else read_only(result)
 
 
@@ -217,11 +231,11 @@ def _with_read_only_state(function: Any) -> Any:
 
 
 for _name in _OPERATORS:
-    setattr(_View, f"__{_name}__", _operator(f"__{_name}__"))
+    setattr(_View, f"__{_name}__", _make_operator(f"__{_name}__"))
 
 
-class _Program:
-    """Stands for the host of a program. Its methods would talk to the process."""
+class _ProgramPlaceholder:
+    """Replaces the host of a real program, whose methods would talk to the program's process."""
 
     def __getattr__(self, name: str) -> NoReturn:
         if name.startswith("_"):
@@ -241,7 +255,7 @@ class Hosts(Mapping[str, Any]):
                 f"{peer}: killed, or not a peer. Use `self.hosts.get(peer)`; running peers: {', '.join(self._hosts)}"
             )
         host = self._hosts[peer]
-        return _Program() if getattr(type(host), "kind_tag", None) in PROCESS_KINDS else read_only(host)
+        return _ProgramPlaceholder() if getattr(type(host), "kind_tag", None) in PROCESS_KINDS else read_only(host)
 
     def __iter__(self) -> Iterator[str]:
         return iter(self._hosts)

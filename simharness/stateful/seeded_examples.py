@@ -1,4 +1,9 @@
-"""Examples of a property by seed, for a sweep: each seed gives one example, with its faults."""
+"""Generate a property's examples without judging them, for sweeps and for `@given` tests.
+
+A sweep runs many seeds, and needs the same example for the same seed. A property's rules choose
+their faults while the simulation runs, so drawing an example means running it. The finished run is
+returned with the scenario, so that the sweep can reuse it.
+"""
 
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
@@ -28,26 +33,26 @@ SEPARATOR: Final = "::"
 """Separates file and class in the id of a test."""
 
 
-_ATTEMPTS: Final = 100
-"""So many examples of a seed may be abandoned, because a strategy rejects a draw."""
+_MAX_ATTEMPTS: Final = 100
+"""Give up on a seed after a filter or `assume` has rejected this many examples."""
 
 
 class DrawnExample(NamedTuple):
-    """A scenario of a sweep."""
+    """A scenario that a sweep has drawn, with what is needed to judge and shrink it."""
 
     scenario: Scenario
     limits: Limits = DEFAULT_LIMITS
     goals: Mapping[Goal, bool] = MappingProxyType({})
-    """The goals of its property, if it has not run yet."""
+    """The coverage goals of an example that has not run yet. Otherwise they are in `ran`."""
     ran: Example | None = None
-    """Its run, if it had to run to be drawn."""
+    """The finished run, if drawing the example required running it."""
     origin: Callable[[], Origin] = Origin
-    """Returns what could have been drawn instead. Only a failing example needs it."""
+    """Builds the shrinker's description of the example. It is only called after a failure."""
 
 
 @contextmanager
 def code_of_user(name: str, seed: int, what: str = "a strategy or rule of the property") -> Iterator[None]:
-    """Turn any exception into a structured error."""
+    """Run a block of the user's code, and report its exceptions as errors that name the test and seed."""
     with runner_exceptions():  # a sweep cannot skip, even if pytest has started it
         try:
             with side_effects_limited():
@@ -63,8 +68,9 @@ class SeededExamples:
     """The examples of a property, by seed."""
 
     def __init__(self, name: str, machine: type[SimulationMachine]) -> None:
-        self.name, self.test = name, searchable_machine(machine)
-        self._sample = sampler(_examples(self.test))
+        self.name = name
+        self.test = searchable_machine(machine)
+        self._sample = sampler(_example_strategy(self.test))
 
     def example(self, seed: int) -> DrawnExample:
         """Run an example and return it, with the faults that the rules of the property have injected.
@@ -72,16 +78,17 @@ class SeededExamples:
         Raises:
             InputError: If the strategies of the property reject everything, or one of them raises an error.
         """
-        for attempt in range(_ATTEMPTS):
+        for attempt in range(_MAX_ATTEMPTS):
             with code_of_user(self.name, seed):
-                for example in self._sample(f"{seed} {attempt}"):
-                    return example
+                accepted = self._sample(f"{seed} {attempt}")
+                if accepted:
+                    return accepted[0]
         raise ArgumentError(
-            f"{self.name}.scenarios", f"gave no example in {_ATTEMPTS} attempts; a filter or `assume` rejects all"
+            f"{self.name}.scenarios", f"gave no example in {_MAX_ATTEMPTS} attempts; a filter or `assume` rejects all"
         )
 
 
-def _examples(test: SearchableProperty) -> st.SearchStrategy[DrawnExample]:
+def _example_strategy(test: SearchableProperty) -> st.SearchStrategy[DrawnExample]:
     """Return the examples of a test, without a verdict. Each one runs while it is drawn."""
     kept: list[DrawnExample] = []
 
@@ -94,7 +101,8 @@ def _examples(test: SearchableProperty) -> st.SearchStrategy[DrawnExample]:
     def examples(draw: st.DrawFn) -> DrawnExample:
         try:
             run_example(draw(st.data()))
-        except BaseException as error:  # the error that has ended a failing example propagates, after it was kept
+        except BaseException as error:
+            # A failing example reaches `keep` first and then raises. It is still a valid draw.
             if not kept or is_interrupt(error):
                 raise
         return kept.pop()
@@ -115,10 +123,11 @@ def examples_of(target: str, test: Any) -> SeededExamples:
             field="TARGET",
             rule="is not a property; name a subclass of SimulationMachine, or a function with `@sim.test`",
         )
-    for claim in machine.assertions:
-        if isinstance(claim, FunctionType):
+    # Scenario files refer to checks by name, so refuse a function that has no such reference.
+    for assertion in machine.assertions:
+        if isinstance(assertion, FunctionType):
             try:
-                reference_of(claim)
+                reference_of(assertion)
             except TypeError as error:
                 raise ArgumentError(f"{target}.assertions", str(error)) from None
     return SeededExamples(target, machine)
@@ -132,4 +141,4 @@ def scenarios(machine: type[SimulationMachine]) -> st.SearchStrategy[Scenario]:
         ... def test_a_run_is_deterministic(scenario):
         ...     assert sim.simulate(scenario).digest == sim.simulate(scenario).digest
     """
-    return _examples(searchable_machine(machine)).map(lambda example: example.scenario)
+    return _example_strategy(searchable_machine(machine)).map(lambda example: example.scenario)

@@ -1,4 +1,10 @@
-"""Strategies for links and base scenarios. They shrink towards fewer peers, round numbers and seed 0."""
+"""Public Hypothesis strategies for the `scenarios` attribute of a property.
+
+`meshes` and `relayed` draw *base* scenarios: peers and links, to which the property's rules add
+faults. `space` draws complete scenarios from a function that the user writes. The values shrink
+towards fewer peers, round numbers and seed 0. Seeds and known failures depend on the order of the
+draws, so keep that order.
+"""
 
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Final, TypedDict, Unpack
@@ -17,9 +23,8 @@ from simharness.support.units import NS_PER_MS
 
 Config = Mapping[str, Any] | st.SearchStrategy[Mapping[str, Any]]
 """A raw `kind_config` for every peer, or a strategy of one."""
-PeerKinds = (
-    Kind | str | Mapping[Any, Number]
-)  # `Any`, because a `dict[JsonKind, int]` is not a `Mapping[Kind | str, int]`
+# The keys are `Any` because a `dict[JsonKind, int]` is not a `Mapping[Kind | str, int]`.
+PeerKinds = Kind | str | Mapping[Any, Number]
 """A host kind or its name; or several, each with its number of peers."""
 
 LETTERS = "abcdefghijklmnopqrstuvwxyz"
@@ -128,20 +133,20 @@ def meshes(
     seed = draw(seeds())
     policy = draw(links() if link is None else link)
     relay = None if via is None else draw(via)
-    raw = draw(config) if isinstance(config, st.SearchStrategy) else config or {}
+    raw_config = draw(config) if isinstance(config, st.SearchStrategy) else config or {}
     tick_ns = value_of(draw, tick_ms) * NS_PER_MS
-    every = range(snapshot_every_ms, snapshots_until_ms + 1, snapshot_every_ms) if snapshot_every_ms else ()
+    snapshot_times_ms = range(snapshot_every_ms, snapshots_until_ms + 1, snapshot_every_ms) if snapshot_every_ms else ()
     return Scenario(
         name="base",
         seed=seed,
         duration_ns=DEFAULT_DURATION_NS,
         default_tick_period_ns=tick_ns,
         default_link=policy,
-        peers=_declared(counts, ids, raw, initial_state=initial_state, tick_ns=tick_ns),
+        peers=_declare_peers_by_kind(counts, ids, raw_config, initial_state=initial_state, tick_ns=tick_ns),
         relays=() if relay is None else (relay,),
         meshes=(MeshDecl(shape=shape),) if relay is None else (),
-        links=() if relay is None else _through(relay.id, ids),
-        snapshots=tuple(SnapshotDecl(at_ns=at_ms * NS_PER_MS) for at_ms in every),
+        links=() if relay is None else _relay_links(relay.id, ids),
+        snapshots=tuple(SnapshotDecl(at_ns=at_ms * NS_PER_MS) for at_ms in snapshot_times_ms),
     )
 
 
@@ -187,15 +192,12 @@ def space(build: Callable[[Numbers], Scenario], /, **numbers: range | Sequence[i
         >>> class SurvivesOutage(Store):
         ...     scenarios = sim.space(one_outage, down_ms=range(10, 300))
     """
-    choices = {
-        name: ints(values[0], values[-1], step=values.step) if isinstance(values, range) else st.sampled_from(values)
-        for name, values in numbers.items()
-    }
+    strategies = {name: _number_strategy(values) for name, values in numbers.items()}
 
     @st.composite
     def scenarios(draw: st.DrawFn) -> Scenario:
         seed = draw(seeds())
-        scenario: object = build({name: draw(values) for name, values in choices.items()})
+        scenario: object = build({name: draw(strategy) for name, strategy in strategies.items()})
         if not isinstance(scenario, Scenario):
             raise ArgumentError("sim.space(build)", f"returned {shown(scenario)}, not a `Scenario`")
         return replace(scenario, seed=seed)
@@ -203,16 +205,22 @@ def space(build: Callable[[Numbers], Scenario], /, **numbers: range | Sequence[i
     return scenarios()
 
 
-def _through(relay: str, ids: tuple[str, ...]) -> tuple[LinkDecl, ...]:
-    """Return the legs that join every host pair at the relay."""
+def _number_strategy(values: range | Sequence[int]) -> st.SearchStrategy[int]:
+    if isinstance(values, range):
+        return ints(values[0], values[-1], step=values.step)
+    return st.sampled_from(values)
+
+
+def _relay_links(relay: str, ids: tuple[str, ...]) -> tuple[LinkDecl, ...]:
+    """Return the links from every peer to the relay, and back."""
     inbound = tuple(LinkDecl(source=peer, target=relay) for peer in ids)
     return inbound + tuple(LinkDecl(source=relay, target=peer) for peer in ids)
 
 
-def _declared(
-    counts: Mapping[Kind, int], ids: tuple[str, ...], raw: Mapping[str, Any], *, initial_state: str, tick_ns: int
+def _declare_peers_by_kind(
+    counts: Mapping[Kind, int], ids: tuple[str, ...], raw_config: Mapping[str, Any], *, initial_state: str, tick_ns: int
 ) -> tuple[PeerDecl, ...]:
     """Return the peers of all kinds, one kind after the other."""
     kinds = [kind for kind, count in counts.items() for _ in range(count)]
-    peers = {peer: (kind, raw) for peer, kind in zip(ids, kinds, strict=True)}
+    peers = {peer: (kind, raw_config) for peer, kind in zip(ids, kinds, strict=True)}
     return declare_peers(peers, tick_ns=tick_ns, initial_state=initial_state)

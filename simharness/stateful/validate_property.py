@@ -1,8 +1,14 @@
-"""Checks the attributes of a property class when it is defined, so that a misspelt one is an error and not ignored."""
+"""Validate the attributes of a property class when the class is defined.
+
+Properties are configured through class attributes, so a typo such as `asertions` would silently
+disable a check. `SimulationMachine.__init_subclass__` calls `first_error` to catch unknown names
+and values of the wrong type.
+"""
 
 from collections.abc import Callable, Iterator, Mapping
 from difflib import SequenceMatcher
 from inspect import get_annotations
+from itertools import chain
 from types import FunctionType
 from typing import Any, ClassVar, Final
 
@@ -15,15 +21,14 @@ from simharness.simulator.scenario.assertions import Assertion
 from simharness.simulator.scenario.mutations import kind_of
 from simharness.support.safe_repr import shown
 
-_NEAR_PERCENT: Final = 80
-"""Attributes that are at least this similar to a known name count as misspelt: the share of letters in the same order."""
+_TYPO_SIMILARITY_PERCENT: Final = 80
+"""A name that is at least this similar to a known attribute counts as a typo."""
 
 
 def first_error(machine: type, base: type) -> str | None:
     """Return the first mistake in the attributes of a subclass of the machine class `base`, or None."""
-    return next(
-        (error for errors in (_unknown_attributes(machine, base), _type_errors(machine)) for error in errors), None
-    )
+    errors = chain(_unknown_attributes(machine, base), _type_errors(machine), _assertion_errors(machine))
+    return next(errors, None)
 
 
 # --- names ----------------------------------------------------------------------------------------------------------
@@ -39,15 +44,20 @@ def _unknown_attributes(machine: type, base: type) -> Iterator[str]:
     attributes = [name for name, hint in hints.items() if getattr(hint, "__origin__", None) is ClassVar]
     for owner in machine.__mro__:
         mixed_in = not issubclass(owner, base)
-        if owner in base.__mro__ or not (owner is machine or mixed_in):
-            continue
-        others = [other for other in machine.__mro__[1:] if owner is machine or other in base.__mro__]
-        known = dict.fromkeys(name for other in others for name in (*other.__dict__, *get_annotations(other)))
+        if owner is machine:
+            ancestors = machine.__mro__[1:]
+        elif mixed_in and owner not in base.__mro__:
+            ancestors = base.__mro__
+        else:
+            continue  # one of our classes, or a property that was validated when it was defined
+        inherited_names = dict.fromkeys(
+            name for ancestor in ancestors for name in (*ancestor.__dict__, *get_annotations(ancestor))
+        )
         for name, value in list(owner.__dict__.items()):  # from Python 3.14 on, reading annotations adds an entry
-            if name.startswith("_") or name in known or not _is_plain(value):
+            if name.startswith("_") or name in inherited_names or not _is_data_attribute(value):
                 continue
             where = f" of its mixin {owner.__qualname__}" if mixed_in else ""
-            if _likeness_percent(name, _nearest(name, attributes)) >= _NEAR_PERCENT:
+            if _similarity_percent(name, _nearest(name, attributes)) >= _TYPO_SIMILARITY_PERCENT:
                 yield f"`{name}`{where} is not an attribute of a property: was `{_nearest(name, attributes)}` meant?"
             elif not (mixed_in or name in get_annotations(owner) or isinstance(value, st.SearchStrategy)):
                 yield (
@@ -56,15 +66,17 @@ def _unknown_attributes(machine: type, base: type) -> Iterator[str]:
                 )
 
 
-def _is_plain(value: Any) -> bool:
+def _is_data_attribute(value: Any) -> bool:
+    """Return whether a value is data rather than a method. Templates are callable, but count as data."""
     return isinstance(value, AssertionTemplate) or not (callable(value) or hasattr(value, "__get__"))
 
 
 def _nearest(name: str, attributes: list[str]) -> str:
-    return max(attributes, key=lambda attribute: _likeness_percent(name, attribute))
+    return max(attributes, key=lambda attribute: _similarity_percent(name, attribute))
 
 
-def _likeness_percent(name: str, other: str) -> int:
+def _similarity_percent(name: str, other: str) -> int:
+    """Return `SequenceMatcher.ratio` as an integer percentage."""
     same = sum(block.size for block in SequenceMatcher(None, name, other, autojunk=False).get_matching_blocks())
     return 2 * 100 * same // (len(name) + len(other))
 
@@ -74,27 +86,31 @@ def _likeness_percent(name: str, other: str) -> int:
 
 def _type_errors(machine: type) -> Iterator[str]:
     """Yield a line for every attribute whose value has a wrong type. Computed attributes are not checked."""
-    for name, (fits, wanted) in _FORMS.items():
+    for name, (is_valid, expected) in _EXPECTED_VALUES.items():
         value = getattr(machine, name, None)
-        if value is not None and not _is_computed(value) and not fits(value):
-            yield f"`{name}` is {shown(value)}; it must be {wanted}"
-    for name, (kinds, wanted) in _MEMBERS.items():
-        members = getattr(machine, name, ())
-        if _is_computed(members):
-            continue
-        if not isinstance(members, tuple | list):
-            yield f"`{name}` is {shown(members)}; it must be a tuple in which each item is {wanted}"
-            continue
-        for index, member in enumerate(members):
-            if not isinstance(member, kinds):
-                yield f"`{name}[{index}]` is {shown(member)}; it must be {wanted}"
-            elif isinstance(member, Assertion) and assertion_class(kind_of(member)) is None:
-                reference = f"{type(member).__module__}:{type(member).__qualname__}"
-                yield f'no scenario file can name `{name}[{index}]`; give its class `tag="{reference}"`, or register it'
+        if value is not None and not _is_computed(value) and not is_valid(value):
+            yield f"`{name}` is {shown(value)}; it must be {expected}"
+
+
+def _assertion_errors(machine: type) -> Iterator[str]:
+    """Yield a message for each item of `assertions` that has the wrong type or cannot be saved."""
+    expected = 'an assertion, a template of one, or a check, such as `EventCount(event_kind="Spread", max=4)`'
+    assertions = getattr(machine, "assertions", ())
+    if _is_computed(assertions):
+        return
+    if not isinstance(assertions, tuple | list):
+        yield f"`assertions` is {shown(assertions)}; it must be a tuple in which each item is {expected}"
+        return
+    for index, assertion in enumerate(assertions):
+        if not isinstance(assertion, AssertionTemplate | Assertion | FunctionType):
+            yield f"`assertions[{index}]` is {shown(assertion)}; it must be {expected}"
+        elif isinstance(assertion, Assertion) and assertion_class(kind_of(assertion)) is None:
+            reference = f"{type(assertion).__module__}:{type(assertion).__qualname__}"
+            yield f'no scenario file can name `assertions[{index}]`; give its class `tag="{reference}"`, or register it'
 
 
 def _is_computed(value: Any) -> bool:
-    """Tell whether a class attribute is a property, cached or not. Its value exists only on instances."""
+    """Return whether a class attribute is a descriptor such as `@property`, which has no value yet."""
     return hasattr(value, "__get__") and not callable(value)
 
 
@@ -110,7 +126,7 @@ def _are_names(value: Any) -> bool:
     return isinstance(value, tuple | list) and all(isinstance(item, str) for item in value)
 
 
-_FORMS: Final[Mapping[str, tuple[Callable[[Any], bool], str]]] = {
+_EXPECTED_VALUES: Final[Mapping[str, tuple[Callable[[Any], bool], str]]] = {
     "scenarios": (_is_strategy, "a strategy of scenarios, such as `meshes(KIND, peers=3)`"),
     "faults": (
         lambda value: isinstance(value, Faults),
@@ -126,10 +142,4 @@ _FORMS: Final[Mapping[str, tuple[Callable[[Any], bool], str]]] = {
     "requires": (_are_names, "a tuple of counter names, or None"),
     "name": (lambda value: isinstance(value, str), "a string"),
 }
-
-_MEMBERS: Final[Mapping[str, tuple[tuple[type, ...], str]]] = {
-    "assertions": (
-        (AssertionTemplate, Assertion, FunctionType),
-        'an assertion, a template of one, or a check, such as `EventCount(event_kind="Spread", max=4)`',
-    ),
-}
+"""For each attribute: a test of its value, and what the error message says it must be."""

@@ -9,11 +9,12 @@ from hypothesis import strategies as st
 from hypothesis.stateful import Bundle, consumes, initialize, invariant, precondition, rule
 
 import simharness as sim
-from simharness.search.coverage.vacuity import can_fail, missed_goals
+from simharness.search.coverage.vacuity import missed_goals
 from simharness.search.session_options import FIX
 from simharness.simulator.plugins.registry import KINDS
 from simharness.simulator.scenario.mutations import GiveCommand, PeerKill, kind_of
 from simharness.simulator.scenario_files.loader import loads
+from simharness.stateful.can_fail import can_fail
 from simharness.support.errors import InputError
 from tests.stateful.replicated_store import REPLICA
 from tests.stateful.running import explore, record

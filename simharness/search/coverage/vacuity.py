@@ -1,16 +1,13 @@
-"""Finds a vacuous Pass: a property that held only because an assertion or its faults tested nothing (ruling V21).
+"""Detect a vacuous Pass: a test that held only because its assertions or faults tested nothing.
 
-Each example reports its goals, such as that an event occurs, and whether it has reached them. A property must reach each goal in
-one example at least. pytest and `sweep` both ask `missed_goals`.
+A *goal* is something that must happen in at least one example, such as a fault having an effect
+(see `goals.py`). The `goals_of_*` functions compute the goals of one example, and `add_goals`
+merges them across a search. At the end, pytest and `sweep` call `missed_goals` to tell the user
+what was never exercised. A goal that is absent from a mapping does not apply to the test.
 """
 
-import re
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from difflib import get_close_matches
-from dis import opmap
-from inspect import getattr_static, unwrap
-from sys import stdlib_module_names
-from types import CodeType, FunctionType
 from typing import Final
 
 from simharness.search.coverage.counters import blocks_of, noticeable_mutations
@@ -32,12 +29,9 @@ from simharness.simulator.scenario.assertions import Assertion
 from simharness.simulator.scenario.mutations import PeerKill, PeerSlow, ProcessExit, ProcessSignal, kind_of, mutation_of
 from simharness.simulator.scenario.scenario import Scenario
 
-_INSIDE_A_PROCESS: Final = (PeerKill, PeerSlow, ProcessExit, ProcessSignal)
-"""No record may show what these faults do to a process, such as lost memory. So they count as soon as they are applied."""
+_FAULTS_WITH_HIDDEN_EFFECTS: Final = (PeerKill, PeerSlow, ProcessExit, ProcessSignal)
+"""These count as soon as they are applied, because their effect inside a process may leave no record."""
 _HISTORY_CHECKS: Final = ("linearizable", "sequentially_consistent")
-_RAISE: Final = opmap["RAISE_VARARGS"]
-_ASSERTING_NAME: Final = re.compile(r"assert[_A-Z]")
-"""Such as `assert_called` or `assertEqual`, but not `assertions`."""
 _MORE_TIME: Final = "More time may help (`quiet_ms`, `max_duration_ms`), or shorter and fewer faults"
 _MESSAGES: Final = {
     GoalKind.CLAIM: "there is no assertion: set `assertions`, or write `assert` in a rule or an invariant",
@@ -88,7 +82,7 @@ _ZERO_COUNTERS: Final = {
     "event": "no host recorded {}",
 }
 _FEW_EXAMPLES: Final = 10
-"""Many examples have no fault, or one that hits nothing. So fewer examples than these say nothing about a test's faults."""
+"""With fewer examples, ineffective faults are blamed on the short search rather than on the test."""
 _NO_EXAMPLE: Final = "no example was judged. `phases` of Hypothesis' loaded profile must have `Phase.generate`"
 _NO_TIME: Final = (
     "the search was too short: no example finished without being rejected by `assume`. "
@@ -107,86 +101,63 @@ def add_goals(total: Goals, goals: Mapping[Goal, bool]) -> None:
 
 
 def missed_goals(total: Mapping[Goal, bool], examples: int = _FEW_EXAMPLES) -> list[str]:
-    """Return a sentence with a remedy for each goal that no example has reached. Few `examples` explain missing faults."""
-    if not total.get(WORK, True):  # that is the cause, and more faults would not help
-        total = {**total, EFFECT: True, INJECTED: True}
-    if examples < _FEW_EXAMPLES and not (total.get(EFFECT, True) and total.get(INJECTED, True)):
-        count = "1 example" if examples == 1 else f"{examples} examples"
-        return [_TOO_SHORT.format(count), *missed_goals({**total, EFFECT: True, INJECTED: True})]
+    """Return a message, with a remedy, for each goal that none of the `examples` has reached."""
+    missed = [goal for goal, is_reached in total.items() if not is_reached]
+    messages = []
+    if EFFECT in missed or INJECTED in missed:
+        # If we know why the faults did nothing, report that cause instead.
+        other_goals = [goal for goal in missed if goal not in (EFFECT, INJECTED)]
+        if WORK in missed:
+            missed = other_goals
+        elif examples < _FEW_EXAMPLES:
+            missed = other_goals
+            messages.append(_TOO_SHORT.format("1 example" if examples == 1 else f"{examples} examples"))
+
     occurred = [goal.subject for goal, is_reached in total.items() if is_reached and goal.kind is GoalKind.READ]
-    return [
-        _MESSAGES[kind].format(subject) + (_suggestion(subject, occurred) if kind is GoalKind.READ else "")
-        for (kind, subject), is_reached in total.items()
-        if not is_reached
-    ]
+    for goal in missed:
+        message = _MESSAGES[goal.kind].format(goal.subject)
+        if goal.kind is GoalKind.READ:
+            message += _suggestion(goal.subject, occurred)
+        messages.append(message)
+    return messages
 
 
 def why_vacuous(total: Mapping[Goal, bool], examples: int, *, is_timed: bool = False) -> list[str]:
-    """Return why a search without a failure is no Pass: it has missed goals, or has judged no example at all."""
-    return missed_goals(total, examples) if total else [_NO_TIME if is_timed else _NO_EXAMPLE]
+    """Return the reasons why a search without failures is still not a Pass, if there are any."""
+    if total:
+        return missed_goals(total, examples)
+    # Every judged example reports at least the goal `CLAIM`, so none was judged.
+    return [_NO_TIME if is_timed else _NO_EXAMPLE]
 
 
 def missed_counters(required: Iterable[str], counters: Mapping[str, int], injected: set[str]) -> list[str]:
     """Return a line that names the required counters that stayed zero; none if all were reached."""
-    missed = [name.partition(":") for name in required if not counters.get(name)]
-    faults = [name for name, colon, _ in missed if not colon]
+    missed = [name for name in required if not counters.get(name)]
+    faults = [name for name in missed if ":" not in name]  # all other counters have a prefix
+    ineffective = [kind for kind in faults if kind in injected]
+    untried = [kind for kind in faults if kind not in injected]
     parts = []
-    for was_tried, message in ((True, "no {} had an effect"), (False, "the search never tried {}")):
-        if kinds := [kind for kind in faults if (kind in injected) == was_tried]:
-            parts.append(message.format(", ".join((*kinds[:-2], " or ".join(kinds[-2:])))))
-    parts += [_ZERO_COUNTERS.get(prefix, f"no {prefix} {{}}").format(rest) for prefix, colon, rest in missed if colon]
+    if ineffective:
+        parts.append(f"no {_join_with_or(ineffective)} had an effect")
+    if untried:
+        parts.append(f"the search never tried {_join_with_or(untried)}")
+    for name in missed:
+        if name not in faults:
+            prefix, _, subject = name.partition(":")
+            template = _ZERO_COUNTERS.get(prefix, f"no {prefix} {{}}")
+            parts.append(template.format(subject))
     return [", ".join(parts)] if parts else []
+
+
+def _join_with_or(names: list[str]) -> str:
+    *others, last = names
+    return f"{', '.join(others)} or {last}" if others else last
 
 
 def _suggestion(kind: str, occurred: Iterable[str]) -> str:
     by_lower_case = {name.lower(): name for name in sorted(occurred)}
     close = [by_lower_case[name] for name in get_close_matches(kind.lower(), by_lower_case)]
     return f". Did you mean {' or '.join(close)}?" if close else ""
-
-
-def can_fail(function: Callable[..., object], owner: type) -> bool:
-    """Tell whether a method has an `assert` or a `raise`, or calls something like `assert_equal` or `pytest.fail`.
-
-    The user's functions that it names count too: those of its module, the methods of their classes, and those of `owner`.
-    """
-    seen: dict[CodeType, None] = {}
-
-    def in_code(code: CodeType, names: Mapping[str, object]) -> bool:
-        if code in seen:
-            return False
-        seen[code] = None
-        return (
-            _RAISE in code.co_code[::2]
-            or _calls_a_check(code, names)
-            or any(in_code(inner, names) for inner in code.co_consts if isinstance(inner, CodeType))
-            or any(
-                in_code(unwrap(value).__code__, unwrap(value).__globals__)
-                for name in code.co_names
-                for value in (getattr_static(owner, name, None), names.get(name), *_methods(names, name))
-                if isinstance(value, FunctionType) and _is_users(value)
-            )
-        )
-
-    return in_code(function.__code__, function.__globals__)
-
-
-def _calls_a_check(code: CodeType, names: Mapping[str, object]) -> bool:
-    """Tell whether code names something like `assert_equal`, or pytest's `fail` or `raises`. A user's `fail` may crash a node."""
-    if any(map(_ASSERTING_NAME.match, code.co_names)):
-        return True
-    return any(
-        "pytest" in code.co_names or getattr(names.get(name), "__module__", "").startswith("_pytest.")
-        for name in code.co_names
-        if name in ("fail", "raises")
-    )
-
-
-def _methods(names: Mapping[str, object], name: str) -> list[object]:
-    return [getattr_static(value, name, None) for value in names.values() if isinstance(value, type)]
-
-
-def _is_users(function: FunctionType) -> bool:
-    return function.__module__.partition(".")[0] not in ("simharness", "hypothesis", *stdlib_module_names)
 
 
 def goals_of_templates(declared: Iterable[Declared], facts: Facts) -> Goals:
@@ -205,7 +176,9 @@ def goals_of_faults(faults: Faults, start: FaultState) -> Goals:
     goals = {Goal(GoalKind.FAULT, kind): FAULTS[kind].applies_to(start) for kind in kinds}
     names = [name for peer in start.scenario.peers for name in (peer.id, peer.kind)]
     goals |= {Goal(GoalKind.PEER, name): name in names for name in faults.peers}
-    return goals | ({EFFECT: False} if faults.kinds else {})
+    if faults.kinds:
+        goals[EFFECT] = False  # `goals_of_run` decides it after the run
+    return goals
 
 
 def goals_of_run(run: Run, counters: Mapping[str, int], declared: Mapping[Goal, bool], kinds: KindRegistry) -> Goals:
@@ -216,7 +189,7 @@ def goals_of_run(run: Run, counters: Mapping[str, int], declared: Mapping[Goal, 
     if INJECTED in goals:
         goals[WORK] = any(block.has_work for block in blocks_of(run.records))
     for assertion, verdict in zip(run.scenario.assertions, run.verdicts, strict=True):
-        add_goals(goals, {_decided(assertion, run.scenario): verdict.outcome != "Inconclusive"})
+        add_goals(goals, {_verdict_goal(assertion, run.scenario): verdict.outcome != "Inconclusive"})
         if isinstance(assertion, EventCount | EventRate):
             add_goals(goals, dict(_goals_of_bound(assertion, run, counters, kinds)))
         elif kind_of(assertion) in _HISTORY_CHECKS:
@@ -225,17 +198,19 @@ def goals_of_run(run: Run, counters: Mapping[str, int], declared: Mapping[Goal, 
 
 
 def _has_effect(run: Run, counters: Mapping[str, int]) -> bool:
-    """Tell whether a fault of the scenario had an effect. One that a service test injects by hand says nothing about those."""
+    """Return whether one of the scenario's faults had an effect, ignoring those that a test injects itself."""
     planned = {type(mutation_of(fault)) for fault in run.scenario.mutations + run.scenario.triggered}
     applied = {type(record.mutation) for record in noticeable_mutations(run.records, run.scenario)}
     is_counted = any(counters.get(kind) for kind in FAULTS if kind not in ENDS)
-    return is_counted or any(kind in planned and kind in applied for kind in _INSIDE_A_PROCESS)
+    return is_counted or any(kind in planned and kind in applied for kind in _FAULTS_WITH_HIDDEN_EFFECTS)
 
 
 def goals_of_reads(run: Run) -> Goals:
-    """Return whether each kind of events occurs that a test reads. An assertion on an empty list holds for any code.
+    """Return whether each event kind that a service test reads has occurred.
 
-    Kinds that this example does not read count too. Another one may read them, and they are the suggestions for a misspelt name.
+    An assertion about all items of an empty list holds for any code. Kinds that occurred without
+    being read are included too: another example may read them, and they serve as suggestions for
+    misspelt names.
     """
     events = [record.event for record in run.records if isinstance(record, EventRecord)]
     read = {Goal(GoalKind.READ, event["of"]): False for event in events if event["kind"] == EVENTS_READ}
@@ -256,7 +231,7 @@ def _goals_of_history(run: Run) -> Goals:
     }
 
 
-def _decided(assertion: Assertion, scenario: Scenario) -> Goal:
+def _verdict_goal(assertion: Assertion, scenario: Scenario) -> Goal:
     """Return the goal that an assertion is decided."""
     kind = GoalKind.CHECK if isinstance(assertion, NamedCheck) else GoalKind.ASSERTION
     parameters = assertion.identifying_parameters(scenario.host_ids)
@@ -268,7 +243,8 @@ def _goals_of_bound(
     assertion: EventCount | EventRate, run: Run, counters: Mapping[str, int], kinds: KindRegistry
 ) -> Iterator[tuple[Goal, bool]]:
     """Yield the goal of an upper bound: its event occurs, or with a bound of zero, it could occur."""
-    kind, peer = assertion.event_kind, getattr(assertion, "peer", None)
+    kind = assertion.event_kind
+    peer = getattr(assertion, "peer", None)
     maximum = assertion.max if isinstance(assertion, EventCount) else assertion.max_per_window
     occurred = bool(counters.get(f"event:{kind}")) or kind == "Mutation"  # the counters leave out faults
     if not maximum:
@@ -276,8 +252,8 @@ def _goals_of_bound(
     elif peer is None:
         yield Goal(GoalKind.EVENT, kind), occurred
     else:
-        own = (record for record in run.records if isinstance(record, EventRecord) and record.host_id == peer)
-        yield Goal(GoalKind.EVENT, f"{kind} of {peer}"), any(record.event["kind"] == kind for record in own)
+        peer_events = (record for record in run.records if isinstance(record, EventRecord) and record.host_id == peer)
+        yield Goal(GoalKind.EVENT, f"{kind} of {peer}"), any(record.event["kind"] == kind for record in peer_events)
 
 
 def _may_record(scenario: Scenario, kinds: KindRegistry, event_kind: str) -> bool:

@@ -1,4 +1,9 @@
-"""Faults at drawn times: Hypothesis chooses between the rules that inject a fault and the rule that lets time pass."""
+"""Inject faults at random times, through the built-in rules of a `SimulationMachine`.
+
+Hypothesis chooses between the rules that inject a fault and the rule that advances time. Most rules
+are faults, so without a limit the system would never get any work done. `Pace` is that limit: the
+machine asks `allows` before it offers a fault rule, and calls `count` when one runs.
+"""
 
 from collections.abc import Sequence
 from typing import Final
@@ -7,14 +12,14 @@ from simharness.search.example.fault_injector import FaultInjector
 from simharness.search.example.simulation import Simulation
 
 _MAX_AT_ONCE: Final = 2
-"""Faults between two steps of time: enough to make them overlap, and few enough that time advances."""
+"""Faults per instant: enough to make them overlap, and few enough that time still advances."""
 
 _MAX_AFTER_EVENTS: Final = 2
-"""Rules that add faults after events, in one example. With more of them, a system never gets far enough to show a rare bug."""
+"""Calls of the rule `after_event` per example. With more, a system never gets far enough to show a rare bug."""
 
 
 class Pace:
-    """Limits how often rules inject faults. Most rules are faults, so without a limit the system would never get to work.
+    """Rate-limits the fault rules of one example.
 
     Args:
         run: The run.
@@ -25,35 +30,45 @@ class Pace:
     """
 
     def __init__(self, run: Simulation, kinds: Sequence[str], *, first_ns: int, spacing_ns: int, last_ns: int) -> None:
-        self._run, self.kinds, self.last_ns = run, kinds, last_ns
-        self._next_ns, self._spacing_ns = first_ns, spacing_ns
-        self._latest_ns = self._at_latest = self._after_events = 0
+        self._run = run
+        self.kinds = kinds
+        self.last_ns = last_ns
+        self._next_allowed_ns = first_ns
+        self._spacing_ns = spacing_ns
+        # The latest instant with a fault, and the number of faults at that instant.
+        self._latest_ns = 0
+        self._faults_at_latest = 0
+        self._after_event_rules = 0
 
     @property
     def _faults_now(self) -> int:
-        return self._at_latest if self._latest_ns == self._run.now_ns else 0
+        return self._faults_at_latest if self._latest_ns == self._run.now_ns else 0
 
     def allows(self, kind: str) -> bool:
         """Tell whether a fault of this kind may come now."""
         now_ns = self._run.now_ns
         if kind not in self.kinds or now_ns >= self.last_ns:
             return False
-        return self._faults_now < _MAX_AT_ONCE if self._faults_now else now_ns >= self._next_ns
+        if self._faults_now:
+            return self._faults_now < _MAX_AT_ONCE
+        return now_ns >= self._next_allowed_ns
 
     @property
     def allows_after_event(self) -> bool:
         """Whether one more rule may add faults after events."""
-        return self._after_events < _MAX_AFTER_EVENTS
+        return self._after_event_rules < _MAX_AFTER_EVENTS
 
     def count(self, *, after_event: bool = False) -> None:
         """Count a fault that a rule injects now."""
-        self._latest_ns, self._at_latest = self._run.now_ns, self._faults_now + 1
-        self._next_ns = self._run.now_ns + self._spacing_ns
-        self._after_events += after_event
+        self._faults_at_latest = self._faults_now + 1
+        self._latest_ns = self._run.now_ns
+        self._next_allowed_ns = self._run.now_ns + self._spacing_ns
+        if after_event:
+            self._after_event_rules += 1
 
 
 class DrawnTimesInjector(FaultInjector):
-    """Lets the rules inject faults between two steps. Some may follow an event instead, as far as `after_events` allows."""
+    """Enables the fault rules, and leaves event-triggered faults to the injector `after_events`."""
 
     has_fault_rules = True
 

@@ -1,4 +1,15 @@
-"""Draws the fault injector of one example of a property, and the fault kinds that it uses."""
+"""Choose how one example of a property gets its faults.
+
+Each fault injector finds bugs that the others rarely find, so each gets a share of the examples. If
+several are drawn, the first in this list wins:
+
+1. `WhileWorkingInjector` hits a single program while it is busy.
+2. `RoundsInjector` injects rounds of related faults, aimed at messages between servers.
+3. `AfterEventsInjector` allows only event-triggered faults.
+4. `DrawnTimesInjector`, the default, allows faults at random times as well.
+
+The first two inject faults themselves. The last two enable the machine's built-in fault rules.
+"""
 
 from typing import Final, NamedTuple, Self
 
@@ -16,16 +27,17 @@ from simharness.stateful.fault_injectors.after_events import AfterEventsInjector
 from simharness.stateful.fault_injectors.drawn_times import DrawnTimesInjector, Pace
 from simharness.stateful.fault_injectors.rounds import RoundsInjector, has_rounds, schedules
 
-_SPACINGS: Final = st.sampled_from((2, 4, 8, 16, 1_000))
-"""The time for faults divided by the shortest time between them. After few faults a system still works, and many overlap."""
+_SPACING_DIVISORS: Final = st.sampled_from((2, 4, 8, 16, 1_000))
+"""Small values leave the system time to work between faults. Large values make faults overlap."""
 _WHILE_WORKING: Final = st.sampled_from((False, True, True))
-"""The other examples of a single program keep drawn times, which also have lasting faults and reach its idle phases."""
+"""A third of a single program's examples keep random times, to cover lasting faults and idle phases."""
 
 
 class Policy(NamedTuple):
-    """How one example gets its faults. It is drawn before the run begins, because some kinds need an observer of the run.
+    """The random decisions about one example's faults.
 
-    Each injector finds bugs that the others seldom find, so each gets a share of the examples.
+    `MachineExample` calls `draw` before it creates the run, because the fault kinds determine
+    whether the run needs an observer. It then calls `start` with the new run.
     """
 
     allowed: Faults
@@ -33,40 +45,58 @@ class Policy(NamedTuple):
     """The allowed kinds that this example uses."""
     in_rounds: bool
     only_after_events: bool
-    spacing: int
-    """See `_SPACINGS`."""
+    spacing_divisor: int
+    """The minimum gap between faults is the time available for faults, divided by this number."""
     while_working: tuple[str, ...]
-    """The kinds that follow the work of a single program, in place of all rules; () if the rules inject faults."""
+    """The fault kinds for `WhileWorkingInjector`. Empty if the example does not use that injector."""
 
     @classmethod
     def draw(cls, draws: Draws, allowed: Faults, scenario: Scenario, *, may_skip_rules: bool) -> Self:
-        """Draw the policy of an example on a scenario."""
-        in_rounds = has_rounds(allowed, scenario) and may_skip_rules and draws(st.booleans())
-        kinds = allowed.kinds if in_rounds else draws(allowed.subsets())
-        only_after_events = not in_rounds and allowed.events is not None and draws(st.booleans())
+        """Draw a policy. `may_skip_rules` permits the injectors that bypass the machine's fault rules."""
+        in_rounds = False
+        if may_skip_rules and has_rounds(allowed, scenario):
+            in_rounds = draws(st.booleans())
+
+        kinds = allowed.kinds
+        only_after_events = False
+        if not in_rounds:
+            kinds = draws(allowed.subsets())
+            if allowed.events is not None:
+                only_after_events = draws(st.booleans())
         while_working = kinds_while_working(kinds, allowed, scenario) if may_skip_rules else ()
         if while_working and not draws(_WHILE_WORKING):
             while_working = ()
-        return cls(allowed, kinds, in_rounds, only_after_events, draws(_SPACINGS), while_working)
+        return cls(allowed, kinds, in_rounds, only_after_events, draws(_SPACING_DIVISORS), while_working)
 
     def start(self, draws: Draws, run: Simulation, last_ns: int) -> tuple[FaultInjector, Pace]:
-        """Return the injector of a run that has just begun, and the pace of its rules. No fault begins at `last_ns` or later."""
+        """Create the injector and the rate limit for a new run. All faults begin before `last_ns`."""
         only_after_events = self.only_after_events and any(aimable(kind, run.fault_state) for kind in self.kinds)
-        spacing_ns = last_ns // self.spacing
+        spacing_ns = last_ns // self.spacing_divisor
         first_ns = 0 if only_after_events else spacing_ns
         pace = Pace(run, self.kinds, first_ns=first_ns, spacing_ns=spacing_ns, last_ns=last_ns)
-        injector: FaultInjector = AfterEventsInjector(run, self.allowed, pace) if self.kinds else ScriptedInjector(run)
-        if self.kinds and not only_after_events:
-            injector = DrawnTimesInjector(run, after_events=injector)
+
+        injector: FaultInjector
+        if not self.kinds:
+            injector = ScriptedInjector(run)
+        elif only_after_events:
+            injector = AfterEventsInjector(run, self.allowed, pace)
+        else:
+            injector = DrawnTimesInjector(run, after_events=AfterEventsInjector(run, self.allowed, pace))
         if self.in_rounds:
             injector = RoundsInjector(draws(schedules(self.allowed, last_ns)), run, last_ns, fallback=injector)
         if self.while_working:
             injector = WhileWorkingInjector(run, draws, self.while_working, self.allowed, last_ns)
-        # A program may do all its work at time 0, before any injector or rule has a turn.
-        has_program = any(peer.kind in PROCESS_KINDS for peer in run.base.peers)
-        # `WhileWorkingInjector` replaces the rules and has none of these kinds. So an example gets them now or never.
-        is_certain = bool(self.while_working)
-        for kind in [kind for kind in MACHINE_FAULTS if has_program and kind in self.kinds]:
-            for fault in draws(faults_from_start(kind, self.allowed, run.fault_state, last_ns, is_certain=is_certain)):
-                run.inject(fault)
+
+        if any(peer.kind in PROCESS_KINDS for peer in run.base.peers):
+            self._inject_startup_faults(draws, run, last_ns)
         return injector, pace
+
+    def _inject_startup_faults(self, draws: Draws, run: Simulation, last_ns: int) -> None:
+        """Inject faults at time 0, since a program may do all its work before any rule has a turn."""
+        # `WhileWorkingInjector` never injects these kinds, so this is their only chance.
+        is_certain = bool(self.while_working)
+        for kind in MACHINE_FAULTS:
+            if kind in self.kinds:
+                strategy = faults_from_start(kind, self.allowed, run.fault_state, last_ns, is_certain=is_certain)
+                for fault in draws(strategy):
+                    run.inject(fault)

@@ -1,7 +1,15 @@
-"""Faults in rounds. Each round waits for a message between servers, hits its ends, and replaces the cut (ruling M9).
+"""Inject faults in rounds, each aimed at two servers that have just exchanged a message.
 
-Independent faults seldom hit the same peers at the same time, and a system recovers between them. Faults after events hit only a
-peer that records events, and a voter or a leaseholder often records none.
+Independent faults rarely hit the same peers at the same time, and the system recovers between them.
+Event-triggered faults need a peer that records events, which a voter or a leaseholder often does
+not. Rounds cover both gaps. Each round:
+
+1. waits for a message of a certain kind between two servers;
+2. may restart or pause the sender and the receiver;
+3. replaces the previous round's partition (the *cut*) with one that separates the two.
+
+Of these two servers, the *hub* is the one that looks like a leader, and the other is the *spoke*.
+`Policy` draws a `Schedule` at the start of an example, and `RoundsInjector` carries it out.
 """
 
 from collections import Counter
@@ -20,39 +28,46 @@ from simharness.simulator.scenario.mutations import Heal, Partition, PeerPause, 
 from simharness.simulator.scenario.scenario import Scenario
 from simharness.support.units import NS_PER_MS
 
-_ROUNDS: Final = st.sampled_from((3, 4, 64, 64))
-"""The time for faults divided by the shortest round. A long round outlasts a timeout, and a short one interrupts the recovery."""
+_LENGTH_DIVISORS: Final = st.sampled_from((3, 4, 64, 64))
+"""A round's length is the time available for faults, divided by one of these numbers.
+
+Long rounds outlast timeouts, whereas short rounds interrupt recovery.
+"""
 _MAX_WAIT_NS: Final = 500 * NS_PER_MS
 """How long a round waits for its kind of message. Then it takes the latest message of any kind."""
 _MIN_PEERS: Final = 3
-_VALUES: Final = 5
-"""How many values a part of the rounds has, if it changes. They repeat."""
-_CHANGES: Final = st.sampled_from((False, False, False, True))
+_ROUNDS_PER_CYCLE: Final = 5
+"""A schedule has this many rounds, and then starts over."""
+_VARIES: Final = st.sampled_from((False, False, False, True))
 _INDEX: Final = st.sampled_from(range(POOL))
-_BITS: Final = (POOL - 1).bit_length()
+_INDEX_BITS: Final = (POOL - 1).bit_length()
 
 
 class Round(NamedTuple):
-    """One round. Its peers are chosen when it begins: an index counts modulo the number of candidates."""
+    """The drawn parameters of one round.
+
+    The messages and peers are only known when the round begins, so each index is taken modulo the
+    number of candidates.
+    """
 
     rank: int
-    """The index of the kind of its message, in the order from rare to frequent."""
+    """Which message kind to wait for, as an index into the kinds seen so far, rarest first."""
     message: int
-    """An index among such messages that arrive together."""
+    """Which message to use if several arrive together. It also selects the client for `has_client`."""
     at_hub: str | None
-    """The kind of fault at the hub, which is one end of the message; see `_hub_first`."""
+    """The fault kind that hits the hub, if any."""
     at_spoke: str | None
-    """The kind of fault at the other end."""
+    """The fault kind that hits the spoke, if any."""
     cuts_hub: bool
-    """Which end the cut separates from the other end, and from some more servers."""
+    """Whether to isolate the hub rather than the spoke. The isolated server's side is the *near* side."""
     far: int
-    """Has a bit for each of those servers."""
+    """A bit mask that selects which other servers join the far side of the cut."""
     has_bridge: bool
-    """Whether the remaining servers reach both sides. Else they are on the side of that end."""
+    """Whether the remaining servers can reach both sides. Otherwise they join the near side."""
     has_client: bool
-    """Whether one client is on that side too, so that it does not learn what the others decide."""
+    """Whether a client joins the near side, so that it does not learn what the far side decides."""
     cut_later_ms: int
-    """A later cut lets the answers to the message through."""
+    """The delay between the message and the cut, which lets replies through."""
 
 
 class Schedule(NamedTuple):
@@ -62,13 +77,15 @@ class Schedule(NamedTuple):
     length_ms: int
     """The shortest time from a cut to the next round."""
     down_ms: int
+    """How long a restarted server stays down."""
     pause_ms: int
 
 
 def has_rounds(allowed: Faults, scenario: Scenario) -> bool:
-    """Tell whether these faults can come in rounds.
+    """Return whether a property's faults can be injected in rounds.
 
-    A property that names events, or wants none, has chosen its own moments. Two peers have only one cut.
+    A property that names its trigger events, or disables them, has chosen its own timing. With only
+    two peers, every round would have the same cut.
     """
     return (
         allowed.events == () and {Partition.kind, Heal.kind} <= set(allowed.kinds) and len(scenario.peers) >= _MIN_PEERS
@@ -77,37 +94,45 @@ def has_rounds(allowed: Faults, scenario: Scenario) -> bool:
 
 @st.composite
 def schedules(draw: st.DrawFn, allowed: Faults, last_ns: int) -> Schedule:
-    """Return the rounds of one example. Each part is the same in all rounds or changes: some bugs need one fault many times."""
+    """Draw the schedule of one example.
 
-    def changing(strategy: st.SearchStrategy[Any]) -> list[Any]:
-        return [draw(strategy) for _ in range(_VALUES)]
+    Most parameters are the same in all rounds, because some bugs need the same fault many times.
+    """
 
-    def part(strategy: st.SearchStrategy[Any]) -> list[Any]:
-        return changing(strategy) if draw(_CHANGES) else [draw(strategy)] * _VALUES
+    def draw_several(strategy: st.SearchStrategy[Any]) -> list[Any]:
+        return [draw(strategy) for _ in range(_ROUNDS_PER_CYCLE)]
+
+    def draw_per_round(strategy: st.SearchStrategy[Any]) -> list[Any]:
+        return draw_several(strategy) if draw(_VARIES) else [draw(strategy)] * _ROUNDS_PER_CYCLE
 
     kinds = st.sampled_from((None, *[kind for kind in (Restart.kind, PeerPause.kind) if kind in allowed.kinds]))
-    parts = {
-        "rank": part(st.sampled_from((0, 0, 0, 1, 1, 1, 2, 3))),
-        "message": changing(_INDEX),
-        "at_hub": part(kinds),
-        "at_spoke": part(kinds),
-        "cuts_hub": part(st.sampled_from((True, True, False))),
-        "far": part(_INDEX),
-        "has_bridge": part(st.booleans()),
-        "has_client": part(st.booleans()),
-        "cut_later_ms": part(st.sampled_from((0, 30, 60, 100))),
+    values_by_field = {
+        "rank": draw_per_round(st.sampled_from((0, 0, 0, 1, 1, 1, 2, 3))),
+        "message": draw_several(_INDEX),
+        "at_hub": draw_per_round(kinds),
+        "at_spoke": draw_per_round(kinds),
+        "cuts_hub": draw_per_round(st.sampled_from((True, True, False))),
+        "far": draw_per_round(_INDEX),
+        "has_bridge": draw_per_round(st.booleans()),
+        "has_client": draw_per_round(st.booleans()),
+        "cut_later_ms": draw_per_round(st.sampled_from((0, 30, 60, 100))),
     }
-    length_ms = max(1, last_ns // draw(_ROUNDS) // NS_PER_MS)
+    length_ms = max(1, last_ns // draw(_LENGTH_DIVISORS) // NS_PER_MS)
     return Schedule(
-        rounds=tuple(starmap(Round, zip(*[parts[field] for field in Round._fields], strict=True))),
+        rounds=tuple(starmap(Round, zip(*[values_by_field[field] for field in Round._fields], strict=True))),
         length_ms=length_ms,
-        down_ms=min(changing(allowed.down_ms)),  # the peer is back while the others still count on its promises
-        pause_ms=min(changing(allowed.duration_ms), key=lambda ms: abs(ms - length_ms)),
+        # Keep it short, so that the server is back while the others still rely on its promises.
+        down_ms=min(draw_several(allowed.down_ms)),
+        pause_ms=min(draw_several(allowed.duration_ms), key=lambda ms: abs(ms - length_ms)),
     )
 
 
 class RoundsInjector(FaultInjector):
-    """Injects rounds into a run while its time passes, so they also come while a rule waits for an answer.
+    """Injects rounds whenever time advances, even while a rule is waiting for an answer.
+
+    The injector cycles through three states. It is idle until `_waits_from_ns`. Then it chooses
+    `_awaited_kind`, as soon as it has seen any message. Finally it waits for a message of that
+    kind, begins the round, and is idle again.
 
     Args:
         schedule: The rounds.
@@ -119,14 +144,18 @@ class RoundsInjector(FaultInjector):
     def __init__(self, schedule: Schedule, run: Simulation, last_ns: int, fallback: FaultInjector) -> None:
         assert run.delays is not None
         super().__init__(run)
-        self._schedule, self._last_ns, self._deliveries = schedule, last_ns, run.delays.deliveries
+        self._schedule = schedule
+        self._last_ns = last_ns
+        self._deliveries = run.delays.deliveries
+        """All deliveries so far. The run's observer appends to this list."""
         self._fallback = fallback
         self._rounds = cycle(schedule.rounds)
         self._round = next(self._rounds)
+        """The round that begins next."""
         self._waits_from_ns = min(schedule.length_ms, last_ns // 8 // NS_PER_MS) * NS_PER_MS
-        self._awaited: str | None = None
-        self._seen = 0
-        self._kinds: Counter[str] = Counter()
+        self._awaited_kind: str | None = None
+        self._deliveries_read = 0
+        self._message_counts: Counter[str] = Counter()
         self._recent: list[Delivery] = []
         """The messages between servers since the last round began, and the message of that round."""
         self.has_begun = False
@@ -136,80 +165,104 @@ class RoundsInjector(FaultInjector):
         run = self._run
         while run.now_ns < min(to_ns, self._last_ns):
             is_waiting = run.now_ns >= self._waits_from_ns
-            next_ns = (max(run.now_ns, run.next_ns) // NS_PER_MS + 1) * NS_PER_MS  # round times read better in a file
+            # Stop just after the engine's next entry. Whole milliseconds read better in a file.
+            next_ns = (max(run.now_ns, run.next_ns) // NS_PER_MS + 1) * NS_PER_MS
             run.advance(min(to_ns, next_ns if is_waiting else self._waits_from_ns))
             servers = self._servers()
-            arrived = [
-                item for item in self._deliveries[self._seen :] if item.source in servers and item.target in servers
-            ]
-            self._seen = len(self._deliveries)
+            unread = self._deliveries[self._deliveries_read :]
+            self._deliveries_read = len(self._deliveries)
+            arrived = [delivery for delivery in unread if delivery.source in servers and delivery.target in servers]
             self._recent += arrived
-            if is_waiting and self._kinds and self._awaited is None:  # chosen once: each arrival changes the order
-                kinds = sorted(self._kinds, key=lambda kind: (self._kinds[kind], kind))
-                self._awaited = kinds[self._round.rank % len(kinds)]
-            self._kinds.update(item.message_kind for item in arrived)
-            if self._awaited is not None:
-                awaited = [item for item in arrived if item.message_kind == self._awaited]
+
+            if is_waiting and self._message_counts and self._awaited_kind is None:
+                # Choose only once per round, because every arrival can change the ranking.
+                rarest_first = sorted(self._message_counts, key=lambda kind: (self._message_counts[kind], kind))
+                self._awaited_kind = rarest_first[self._round.rank % len(rarest_first)]
+            self._message_counts.update(delivery.message_kind for delivery in arrived)
+            if self._awaited_kind is not None:
+                awaited = [delivery for delivery in arrived if delivery.message_kind == self._awaited_kind]
                 if awaited or run.now_ns >= self._waits_from_ns + _MAX_WAIT_NS:
                     messages = awaited or self._recent[-1:]
-                    self._begin(messages[self._round.message % len(messages)], servers)
+                    self._try_to_begin_round(messages[self._round.message % len(messages)], servers)
         run.advance(max(run.now_ns, to_ns))
 
     def or_fallback(self) -> FaultInjector:
-        """Give up after half of the time without a round: no two servers talk to each other."""
+        """Fall back if no round has begun by half-time, as when servers never talk to each other."""
         return self._fallback if self._run.now_ns >= self._last_ns // 2 and not self.has_begun else self
 
     def _servers(self) -> tuple[str, ...]:
-        """Return the peers that are no clients; all peers if that leaves no link."""
-        peers, clients = self._run.fault_state.peers, self._run.clients
+        """Return the peers that are not clients, or all peers if that would leave fewer than two."""
+        peers = self._run.fault_state.peers
+        clients = self._run.clients
         return tuple([peer for peer in peers if peer not in clients]) if len(peers) - len(clients) > 1 else peers
 
-    def _begin(self, message: Delivery, servers: Sequence[str]) -> None:
-        run, state, schedule, this = self._run, self._run.fault_state, self._schedule, self._round
-        ends = _hub_first(message, self._recent)
-        centre = next((end for end in (ends if this.cuts_hub else ends[::-1]) if end in state.exposed), None)
-        cut_ns = run.now_ns + this.cut_later_ms * NS_PER_MS
-        if centre is None or cut_ns >= self._last_ns or message.source == message.target:
+    def _try_to_begin_round(self, message: Delivery, servers: Sequence[str]) -> None:
+        """Inject the next round's faults, unless it is too late or the message allows no cut."""
+        run = self._run
+        exposed = run.fault_state.exposed
+        hub, spoke = _hub_first(message, self._recent)
+        by_preference = (hub, spoke) if self._round.cuts_hub else (spoke, hub)
+        isolated = next((peer for peer in by_preference if peer in exposed), None)
+        cut_ns = run.now_ns + self._round.cut_later_ms * NS_PER_MS
+        if isolated is None or cut_ns >= self._last_ns or hub == spoke:
             return
-        length_ms = schedule.length_ms
-        for peer, kind in zip(ends, (this.at_hub, this.at_spoke), strict=True):
-            if kind == Restart.kind and state.takes(kind, peer):
-                run.inject(Restart(at_ns=run.now_ns, peers=(peer,), down_ns=schedule.down_ms * NS_PER_MS))
-            elif kind == PeerPause.kind and state.takes(kind, peer):
-                run.inject(PeerPause(at_ns=run.now_ns, peer=peer, duration_ns=schedule.pause_ms * NS_PER_MS))
-                length_ms = max(
-                    length_ms, schedule.pause_ms + schedule.length_ms // 2
-                )  # the peer wakes up behind the cut
+
+        length_ms = self._inject_peer_faults(hub, spoke)
         if self.has_begun:
             run.inject(Heal(at_ns=cut_ns))
-        run.inject(_cut(this, cut_ns, centre, ends[ends[0] == centre], servers, state.exposed))
-        self.has_begun, self._round, self._recent = True, next(self._rounds), [message]
-        self._awaited, self._waits_from_ns = None, cut_ns + length_ms * NS_PER_MS
+        opposite = spoke if isolated == hub else hub
+        run.inject(_build_cut(self._round, cut_ns, isolated, opposite, servers, exposed))
+
+        self.has_begun = True
+        self._round = next(self._rounds)
+        self._recent = [message]
+        self._awaited_kind = None
+        self._waits_from_ns = cut_ns + length_ms * NS_PER_MS
+
+    def _inject_peer_faults(self, hub: str, spoke: str) -> int:
+        """Inject the round's restarts and pauses, and return how many milliseconds it must last."""
+        run = self._run
+        schedule = self._schedule
+        length_ms = schedule.length_ms
+        for peer, kind in ((hub, self._round.at_hub), (spoke, self._round.at_spoke)):
+            if kind == Restart.kind and run.fault_state.takes(kind, peer):
+                run.inject(Restart(at_ns=run.now_ns, peers=(peer,), down_ns=schedule.down_ms * NS_PER_MS))
+            elif kind == PeerPause.kind and run.fault_state.takes(kind, peer):
+                run.inject(PeerPause(at_ns=run.now_ns, peer=peer, duration_ns=schedule.pause_ms * NS_PER_MS))
+                # The peer should wake up while the cut is still in place.
+                length_ms = max(length_ms, schedule.pause_ms + schedule.length_ms // 2)
+        return length_ms
 
 
 def _hub_first(message: Delivery, recent: Sequence[Delivery]) -> tuple[str, str]:
-    """Return the ends of a message, first the hub, which is often a leader, a candidate or a master.
+    """Return a message's sender and receiver in the order (hub, spoke).
 
-    The hub has more links that carry this kind of message. If both have as many, it is the sender, unless that only answers.
+    The hub has more links that recently carried this kind of message. In a tie, the hub is the
+    sender, unless the message is an immediate reply.
     """
-    ends = message.source, message.target
-    links = dict.fromkeys(item[:2] for item in recent if item.message_kind == message.message_kind)
-    source, target = (sum(end in link for link in links) for end in ends)
-    if source == target:
-        before = next((item for item in reversed(recent) if item[:2] == ends[::-1]), None)
-        is_answer = before is not None and before.at_ns == message.sent_at_ns
-        return ends[::-1] if is_answer else ends
-    return ends if source > target else ends[::-1]
+    forward = (message.source, message.target)
+    backward = (message.target, message.source)
+    links = dict.fromkeys(
+        (other.source, other.target) for other in recent if other.message_kind == message.message_kind
+    )
+    sender_links = sum(message.source in link for link in links)
+    receiver_links = sum(message.target in link for link in links)
+    if sender_links != receiver_links:
+        return forward if sender_links > receiver_links else backward
+
+    request = next((other for other in reversed(recent) if (other.source, other.target) == backward), None)
+    is_reply = request is not None and request.at_ns == message.sent_at_ns
+    return backward if is_reply else forward
 
 
-def _cut(
-    this: Round, at_ns: int, centre: str, opposite: str, servers: Sequence[str], exposed: Sequence[str]
+def _build_cut(
+    round_: Round, at_ns: int, isolated: str, opposite: str, servers: Sequence[str], exposed: Sequence[str]
 ) -> Partition:
-    """Return the cut of a round. Faults may hit all peers of its first side."""
-    others = [peer for peer in servers if peer not in (centre, opposite)]
-    far = [opposite, *[peer for index, peer in enumerate(others) if this.far >> index % _BITS & 1]]
-    near = [] if this.has_bridge else [peer for peer in others if peer not in far and peer in exposed]
-    clients = [peer for peer in exposed if peer not in servers and peer != centre]
-    if this.has_client and clients:
-        near.append(clients[this.message % len(clients)])
-    return Partition(at_ns=at_ns, peers_a=(centre, *near), peers_b=tuple(far))
+    """Return a round's partition. Its near side has only `exposed` peers, which faults may hit."""
+    others = [peer for peer in servers if peer not in (isolated, opposite)]
+    far = [opposite, *[peer for index, peer in enumerate(others) if round_.far & (1 << (index % _INDEX_BITS))]]
+    near = [] if round_.has_bridge else [peer for peer in others if peer not in far and peer in exposed]
+    clients = [peer for peer in exposed if peer not in servers and peer != isolated]
+    if round_.has_client and clients:
+        near.append(clients[round_.message % len(clients)])
+    return Partition(at_ns=at_ns, peers_a=(isolated, *near), peers_b=tuple(far))

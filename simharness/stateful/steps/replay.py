@@ -1,4 +1,12 @@
-"""Runs given steps on a new machine, without a search."""
+"""Replay recorded steps on a fresh machine, outside Hypothesis' loop.
+
+A *step* is one call of a user's rule, of the invariants (`CHECK`), or of `teardown`. The shrinker
+replays `Step`s, which hold Hypothesis' random choices. A scenario file replays `SavedStep`s, which
+hold the drawn values.
+
+The code or the scenario may have changed since the steps were recorded, so a step may now be
+impossible or draw other values. The first such *deviation* is reported in `Replayed.left_out`.
+"""
 
 from collections.abc import Callable, Sequence
 from contextlib import nullcontext
@@ -45,14 +53,21 @@ def replay(
 class _Replay:
     """One replay, on a machine whose run has begun. `notes` receives what the steps pass to `hypothesis.note`."""
 
-    def __init__(self, steps: StepRunner, stepper: TimeStepper, draws: Draws, notes: list[str]) -> None:
-        self._steps, self._machine, self._stepper = steps, steps.machine, stepper
-        self._values, self._notes = StepValues(steps.machine, draws), notes
+    def __init__(self, runner: StepRunner, stepper: TimeStepper, draws: Draws, notes: list[str]) -> None:
+        self._runner = runner
+        self._machine = runner.machine
+        self._stepper = stepper
+        self._values = StepValues(runner.machine, draws)
+        self._notes = notes
 
     def run(self, scenario: Scenario, steps: Sequence[Step | SavedStep]) -> Replayed:
-        """Take the steps, until one fails."""
-        runner, stepper, run = self._steps, self._stepper, self._stepper.run
-        left_out, error, is_valid = [], None, True
+        """Replay the steps until one fails, and close the run. Call this only once."""
+        runner = self._runner
+        stepper = self._stepper
+        run = self._stepper.run
+        deviations: list[str] = []
+        error = None
+        is_valid = True
         try:
             self._check_between_steps()
             for number, step in enumerate(steps, 1):
@@ -60,58 +75,67 @@ class _Replay:
                 if step.rule != CHECK:
                     self._check_between_steps()
                 if step.rule != CHECK or runner.checked_at_ns < run.now_ns:
-                    left_out += self._repeat(step, is_last=number == len(steps))
+                    deviations += self._replay_step(step, is_last=number == len(steps))
             stepper.advance(scenario.duration_ns)
         except EngineAbort as abort:
-            left_out.append(_ABORTED.format(abort))
+            deviations.append(_ABORTED.format(abort))
         except MissingValueError as missing:
-            left_out.append(f"the steps end early: {missing}")
+            deviations.append(f"the steps end early: {missing}")
         except REJECTED:
-            left_out, is_valid = ["`assume` or a strategy rejects the steps"], False
+            deviations = ["`assume` or a strategy rejects the steps"]
+            is_valid = False
         except BaseException as raised_error:
             if runner.running and is_step_error(raised_error):
                 error = StepError(runner.running, raised_error)
             elif is_skip(raised_error) and not is_interrupt(raised_error):  # in a shrink, or outside of pytest
-                left_out, is_valid = ["a step skips the test"], False
+                deviations = ["a step skips the test"]
+                is_valid = False
             else:
                 raise
         finally:
-            self._values.begin(Step(run.now_ns, TEARDOWN))  # it must not get what the failed step has left
+            # `clean_up` may call `teardown`, which must not draw a failed step's leftover values.
+            self._values.begin(Step(run.now_ns, TEARDOWN))
             runner.clean_up(run)
         return Replayed(
             scenario=replace(run.scenario(scenario.name), assertions=()),
             steps=tuple(runner.taken),
-            injected=tuple([mutation for mutation in stepper.of_steps if mutation in run.mutations]),
+            injected=tuple([mutation for mutation in stepper.injected_by_steps if mutation in run.mutations]),
             error=error,
-            left_out=left_out[0] if left_out else "",
+            left_out=deviations[0] if deviations else "",
             is_valid=is_valid,
             functions=tuple([item.function.__name__ for part in runner.parts for item in part]),
             dispatches=run.dispatches,
         )
 
     def _check_between_steps(self) -> None:
-        """Check the invariants at the start and after a pause, as a search does. They may remember what they have seen."""
-        if self._steps.checked_at_ns < self._machine.now_ns:
-            self._repeat(Step(self._machine.now_ns, CHECK))
-            self._steps.taken.pop()  # it has passed, and needs no separate line
+        """Check the invariants at the start and after each pause.
 
-    def _repeat(self, step: Step | SavedStep, *, is_last: bool = False) -> list[str]:
-        """Take one given step; return how it differs from what was given."""
-        runner, machine, values = self._steps, self._machine, self._values
+        A search does the same, and the replay must match it because invariants can keep state.
+        """
+        if self._runner.checked_at_ns < self._machine.now_ns:
+            self._replay_step(Step(self._machine.now_ns, CHECK))
+            self._runner.taken.pop()  # a check that passes is not worth saving as a step
+
+    def _replay_step(self, step: Step | SavedStep, *, is_last: bool = False) -> list[str]:
+        """Run and record one step, and return a message for each deviation."""
+        runner = self._runner
+        machine = self._machine
+        values = self._values
+        # All `@initialize` rules must run before any other rule.
         candidates = runner.initializers or runner.parts.rules
-        chosen = next((item for item in candidates if item.function.__name__ == step.rule), None)
-        if step.rule not in (CHECK, TEARDOWN) and (chosen is None or not is_possible(machine, chosen)):
+        rule = next((item for item in candidates if item.function.__name__ == step.rule), None)
+        if step.rule not in (CHECK, TEARDOWN) and (rule is None or not is_possible(machine, rule)):
             return [
                 f"the step {step.rule} is left out: the property has no such rule now, or its precondition is false"
             ]
         at_ns = machine.now_ns
         values.begin(step)
-        arguments = {} if chosen is None else values.draw_arguments(chosen)
+        arguments = {} if rule is None else values.draw_arguments(rule)
         try:
             runner.running = step.rule
-            if chosen is not None:
-                runner.initializers = [item for item in runner.initializers if item is not chosen]
-                values.add_result(chosen, chosen.function(machine, **arguments))
+            if rule is not None:
+                runner.initializers = [item for item in runner.initializers if item is not rule]
+                values.add_result(rule, rule.function(machine, **arguments))
             if step.rule == TEARDOWN:
                 runner.tear_down()
             else:
@@ -120,10 +144,17 @@ class _Replay:
             taken = values.end(Step(at_ns, step.rule, end_ns=machine.now_ns, notes=tuple(self._notes)))
             runner.taken.append(taken)
             self._notes.clear()
+        # Not in the `finally`: after an exception, `run` needs the name of the function that raised.
         runner.running = ""
-        differences = values.differences
+        return self._describe_deviations(step, taken, is_last=is_last)
+
+    def _describe_deviations(self, step: Step | SavedStep, taken: Step, *, is_last: bool) -> list[str]:
+        """Compare the values that a step has just drawn with those that were saved."""
+        differences = list(self._values.differences)
         if isinstance(step, SavedStep) and taken.saved is not None:
-            more = len(taken.saved.draws) - len(step.draws)
-            if more < 0 or (more and not is_last):  # after a fix, the last step continues past its former failure
-                differences.append(f"it now draws {len(taken.saved.draws)} values, not {len(step.draws)}")
-        return [f"in the step {step.rule}, {item}; let the property write the file again" for item in differences]
+            expected = len(step.draws)
+            actual = len(taken.saved.draws)
+            # Once the bug is fixed, the last step continues past its failure and may draw more.
+            if actual < expected or (actual > expected and not is_last):
+                differences.append(f"it now draws {actual} values, not {expected}")
+        return [f"in the step {step.rule}, {text}; let the property write the file again" for text in differences]

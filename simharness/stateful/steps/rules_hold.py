@@ -1,4 +1,12 @@
-"""`RulesHold`: the assertion of a scenario file that runs saved steps again."""
+"""`RulesHold`, the assertion that lets a scenario file reproduce a failure in a user's rule.
+
+An `assert` in a rule or invariant is Python code, which a scenario file cannot contain. The file
+therefore names the machine class and lists its *steps*: the calls of its rules, with their
+arguments. Checking the assertion replays those steps under the file's faults.
+
+The verdict is Fail if a step raises an exception, and Pass if all steps run as saved. It is
+Inconclusive if the property has changed so that the steps no longer test the original failure.
+"""
 
 import re
 import sys
@@ -26,36 +34,39 @@ from simharness.support.errors import InputError
 from simharness.support.process_state import side_effects_limited
 from simharness.support.safe_repr import describe_exception, responsible_frame, shown
 
-_MUTATION: Final = re.compile(r"(\d{1,20}): (\w+)")
-_LOCAL: Final[dict[str, Callable[[], Any]]] = {}
-"""The machines that no import can find, such as those of a test function, by a reference with `<`."""
+_INJECTED_LINE: Final = re.compile(r"(\d{1,20}): (\w+)")
+_LOCAL_FACTORIES: Final[dict[str, Callable[[], Any]]] = {}
+"""The factories of machines that cannot be imported, such as classes inside a test, by reference."""
 
 
 def reference_to(factory: partial[Any]) -> str:
-    """Return the name under which a scenario finds a machine: a class with the arguments of its constructor."""
+    """Return the name by which a scenario file refers to a machine.
+
+    An importable class without constructor arguments is `module:Class`. Any other factory is
+    registered under a name that only works in this process.
+    """
     cls: Any = factory.func
-    if getattr(sys.modules.get(cls.__module__), cls.__qualname__, None) is cls and not (
-        factory.args or factory.keywords
-    ):
+    is_importable = getattr(sys.modules.get(cls.__module__), cls.__qualname__, None) is cls
+    if is_importable and not factory.args and not factory.keywords:
         return reference_of(factory.func)
     reference = f"{cls.__module__}:<local>.{cls.__name__}"
-    _LOCAL[reference] = factory
+    _LOCAL_FACTORIES[reference] = factory
     return reference
 
 
-def _line_of(mutation: Mutation) -> str:
+def _injected_line(mutation: Mutation) -> str:
     return f"{mutation.at_ns}: {kind_of(mutation)}"
 
 
 def _replay_in(
     scenario: Scenario, factory: Callable[[], Any], steps: Sequence[Step | SavedStep], injected: Iterable[str]
 ) -> Replayed:
-    """Run steps in a scenario that has the mutations which they once injected. They inject those again."""
+    """Replay steps, after removing the mutations that they are about to inject again."""
     mutations = list(scenario.mutations)
     for line in injected:
-        alike = [index for index, item in enumerate(mutations) if _line_of(item) == line]
-        if alike:
-            del mutations[alike[-1]]  # a step comes after the faults of its instant
+        matches = [index for index, item in enumerate(mutations) if _injected_line(item) == line]
+        if matches:
+            del mutations[matches[-1]]  # a step comes after the faults of its instant
     with side_effects_limited():
         return replay(factory, replace(scenario, mutations=tuple(mutations)), steps)
 
@@ -64,7 +75,8 @@ def with_rules_hold(
     scenario: Scenario, factory: partial[Any], steps: Sequence[Step], injected: Sequence[Mutation], error: StepError
 ) -> Scenario:
     """Return the scenario of an example whose step has failed in a search, with `RulesHold` as its only assertion."""
-    with_values = _replay_in(scenario, factory, steps, map(_line_of, injected)).steps
+    # A search records only random choices. The file needs values, which takes a replay.
+    with_values = _replay_in(scenario, factory, steps, map(_injected_line, injected)).steps
     return replace(scenario, assertions=(RulesHold.of(reference_to(factory), with_values, injected, error),))
 
 
@@ -85,18 +97,18 @@ class RulesHold(ReplayingAssertion, frozen=True, kw_only=True, tag="rules_hold")
 
     @classmethod
     def of(cls, machine: str, steps: Sequence[Step], injected: Sequence[Mutation], error: StepError) -> "RulesHold":
-        """Return the assertion of steps that have failed. They come from a replay, which has found their values."""
-        mutations = tuple(map(_line_of, injected))
+        """Build the assertion for a failure. `steps` must come from a replay, so that they have values."""
+        mutations = tuple(map(_injected_line, injected))
         lines = tuple([str(step.saved) for step in steps])
         return cls(machine=machine, steps=lines, injected=mutations or None, error=str(error.signature))
 
     @classmethod
     def parameter_errors(cls, values: Mapping[str, Any], *, complete: bool) -> Iterator[tuple[str, str]]:
-        """Yield the lines that have another form than a property writes."""
+        """Yield the field name and an error message for each line that cannot be parsed."""
         del complete
-        for field, read in (("steps", parse_step), ("injected", _MUTATION.fullmatch)):
+        for field, parse in (("steps", parse_step), ("injected", _INJECTED_LINE.fullmatch)):
             for index, line in enumerate(values.get(field, ())):
-                if read(line) is None:
+                if parse(line) is None:
                     yield f"{field}[{index}]", f"{shown(line)} is damaged; let the property write the file again"
 
     def code_references(self) -> tuple[str, ...]:
@@ -109,16 +121,16 @@ class RulesHold(ReplayingAssertion, frozen=True, kw_only=True, tag="rules_hold")
 
     def injects(self, mutation: Mutation) -> bool:
         """Tell whether a step has injected a mutation of this kind at this time."""
-        return _line_of(mutation) in (self.injected or ())
+        return _injected_line(mutation) in (self.injected or ())
 
     def rewritten(self, scenario: Scenario) -> Scenario:
         """Return the file that the property would write for these steps under these faults. It is unchanged if they pass."""
         result = self.replayed(scenario)
         if result.error is None:
             return scenario
-        claim = self.of(self.machine, result.steps, result.injected, result.error)
-        claims = tuple([claim if other == self else other for other in scenario.assertions])
-        return replace(result.scenario, assertions=claims)
+        updated = self.of(self.machine, result.steps, result.injected, result.error)
+        assertions = tuple([updated if other == self else other for other in scenario.assertions])
+        return replace(result.scenario, assertions=assertions)
 
     def replayed(self, scenario: Scenario) -> Replayed:
         """Run the steps under the faults of a scenario.
@@ -127,12 +139,12 @@ class RulesHold(ReplayingAssertion, frozen=True, kw_only=True, tag="rules_hold")
             InputError: If the machine cannot be loaded.
         """
         steps = [step for line in self.steps if (step := parse_step(line)) is not None]
-        return _replay_in(scenario, self._factory(), steps, self.injected or ())
+        return _replay_in(scenario, self._load_factory(), steps, self.injected or ())
 
-    def _factory(self) -> Callable[[], Any]:
+    def _load_factory(self) -> Callable[[], Any]:
         reference = self.machine
-        if reference in _LOCAL:
-            return _LOCAL[reference]
+        if reference in _LOCAL_FACTORIES:
+            return _LOCAL_FACTORIES[reference]
         if "<" in reference:
             rule = (
                 "only its own test can build this property. Define it at the top level of a module, without arguments"
@@ -146,35 +158,50 @@ class RulesHold(ReplayingAssertion, frozen=True, kw_only=True, tag="rules_hold")
 
 
 class _StepsChecker(Checker):
-    """Repeats the steps when the run is over, in a run of their own: after a fix they may give other commands than the file has."""
+    """Replays the steps once the scenario's run is over.
+
+    The replay is a separate run, because fixed code may send other commands than the file lists.
+    """
 
     def __init__(self, assertion: RulesHold, scenario: Scenario) -> None:
         super().__init__()
-        self._assertion, self._scenario = assertion, scenario
+        self._assertion = assertion
+        self._scenario = scenario
 
     def on_end(self, end_ns: int, *, cut: bool) -> None:
         del cut
         result = self._assertion.replayed(self._scenario)
-        once = ErrorSignature.parse(self._assertion.error) if self._assertion.error else None
-        if result.error is not None:
-            function, error = result.error
-            code = f": {frame.line}" if (frame := responsible_frame(error)) and frame.line else ""
-            self.note = f"{function} raised {describe_exception(error)}{code}"
-            last = result.steps[-1]
-            # `data.draw` often picks from the model, which a fix may change. A saved key then raises a `KeyError` in correct code.
-            if once and once.exception != result.error.signature.exception and last.saved and last.saved.draws:
-                self.note += "; it once failed in another way, and the values that it drew then may no longer fit"
-                self.conclude("Inconclusive")
-            else:
-                self.conclude("Fail", whole_stream(min(end_ns, last.end_ns)))
-            return
-        function = once.function if once else TEARDOWN
-        if not result.left_out and function not in (TEARDOWN, *result.functions):
+        original = ErrorSignature.parse(self._assertion.error) if self._assertion.error else None
+        if result.error is None:
+            self._judge_clean_replay(result, original)
+        else:
+            self._judge_error(result.error, result.steps[-1], original, end_ns)
+
+    def _judge_error(self, raised: StepError, step: Step, original: ErrorSignature | None, end_ns: int) -> None:
+        frame = responsible_frame(raised.error)
+        code = f": {frame.line}" if frame and frame.line else ""
+        self.note = f"{raised.function} raised {describe_exception(raised.error)}{code}"
+
+        is_new_error = original is not None and original.exception != raised.signature.exception
+        if is_new_error and step.saved and step.saved.draws:
+            # `data.draw` often picks from the test's model, which a fix may change. A saved key
+            # can then raise a `KeyError` in correct code.
+            self.note += "; it once failed in another way, and the values that it drew then may no longer fit"
+            self.conclude("Inconclusive")
+        else:
+            self.conclude("Fail", whole_stream(min(end_ns, step.end_ns)))
+
+    def _judge_clean_replay(self, result: Replayed, original: ErrorSignature | None) -> None:
+        if result.left_out:
+            self.note = result.left_out
+            self.conclude("Inconclusive")
+        elif original is not None and original.function not in (TEARDOWN, *result.functions):
             self.note = (
-                f"{function} once failed, but is no longer a rule or an invariant. If it has a new name, edit `error`"
+                f"{original.function} once failed, but is no longer a rule or an invariant. "
+                "If it has a new name, edit `error`"
             )
             self.conclude("Inconclusive")
-            return
-        differs = not set(result.injected).issubset(self._scenario.mutations)
-        self.note = result.left_out or ("the steps no longer give the commands in the file" if differs else "")
-        self.conclude("Inconclusive" if result.left_out else "Pass")
+        else:
+            has_same_commands = set(result.injected).issubset(self._scenario.mutations)
+            self.note = "" if has_same_commands else "the steps no longer give the commands in the file"
+            self.conclude("Pass")

@@ -1,4 +1,9 @@
-"""`StepRunner`: chooses the rules of a machine, checks its invariants, and records the steps of a user's code."""
+"""Choose a machine's rules, check its invariants, and record the calls of the user's code.
+
+Each such call is recorded as a `Step`, with its time and the random *choices* that Hypothesis made
+for it, so that a failure can be replayed and shrunk. Built-in rules need no steps, because
+everything they do ends up in the scenario.
+"""
 
 from collections.abc import Callable, Coroutine, Generator, Sequence
 from contextlib import AbstractContextManager, suppress
@@ -25,27 +30,37 @@ def tracking_checkers() -> AbstractContextManager[object]:
 
 
 class StepRunner:
-    """Runs the rules and invariants of one machine: in a search, in a replay, and in a script that begins with `from_file`.
+    """Runs the rules and invariants of one machine.
+
+    A search calls `draw_rules` and `start_recording`, then `choose_rule` and `check_invariants` for
+    each step, and finally `take_last_steps` and `clean_up`. At most one step is open at a time,
+    from the choice of its rule until the invariants have passed. After an exception, the step stays
+    open and `running` names the function that raised, until `close_step`.
+
+    A replay does not record here, but updates `running`, `taken` and `initializers` itself. A
+    machine from `from_file` goes through `run_by_hand`.
 
     Args:
         machine: A `SimulationMachine`.
         parts: Its rules and invariants, with the built-in ones.
-        own_code: The functions among them that a user wrote, and a user's `teardown`.
+        user_functions: The functions among them that a user wrote, and a user's `teardown`.
     """
 
-    def __init__(self, machine: Any, parts: Rules, own_code: Sequence[Callable[..., Any]]) -> None:
-        self.machine, self.parts, self.own_code = machine, parts, own_code
-        self.initializers = [item for item in parts.initializers if item.function in own_code]
+    def __init__(self, machine: Any, parts: Rules, user_functions: Sequence[Callable[..., Any]]) -> None:
+        self.machine = machine
+        self.parts = parts
+        self.user_functions = user_functions
+        self.initializers = [rule for rule in parts.initializers if rule.function in user_functions]
         """The user's rules with `@initialize` that have not run yet."""
         self.running = ""
-        """The name of the user's function that is running, or that has raised an exception."""
+        """The name of the user's function that is running or has raised. Empty if there is none."""
         self.called: dict[str, None] = {}
         """The names of the user's functions that have run."""
         self.taken: list[Step] = []
-        """The steps of the user's code. Built-in rules need none: the scenario has what they do."""
+        """The completed steps, in order."""
         self.checked_at_ns = -1
         """When the invariants were last checked."""
-        self._rules = parts.rules
+        self._enabled_rules = parts.rules
         self._is_recording = self._is_torn_down = False
         self._open_step: tuple[Step, int] | None = None
         """The running step, and the index of its first choice."""
@@ -53,13 +68,18 @@ class StepRunner:
     # --- a search --------------------------------------------------------------------------------------------------
 
     def draw_rules(self, draws: Draws) -> None:
-        """Draw the rules of one example. Half of the examples lack some of the user's: a queue overflows only without `get`."""
-        every = self.parts.rules
-        own = [item for item in every if item.function in self.own_code]
-        if len(own) > 1:
-            left_out = st.lists(pick(own), min_size=1, max_size=len(own) - 1)
-            self._rules = draws(
-                st.just(every) | left_out.map(lambda gone: [item for item in every if item not in gone])
+        """Draw which rules are enabled in this example.
+
+        Half of the examples disable some of the user's rules (swarm testing). A queue, for example,
+        only overflows if nothing calls `get`.
+        """
+        all_rules = self.parts.rules
+        user_rules = [rule for rule in all_rules if rule.function in self.user_functions]
+        if len(user_rules) > 1:
+            rules_to_disable = st.lists(pick(user_rules), min_size=1, max_size=len(user_rules) - 1)
+            self._enabled_rules = draws(
+                st.just(all_rules)
+                | rules_to_disable.map(lambda disabled: [rule for rule in all_rules if rule not in disabled])
             )
 
     def start_recording(self) -> None:
@@ -72,18 +92,21 @@ class StepRunner:
             chosen = draws.pick(self.initializers)
             self.initializers.remove(chosen)
         else:
-            possible = [item for item in self._rules if is_possible(self.machine, item)]
-            chosen = draws.pick([item for item in possible if item.function.__name__ != "idle"] or possible)
-        first_choice = len(draws.choices) if chosen.function in self.own_code else None
+            possible = [rule for rule in self._enabled_rules if is_possible(self.machine, rule)]
+            # `idle` does nothing, so it is the last resort.
+            useful = [rule for rule in possible if rule.function.__name__ != "idle"]
+            chosen = draws.pick(useful or possible)
+        first_choice = len(draws.choices) if chosen.function in self.user_functions else None
         arguments = {name: draws(strategy) for name, strategy in _hypothesis.strategies_of(chosen).items()}
         if first_choice is not None:
-            self._open(chosen.function.__name__, first_choice)
+            self._begin_step(chosen.function.__name__, first_choice)
         return chosen, arguments
 
-    def _open(self, name: str, first_choice: int | None = None) -> None:
+    def _begin_step(self, name: str, first_choice: int | None = None) -> None:
         first = len(current_draws().choices) if first_choice is None else first_choice
         self._open_step = Step(self.machine.now_ns, name), first
-        self.running, self.called[name] = name, None
+        self.running = name
+        self.called[name] = None
 
     def close_step(self) -> None:
         """Record the step that is running. It includes the invariants after it, because they may draw too."""
@@ -91,14 +114,15 @@ class StepRunner:
             step, first = self._open_step
             choices = current_draws().choices[first:]
             self.taken.append(step._replace(choices=choices, end_ns=self.machine.now_ns))
-        self._open_step, self.running = None, ""
+        self._open_step = None
+        self.running = ""
 
     def take_last_steps(self) -> None:
         """Check the invariants once more, and run a user's `teardown` as a step."""
-        if self.own_code:
+        if self.user_functions:
             self.machine.check_invariants()
-        if type(self.machine).teardown in self.own_code:
-            self._open(TEARDOWN)
+        if type(self.machine).teardown in self.user_functions:
+            self._begin_step(TEARDOWN)
             self._refuse_result(TEARDOWN, self.tear_down())
         if problem := current_results().problem:
             raise ArgumentError(self.machine.name, problem)
@@ -114,7 +138,7 @@ class StepRunner:
             self.running = name
             try:
                 result = step()
-                self.initializers = [item for item in self.initializers if item.function.__name__ != name]
+                self.initializers = [rule for rule in self.initializers if rule.function.__name__ != name]
                 self.machine.check_invariants()
             finally:
                 self.running = ""
@@ -128,21 +152,25 @@ class StepRunner:
         """
         now_ns = self.machine.now_ns
         # After a built-in step that lets no time pass, the hosts are as before.
-        is_news = self._open_step is not None or self.checked_at_ns < now_ns or not self._is_recording
-        for item in self.parts.invariants:
-            name, is_own = item.function.__name__, item.function in self.own_code
-            if (is_own and not is_news) or (self.initializers and not item.check_during_init):
+        may_have_changed = self._open_step is not None or self.checked_at_ns < now_ns or not self._is_recording
+        for invariant in self.parts.invariants:
+            name = invariant.function.__name__
+            is_user_code = invariant.function in self.user_functions
+            if is_user_code and not may_have_changed:
                 continue
-            if is_own and self._is_recording and self._open_step is None:
-                self._open(CHECK)
-            self.running = name if is_own else ""
-            if is_possible(self.machine, item):
+            if self.initializers and not invariant.check_during_init:
+                continue
+            if is_user_code and self._is_recording and self._open_step is None:
+                self._begin_step(CHECK)
+            self.running = name if is_user_code else ""
+            if is_possible(self.machine, invariant):
                 self.called[self.running] = None
-                self._refuse_result(name, item.function(self.machine))
+                self._refuse_result(name, invariant.function(self.machine))
         self.checked_at_ns = self.machine.now_ns
         self.close_step()
 
     def _refuse_result(self, name: str, result: object) -> None:
+        """Raise an error if an invariant or `teardown` returns anything but None."""
         where = f"{self.machine.name}.{name}"
         if isinstance(result, Coroutine | Generator):
             result.close()
@@ -156,7 +184,11 @@ class StepRunner:
         return type(self.machine).teardown(self.machine)
 
     def clean_up(self, run: Simulation) -> None:
-        """Close the hosts. The user's `teardown` frees what the rules hold; after a failure it claims nothing."""
+        """Close the hosts, and call `teardown` if it has not run as a step.
+
+        In that case `teardown` only serves to free resources. The example was cut short, so
+        failures in it are ignored.
+        """
         with suppress(EngineAbort):  # the run has reported it, or an earlier failure comes first
             run.close()
         if not self._is_torn_down:

@@ -1,4 +1,13 @@
-"""`StepValues`: gives the steps of a replay what they draw, and tells how each value can be saved."""
+"""Supply the values that replayed steps draw, and work out how to save each value in a file.
+
+A step is one call of a user's rule. It draws its arguments, and may draw more through `st.data()`.
+Hypothesis builds every value from a sequence of primitive random *choices*. A value is saved in one
+of three forms:
+
+- `Plain`: as source text, which stays valid if the strategy changes.
+- `FromBundle`: as the name of an earlier step's result, such as `keys_0`.
+- `Chosen`: as its choices, if only the strategy can rebuild it.
+"""
 
 import gc
 import re
@@ -21,41 +30,52 @@ from simharness.stateful import _hypothesis
 from simharness.support.plain_values import NotPlainError, decode, encode
 
 _ADDRESS: Final = re.compile(r" at 0x[0-9a-f]+")
-_NO_DATA: Final = (type, ModuleType, FunctionType, FrameType, Enum)
-"""Objects that belong to no machine. Through them, all objects of the process could be reached."""
+_GLOBAL_TYPES: Final = (type, ModuleType, FunctionType, FrameType, Enum)
+"""Where `_parts` stops. Following these objects would reach everything in the process."""
 
 
 class MissingValueError(BaseException):
-    """A saved value cannot be built any more. It is no `Exception`, because it passes through a user's rule."""
+    """A saved value can no longer be built. As a `BaseException`, it escapes a rule's `except Exception`."""
 
 
 class StepValues:
-    """The source of all that the steps of one replay draw.
+    """Supplies and records the values of one replay.
 
-    A `Step` draws from its strategies with its choices, which a shrinker may have changed. A `SavedStep` gets its saved values,
-    and asks a strategy only for those that are not plain.
+    For each step, call `begin`, `draw_arguments`, the rule itself (which may call `draw`),
+    `add_result` and `end`. The fields set in `begin` describe only the current step.
+
+    A `Step` draws from its strategies using its choices, which the shrinker may have changed. A
+    `SavedStep` gets its saved values, and needs strategies only for those that are not `Plain`.
     """
 
     def __init__(self, machine: Any, draws: Draws) -> None:
-        self._machine, self._draws = machine, draws
+        self._machine = machine
+        self._draws = draws
         self._namespace = getattr(sys.modules.get(type(machine).__module__), "__dict__", {})
-        self._counts: Counter[str] = Counter()
+        self._bundle_counts: Counter[str] = Counter()
         """How many values each bundle has had."""
-        self._names: dict[str, str] = {}
-        """The name in this replay of each name in the file. They differ if a step now returns more or fewer values."""
+        self._current_names: dict[str, str] = {}
+        """Maps the saved names of bundle values to their names in this replay.
+
+        The names differ if a step now returns more or fewer values.
+        """
         self._is_drawing = False
         self.begin(Step(0, ""))
 
     def begin(self, step: Step | SavedStep) -> None:
-        """Begin the next step."""
-        self._given = step if isinstance(step, SavedStep) else None
+        """Reset the per-step state, and queue the step's choices for the next draws."""
+        self._saved_step = step if isinstance(step, SavedStep) else None
         self._arguments: list[tuple[str, Value]] = []
         self._targets: list[Target] = []
         self._drawn: list[Value] = []
         self._other_choices: list[Any] = []
-        self._first = self._last = len(self._draws.choices)
-        """The index of the step's first choice, and the index after the choices of its latest value."""
-        self._used: list[tuple[int, str]] = []
+        """The choices that the step has made between its values, without going through this class."""
+        self._step_start = len(self._draws.choices)
+        """The index of the step's first choice."""
+        self._value_end = self._step_start
+        """The index just after the choices of the most recent value."""
+        self._bundle_choices: list[tuple[int, str]] = []
+        """For each value from a bundle: the index of its choice within the step, and its name."""
         self.differences: list[str] = []
         """How the values of the step differ from the saved ones."""
         self._draws.aim(step.choices if isinstance(step, Step) else step.other_choices)
@@ -66,13 +86,14 @@ class StepValues:
         Raises:
             MissingValueError: If a saved value cannot be built.
         """
-        given, arguments = dict(self._given.arguments if self._given else ()), {}
+        saved_arguments = dict(self._saved_step.arguments if self._saved_step else ())
+        arguments = {}
         strategies = _hypothesis.strategies_of(rule)
-        if self._given and sorted(given) != sorted(strategies):
+        if self._saved_step and sorted(saved_arguments) != sorted(strategies):
             self.differences.append(f"its arguments are now ({', '.join(strategies)})")
         for name, strategy in strategies.items():
-            value, saved = self._take(strategy, given.get(name))
-            arguments[name] = _Data(self) if saved == DATA else value
+            value, saved = self._supply_value(strategy, saved_arguments.get(name))
+            arguments[name] = _ReplayData(self) if saved == DATA else value
             self._arguments.append((name, saved))
         return arguments
 
@@ -82,26 +103,30 @@ class StepValues:
         Raises:
             MissingValueError: If a saved value cannot be built.
         """
-        if self._is_drawing:  # it is a part of another value
+        if self._is_drawing:  # a nested draw is saved as part of the outer value
             return self._draws(strategy)
-        given = self._given.draws[len(self._drawn) :] if self._given else ()
-        value, saved = self._take(strategy, given[0] if given else None)
+        remaining = self._saved_step.draws[len(self._drawn) :] if self._saved_step else ()
+        value, saved = self._supply_value(strategy, remaining[0] if remaining else None)
         self._drawn.append(saved)
-        note(f"Draw {len(self._drawn)}{'' if label is None else f' ({label})'}: {saved.text}")
+        suffix = "" if label is None else f" ({label})"
+        note(f"Draw {len(self._drawn)}{suffix}: {saved.text}")
         return value
 
     def add_result(self, rule: Any, result: object) -> None:
         """Add the result of the step to the bundles that its rule targets."""
-        several = _hypothesis.multiple_values(result)
+        multiple = _hypothesis.multiple_values(result)
+        values = [result] if multiple is None else multiple
         for bundle in rule.targets:
             names = []
-            for value in [result] if several is None else several:
-                names.append(f"{bundle}_{self._counts[bundle]}")
-                self._counts[bundle] += 1
-                _hypothesis.add_to_bundle(self._machine, bundle, names[-1], value)
-            self._targets.append(names[0] if several is None else tuple(names))
-            saved = [name for name in (self._given.made if self._given else ()) if _bundle_of(name) == bundle]
-            self._names.update(zip(saved, names, strict=False))
+            for value in values:
+                name = f"{bundle}_{self._bundle_counts[bundle]}"
+                self._bundle_counts[bundle] += 1
+                _hypothesis.add_to_bundle(self._machine, bundle, name, value)
+                names.append(name)
+            self._targets.append(names[0] if multiple is None else tuple(names))
+            if self._saved_step:
+                saved_names = [name for name in self._saved_step.made if _bundle_of(name) == bundle]
+                self._current_names.update(zip(saved_names, names, strict=False))
 
     def end(self, step: Step) -> Step:
         """Return a step with all that it has drawn since `begin`."""
@@ -112,57 +137,63 @@ class StepValues:
             arguments=tuple(self._arguments),
             targets=tuple(self._targets),
             draws=tuple(self._drawn),
-            other_choices=(*self._other_choices, *choices[self._last :]),
+            other_choices=(*self._other_choices, *choices[self._value_end :]),
         )
-        return step._replace(choices=choices[self._first :], used=tuple(self._used), saved=saved)
+        return step._replace(choices=choices[self._step_start :], used=tuple(self._bundle_choices), saved=saved)
 
-    def _take(self, strategy: st.SearchStrategy[Any], given: Value | None) -> tuple[Any, Value]:
-        """Return one value, and how it is saved."""
-        self._other_choices += self._draws.choices[self._last :]
-        if self._given:
-            self._draws.aim(given.choices if isinstance(given, Chosen) else ())
+    def _supply_value(self, strategy: st.SearchStrategy[Any], expected: Value | None) -> tuple[Any, Value]:
+        """Return a value and its saved form. `expected` is what the file has for this draw, if anything."""
+        self._other_choices += self._draws.choices[self._value_end :]
+        if self._saved_step:
+            self._draws.aim(expected.choices if isinstance(expected, Chosen) else ())
         self._is_drawing = True
         try:
-            if isinstance(given, Plain):
-                return self._decode(given), given
-            if isinstance(given, FromBundle):
-                return self._take_from_bundle(strategy, given)
-            value, saved = self._draw(strategy)
-            if given is not None and not _is_same(given, saved):
-                self.differences.append(f"{given.text} is now {saved.text}")
+            if isinstance(expected, Plain):
+                return self._decode(expected), expected
+            if isinstance(expected, FromBundle):
+                return self._supply_from_bundle(strategy, expected)
+            value, saved = self._draw_and_classify(strategy)
+            if expected is not None and not _is_same(expected, saved):
+                self.differences.append(f"{expected.text} is now {saved.text}")
             return value, saved
         finally:
-            self._is_drawing, self._last = False, len(self._draws.choices)
-            if self._given:
-                self._draws.aim(self._given.other_choices[len(self._other_choices) :])
+            self._is_drawing = False
+            self._value_end = len(self._draws.choices)
+            if self._saved_step:
+                # Switch back from this value's choices to the step's remaining ones.
+                self._draws.aim(self._saved_step.other_choices[len(self._other_choices) :])
 
-    def _decode(self, given: Plain) -> Any:
+    def _decode(self, expected: Plain) -> Any:
         try:
-            return decode(given.text, self._namespace, only_data=True)
+            return decode(expected.text, self._namespace, only_data=True)
         except NotPlainError as error:
             raise MissingValueError(str(error)) from None
 
-    def _take_from_bundle(self, strategy: st.SearchStrategy[Any], given: FromBundle) -> tuple[Any, Value]:
+    def _supply_from_bundle(self, strategy: st.SearchStrategy[Any], expected: FromBundle) -> tuple[Any, Value]:
         # The strategy draws it, so that its `filter` and `consumes` apply.
-        name = self._names.get(given.text, "")
-        with _hypothesis.bundle_narrowed(self._machine, _bundle_of(name), name) as is_there:
-            taken = self._draw(strategy) if is_there else None
-        if taken is None or taken[1] != FromBundle(name):
-            raise MissingValueError(f"{given.text} is not in the bundle that it draws from")
-        return taken
+        name = self._current_names.get(expected.text, "")
+        with _hypothesis.bundle_narrowed(self._machine, _bundle_of(name), name) as is_in_bundle:
+            if is_in_bundle:
+                value, saved = self._draw_and_classify(strategy)
+                if saved == FromBundle(name):
+                    return value, saved
+        raise MissingValueError(f"{expected.text} is not in the bundle that it draws from")
 
-    def _draw(self, strategy: st.SearchStrategy[Any]) -> tuple[Any, Value]:
+    def _draw_and_classify(self, strategy: st.SearchStrategy[Any]) -> tuple[Any, Value]:
+        """Draw a value from its strategy, and choose the form in which to save it."""
         with _hypothesis.bundles_read(self._machine) as bundles:
             value, choices = self._draws.with_choices(strategy)
         name, value = _hypothesis.resolve_reference(self._machine, value)
         if name:
             if choices:
-                self._used.append((len(self._draws.choices) - 1 - self._first, name))
+                self._bundle_choices.append((len(self._draws.choices) - 1 - self._step_start, name))
             return value, FromBundle(name)
         if isinstance(value, st.DataObject):
             return value, DATA
-        if bundles:  # it is built from the results of earlier steps, which a fix may change
-            return value, Chosen(_describe(value), choices, f"{siphash(_describe(bundles).encode()) & 0xFFFFFFFF:08x}")
+        if bundles:
+            # The value is built from the results of earlier steps, which a fix may change.
+            bundles_hash = siphash(_describe(bundles).encode()) & 0xFFFFFFFF
+            return value, Chosen(_describe(value), choices, f"{bundles_hash:08x}")
         with suppress(NotPlainError):
             text = encode(value, self._namespace)
             if not _needs_identity(value, decode(text, self._namespace, only_data=True), self._machine):
@@ -170,7 +201,7 @@ class StepValues:
         return value, Chosen(_describe(value), choices)
 
 
-class _Data(st.DataObject):
+class _ReplayData(st.DataObject):
     """Stands in for the value of `st.data()`. A rule may keep it, and draw from it in later steps."""
 
     def __init__(self, values: StepValues) -> None:
@@ -186,11 +217,11 @@ def _bundle_of(name: str) -> str:
     return name.rpartition("_")[0]
 
 
-def _is_same(given: Chosen, now: Value) -> bool:
+def _is_same(expected: Chosen, actual: Value) -> bool:
     """Tell whether the same choices have drawn the same value. It may look different if the bundles hold other values now."""
-    if given.bundles and isinstance(now, Chosen) and now.bundles != given.bundles:
-        return now.choices == given.choices
-    return now.text == given.text
+    if expected.bundles and isinstance(actual, Chosen) and actual.bundles != expected.bundles:
+        return actual.choices == expected.choices
+    return actual.text == expected.text
 
 
 def _describe(value: object) -> str:
@@ -199,9 +230,10 @@ def _describe(value: object) -> str:
 
 
 def _needs_identity(value: object, copy: object, machine: object) -> bool:
-    """Tell whether a copy cannot stand for a value, because the machine holds a mutable part of it.
+    """Return whether the machine shares a mutable part of `value`, so that a copy would not do.
 
-    A rule may draw an account of its model, and change it. A copy would leave the model as it was.
+    For example, a rule may draw an account from its model and modify it. Modifying a copy would
+    leave the model unchanged.
     """
     with suppress(TypeError):
         if hash(value) == hash(copy):  # by convention, what is hashed by its value is immutable
@@ -212,11 +244,14 @@ def _needs_identity(value: object, copy: object, machine: object) -> bool:
 
 def _parts(values: Iterable[object]) -> Iterator[object]:
     """Yield some values and all data that they refer to."""
-    seen, left = dict[int, object](), list(values)
-    while left:
-        part = left.pop()
-        is_tool = str(type(part).__module__).startswith(("simharness.stateful.", "simharness.search.", "hypothesis."))
-        if not (id(part) in seen or is_tool or part is None or isinstance(part, _NO_DATA)):
+    seen = dict[int, object]()
+    pending = list(values)
+    while pending:
+        part = pending.pop()
+        is_framework = str(type(part).__module__).startswith(
+            ("simharness.stateful.", "simharness.search.", "hypothesis.")
+        )
+        if not (id(part) in seen or is_framework or part is None or isinstance(part, _GLOBAL_TYPES)):
             seen[id(part)] = part
-            left += gc.get_referents(part)
+            pending += gc.get_referents(part)
             yield part
