@@ -1,6 +1,11 @@
-"""Finds the smallest set of faults with which a scenario still fails, and the time from which on the failure was certain.
+"""Explain a failure by experiment, for `simharness explain` and the HTML report.
 
-Both are measured with other runs: with fewer faults and other seeds, and with new random numbers from some time on.
+`explain` answers two questions by running variants of the failing scenario:
+
+1. Which causes are needed? A *cause* is an injected fault or a permanent *impairment* of the
+   network, such as packet loss. Causes are removed as long as some seed still fails.
+2. When did the failure become certain? The run is repeated up to some time, and continued from
+   there with fresh random numbers. If all continuations fail, it was certain by then.
 """
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
@@ -27,23 +32,23 @@ _IMPAIRMENTS: Final = (
 _CAPACITIES: Final = ("bandwidth_bps", "ingress_capacity_bps", "egress_capacity_bps_per_link")
 _ENOUGH_BPS: Final = 1_000_000
 """A lower capacity of a link or relay counts as a fault."""
-_TIMES: Final = 6
-"""The number of evenly spaced times at which random numbers change."""
-_HALVINGS: Final = 4
-"""How often the time from which on the failure is certain is narrowed down by half."""
+_SAMPLE_TIMES: Final = 6
+"""Certainty is first measured at this many evenly spaced times before the failure."""
+_BISECTIONS: Final = 4
+"""The number of bisection steps that then refine the result."""
 REDRAWN_RUNS: Final = 8
 """The number of runs with new random numbers from one time on."""
 SEEDS: Final = 16
 """The number of seeds for each set of faults."""
 _FEW_SEEDS: Final = (1, 4)
-"""The numbers of seeds with which most faults are removed, before all are tried."""
+"""Cheap rounds with this many seeds remove most causes, before a last round uses all seeds."""
 
 Cause = Mutation | Triggered | str
 """A fault of the scenario, or the name of an impairment."""
 
 
 class Needed(NamedTuple):
-    """A fault without which the rest of a smallest failing set does not fail."""
+    """A member of a minimal set of causes: the rest of the set does not fail without it."""
 
     cause: Cause
     instead: Sequence[Cause]
@@ -67,7 +72,7 @@ class Explanation(NamedTuple):
 
     @property
     def certain_ns(self) -> int | None:
-        """The earliest time from which on every run fails; None if only the failure itself makes it certain."""
+        """The earliest measured time after which all continuations fail, or None if there is none."""
         certain = None
         for at_ns, failing in reversed(self.over_time):
             if failing < REDRAWN_RUNS:
@@ -77,38 +82,45 @@ class Explanation(NamedTuple):
 
 
 class _Subsets:
-    """Runs of a failing scenario with some of its faults, under several seeds."""
+    """Runs a scenario with subsets of its causes, and caches the result for each subset and seed.
+
+    Once `max_runs` is spent, `can_fail` always returns False. `count` ignores that budget.
+    """
 
     def __init__(self, scenario: Scenario, max_runs: int, fails: Callable[[Scenario], bool]) -> None:
-        self._scenario, self._fails, self._runs_left = scenario, fails, max_runs
+        self._scenario = scenario
+        self._fails = fails
+        self._runs_left = max_runs
         self._seeds = [(scenario.seed + number) % 2**64 for number in range(SEEDS)]
-        self._known: dict[tuple[frozenset[Cause], int], bool] = {}
+        self._results: dict[tuple[frozenset[Cause], int], bool] = {}
 
     @property
     def is_spent(self) -> bool:
         """Whether all runs are used."""
         return self._runs_left <= 0
 
-    def _fail(self, causes: frozenset[Cause], seed: int) -> bool:
-        if (causes, seed) not in self._known:
+    def _fails_with_seed(self, causes: frozenset[Cause], seed: int) -> bool:
+        if (causes, seed) not in self._results:
             self._runs_left -= 1
-            self._known[causes, seed] = self._fails(replace(with_only(self._scenario, causes), seed=seed))
-        return self._known[causes, seed]
+            self._results[causes, seed] = self._fails(replace(with_only(self._scenario, causes), seed=seed))
+        return self._results[causes, seed]
 
     def count(self, causes: Iterable[Cause]) -> int:
         """Return how many seeds fail with these faults alone."""
         kept = frozenset(causes)
-        return sum(self._fail(kept, seed) for seed in self._seeds)
+        return sum(self._fails_with_seed(kept, seed) for seed in self._seeds)
 
     def can_fail(self, causes: Iterable[Cause], max_seeds: int) -> bool:
         """Tell whether one of the first `max_seeds` seeds fails with these faults alone. The next call tries that seed first."""
+        if self.is_spent:
+            return False
         kept = frozenset(causes)
-        tried = () if self.is_spent else self._seeds[:max_seeds]
-        failing = next((seed for seed in tried if self._fail(kept, seed)), None)
-        if failing is not None:
-            self._seeds.remove(failing)
-            self._seeds.insert(0, failing)
-        return failing is not None
+        for seed in self._seeds[:max_seeds]:
+            if self._fails_with_seed(kept, seed):
+                self._seeds.remove(seed)
+                self._seeds.insert(0, seed)
+                return True
+        return False
 
     def smallest(self, causes: tuple[Cause, ...]) -> tuple[Cause, ...]:
         """Remove faults as long as a seed still fails."""
@@ -135,44 +147,57 @@ def explain(
         InputError: If nothing fails.
     """
     shrinker = Shrinker(scenario, kinds)
-    failing, failure = (
-        replace(shrinker.best.scenario, early_terminate_on_all_assertions_resolved=True),
-        shrinker.failure,
-    )
+    failing = replace(shrinker.best.scenario, early_terminate_on_all_assertions_resolved=True)
+    failure = shrinker.failure
+    # Correct code would fail too without a fault that an assertion presumes.
     presumed = {entry for entry in faults_of(failing) if is_presumed(entry, failing)}
 
     def fails(candidate: Scenario) -> bool:
         progress(f"a run with {len(faults_of(candidate))} of {len(faults_of(failing))} mutations")
-        return presumed.issubset(faults_of(candidate)) and _is_same(first_failure(candidate, kinds), failure.signature)
+        return presumed.issubset(faults_of(candidate)) and _has_signature(
+            first_failure(candidate, kinds), failure.signature
+        )
 
-    def count_from(at_ns: int) -> int:
-        """Return how many runs fail if all random numbers are new from a time on."""
+    def count_failures_from(at_ns: int) -> int:
+        """Return how many runs fail if they continue from `at_ns` with fresh random numbers."""
         progress(f"checking whether the failure is certain at {at_ns // NS_PER_MS} ms")
         return sum(_fails_redrawn(failing, kinds, failure.signature, at_ns, draw) for draw in range(REDRAWN_RUNS))
 
-    subsets, causes = _Subsets(failing, max_runs, fails), tuple(causes_of(failing))
+    subsets = _Subsets(failing, max_runs, fails)
+    causes = tuple(causes_of(failing))
     smallest = subsets.smallest(causes)
     is_complete = not subsets.is_spent
     others = [cause for cause in causes if cause not in smallest]
-    seeds = max(1, SEEDS // max(1, len(others)))  # all others together take about as many runs as one of them would
+    # Split the seeds among the possible substitutes, to limit the number of runs.
+    max_seeds = max(1, SEEDS // max(1, len(others)))
     needed = []
     for cause in smallest:
         rest = [other for other in smallest if other != cause]
-        needed.append(Needed(cause, [other for other in others if subsets.can_fail((*rest, other), seeds)]))
-    # Such an assertion judges a separate run, which new random numbers do not reach.
-    parts = range(0 if isinstance(failure.assertion, ReplayingAssertion) else _TIMES)
-    over_time = {at_ns: count_from(at_ns) for at_ns in (failure.at_ns * part // _TIMES for part in parts)}
-    for _ in range(_HALVINGS):
-        uncertain_ns = max((at_ns for at_ns, fails in over_time.items() if fails < REDRAWN_RUNS), default=None)
+        substitutes = [other for other in others if subsets.can_fail((*rest, other), max_seeds)]
+        needed.append(Needed(cause, substitutes))
+    over_time = _measure_certainty(failure, count_failures_from)
+    return Explanation(failure, needed, others, is_complete, subsets.count(smallest), over_time)
+
+
+def _measure_certainty(failure: Reproduction, count_failures_from: Callable[[int], int]) -> list[tuple[int, int]]:
+    """Compute `Explanation.over_time`, with extra samples where the failure becomes certain."""
+    if isinstance(failure.assertion, ReplayingAssertion):
+        # This assertion judges a separate run, which the fresh random numbers would not reach.
+        return []
+    times = [failure.at_ns * index // _SAMPLE_TIMES for index in range(_SAMPLE_TIMES)]
+    failures = {at_ns: count_failures_from(at_ns) for at_ns in times}
+    for _ in range(_BISECTIONS):
+        uncertain_ns = max((at_ns for at_ns, count in failures.items() if count < REDRAWN_RUNS), default=None)
         if uncertain_ns is None:
             break
-        next_ns = min((at_ns for at_ns in over_time if at_ns > uncertain_ns), default=failure.at_ns)
-        middle_ns = (uncertain_ns + next_ns) // 2
-        over_time[middle_ns] = count_from(middle_ns)
-    return Explanation(failure, needed, others, is_complete, subsets.count(smallest), sorted(over_time.items()))
+        certain_ns = min((at_ns for at_ns in failures if at_ns > uncertain_ns), default=failure.at_ns)
+        middle_ns = (uncertain_ns + certain_ns) // 2
+        failures[middle_ns] = count_failures_from(middle_ns)
+    return sorted(failures.items())
 
 
 def _fails_redrawn(scenario: Scenario, kinds: KindRegistry, signature: FailureSignature, at_ns: int, draw: int) -> bool:
+    """Return whether the failure recurs if the run switches to random sequence `draw` at `at_ns`."""
     root = RedrawnRoot(scenario.seed)
 
     def drive(engine: Engine) -> Termination:
@@ -180,10 +205,10 @@ def _fails_redrawn(scenario: Scenario, kinds: KindRegistry, signature: FailureSi
         root.redraw(draw)
         return engine.run()
 
-    return _is_same(first_failure(scenario, kinds, root=root, drive=drive), signature)
+    return _has_signature(first_failure(scenario, kinds, root=root, drive=drive), signature)
 
 
-def _is_same(failure: Reproduction | None, signature: FailureSignature) -> bool:
+def _has_signature(failure: Reproduction | None, signature: FailureSignature) -> bool:
     return failure is not None and failure.signature == signature
 
 
@@ -214,7 +239,10 @@ def _without_impairment(scenario: Scenario, name: str) -> Scenario:
 
     def without(item: Any) -> Any:
         value = getattr(item, name, None)
-        return item if value is None else replace(item, **{name: max(value, _ENOUGH_BPS) if name in _CAPACITIES else 0})
+        if value is None:
+            return item
+        healthy_value = max(value, _ENOUGH_BPS) if name in _CAPACITIES else 0
+        return replace(item, **{name: healthy_value})
 
     return replace(
         scenario,

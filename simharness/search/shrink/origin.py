@@ -1,7 +1,12 @@
-"""The origin of a scenario says which other scenarios could stand in its place (ruling K11).
+"""An `Origin` tells the shrinker where a scenario came from, and hence how it may be changed.
 
-Correct code passes every scenario that its property draws. It may fail any other: with fewer peers, a faster link or a shorter
-run. So shrinking changes only what the origin is known to allow.
+Correct code must pass every scenario that its test can draw, but it may well fail others, such as a
+scenario with fewer peers or a shorter run. To avoid turning a real bug into a false alarm, the
+shrinker only makes the changes that the origin allows.
+
+The *base* is the scenario that the test's strategy drew, before faults were added. A *step* is a
+recorded call of a user's rule. Steps inject the scenario's commands, so a changed candidate must be
+*completed*, by replaying its steps, before it can run.
 """
 
 from collections.abc import Callable, Iterator
@@ -16,7 +21,7 @@ from simharness.simulator.scenario.scenario import Scenario
 from simharness.support.errors import RefusedError
 
 Choices = tuple[Any, ...]
-"""The random choices from which a strategy builds a scenario. Numbers nearer to 0 give simpler ones."""
+"""The primitive random values from which Hypothesis builds a value. Those nearer to 0 are simpler."""
 
 
 class Provenance(Struct, frozen=True, kw_only=True):
@@ -25,15 +30,18 @@ class Provenance(Struct, frozen=True, kw_only=True):
     choices: str
     """The encoded choices of the base scenario."""
     base: str = ""
+    """The fingerprint of the base."""
     scripted: str = ""
+    """The fingerprint of the faults that the base itself contains."""
     assertions: tuple[str, ...] = ()
-    """The fingerprints of the base, of the base's faults, and of each declared assertion."""
+    """The fingerprint of each declared assertion."""
     fault_kinds: tuple[str, ...] = ()
     fault_peers: tuple[str, ...] = ()
     """The faults that the built-in rules could inject, and where."""
     durations: tuple[int | None, ...] = ()
     """`duration_ns` of the base, then `max_duration_ms` and `quiet_ms` of the property."""
     quiet_from_ns: int | None = None
+    """The start of the final phase without faults, if there was one."""
 
 
 def fingerprint(value: object) -> str:
@@ -42,13 +50,18 @@ def fingerprint(value: object) -> str:
 
 
 class Origin:
-    """A scenario file, which allows only what its `[shrink]` table says. Properties have subclasses that can draw again."""
+    """The origin of a plain scenario file, and the base class of all other origins.
+
+    A file cannot be drawn again, so most methods here offer no candidates, and only the file's
+    `[shrink]` table says what may change. `DrawnOrigin` and its subclasses override them for tests.
+    """
 
     choices: Choices = ()
+    """The choices that drew the base. Empty if the base cannot be redrawn."""
     steps: tuple[Any, ...] = ()
     """The calls of a user's rules. They give the commands of the scenario."""
     dispatches: int = 0
-    """The work that it took to run them."""
+    """The engine dispatches that replaying the steps took. They count against the shrinker's budget."""
 
     @property
     def rule_steps(self) -> int:
@@ -60,12 +73,13 @@ class Origin:
         return scenario
 
     def redrawn(self, scenario: Scenario, choices: Choices) -> Iterator["Candidate"]:
-        """Yield what other choices make of a scenario."""
+        """Draw the base from other choices, and yield the scenario carried over to that base."""
         del scenario, choices
         return iter(())
 
     def completed(self, scenario: Scenario) -> Iterator["Candidate"]:
-        """Yield a changed scenario with the commands that the steps give in it; nothing if they cannot run there."""
+        """Replay the steps in a changed scenario and yield the result, or nothing if they cannot run."""
+        # A file keeps its steps, if it has any, inside a replaying assertion.
         match [claim for claim in scenario.assertions if not counts_program_failures(claim)]:
             case [ReplayingAssertion() as claim]:
                 try:
@@ -75,17 +89,17 @@ class Origin:
         yield Candidate(scenario, self)
 
     def with_fewer_steps(self, scenario: Scenario) -> Iterator["Candidate"]:
-        """Yield the scenario without some steps. It is not completed yet."""
+        """Yield candidates with some steps removed. The caller must complete them."""
         del scenario
         return iter(())
 
     def with_earlier_steps(self, scenario: Scenario) -> Iterator["Candidate"]:
-        """Yield the scenario with steps that do not wait after the one before. It is not completed yet."""
+        """Yield candidates with shorter pauses between steps. The caller must complete them."""
         del scenario
         return iter(())
 
     def shrink_values(self, scenario: Scenario, accept: Callable[["Candidate"], bool]) -> None:
-        """Offer completed candidates with simpler drawn values. Each is simpler than the last one that was accepted."""
+        """Pass completed candidates with simpler drawn values to `accept`, which returns whether it kept them."""
 
     def milder(self, scenario: Scenario) -> Iterator[Scenario]:
         """Yield the scenario with one fault that is shorter, weaker or earlier, or that hits fewer links or peers."""

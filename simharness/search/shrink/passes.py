@@ -1,4 +1,14 @@
-"""The changes that a scenario file allows: each pass yields candidates, most ambitious first (ruling K9)."""
+"""The shrinker's passes: functions that propose simpler versions of a scenario.
+
+Nothing here runs a scenario. Most passes yield several candidates, the most ambitious first, and
+`Shrinker` keeps the first that still fails.
+
+A scenario's *mutations* are either timed, or `Triggered` by the nth occurrence of an event.
+`faults_of` lists the timed ones first, and all indices here refer to that list. An *end* is a
+mutation that repairs a fault, as a heal ends a partition. A fault and its ends are removed
+together, because removing only the end would make the scenario harsher. In a service test, a
+trigger can also be the nth *visit* of a *site*, such as a certain request between two services.
+"""
 
 from collections.abc import Callable, Container, Iterable, Iterator, Mapping, Sequence
 from typing import Any, Final, TypeVar
@@ -13,6 +23,8 @@ from simharness.simulator.rng.streams import Stream
 from simharness.simulator.scenario.assertions import Assertion, ReplayingAssertion
 from simharness.simulator.scenario.fault_ends import target_of
 from simharness.simulator.scenario.mutations import (
+    OTHERS,
+    RECORDER,
     Mutation,
     ProcessSignal,
     Stall,
@@ -29,45 +41,59 @@ _Entry = TypeVar("_Entry", bound=Struct)
 FaultIndices = tuple[int, ...]
 """The index of a fault in `faults_of`, then those of the mutations that end it."""
 
-_MAX_ALIKE: Final = 4
-"""The maximum number of faults of one kind that are tried together."""
+_MAX_OF_ONE_KIND: Final = 4
+"""How many faults `random_part` keeps at most when it keeps a single kind."""
 
 
 # --- faults and their ends -----------------------------------------------------------------------------------------
 
 
 def faults_with_ends(scenario: Scenario) -> tuple[FaultIndices, ...]:
-    """Return each fault with its ends. A mutation that could end a fault but ends none counts as a fault."""
-    injected = faults_of(scenario)
-    starts = [index for index, entry in enumerate(injected) if not mutation_of(entry).is_end(scenario)]
-    faults = [(index, *_ends_of(index, injected, scenario)) for index in starts]
+    """Group each fault with its ends. An end that belongs to no fault forms a group of its own."""
+    mutations = faults_of(scenario)
+    starts = [index for index, entry in enumerate(mutations) if not mutation_of(entry).is_end(scenario)]
+    faults = [(index, *_ends_of(index, mutations, scenario)) for index in starts]
     used = {index for fault in faults for index in fault}
-    return tuple(sorted([*faults, *[(index,) for index in range(len(injected)) if index not in used]]))
+    stray_ends = [(index,) for index in range(len(mutations)) if index not in used]
+    return tuple(sorted([*faults, *stray_ends]))
 
 
-def _ends_of(start: int, injected: Sequence[Mutation | Triggered], scenario: Scenario) -> Iterator[int]:
-    """Yield the first mutation that is sure to end a fault. If there is none, yield all that may end it."""
-    fault = mutation_of(injected[start])
-    clock, start_ns = _timing(injected[start])
+def _ends_of(start: int, mutations: Sequence[Mutation | Triggered], scenario: Scenario) -> Iterator[int]:
+    """Yield the indices of the mutations that end the fault at index `start`.
+
+    For each repair that the fault needs, this is the earliest mutation that certainly provides it,
+    or else all the mutations that might.
+    """
+    fault = mutation_of(mutations[start])
+    fault_trigger, start_ns = _timing(mutations[start])
     for end in fault.end(0, scenario):
-        possible, sure = list[int](), list[tuple[int, int]]()
-        for index, entry in enumerate(injected):
+        possible = []
+        certain_times: dict[int, int] = {}
+        for index, entry in enumerate(mutations):
             mutation = mutation_of(entry)
             if index == start or type(mutation) is not type(end):
                 continue
-            own_clock, at_ns = _timing(entry)
-            if own_clock != clock:  # the order is unknown, and so is the peer of a fault that follows an event
-                targets = f"{target_of(mutation)} {target_of(end)}"
-                possible += [index] if target_of(mutation) == target_of(end) or "@" in targets else []
-            elif target_of(mutation) == target_of(end) and (at_ns, index) > (start_ns, start):
+            trigger, at_ns = _timing(entry)
+            has_same_target = target_of(mutation) == target_of(end)
+            if trigger != fault_trigger:
+                # Their order is unknown, and a placeholder such as `@recorder` could be any peer.
+                has_placeholder = "@" in f"{target_of(mutation)} {target_of(end)}"
+                if has_same_target or has_placeholder:
+                    possible.append(index)
+            elif has_same_target and (at_ns, index) > (start_ns, start):
                 possible.append(index)
-                # A process may still run after a signal. Then the restart has no effect, and a later one ends the fault.
-                sure += [(at_ns, index)] if mutation.is_end(scenario) and type(fault) is not ProcessSignal else []
-        yield from [min(sure)[1]] if sure else possible
+                # A process may still be running after a signal. The restart then has no effect,
+                # and a later restart ends the fault.
+                if mutation.is_end(scenario) and type(fault) is not ProcessSignal:
+                    certain_times[index] = at_ns
+        if certain_times:
+            yield min(certain_times, key=certain_times.__getitem__)
+        else:
+            yield from possible
 
 
 def _timing(entry: Mutation | Triggered) -> tuple[object, int]:
-    """Return what a mutation is timed from, an event or the start of the run, and how much later it comes."""
+    """Return a mutation's trigger (None for the start of the run) and its delay after that trigger."""
     if isinstance(entry, Triggered):
         return replace(entry.after, delay_ns=0), entry.after.delay_ns
     return None, entry.at_ns
@@ -75,44 +101,51 @@ def _timing(entry: Mutation | Triggered) -> tuple[object, int]:
 
 def is_presumed(entry: Mutation | Triggered, scenario: Scenario) -> bool:
     """Tell whether an assertion takes a mutation for granted, so that correct code would fail without it."""
-    if any(
-        isinstance(claim, ReplayingAssertion) and claim.injects(mutation_of(entry)) for claim in scenario.assertions
-    ):
-        return True
-    peers = [peer for claim in scenario.assertions if (peer := claim.presumed_peer()) is not None]
-    return bool(peers) and (getattr(mutation_of(entry), "peer", None) or "@") in (*peers, "@recorder", "@others")
+    mutation = mutation_of(entry)
+    target = getattr(mutation, "peer", None)
+    for assertion in scenario.assertions:
+        if isinstance(assertion, ReplayingAssertion) and assertion.injects(mutation):
+            return True
+        presumed_peer = assertion.presumed_peer()
+        # A placeholder may turn out to be the presumed peer.
+        if presumed_peer is not None and target in (presumed_peer, RECORDER, OTHERS):
+            return True
+    return False
 
 
 def removable(scenario: Scenario) -> tuple[FaultIndices, ...]:
-    """Return the faults that the limits of a scenario allow to remove."""
-    injected, kinds = faults_of(scenario), scenario.shrink.faults
-    return tuple(
-        fault
-        for fault in faults_with_ends(scenario)
-        if (kinds is None or kind_of(mutation_of(injected[fault[0]])) in kinds)
-        and not is_presumed(injected[fault[0]], scenario)
-    )
+    """Return the faults that the `[shrink]` table lets us remove, and that no assertion presumes."""
+    mutations = faults_of(scenario)
+    allowed_kinds = scenario.shrink.faults
+    faults = []
+    for fault in faults_with_ends(scenario):
+        entry = mutations[fault[0]]
+        is_allowed = allowed_kinds is None or kind_of(mutation_of(entry)) in allowed_kinds
+        if is_allowed and not is_presumed(entry, scenario):
+            faults.append(fault)
+    return tuple(faults)
 
 
 def without(scenario: Scenario, gone: Iterable[FaultIndices]) -> Scenario:
     """Return the scenario without some faults. An end stays as long as one of its faults does."""
-    injected, removed = faults_of(scenario), set(gone)
+    mutations = faults_of(scenario)
+    removed = set(gone)
     kept = {index for fault in faults_with_ends(scenario) if fault not in removed for index in fault}
-    return with_mutations(scenario, [injected[index] for index in sorted(kept)])
+    return with_mutations(scenario, [mutations[index] for index in sorted(kept)])
 
 
 def without_each(scenario: Scenario, gone: Container[Mutation | Triggered]) -> Scenario:
     """Return the scenario without the given faults and their ends."""
-    injected = faults_of(scenario)
-    return without(scenario, [fault for fault in faults_with_ends(scenario) if injected[fault[0]] in gone])
+    mutations = faults_of(scenario)
+    return without(scenario, [fault for fault in faults_with_ends(scenario) if mutations[fault[0]] in gone])
 
 
-def with_mutations(scenario: Scenario, injected: Sequence[Mutation | Triggered]) -> Scenario:
+def with_mutations(scenario: Scenario, mutations: Sequence[Mutation | Triggered]) -> Scenario:
     """Return the scenario with other mutations."""
     return replace(
         scenario,
-        mutations=tuple([entry for entry in injected if not isinstance(entry, Triggered)]),
-        triggered=tuple([entry for entry in injected if isinstance(entry, Triggered)]),
+        mutations=tuple([entry for entry in mutations if not isinstance(entry, Triggered)]),
+        triggered=tuple([entry for entry in mutations if isinstance(entry, Triggered)]),
     )
 
 
@@ -128,73 +161,99 @@ def without_faults(scenario: Scenario) -> Iterator[Scenario]:
 
 def without_unused(scenario: Scenario, applied: Container[Triggered]) -> Iterator[Scenario]:
     """Remove the faults that still waited for their event when the run failed."""
-    injected, timed = faults_of(scenario), len(scenario.mutations)
-    unused = [fault for fault in removable(scenario) if fault[0] >= timed and injected[fault[0]] not in applied]
+    mutations = faults_of(scenario)
+    first_triggered = len(scenario.mutations)
+    unused = [
+        fault for fault in removable(scenario) if fault[0] >= first_triggered and mutations[fault[0]] not in applied
+    ]
     if unused:
         yield without(scenario, unused)
 
 
 def without_spare_ends(scenario: Scenario) -> Iterator[Scenario]:
-    """Keep one of the ends that follow events and may all end the same fault. Their own faults have been removed."""
-    injected, faults = faults_of(scenario), faults_with_ends(scenario)
+    """Keep only one of several equal, triggered ends that might each end the same fault.
+
+    Such ends are left over when the faults that they came with have been removed.
+    """
+    mutations = faults_of(scenario)
+    faults = faults_with_ends(scenario)
     for fault in removable(scenario):
-        needed = {index for other in faults if other != fault for index in other}
-        spare = [index for index in fault[1:] if index not in needed and isinstance(injected[index], Triggered)]
-        for end in spare:
-            gone = [
-                index for index in spare if index != end and mutation_of(injected[index]) == mutation_of(injected[end])
-            ]
-            if gone and injected[end] not in [injected[index] for index in spare if index < end]:
-                yield with_mutations(scenario, [entry for index, entry in enumerate(injected) if index not in gone])
+        used_by_others = {index for other in faults if other != fault for index in other}
+        spare = [
+            index for index in fault[1:] if index not in used_by_others and isinstance(mutations[index], Triggered)
+        ]
+        for kept_end in spare:
+            repair = mutation_of(mutations[kept_end])
+            duplicates = [index for index in spare if index != kept_end and mutation_of(mutations[index]) == repair]
+            was_tried = any(mutations[index] == mutations[kept_end] for index in spare if index < kept_end)
+            if duplicates and not was_tried:
+                yield with_mutations(
+                    scenario, [entry for index, entry in enumerate(mutations) if index not in duplicates]
+                )
 
 
 def without_series(scenario: Scenario) -> Iterator[Scenario]:
-    """Keep one series of faults, or remove one, or keep only its first fault. A series is the same fault after several events."""
-    injected, faults = faults_of(scenario), removable(scenario)
+    """Shrink whole series at once. A series repeats one fault after several occurrences of an event."""
+    mutations = faults_of(scenario)
+    faults = removable(scenario)
     series: dict[object, list[FaultIndices]] = {}
     for fault in faults:
-        if isinstance(entry := injected[fault[0]], Triggered):
+        entry = mutations[fault[0]]
+        if isinstance(entry, Triggered):
             series.setdefault((entry.mutation, entry.after.counted, entry.after.delay_ns), []).append(fault)
-    long = [members for members in series.values() if len(members) > 1]
-    others = [[fault for fault in faults if fault not in members] for members in long]
-    for gone in (*others, *long, *[members[1:] for members in long]):
-        yield without(scenario, gone)
+    repeated = [members for members in series.values() if len(members) > 1]
+    for members in repeated:  # keep only this series
+        yield without(scenario, [fault for fault in faults if fault not in members])
+    for members in repeated:  # remove it
+        yield without(scenario, members)
+    for members in repeated:  # keep only its first fault
+        yield without(scenario, members[1:])
 
 
 def with_fixed_times(scenario: Scenario, aimed: Sequence[tuple[Triggered, Mutation]]) -> Scenario:
-    """Replace faults that follow events by what they became in a run. Then none depends on the events that another one causes."""
-    injected = faults_of(scenario)
-    free = [injected[index] for fault in removable(scenario) for index in fault]
-    late = [entry for entry, mutation in aimed if mutation.at_ns > scenario.duration_ns]
-    fixed = [(entry, mutation) for entry, mutation in aimed if entry in free and entry not in late]
+    """Replace triggered faults with timed ones, so that no fault depends on events that another causes.
+
+    `aimed` pairs each triggered fault with the timed mutation that it became in a run.
+    """
+    mutations = faults_of(scenario)
+    changeable = [mutations[index] for fault in removable(scenario) for index in fault]
+    after_the_end = [entry for entry, mutation in aimed if mutation.at_ns > scenario.duration_ns]
+    fixed = [(entry, mutation) for entry, mutation in aimed if entry in changeable and entry not in after_the_end]
     timed = sorted([*scenario.mutations, *[mutation for _, mutation in fixed]], key=lambda mutation: mutation.at_ns)
     replaced = [entry for entry, _ in fixed]
     return with_mutations(scenario, [*timed, *[entry for entry in scenario.triggered if entry not in replaced]])
 
 
 def random_part(scenario: Scenario, random: Stream) -> Scenario:
-    """Keep a random part of the faults, or the first few of one kind.
+    """Keep either a random subset of the faults, or the first few of one random kind.
 
-    Many bugs need the same fault several times, such as a pause of each new leader. With fewer faults there are fewer events, so
-    the faults may follow earlier events.
+    Many bugs need the same fault several times, such as a pause of each new leader. Fewer faults
+    cause fewer events, so triggers also move to earlier occurrences. The scenario must have at
+    least two removable faults.
     """
-    injected, faults = faults_of(scenario), list(removable(scenario))
+    mutations = faults_of(scenario)
+    faults = list(removable(scenario))
     if random.below(2):
-        kind = kind_of(mutation_of(injected[faults[random.below(len(faults))][0]]))
-        alike = [fault for fault in faults if kind_of(mutation_of(injected[fault[0]])) == kind]
-        part = without(scenario, set(faults).difference(alike[: min(_MAX_ALIKE, len(faults) - 1)]))
+        kinds = [kind_of(mutation_of(mutations[fault[0]])) for fault in faults]
+        chosen_kind = kinds[random.below(len(faults))]
+        same_kind = [fault for fault, kind in zip(faults, kinds, strict=True) if kind == chosen_kind]
+        kept = same_kind[: min(_MAX_OF_ONE_KIND, len(faults) - 1)]
+        part = without(scenario, set(faults).difference(kept))
         return after_events(part, {nth: rank for rank, nth in enumerate(event_numbers(part), 1)})
-    part = without(scenario, [faults.pop(random.below(len(faults))) for _ in range(1 + random.below(len(faults) - 1))])
+
+    remove_count = 1 + random.below(len(faults) - 1)
+    removed = [faults.pop(random.below(len(faults))) for _ in range(remove_count)]
+    part = without(scenario, removed)
     return after_events(part, {nth: max(1, nth - random.below(2)) for nth in event_numbers(part)})
 
 
 def event_numbers(scenario: Scenario) -> list[int]:
-    """Return the numbers of the events that faults follow, in order."""
+    """Return the distinct `nth` values of the scenario's triggers, in ascending order."""
     return sorted({entry.after.nth for entry in scenario.triggered})
 
 
 def after_events(scenario: Scenario, numbers: Mapping[int, int]) -> Scenario:
-    """Let the faults that follow events with some numbers follow those with other numbers. Ends move with their faults."""
+    """Move triggers to other occurrences of their events. `numbers` maps an old `nth` to a new one."""
     moved = [
         replace(entry, after=replace(entry.after, nth=numbers.get(entry.after.nth, entry.after.nth)))
         for entry in scenario.triggered
@@ -209,11 +268,13 @@ def at_first_visits(scenario: Scenario) -> Scenario:
     """
 
     def moved(entry: Mutation | Triggered) -> Mutation | Triggered:
-        if isinstance(entry, Stall) and entry.line is not None:  # only blocks let the test function stall
+        if isinstance(entry, Stall) and entry.line is not None:
+            # Starting at 0 is safe: the test function only stalls inside `world.faults` blocks.
             return replace(entry, at_ns=0, duration_ns=entry.at_ns + entry.duration_ns, nth=1)
         if not isinstance(entry, Triggered):
             return entry
-        after, fault = entry.after if entry.after.site is None else replace(entry.after, nth=1), entry.mutation
+        after = entry.after if entry.after.site is None else replace(entry.after, nth=1)
+        fault = entry.mutation
         if isinstance(fault, Stall) and fault.line is not None:
             fault = replace(fault, duration_ns=after.delay_ns + fault.duration_ns, nth=1)
             after = replace(after, delay_ns=0)
@@ -272,24 +333,28 @@ def sublists(items: tuple[_Item, ...]) -> Iterator[tuple[_Item, ...]]:
 
 
 def without_peers(scenario: Scenario) -> Iterator[Scenario]:
-    """Remove one peer with everything that names it, the last first, down to `min_peers`. A peer of each kind stays."""
-    if len(scenario.peers) <= (scenario.shrink.min_peers or len(scenario.peers)):
+    """Remove one peer and all references to it, if the `[shrink]` table has a lower `min_peers`.
+
+    A peer stays if it is the last of its host kind, or if an assertion would be lost with it.
+    """
+    min_peers = scenario.shrink.min_peers
+    if not min_peers or len(scenario.peers) <= min_peers:
         return
     kinds = [peer.kind for peer in scenario.peers]
-    for gone in reversed(scenario.peers):
-        ids = {gone.id: None}
-        assertions = rename_peers(scenario.assertions, ids)
-        if kinds.count(gone.kind) > 1 and len(assertions) == len(scenario.assertions):
-            yield replace(
-                with_mutations(scenario, rename_peers(faults_of(scenario), ids)),
-                peers=tuple(_forgetting(peer, gone.id) for peer in scenario.peers if peer != gone),
-                meshes=tuple(mesh for mesh in rename_peers(scenario.meshes, ids) if len(mesh.peers or "all") > 1),
-                links=rename_peers(scenario.links, ids),
-                assertions=assertions,
-            )
+    for removed in reversed(scenario.peers):
+        removal = {removed.id: None}
+        assertions = rename_peers(scenario.assertions, removal)
+        if kinds.count(removed.kind) == 1 or len(assertions) < len(scenario.assertions):
+            continue
+        peers = tuple(_without_peer_in_config(peer, removed.id) for peer in scenario.peers if peer != removed)
+        # A mesh that lists no peers connects all of them.
+        meshes = tuple(mesh for mesh in rename_peers(scenario.meshes, removal) if not mesh.peers or len(mesh.peers) > 1)
+        links = rename_peers(scenario.links, removal)
+        smaller = with_mutations(scenario, rename_peers(faults_of(scenario), removal))
+        yield replace(smaller, peers=peers, meshes=meshes, links=links, assertions=assertions)
 
 
-def _forgetting(peer: PeerDecl, gone: str) -> PeerDecl:
+def _without_peer_in_config(peer: PeerDecl, gone: str) -> PeerDecl:
     """Drop an id from every list in a `kind_config`, such as seeds and targets."""
     config = {
         name: [item for item in value if item != gone] if isinstance(value, list) else value
@@ -299,7 +364,11 @@ def _forgetting(peer: PeerDecl, gone: str) -> PeerDecl:
 
 
 def rename_peers(entries: Iterable[_Entry], ids: Mapping[str, str | None]) -> tuple[_Entry, ...]:
-    """Return entries of a scenario with other peer ids. None removes a peer, and the entries of which nothing is left then."""
+    """Rename the peers in mutations, links, meshes or assertions.
+
+    Mapping an id to None removes that peer. An entry is dropped if this leaves one of its peer
+    fields empty.
+    """
     kept = []
     for entry in entries:
         changed: dict[str, Any] = {}
@@ -324,7 +393,11 @@ def rename_peers(entries: Iterable[_Entry], ids: Mapping[str, str | None]) -> tu
 
 
 def with_assertions(scenario: Scenario, claims: Sequence[Assertion], before: Sequence[Assertion]) -> Scenario:
-    """Return the scenario with these assertions. It still tolerates as many failures of programs as it did with those before."""
+    """Replace the scenario's assertions with `claims`, but keep tolerating program failures.
+
+    A test tolerates failing programs by counting them in an assertion. The upper bounds of such
+    counts are carried over from `before`, the previous assertions.
+    """
     tolerances = [
         EventCount(event_kind=count.event_kind, min=0 if count.max is None else None, max=count.max)
         for count in before
@@ -342,7 +415,7 @@ def without_snapshots(scenario: Scenario) -> Iterator[Scenario]:
 
 
 def cut_at(scenario: Scenario, end_ns: int) -> Scenario:
-    """Return the part of a scenario up to `end_ns`. Windows end with it; a deadline after it makes the scenario invalid."""
+    """End the scenario at `end_ns`. Assertion windows are clipped, but a later deadline makes it invalid."""
 
     def clipped(assertion: Any) -> Assertion:
         is_late = (getattr(assertion, "window_end_ns", None) or 0) > end_ns

@@ -1,7 +1,15 @@
-"""Shrinks a failing scenario to a local minimum.
+"""Shrink a failing scenario until no simplification preserves the failure.
 
-A candidate comes from the scenario's origin (ruling K11). It is accepted if its `measure` is lower, it loads, and its first failure
-has the same signature (ruling K10). The order of all steps is fixed, so the same input always gives the same result.
+A *pass* proposes simpler candidates. The generic passes are in `passes.py`, and the others come
+from the scenario's `Origin`, which knows what else the test could have drawn. A candidate replaces
+the best scenario so far if:
+
+1. its `measure` is lower, or its drawn values are simpler;
+2. it can be written to a file and loaded again; and
+3. its first failure is the same failure (see `signature.py`).
+
+The order of the passes is fixed and their randomness is seeded, so the same input always gives the
+same result, unless a time limit ends the shrink.
 """
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
@@ -40,17 +48,17 @@ from simharness.support.run_context.process_snapshots import HOW_TO_TURN_OFF, us
 from simharness.support.units import NS_PER_S
 
 _FEW_FAULTS: Final = 2
-"""With more faults, random parts of them are tried with other choices."""
+"""Resampling and fixing the times of faults are only tried with more faults than this."""
 _USUAL_RUNS: Final = 30
-"""About so many runs shrink the failure of a service test. Workers start if these take long."""
+"""A typical number of runs to shrink a service test. The pool uses it to decide whether to start workers."""
 _SMALL_RESULT: Final = 3
-"""From so few faults, resampling rarely removes another."""
+"""With this few faults left, resampling rarely removes another."""
 _RUNS_TO_TRIM: Final = 3
-"""The runs that the passes leave for the last step, which cuts off what follows the failure."""
+"""The part of the budget that is reserved for `_trim`."""
 _MAX_TRIES_FOR_FAULTS: Final = 1_000
 _MAX_TRIES_FOR_PEERS: Final = 100
 _MAX_SIZE_CHOICES: Final = 32
-"""The number of peers is looked for among the first choices. Strategies draw it before what depends on it."""
+"""How many leading choices may hold the peer count. Strategies draw it before what depends on it."""
 _SMALL_CHOICES: Final = range(8)
 _CHOICE_VALUES: Final = 64
 """Our strategies choose among at most this many values. A strategy replaces a choice that is too high by its simplest one."""
@@ -62,7 +70,7 @@ _Pass = Callable[[], Iterable[Candidate]]
 
 
 class _NoRunsLeftError(Exception):
-    """Ends a search that this module does not drive."""
+    """Escapes from the loop in `Origin.shrink_values` when the budget is spent."""
 
 
 class _CandidateJob(NamedTuple):
@@ -84,26 +92,50 @@ class _CandidateJob(NamedTuple):
         return failure, sum(engine.dispatches for engine in engines)
 
 
-def measure(candidate: Candidate) -> tuple[Any, ...]:
-    """Return the size of a candidate. Each pass lowers it, or else the drawn values. Both are bounded, so shrinking ends."""
-    scenario = candidate.scenario
-    injected = faults_of(scenario)
-    return (
-        len(scenario.peers),
-        single_stalls.count_drawn(scenario),
-        len(injected),
-        len(candidate.origin.steps),
-        candidate.origin.rule_steps,
-        sum(_size(value) for entry in injected for value in asdict(mutation_of(entry)).values()),
-        sum(entry.after.nth for entry in scenario.triggered),
-        sum(entry.after.site.type == "reply" for entry in scenario.triggered if entry.after.site),
-        sum(step.at_ns for step in candidate.origin.steps),
-        len(scenario.snapshots),
-        scenario.duration_ns,
+class Size(NamedTuple):
+    """The complexity of a candidate. Sizes compare field by field, so earlier fields matter more."""
+
+    peers: int
+    random_stalls: int
+    """Ranks above `mutations`, so that one random stall may be replaced with many single stalls."""
+    mutations: int
+    steps: int
+    rule_steps: int
+    mutation_magnitudes: int
+    trigger_occurrences: int
+    reply_triggers: int
+    step_times_ns: int
+    snapshots: int
+    duration_ns: int
+
+    @property
+    def peers_and_faults(self) -> tuple[int, int, int]:
+        """The leading fields, which simpler drawn values must not make worse."""
+        return self.peers, self.random_stalls, self.mutations
+
+
+def measure(candidate: Candidate) -> Size:
+    """Return the size of a candidate. A pass must lower it, which guarantees termination."""
+    scenario, origin = candidate
+    mutations = faults_of(scenario)
+    magnitudes = [_magnitude(value) for entry in mutations for value in asdict(mutation_of(entry)).values()]
+    triggers = [entry.after for entry in scenario.triggered]
+    return Size(
+        peers=len(scenario.peers),
+        random_stalls=single_stalls.count_random_stalls(scenario),
+        mutations=len(mutations),
+        steps=len(origin.steps),
+        rule_steps=origin.rule_steps,
+        mutation_magnitudes=sum(magnitudes),
+        trigger_occurrences=sum(trigger.nth for trigger in triggers),
+        reply_triggers=sum(trigger.site.type == "reply" for trigger in triggers if trigger.site),
+        step_times_ns=sum(step.at_ns for step in origin.steps),
+        snapshots=len(scenario.snapshots),
+        duration_ns=scenario.duration_ns,
     )
 
 
-def _size(value: object) -> int:
+def _magnitude(value: object) -> int:
     if isinstance(value, int):
         return abs(value)
     return len(value) if isinstance(value, tuple | str | bytes) else int(bool(value))
@@ -120,10 +152,16 @@ class Shrunk(NamedTuple):
 
     def __str__(self) -> str:
         """Return a description of the remaining failure."""
-        signature, host = self.failure.signature, self.failure.host
+        signature = self.failure.signature
+        host = self.failure.host
         if not signature.aborts:
             return f"still fails  {signature}"
-        return " ".join(filter(None, ("still aborts ", signature.kind, signature.error, host and f"at {host}")))
+        description = f"still aborts  {signature.kind}"
+        if signature.error:
+            description += f" {signature.error}"
+        if host:
+            description += f" at {host}"
+        return description
 
 
 class Progress(NamedTuple):
@@ -134,11 +172,15 @@ class Progress(NamedTuple):
     percent: int
     """How much of the limit is used."""
     origin: Origin = Origin()
-    """That of `best`."""
+    """The origin of `best`."""
 
 
 class Shrinker:
-    """One shrink of one scenario.
+    """Shrinks one scenario.
+
+    The constructor reproduces the failure. Then call `run` once, and `confirm` afterwards. `best`
+    is always a candidate that has failed with `failure`, so `so_far` gives a valid result even if
+    `run` is interrupted.
 
     Args:
         scenario: A scenario with at least one failing assertion, or whose run is aborted.
@@ -170,17 +212,24 @@ class Shrinker:
         progress: Callable[[Progress], None] | None = None,
         workers: Workers | None = None,
     ) -> None:
-        self._workers = (
-            workers if differs is None and scenario.test else None
-        )  # other runs are cheap, or need their steps
-        self._kinds, self._limits, self._differs, self._progress = kinds, limits, differs, progress
-        self._max_runs, self._max_total_dispatches, self._is_time_up = max_runs, max_total_dispatches, is_time_up
+        # Only service tests use workers. Other runs are cheap, or need to replay their steps.
+        self._workers = workers if differs is None and scenario.test else None
+        self._kinds = kinds
+        self._limits = limits
+        self._differs = differs
+        self._progress = progress
+        self._max_runs = max_runs
+        self._max_total_dispatches = max_total_dispatches
+        self._is_time_up = is_time_up
         self._runs = self._dispatches = 0
-        self._cost = max(kind.dispatch_cost for kind in kinds_of(scenario, kinds).values())
-        self._known: dict[str, Reproduction | None] = {}
-        claims = tuple([claim for claim in scenario.assertions if not isinstance(claim, Applies)])
+        self._dispatch_cost = max(kind.dispatch_cost for kind in kinds_of(scenario, kinds).values())
+        self._failure_by_text: dict[str, Reproduction | None] = {}
+        """Results by the text of the scenario file. None means that it passed or was invalid."""
+        claims = tuple([assertion for assertion in scenario.assertions if not isinstance(assertion, Applies)])
         scenario = replace(scenario, assertions=claims)  # `so_far` adds it again
-        self._written, origin = scenario, origin or Origin()
+        self._best_for_file = scenario
+        """The best scenario, with the `[shrink]` table that its file needs."""
+        origin = origin or Origin()
         self.best = next(origin.completed(origin.start(scenario)), Candidate(scenario, origin))
         failure = self._first_failure(self.best.scenario)
         if failure is None:
@@ -197,33 +246,25 @@ class Shrinker:
         """Shrink until no pass finds a smaller scenario, or a limit is reached."""
         self._keep_presumed_faults()
         removals: list[_Pass] = [
-            self._edits(lambda scenario: passes.without_unused(scenario, self.failure.applied or scenario.triggered)),
+            self._as_pass(lambda scenario: passes.without_unused(scenario, self.failure.applied or scenario.triggered)),
             lambda: self.best.origin.with_fewer_steps(self.best.scenario),
-            self._edits(passes.without_series),
-            self._edits(passes.without_faults),
-            self._edits(lambda scenario: single_stalls.with_single_stalls(scenario, self.failure.stalls)),
-            self._edits(
-                lambda scenario: single_stalls.with_single_stalls_after_events(
-                    scenario, self.failure.stalls, self.failure.aimed
-                )
-            ),
-            self._edits(passes.without_peers),
+            self._as_pass(passes.without_series),
+            self._as_pass(passes.without_faults),
+            self._as_pass(lambda scenario: single_stalls.with_single_stalls(scenario, self.failure.stalls)),
+            self._as_pass(self._with_single_triggered_stalls),
+            self._as_pass(passes.without_peers),
             self._with_fewer_peers,
         ]
         self._minimise(removals)
-        # Resampling is expensive, and needs faults that follow events. So they get fixed times now only for a large gain.
-        if self._accept_first(self._with_fixed_times(min(_SMALL_RESULT, self._removable // 2))):
-            self._minimise(removals)
-        # Half of the runs that are left stay for the other passes.
-        while self._accept_first(islice(self._resampled(), self._runs_left // 2)):
-            self._minimise(removals)
-        while self._accept_first(islice(self._resampled_with_fewer_peers(), self._runs_left // 4)):
-            self._minimise(removals)
-        if self._accept_first(self._with_fixed_times(self._removable - 1)):
-            self._minimise(removals)
-        milder = self._edits(lambda scenario: self.best.origin.milder(scenario))  # noqa: PLW0108  # the origin changes
-        spare_ends = self._edits(passes.without_spare_ends)
-        earlier = [self._edits(passes.after_requests), lambda: self.best.origin.with_earlier_steps(self.best.scenario)]
+        self._escape_local_minimum(removals)
+
+        # Now that few faults are left, also simplify the faults themselves.
+        milder = self._as_pass(lambda scenario: self.best.origin.milder(scenario))  # noqa: PLW0108  # the origin changes
+        spare_ends = self._as_pass(passes.without_spare_ends)
+        earlier = [
+            self._as_pass(passes.after_requests),
+            lambda: self.best.origin.with_earlier_steps(self.best.scenario),
+        ]
         every_pass = [*removals, spare_ends, milder, *earlier]
         complete = self._minimise(every_pass)
         while complete and self._shrink_values():
@@ -234,7 +275,9 @@ class Shrinker:
 
     @using_snapshots(is_on=False)
     def confirm(self) -> None:
-        """Run the smallest scenario cold, if its run may have begun from a snapshot. Its file means the cold run.
+        """Check that the result also fails in a cold run, which is how its file will be replayed.
+
+        Candidates with executables may have started from a snapshot of their processes instead.
 
         Raises:
             InputError: If that run does not have the failure.
@@ -246,12 +289,14 @@ class Shrinker:
                 raise InputError(file=scenario.name, field="(run)", rule=NOT_CONFIRMED)
 
     def so_far(self) -> Shrunk:
-        """Return the smallest scenario that has been found.
+        """Return the smallest scenario found so far.
 
-        If its faults follow events, it gets `test_applies`. Else it would pass once an event is renamed (ruling K17).
+        A scenario with triggered faults gets the assertion `Applies`. Without it, renaming the
+        event would disable the faults, and the file would silently pass.
         """
-        scenario, occurred = self._written, [fault for fault, _ in self.failure.aimed]
-        faults = () if scenario.test else faults_after_events(scenario)  # the loader adds it to those
+        scenario = self._best_for_file
+        occurred = [fault for fault, _ in self.failure.aimed]
+        faults = () if scenario.test else faults_after_events(scenario)  # service tests get it from the loader
         if faults and all(fault in occurred for fault in faults):
             scenario = replace(scenario, assertions=(*scenario.assertions, Applies()))
         return Shrunk(scenario, self.failure, self._runs, complete=False)
@@ -264,15 +309,34 @@ class Shrinker:
         Such a check may require an effect of a fault, such as a failover. Correct code would fail it once the fault is gone.
         This applies only if the file does not set `shrink.faults`.
         """
-        (scenario, origin), failure = self.best, self.failure
-        may_miss = isinstance(failure.assertion, EventCount | NamedCheck) and failure.decided_ns is None
-        is_open = scenario.shrink.faults is None and faults_of(scenario)
-        if may_miss and is_open and self._reproduce(passes.with_mutations(scenario, ())):
-            self._written = replace(scenario, shrink=replace(scenario.shrink, faults=()))
-            self.best = Candidate(self._written, origin)
+        scenario, origin = self.best
+        failure = self.failure
+        may_require_a_fault = isinstance(failure.assertion, EventCount | NamedCheck) and failure.decided_ns is None
+        has_unprotected_faults = scenario.shrink.faults is None and faults_of(scenario)
+        if may_require_a_fault and has_unprotected_faults and self._reproduce(passes.with_mutations(scenario, ())):
+            self._best_for_file = replace(scenario, shrink=replace(scenario.shrink, faults=()))
+            self.best = Candidate(self._best_for_file, origin)
 
-    def _edits(self, edit: Callable[[Scenario], Iterable[Scenario]]) -> _Pass:
+    def _as_pass(self, edit: Callable[[Scenario], Iterable[Scenario]]) -> _Pass:
+        """Return a pass that applies `edit` to whichever scenario is the best when the pass runs."""
         return lambda: (Candidate(scenario, self.best.origin) for scenario in edit(self.best.scenario))
+
+    def _escape_local_minimum(self, removals: Sequence[_Pass]) -> None:
+        """Try the expensive passes, and repeat the cheap `removals` after each success."""
+        # Fixed times can make resampling unnecessary, but they remove the triggers that resampling
+        # relies on. So accept them beforehand only for a large gain, and afterwards for any gain.
+        if self._accept_first(self._with_fixed_times(min(_SMALL_RESULT, self._removable_count // 2))):
+            self._minimise(removals)
+        # Each attempt gets only part of the budget, to leave runs for the later passes.
+        while self._accept_first(islice(self._resampled(), self._runs_left // 2)):
+            self._minimise(removals)
+        while self._accept_first(islice(self._resampled_with_fewer_peers(), self._runs_left // 4)):
+            self._minimise(removals)
+        if self._accept_first(self._with_fixed_times(self._removable_count - 1)):
+            self._minimise(removals)
+
+    def _with_single_triggered_stalls(self, scenario: Scenario) -> Iterator[Scenario]:
+        return single_stalls.with_single_stalls_after_events(scenario, self.failure.stalls, self.failure.aimed)
 
     def _shrink_values(self) -> bool:
         """Let the origin simplify what was drawn, with no more peers and faults than before. Tell whether it could."""
@@ -281,8 +345,8 @@ class Shrinker:
         def accept(candidate: Candidate) -> bool:
             if not self._runs_left:
                 raise _NoRunsLeftError
-            self._count(candidate)
-            is_larger = measure(candidate)[:3] > measure(self.best)[:3]
+            self._charge_replay(candidate)
+            is_larger = measure(candidate).peers_and_faults > measure(self.best).peers_and_faults
             return not is_larger and self._accept(candidate, candidate.origin.assertions(candidate.scenario))
 
         with suppress(_NoRunsLeftError):
@@ -292,21 +356,21 @@ class Shrinker:
     def _with_fewer_peers(self) -> list[Candidate]:
         """Draw again with one other choice, and return the candidates with fewer peers, the fewest first."""
         scenario, origin = self.best
-        candidates = [
-            candidate
-            for index, value in enumerate(origin.choices[:_MAX_SIZE_CHOICES])
-            for other in (dict.fromkeys((*_SMALL_CHOICES, value - 1)) if type(value) is int else (type(value)(),))
-            for candidate in origin.redrawn(scenario, _replace_choice(origin.choices, index, other))
-            if len(candidate.scenario.peers) < len(scenario.peers)
-        ]
+        candidates: list[Candidate] = []
+        for index, choice in enumerate(origin.choices[:_MAX_SIZE_CHOICES]):
+            for alternative in _alternatives_to(choice):
+                redrawn = origin.redrawn(scenario, _replace_choice(origin.choices, index, alternative))
+                candidates += [
+                    candidate for candidate in redrawn if len(candidate.scenario.peers) < len(scenario.peers)
+                ]
         return sorted(candidates, key=measure)
 
     def _with_fixed_times(self, max_faults: int) -> Iterator[Candidate]:
-        """Yield the faults that are still needed if none waits for an event, unless they are more than `max_faults`.
+        """Give triggered faults fixed times, minimise them, and yield the result if at most `max_faults` remain.
 
         A fault after the tenth start needs nine restarts before it. At a fixed time it needs none.
         """
-        if not self.failure.aimed or self._removable <= _FEW_FAULTS or self.best.scenario.test:
+        if not self.failure.aimed or self._removable_count <= _FEW_FAULTS or self.best.scenario.test:
             return  # in a service test, a fault at a fixed time could leave its block
         scenario = passes.with_fixed_times(self.best.scenario, self.failure.aimed)
 
@@ -320,56 +384,64 @@ class Shrinker:
                 yield Candidate(scenario, self.best.origin)
 
     def _resampled(self) -> Iterator[Candidate]:
-        """Yield random parts of the faults with other choices, such as another seed (ruling K13).
+        """Yield random subsets of the faults, combined with other choices such as another seed.
 
-        Without a fault the hosts draw other random numbers, so the failure may disappear by chance. Another seed may show it.
+        Removing an irrelevant fault shifts the hosts' random numbers, so the failure may disappear
+        by chance. Another seed can bring it back.
         """
-        (scenario, origin), random = self.best, Stream(b"shrink")
+        scenario, origin = self.best
+        random = Stream(b"shrink")
         if origin.choices and len(passes.removable(scenario)) > _FEW_FAULTS:
             for _ in range(_MAX_TRIES_FOR_FAULTS):
                 yield from origin.redrawn(passes.random_part(scenario, random), _vary_choices(origin.choices, random))
 
     def _resampled_with_fewer_peers(self) -> Iterator[Candidate]:
         """Yield scenarios with fewer peers and other choices. Fewer peers record fewer events, so faults follow earlier ones."""
-        smaller, random = self._with_fewer_peers(), Stream(b"shrink peers")
-        for _ in range(_MAX_TRIES_FOR_PEERS if smaller else 0):
+        smaller = self._with_fewer_peers()
+        random = Stream(b"shrink peers")
+        if not smaller:
+            return
+        for _ in range(_MAX_TRIES_FOR_PEERS):
             scenario, origin = smaller[random.below(len(smaller))]
             earlier = {nth: 1 + random.below(nth) for nth in passes.event_numbers(scenario)}
-            for candidate in origin.redrawn(
-                passes.after_events(scenario, earlier), _vary_choices(origin.choices, random)
-            ):
+            choices = _vary_choices(origin.choices, random)
+            for candidate in origin.redrawn(passes.after_events(scenario, earlier), choices):
                 if len(candidate.scenario.peers) < len(self.best.scenario.peers):
                     yield candidate
 
     def _trim(self) -> None:
-        """End the run after its failure, and remove snapshots that nothing reads.
+        """End the run soon after its failure, and remove the state snapshots that nothing reads.
 
-        Correct code that passes a run breaks no assertion in a prefix of it. But a check at the end of a prefix may miss what
-        correct code does later. So only a run whose failure is decided before its end gets shorter.
+        Only a safety failure that was decided before the end allows a shorter run. Correct code
+        could fail any other check merely by running out of time.
         """
-        origin, decided_ns = self.best.origin, self.failure.decided_ns
-        if self.failure.assertion is not None and not self.failure.assertion.is_safety:
-            decided_ns = None
-        if self.best.scenario.test:  # its duration is a timeout
-            decided_ns = None
-        # Leave one to two seconds. After a small change of the code, the failure or a precondition may come a little later.
-        for at_ns in () if decided_ns is None else (self.failure.at_ns, decided_ns):
-            cut = Candidate(passes.cut_at(self.best.scenario, (at_ns // NS_PER_S + 2) * NS_PER_S), origin)
-            failure = self._reproduce(cut.scenario) if measure(cut) < measure(self.best) else None
-            if failure is not None and failure.decided_ns is not None:
-                self._accept(cut, cut.scenario.assertions)
+        failure = self.failure
+        is_safety = failure.assertion is None or failure.assertion.is_safety
+        # The duration of a service test is its timeout, so it has to stay.
+        if is_safety and failure.decided_ns is not None and not self.best.scenario.test:
+            self._try_ending_after(failure.at_ns)
+            self._try_ending_after(failure.decided_ns)
         for scenario in passes.without_snapshots(self.best.scenario):
-            self._accept(Candidate(scenario, origin), scenario.assertions)
+            self._accept(Candidate(scenario, self.best.origin), scenario.assertions)
+
+    def _try_ending_after(self, at_ns: int) -> None:
+        # Leave one to two seconds, because a small change of the code may delay the failure.
+        end_ns = (at_ns // NS_PER_S + 2) * NS_PER_S
+        shorter = Candidate(passes.cut_at(self.best.scenario, end_ns), self.best.origin)
+        if measure(shorter) < measure(self.best):
+            failure = self._reproduce(shorter.scenario)
+            if failure is not None and failure.decided_ns is not None:
+                self._accept(shorter, shorter.scenario.assertions)
 
     # --- accepting -------------------------------------------------------------------------------------------------
 
-    def _minimise(self, attempts: Sequence[_Pass]) -> bool:
+    def _minimise(self, shrink_passes: Sequence[_Pass]) -> bool:
         """Apply passes until none finds a smaller scenario. Return False if a limit is reached before."""
         improved = True
         while improved and self._runs_left:
             improved = False
-            for index, attempt in enumerate(attempts):
-                while self._runs_left and self._accept_first(attempt(), attempts[index + 1 :]):
+            for index, shrink_pass in enumerate(shrink_passes):
+                while self._runs_left and self._accept_first(shrink_pass(), shrink_passes[index + 1 :]):
                     improved = True
         return not improved and self._runs_left > 0
 
@@ -381,21 +453,25 @@ class Shrinker:
         if self._workers is None:
             return self._try_in_order(candidates)
         candidates, ahead = tee(candidates)
-        coming = chain(ahead, chain.from_iterable(attempt() for attempt in later))
-        self._workers.expect(self._jobs_of(coming), min(self._runs_left, _USUAL_RUNS))
+        coming = chain(ahead, chain.from_iterable(shrink_pass() for shrink_pass in later))
+        self._workers.expect(self._predict_jobs(coming), min(self._runs_left, _USUAL_RUNS))
         try:
             return self._try_in_order(candidates)
         finally:
             self._workers.expect((), 0)
 
-    def _jobs_of(self, candidates: Iterable[Candidate]) -> Iterator[_CandidateJob]:
+    def _predict_jobs(self, candidates: Iterable[Candidate]) -> Iterator[_CandidateJob]:
         """Yield the runs that `_try_in_order` needs if it accepts none. A wrong guess costs only time."""
         size = measure(self.best)
         for candidate in candidates:
-            for scenario, origin in candidate.origin.completed(candidate.scenario) if measure(candidate) < size else ():
+            if measure(candidate) >= size:
+                continue
+            for scenario, origin in candidate.origin.completed(candidate.scenario):
                 assertions = origin.assertions(scenario)
-                text = emit(passes.with_assertions(scenario, self._claims(assertions, scenario), assertions))
-                if text not in self._known:
+                text = emit(
+                    passes.with_assertions(scenario, self._matching_assertions(assertions, scenario), assertions)
+                )
+                if text not in self._failure_by_text:
                     with suppress(RefusedError):
                         yield _CandidateJob(loads(text, self._kinds), self._limits)
 
@@ -404,77 +480,86 @@ class Shrinker:
         for candidate in candidates:
             if not self._runs_left:
                 break
-            for completed in candidate.origin.completed(candidate.scenario) if measure(candidate) < size else ():
-                self._count(completed)
-                if measure(completed) < size and self._accept(
-                    completed, completed.origin.assertions(completed.scenario)
-                ):
+            if measure(candidate) >= size:
+                continue
+            for completed in candidate.origin.completed(candidate.scenario):
+                self._charge_replay(completed)
+                if measure(completed) >= size:
+                    continue  # replaying the steps has made it larger again
+                if self._accept(completed, completed.origin.assertions(completed.scenario)):
                     return True
         return False
 
-    def _count(self, completed: Candidate) -> None:
-        """Count the run in which the steps of a candidate have given its commands."""
-        self._runs += bool(completed.origin.dispatches)
-        self._dispatches += completed.origin.dispatches * self._cost
+    def _charge_replay(self, completed: Candidate) -> None:
+        """Charge the budget for replaying a candidate's steps, if it has any."""
+        if completed.origin.dispatches:
+            self._runs += 1
+            self._dispatches += completed.origin.dispatches * self._dispatch_cost
 
     def _accept(self, candidate: Candidate, assertions: Sequence[Assertion]) -> bool:
         """Make a candidate the best one if it has the failure. It keeps only the assertion that fails."""
-        claims = self._claims(assertions, candidate.scenario)
-        if self.failure.assertion is not None and not claims:
+        matching = self._matching_assertions(assertions, candidate.scenario)
+        if self.failure.assertion is not None and not matching:
             return False
-        failure = self._reproduce(passes.with_assertions(candidate.scenario, claims, assertions))
+        failure = self._reproduce(passes.with_assertions(candidate.scenario, matching, assertions))
         if failure is None:
             return False
-        scenario = passes.with_assertions(
-            candidate.scenario, [failure.assertion] if failure.assertion else [], assertions
-        )
-        self.best, self.failure = Candidate(scenario, candidate.origin), failure
-        self._written = candidate.origin.with_limits(scenario)
+        failed_assertions = [failure.assertion] if failure.assertion else []
+        scenario = passes.with_assertions(candidate.scenario, failed_assertions, assertions)
+        self.best = Candidate(scenario, candidate.origin)
+        self.failure = failure
+        self._best_for_file = candidate.origin.with_limits(scenario)
         return True
 
-    def _claims(self, assertions: Sequence[Assertion], scenario: Scenario) -> list[Assertion]:
-        """Return the assertions that may show the failure. Their subject changes only if the origin no longer has it."""
-        alike = [claim for claim in assertions if identity_of(claim, scenario) == self.failure.identity]
-        same = [claim for claim in alike if signature_of(claim, scenario).subject == self.failure.signature.subject]
+    def _matching_assertions(self, assertions: Sequence[Assertion], scenario: Scenario) -> list[Assertion]:
+        """Return the assertions that correspond to the failed one, preferring those about the same subject."""
+        same_identity = [
+            assertion for assertion in assertions if identity_of(assertion, scenario) == self.failure.identity
+        ]
+        same_subject = [
+            assertion
+            for assertion in same_identity
+            if signature_of(assertion, scenario).subject == self.failure.signature.subject
+        ]
         # A count keeps only the bound that it breaks. Too many events are known before the end of the run, too few are not.
-        broken, other = ("min", "max") if self.failure.decided_ns is None else ("max", "min")
+        broken_bound, other_bound = ("min", "max") if self.failure.decided_ns is None else ("max", "min")
         return [
-            replace(claim, **{other: None}) if isinstance(claim, EventCount) else claim
-            for claim in same or alike
-            if getattr(claim, broken, 0) is not None
+            replace(assertion, **{other_bound: None}) if isinstance(assertion, EventCount) else assertion
+            for assertion in same_subject or same_identity
+            if getattr(assertion, broken_bound, 0) is not None
         ]
 
     def _reproduce(self, scenario: Scenario) -> Reproduction | None:
-        """Run the file of a candidate; return its failure if that is the same one."""
+        """Write, load and run a scenario. Return its failure if it is the one being shrunk, or else None."""
         text = emit(scenario)
-        if text not in self._known and self._runs < max(2, self._max_runs):  # the first two runs find the failure
-            self._known[text] = None
+        if text not in self._failure_by_text and self._runs < max(
+            2, self._max_runs
+        ):  # the first two runs find the failure
+            self._failure_by_text[text] = None
             with suppress(RefusedError):  # the file is invalid, or a check cannot judge its run
-                self._known[text] = self._first_failure(loads(text, self._kinds))
+                self._failure_by_text[text] = self._first_failure(loads(text, self._kinds))
             if self._progress is not None:
                 used = max(self._runs * 100 // self._max_runs, self._dispatches * 100 // self._max_total_dispatches)
-                self._progress(Progress(self._runs, self._written, min(used, 100), self.best.origin))
-        failure, wanted = self._known.get(text), self.failure
-        if failure is None or failure.signature.error != wanted.signature.error:
-            return None
-        if failure.has_forbidden_fault and not wanted.has_forbidden_fault:  # a handwritten file may have any fault
-            return None
-        if failure.assertion is None or wanted.assertion is None:
-            return failure if failure.signature == wanted.signature else None
-        return failure if failure.identity == wanted.identity else None
+                self._progress(Progress(self._runs, self._best_for_file, min(used, 100), self.best.origin))
+        failure = self._failure_by_text.get(text)
+        if failure is not None and _is_same_failure(failure, self.failure):
+            return failure
+        return None
 
     def _first_failure(self, scenario: Scenario) -> Reproduction | None:
         self._runs += 1
         if self._differs is not None:
-            signature, end_ns = FailureSignature("nondeterminism", None), scenario.duration_ns
+            signature = FailureSignature("nondeterminism", None)
+            end_ns = scenario.duration_ns
+            # We do not know when the runs diverge. These times make `_trim` try two shorter runs.
             return Reproduction(signature, end_ns // 8, decided_ns=end_ns // 2) if self._differs(scenario) else None
         job = _CandidateJob(scenario, self._limits)
         failure, dispatches = job(self._kinds) if self._workers is None else self._workers.result(job)
-        self._dispatches += dispatches * self._cost
+        self._dispatches += dispatches * self._dispatch_cost
         return failure
 
     @property
-    def _removable(self) -> int:
+    def _removable_count(self) -> int:
         return len(passes.removable(self.best.scenario))
 
     @property
@@ -486,8 +571,26 @@ class Shrinker:
         return max(0, min(self._max_runs - _RUNS_TO_TRIM - self._runs, by_dispatches))
 
 
+def _is_same_failure(failure: Reproduction, original: Reproduction) -> bool:
+    if failure.signature.error != original.signature.error:
+        return False
+    # Shrinking must not introduce a forbidden fault, but a handwritten file may start with one.
+    if failure.has_forbidden_fault and not original.has_forbidden_fault:
+        return False
+    if failure.assertion is None or original.assertion is None:
+        return failure.signature == original.signature
+    return failure.identity == original.identity
+
+
 def _replace_choice(choices: Choices, index: int, value: object) -> Choices:
     return (*choices[:index], value, *choices[index + 1 :])
+
+
+def _alternatives_to(choice: Any) -> Iterable[object]:
+    """Return the values to try in place of a choice that may determine the number of peers."""
+    if type(choice) is int:
+        return dict.fromkeys((*_SMALL_CHOICES, choice - 1))
+    return [type(choice)()]  # the type's simplest value, such as False
 
 
 def _vary_choices(choices: Choices, random: Stream) -> Choices:

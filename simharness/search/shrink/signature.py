@@ -1,4 +1,13 @@
-"""The first failure of a run, and its signature: what must stay the same while a scenario shrinks (ruling K10)."""
+"""Find the first failure of a run, and describe it so that it can be recognised in other runs.
+
+The shrinker uses this to avoid slipping from one bug to another. A failure is either a failed
+assertion or an *abort* of the engine, for example because a host raised an exception. It has up to
+three descriptions:
+
+- The *signature* says what failed, about which subject (often a peer), and with which error.
+- The *identity* of an assertion leaves out peer ids, so it survives the removal of peers.
+- The *label* goes into a scenario file's header. It has no line numbers, so it survives edits.
+"""
 
 import re
 from collections.abc import Callable, Mapping
@@ -26,7 +35,7 @@ _EXCEPTION: Final = re.compile(r"(\w+).*?( \([^()]+, line \d+\))?")
 """The type and the line in the text of `describe_exception`. The message between them may hold times and ids."""
 _STEP_ERROR: Final = re.compile(r"(\w+ raised \w+)(?:.* \([^()]+, line \d+\)(: .*))?", re.DOTALL)
 """The function, the type and the code in the note of `rules_hold`."""
-_PLACE: Final = re.compile(r" at (\S+):(\d+)")
+_FILE_AND_LINE: Final = re.compile(r" at (\S+):(\d+)")
 
 Identity = tuple[str, dict[str, Any]]
 """The kind of an assertion, and its identifying parameters."""
@@ -45,8 +54,13 @@ class FailureSignature(NamedTuple):
 
     def __str__(self) -> str:
         """Return a description of the failure."""
-        subject = "" if self.subject is None else f"{' at a host of kind' if self.aborts else ' about'} {self.subject}"
-        return f"{'abort ' if self.aborts else ''}{self.kind}{subject}{f': {self.error}' if self.error else ''}"
+        text = f"abort {self.kind}" if self.aborts else self.kind
+        if self.subject is not None:
+            relation = "at a host of kind" if self.aborts else "about"
+            text += f" {relation} {self.subject}"
+        if self.error:
+            text += f": {self.error}"
+        return text
 
 
 class Reproduction(NamedTuple):
@@ -61,13 +75,13 @@ class Reproduction(NamedTuple):
     host: str | None = None
     """The host at which the run was aborted."""
     applied: tuple[Triggered, ...] | None = None
-    """The faults that followed their event before the failure; None if that is not known."""
+    """The triggered faults that fired before the failure, or None if that is not known."""
     aimed: tuple[tuple[Triggered, Mutation], ...] = ()
-    """The times and targets that those faults got from their events."""
+    """Pairs of a triggered fault and the mutation that it became, with an actual time and target."""
     stalls: tuple[EventRecord, ...] = ()
     """The stalls of programs until the failure."""
     identity: Identity | None = None
-    """That of the assertion that failed."""
+    """The identity of the failed assertion; None for an abort."""
     has_forbidden_fault: bool = False
     """Whether a fault has occurred that its block of `world.faults` does not allow."""
     label: str = ""
@@ -75,27 +89,38 @@ class Reproduction(NamedTuple):
 
 
 def failure_label(verdict: Verdict, program_failure: Mapping[str, Any] | None = None) -> str:
-    """Return the name of a failure for the line `# failure:` of a file (ruling S26).
+    """Return the text for the `# failure:` line of a scenario file.
 
-    A file outlives edits of the code. So the name has no time and no drawn value, and the text of a line in place of its number.
+    The file outlives edits of the code, so the label has no times or drawn values, and quotes a
+    source line instead of giving its number.
 
     Args:
         verdict: A Fail.
         program_failure: The event `ProgramFailed` that has caused it, if any.
     """
     if program_failure is not None:
-        signature = str(program_failure.get("signature"))
-        if (place := _PLACE.search(signature)) is None:
-            return signature
-        frame = rf'{re.escape(place[1])}", line {place[2]}, in .*\n[ |]+(?!File ")([^ |].*)'
-        code = re.findall(frame, str(program_failure.get("traceback")))
-        return ": ".join([_PLACE.sub(r" at \1", signature), *code[-1:]])
+        return _program_failure_label(program_failure)
     if verdict.kind == RULES_HOLD and (raised := _STEP_ERROR.match(str(verdict.note))):
-        return raised[1] + (raised[2] or "")
+        function_and_exception, source_line = raised.groups(default="")
+        return function_and_exception + source_line
     if verdict.broken_rule:
         return f"{verdict.kind}: {verdict.broken_rule}"
     event_kind = verdict.parameters.get("event_kind")
     return f"{verdict.kind} of {event_kind}" if event_kind else verdict.kind
+
+
+def _program_failure_label(event: Mapping[str, Any]) -> str:
+    """Return the signature in a `ProgramFailed` event, with source code in place of the line number."""
+    signature = str(event.get("signature"))
+    location = _FILE_AND_LINE.search(signature)
+    if location is None:
+        return signature
+    file, line_number = location.groups()
+    # Capture the source line below the frame's header. Exception groups indent it with `|`.
+    frame_pattern = rf'{re.escape(file)}", line {line_number}, in .*\n[ |]+(?!File ")([^ |].*)'
+    source_lines = re.findall(frame_pattern, str(event.get("traceback")))
+    label = _FILE_AND_LINE.sub(r" at \1", signature)
+    return f"{label}: {source_lines[-1]}" if source_lines else label
 
 
 def abort_label(abort: EngineAbort, scenario: Scenario) -> str:
@@ -140,11 +165,14 @@ def first_failure(
         drive: Runs the engine to its end.
         limits: The limits after which the run is aborted.
     """
-    judge, engine = _Judge(scenario), None
+    watcher = _FailureWatcher(scenario)
+    engine = None
     try:
-        wanted = judge.evaluator.wanted_events()  # hosts need not build the others (ruling H7)
-        wanted = None if wanted is None else wanted | {PROGRAM_STALLED} | BLOCK_EVENTS
-        engine = engine_for(scenario, kinds, judge, evaluator=judge, root=root, limits=limits, wanted_events=wanted)
+        # Hosts save time by not building events that nothing reads. None asks for all events.
+        wanted = watcher.evaluator.wanted_events()
+        if wanted is not None:
+            wanted = wanted | {PROGRAM_STALLED} | BLOCK_EVENTS
+        engine = engine_for(scenario, kinds, watcher, evaluator=watcher, root=root, limits=limits, wanted_events=wanted)
         end = drive(engine)
     except EngineAbort as abort:
         at_ns = 0 if engine is None else engine.now_ns  # the time in the error is that of the host's clock
@@ -154,67 +182,86 @@ def first_failure(
             decided_ns=at_ns,
             host=abort.host_id,
             aimed=() if engine is None else engine.aimed_triggers(),
-            stalls=tuple(judge.stalls),
+            stalls=tuple(watcher.stalls),
             label=abort_label(abort, scenario),
-            has_forbidden_fault=any(forbidden_faults(scenario, judge.of_blocks, at_ns)),
+            has_forbidden_fault=any(forbidden_faults(scenario, watcher.block_events, at_ns)),
         )
-    judge.all_final(end.at_ns)
-    verdicts = judge.evaluator.close(end.at_ns, cut=end.reason == "early")
+    return _first_failed_assertion(scenario, watcher, engine, end)
+
+
+def _first_failed_assertion(
+    scenario: Scenario, watcher: "_FailureWatcher", engine: Engine, end: Termination
+) -> Reproduction | None:
+    """Evaluate the assertions of a run that has ended without an abort."""
+    watcher.all_final(end.at_ns)
+    verdicts = watcher.evaluator.close(end.at_ns, cut=end.reason == "early")
     failing = [index for index, verdict in enumerate(verdicts) if verdict.outcome == "Fail"]
     if not failing:
         return None
-    index = failing[0] if judge.first_failed is None else judge.first_failed
-    assertion, verdict = scenario.assertions[index], verdicts[index]
-    event = judge.errors.get(verdict.evidence[-1].event_or_snapshot_ref) if counts_program_failures(assertion) else None
-    decided_ns = None if judge.first_failed is None else end.at_ns
+    index = failing[0] if watcher.first_failed is None else watcher.first_failed
+    assertion = scenario.assertions[index]
+    verdict = verdicts[index]
+    program_failure = None
+    if counts_program_failures(assertion):
+        program_failure = watcher.program_failures.get(verdict.evidence[-1].event_or_snapshot_ref)
+    decided_ns = None if watcher.first_failed is None else end.at_ns
     if isinstance(assertion, NamedCheck) and assertion.is_function and assertion.is_safety:
+        # A check function only runs at the end, but its evidence tells when safety was violated.
         decided_ns = max(evidence.virtual_time_ns for evidence in verdict.evidence)
-    error = verdict.broken_rule if event is None else str(event.get("signature"))
+    error = verdict.broken_rule if program_failure is None else str(program_failure.get("signature"))
+    signature = signature_of(assertion, scenario)._replace(error=error or None)
+    tolerates_no_failure = getattr(assertion, "max", None) == 0
+    label = failure_label(verdict, program_failure if tolerates_no_failure else None)
     return Reproduction(
-        signature_of(assertion, scenario)._replace(error=error or None),
+        signature,
         verdict.failed_at_ns,
         assertion,
         decided_ns=decided_ns,
         applied=engine.applied_triggers(),
         aimed=engine.aimed_triggers(),
-        stalls=tuple(judge.stalls),
+        stalls=tuple(watcher.stalls),
         identity=identity_of(assertion, scenario),
-        has_forbidden_fault=any(forbidden_faults(scenario, judge.of_blocks, end.at_ns)),
-        label=failure_label(verdict, event if getattr(assertion, "max", None) == 0 else None),
+        has_forbidden_fault=any(forbidden_faults(scenario, watcher.block_events, end.at_ns)),
+        label=label,
     )
 
 
 def _abort_signature(abort: EngineAbort, scenario: Scenario) -> FailureSignature:
     kind = next((peer.kind for peer in scenario.peers if peer.id == abort.host_id), None)
     raised = _EXCEPTION.fullmatch(abort.detail) if abort.rule == "host-raised" else None
-    return FailureSignature(abort.rule, kind, aborts=True, error=raised and raised[1] + (raised[2] or ""))
+    type_and_line = "".join(raised.groups(default="")) if raised else None
+    return FailureSignature(abort.rule, kind, aborts=True, error=type_and_line)
 
 
-class _Judge:
-    """The sink and the evaluator of a run whose only result is its first failure."""
+class _FailureWatcher:
+    """Acts as the engine's record sink and evaluator, and keeps only what a `Reproduction` needs."""
 
     def __init__(self, scenario: Scenario) -> None:
         self.evaluator = StreamingEvaluator(scenario)
         self.observe = self.evaluator.observe
         self.first_failed: int | None = None
+        """The index of the first assertion that failed during the run. Once set, it never changes."""
         self.stalls: list[EventRecord] = []
-        self.of_blocks: list[EventRecord] = []
-        self.errors: dict[str, Mapping[str, Any]] = {}
-        """The event of each failure of a program, by the reference that evidence has for its event."""
+        self.block_events: list[EventRecord] = []
+        self.program_failures: dict[str, Mapping[str, Any]] = {}
+        """The `ProgramFailed` events, keyed as a verdict's evidence refers to them."""
 
     def write_record(self, record: Record) -> None:
         """Store only the failures and the stalls of programs, and the events of fault blocks."""
         if type(record) is SnapshotRecord:
             snapshot_object(record)  # aborts as a bundle does, even if no assertion reads the snapshot
         elif type(record) is EventRecord and record.event.get("kind") == PROGRAM_FAILED:
-            self.errors[f"record:{record.sequence}"] = record.event
+            self.program_failures[f"record:{record.sequence}"] = record.event
         elif type(record) is EventRecord and record.event.get("kind") == PROGRAM_STALLED:
             self.stalls.append(record)
         elif type(record) is EventRecord and record.event.get("kind") in BLOCK_EVENTS:
-            self.of_blocks.append(record)
+            self.block_events.append(record)
 
     def all_final(self, now_ns: int) -> bool:
-        """Tell whether an assertion has failed. A run in which all have passed continues, because it may still abort."""
+        """Tell the engine whether it may stop, which is once an assertion has failed.
+
+        A run whose assertions have all passed must continue, because it could still abort.
+        """
         self.evaluator.all_final(now_ns)
         for index in self.evaluator.newly_final():
             verdict = self.evaluator.verdict(index)

@@ -1,8 +1,14 @@
-"""Replaces random stalls by single ones, each at a line, so that those that do not matter can be removed (ruling PG11)."""
+"""Shrinker passes that narrow random stalls down to the source lines that matter.
+
+A `Stall` fault delays a program in the middle of its code, to provoke races. A *random* stall
+(`line` is None) strikes anywhere with some probability. A *single* stall strikes once, at the nth
+visit of one line. These passes turn the `ProgramStalled` records of the failing run into single
+stalls, which the shrinker can then remove one by one.
+"""
 
 from collections.abc import Iterator, Sequence
 from operator import attrgetter
-from typing import Final
+from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
@@ -12,90 +18,113 @@ from simharness.simulator.scenario.mutations import Mutation, Stall, Triggered
 from simharness.simulator.scenario.scenario import Scenario, faults_of
 
 _MAX_LINES: Final = 12
-"""So many lines are tried alone, those that stalled last before the failure."""
+"""How many lines are tried on their own, working backwards from the failure."""
 _EARLY_VISITS: Final = (1, 2, 4, 8)
 
 
-def count_drawn(scenario: Scenario) -> int:
-    """Return the number of faults that draw their stalls."""
+class _ObservedStall(NamedTuple):
+    single: Stall
+    """A fault that repeats exactly this stall."""
+    source: Stall
+    """The fault that can have caused it."""
+
+
+def count_random_stalls(scenario: Scenario) -> int:
+    """Count the random stalls that these passes can replace."""
     # Outside a service test, a fault that follows an event gets a fixed time before its stalls become single ones.
     after_events = [entry.mutation for entry in scenario.triggered] if scenario.test else []
     return sum(isinstance(fault, Stall) and fault.line is None for fault in (*scenario.mutations, *after_events))
 
 
 def with_single_stalls(scenario: Scenario, stalled: Sequence[EventRecord]) -> Iterator[Scenario]:
-    """Yield the scenario with only one of the stalls of its run, then with each of them as a separate fault.
+    """Replace the timed stalls: first with just one observed stall, and finally with all of them.
 
-    Without the other stalls a program reaches a line at other times. So one stall is also tried earlier, and as long as it may be.
+    Without the other stalls, the program reaches a line at different times. So each line is also
+    tried at its early visits, with the longest delay that the original fault allows.
     """
     injected = faults_of(scenario)
     faults = [fault for first, *_ in removable(scenario) if isinstance(fault := injected[first], Stall)]
     others = [mutation for mutation in scenario.mutations if mutation not in faults]
 
-    def having(*stalls: Stall) -> Scenario:
+    def with_stalls(*stalls: Stall) -> Scenario:
         return replace(scenario, mutations=tuple(sorted([*others, *stalls], key=attrgetter("at_ns"))))
 
-    singles = [single for record in stalled for single in _as_fault(record, faults)]
-    latest: dict[tuple[str, str | None], tuple[Stall, Stall]] = {}
-    for single, source in reversed(singles):
-        latest.setdefault((single.peer, single.line), (single, source))
-    tried = [*latest.values()][:_MAX_LINES]
-    yield from (having(single) for single, _ in tried)
+    observed = _match_records(stalled, faults)
+    latest_by_line: dict[tuple[str, str | None], _ObservedStall] = {}
+    for stall in reversed(observed):
+        latest_by_line.setdefault((stall.single.peer, stall.single.line), stall)
+    suspects = list(latest_by_line.values())[:_MAX_LINES]
+
+    for stall in suspects:
+        yield with_stalls(stall.single)
     for nth in _EARLY_VISITS:
-        yield from (
-            having(replace(source, prob_ppm=None, total_ns=None, line=single.line, nth=nth)) for single, source in tried
-        )
-    if singles:
-        yield having(*[single for single, _ in singles])
+        for stall in suspects:
+            yield with_stalls(_pin_to_line(stall.source, stall.single.line, nth))
+    if observed:
+        yield with_stalls(*[stall.single for stall in observed])
 
 
 def with_single_stalls_after_events(
     scenario: Scenario, stalled: Sequence[EventRecord], aimed: Sequence[tuple[Triggered, Mutation]]
 ) -> Iterator[Scenario]:
-    """Yield a service test with one stall in place of a fault that follows an event. It follows the same event.
+    """In a service test, replace a triggered random stall with single stalls after the same event.
 
-    The first visits of a line are tried first: fewer requests have them too, so the arguments can shrink.
+    `aimed` pairs each triggered fault with the timed fault that it became in the failing run.
     """
-    for entry, source in aimed if scenario.test else ():
-        drawn = entry.mutation
-        if not (isinstance(drawn, Stall) and isinstance(source, Stall) and drawn.line is None):
-            continue
-        singles = [single for record in stalled for single, _ in _as_fault(record, [source])]
-        latest = [*{single.line: single for single in singles}.values()][::-1][:_MAX_LINES]
-        early = [
-            replace(entry, mutation=replace(drawn, prob_ppm=None, total_ns=None, line=single.line, nth=nth))
-            for nth in _EARLY_VISITS
-            for single in latest
-        ]
-        exact = {
-            single: Triggered(
-                after=replace(entry.after, delay_ns=entry.after.delay_ns + single.at_ns - source.at_ns),
-                mutation=replace(single, at_ns=0, peer=drawn.peer),
-            )
-            for single in singles
-        }
+    if not scenario.test:
+        return
+    for entry, fired in aimed:
         others = [other for other in scenario.triggered if other != entry]
-        for stalls in [[one] for one in (*early, *map(exact.__getitem__, latest))] + [[*exact.values()]]:
-            yield replace(scenario, triggered=(*others, *stalls))
+        for replacement in _triggered_replacements(entry, fired, stalled):
+            yield replace(scenario, triggered=(*others, *replacement))
 
 
-def _as_fault(record: EventRecord, faults: Sequence[Stall]) -> list[tuple[Stall, Stall]]:
-    """Return the fault that repeats exactly one stall, with a fault that can have caused it. Nothing if there is none."""
-    at_ns, event = record.virtual_time_ns, record.event
-    return [
-        (
-            Stall(
-                at_ns=at_ns,
-                peer=fault.peer,
-                duration_ns=fault.at_ns + fault.duration_ns - at_ns,
-                delay_ns=event["delay_ns"],
-                line=event["line"],
-                nth=event["nth"],
-            ),
-            fault,
-        )
-        for fault in faults
-        if fault.peer == record.host_id
-        and fault.at_ns <= at_ns < fault.at_ns + fault.duration_ns
-        and event["delay_ns"] <= fault.delay_ns
-    ][:1]
+def _triggered_replacements(
+    entry: Triggered, fired: Mutation, stalled: Sequence[EventRecord]
+) -> Iterator[list[Triggered]]:
+    """Yield lists of single stalls that could replace `entry`, if it is a random stall."""
+    fault = entry.mutation
+    if not (isinstance(fault, Stall) and isinstance(fired, Stall) and fault.line is None):
+        return
+    singles = [stall.single for stall in _match_records(stalled, [fired])]
+    latest_by_line = {single.line: single for single in singles}
+    suspects = list(reversed(latest_by_line.values()))[:_MAX_LINES]
+
+    # Early visits come first: they need fewer requests, which lets the test's arguments shrink.
+    for nth in _EARLY_VISITS:
+        for single in suspects:
+            yield [replace(entry, mutation=_pin_to_line(fault, single.line, nth))]
+
+    exact_repeats = {}
+    for single in singles:
+        after = replace(entry.after, delay_ns=entry.after.delay_ns + single.at_ns - fired.at_ns)
+        exact_repeats[single] = Triggered(after=after, mutation=replace(single, at_ns=0, peer=fault.peer))
+    for single in suspects:
+        yield [exact_repeats[single]]
+    yield list(exact_repeats.values())
+
+
+def _pin_to_line(fault: Stall, line: str | None, nth: int) -> Stall:
+    return replace(fault, prob_ppm=None, total_ns=None, line=line, nth=nth)
+
+
+def _match_records(stalled: Sequence[EventRecord], faults: Sequence[Stall]) -> list[_ObservedStall]:
+    """Match each recorded stall with the first fault that can have caused it. Skip it if none can."""
+    observed = []
+    for record in stalled:
+        at_ns = record.virtual_time_ns
+        event = record.event
+        for fault in faults:
+            end_ns = fault.at_ns + fault.duration_ns
+            if fault.peer == record.host_id and fault.at_ns <= at_ns < end_ns and event["delay_ns"] <= fault.delay_ns:
+                single = Stall(
+                    at_ns=at_ns,
+                    peer=fault.peer,
+                    duration_ns=end_ns - at_ns,
+                    delay_ns=event["delay_ns"],
+                    line=event["line"],
+                    nth=event["nth"],
+                )
+                observed.append(_ObservedStall(single, fault))
+                break
+    return observed
