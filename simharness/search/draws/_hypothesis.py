@@ -1,6 +1,16 @@
-"""The uses of Hypothesis' internal objects. A new version of Hypothesis may break this module.
+"""Wrap the internals of Hypothesis that the search needs. An upgrade may break this module.
 
-`tests/private_names.toml` lists each private name with the reason, and `pyproject.toml` allows only tested versions.
+Hypothesis builds every value from a sequence of primitive random *choices*, which it keeps in a
+`ConjectureData`. The same choices give the same value, and simpler choices give a simpler value.
+Its public API hides them, but we need to record, replay and shrink them. `Draws` is our handle on
+one such sequence, which can come from:
+
+- the example that Hypothesis is running (`current_draws`);
+- a seed (`seeded_draws`, `draw_seeded`); or
+- choices that were recorded earlier (`aimed_draws`, `draw_from`, `shrink_choices`).
+
+`tests/private_names.toml` lists each private name that we use, and `pyproject.toml` allows only
+tested versions of Hypothesis.
 """
 
 from base64 import b64decode, b64encode
@@ -54,16 +64,20 @@ DATABASE_KEY: Final = "_hypothesis_internal_add_digest"
 REJECTED: Final = (StopTest, UnsatisfiedAssumption)
 """The exceptions with which a strategy or `assume` abandons an example."""
 _PADDING: Final = (0,) * 256
-"""Choices for a strategy that asks for more than before. Hypothesis replaces one that does not fit by the simplest."""
-_BYTES: Final = 1 << 16
-"""More than Hypothesis lets one example draw."""
+"""Spare choices, in case a strategy draws more than was recorded.
+
+Hypothesis replaces a choice of the wrong type or range with the simplest valid one.
+"""
+_MAX_EXAMPLE_SIZE: Final = 1 << 16
+"""More bytes or choices than Hypothesis lets one example use."""
 
 
 class IndependentExamples(HypothesisProvider):
-    """Draws values as Hypothesis does, but each example is independent of the others.
+    """Hypothesis' own provider, registered as another backend to make examples independent.
 
-    With its own backend, Hypothesis begins with a tenth of the examples as short as possible, and adds up to five variants of many
-    an example. This suits tests that take a millisecond. A run takes up to seconds, and such examples find little.
+    With its default backend, Hypothesis keeps the first tenth of the examples as short as possible,
+    and follows many examples with up to five mutations. That suits tests that take a millisecond. A
+    simulation can take seconds, and such examples find few bugs.
     """
 
 
@@ -71,14 +85,14 @@ AVAILABLE_PROVIDERS[BACKEND] = f"{__name__}.{IndependentExamples.__name__}"
 
 
 class _WithoutConstants(HypothesisProvider):
-    """Draws the same values in each process. Hypothesis would also draw the constants of the modules that are imported."""
+    """Never draws constants. Hypothesis collects them from imported modules, which vary between processes."""
 
     def _maybe_draw_constant(self, *_: object, **__: object) -> None:
         return None
 
 
 class _WithBuiltInConstants(HypothesisProvider):
-    """Also draws the same values in each process, but keeps the edge cases that come with Hypothesis, such as the string "NULL"."""
+    """Draws only the constants that ship with Hypothesis, such as "NULL", which are the same everywhere."""
 
     def _maybe_draw_constant(self, choice_type: Any, constraints: Any, *, p: Any = 0.05) -> Any:
         rng = cast("Random", self._random)
@@ -96,7 +110,8 @@ class Draws:
     """Draws values from the choices of one example, and tells which choices they took."""
 
     def __init__(self, data: ConjectureData, *, can_aim: bool = False) -> None:
-        self._data, self._can_aim = data, can_aim
+        self._data = data
+        self._can_aim = can_aim
 
     def __call__(self, strategy: st.SearchStrategy[_T]) -> _T:
         return self._data.draw(strategy)
@@ -116,7 +131,11 @@ class Draws:
         return self(strategy), self.choices[first:]
 
     def aim(self, choices: Choices) -> None:
-        """Take these choices next, unless Hypothesis gives them. So a step that draws more now shifts no other."""
+        """Make the next draws use these choices. This only has an effect inside `aimed_draws`.
+
+        A replay calls this before each step, so that a step which now draws more than before does
+        not use up the choices of the next step.
+        """
         if self._can_aim:
             self._data.prefix = (*self.choices, *choices, *_PADDING)
             self._data.max_choices = len(self._data.prefix)
@@ -140,9 +159,9 @@ def current_draws() -> Draws:
 
 
 def seeded_draws(seed: str | None) -> Draws:
-    """Return draws that a text determines, and that are no choices of the running example. None gives the simplest values."""
+    """Return draws that depend only on `seed`, not on the running example. None gives the simplest values."""
     if seed is None:
-        data = ConjectureData.for_choices((0,) * _BYTES)
+        data = ConjectureData.for_choices((0,) * _MAX_EXAMPLE_SIZE)
     else:
         data = ConjectureData(random=Random(seed), provider=_WithoutConstants)  # noqa: S311  # seeded
     data.max_length = 2**62  # no limit: a long run may draw many faults
@@ -155,7 +174,7 @@ def draw_seeded(draw: Callable[[Draws], _T], seed: str | None) -> _T | None:
     A seed gives the same values in each process, and None gives the simplest ones.
     """
     if seed is None:
-        data = ConjectureData.for_choices((0,) * _BYTES)
+        data = ConjectureData.for_choices((0,) * _MAX_EXAMPLE_SIZE)
     else:
         data = ConjectureData(random=Random(seed), provider=_WithBuiltInConstants)  # noqa: S311  # seeded
     with suppress(*REJECTED), with_reporter(lambda _: None), BuildContext(data, wrapped_test=_no_test):
@@ -165,12 +184,19 @@ def draw_seeded(draw: Callable[[Draws], _T], seed: str | None) -> _T | None:
 
 @contextmanager
 def aimed_draws(notes: list[str] | None = None) -> Iterator[Draws]:
-    """Give a block draws without a search; see `Draws.aim`. `notes` collects what it passes to `hypothesis.note`."""
+    """Yield draws that replay the choices given to `Draws.aim`. `notes` collects calls of `hypothesis.note`."""
     data = ConjectureData.for_choices(_PADDING)
     verbosity = Verbosity.quiet if notes is None else Verbosity.normal
+    replay_settings = settings(verbosity=verbosity, suppress_health_check=[HealthCheck.nested_given])
+
+    def report(note: object) -> None:
+        if notes is not None:
+            notes.append(str(note))
+
     with (
-        local_settings(settings(verbosity=verbosity, suppress_health_check=[HealthCheck.nested_given])),
-        with_reporter(lambda note: None if notes is None else notes.append(str(note))),
+        local_settings(replay_settings),
+        with_reporter(report),
+        # Hypothesis only reports the notes of an example that it considers final.
         BuildContext(data, is_final=notes is not None, wrapped_test=_no_test),
     ):
         yield Draws(data, can_aim=True)
@@ -202,25 +228,32 @@ def shrink_choices(first: Choices, test: Callable[[Draws, Callable[[], bool]], b
         test: Draws an example and tells whether it fails. Its second argument tells whether the draws so far are simpler than
             those of the last failure. If they are not, the example need not run.
     """
-    best: list[Any] = []
+    # The sort key of the latest failing example. A lower key means simpler choices.
+    best_key: Any = None
 
     def run(data: ConjectureData) -> None:
+        nonlocal best_key
+
         def is_simpler() -> bool:
-            return not best or sort_key(data.nodes) < best[0]
+            return best_key is None or sort_key(data.nodes) < best_key
 
         with BuildContext(data, wrapped_test=_no_test), suppress(UnsatisfiedAssumption):
             if test(Draws(data), is_simpler):
-                best[:] = [sort_key(data.nodes)]
+                best_key = sort_key(data.nodes)
 
     quiet = settings(database=None, backend="hypothesis", phases=[Phase.shrink], verbosity=Verbosity.quiet, **ANY_SPEED)
     with local_settings(quiet):
         runner = ConjectureRunner(run, settings=quiet, random=Random(0), ignore_limits=True)  # noqa: S311  # seeded
         start: Any = runner.cached_test_function((*first, *_PADDING))
-        if best:
-            # Many failures need no particular value. Hypothesis would find that out with one run for each choice.
-            before, simplest = best[0], runner.cached_test_function(_PADDING)
-            start = start if best[0] == before else simplest
-            runner.new_shrinker(start, lambda data: sort_key(data.nodes) == best[0]).shrink()  # type: ignore[union-attr]  # valid
+        if best_key is None:
+            return  # the failure did not recur
+        # Many failures need no particular value, so try the simplest choices all at once.
+        # Hypothesis would need one run per choice to find that out.
+        original_key = best_key
+        simplest = runner.cached_test_function(_PADDING)
+        if best_key != original_key:
+            start = simplest
+        runner.new_shrinker(start, lambda data: sort_key(data.nodes) == best_key).shrink()  # type: ignore[union-attr]  # valid
 
 
 class Chooser(st.SearchStrategy[Any]):
@@ -240,7 +273,7 @@ class Chooser(st.SearchStrategy[Any]):
 
 
 def composite(function: Callable[Concatenate[st.DrawFn, _P], _T]) -> Callable[_P, st.SearchStrategy[_T]]:
-    """Like `st.composite`, for a strategy that is built for one draw. Hypothesis takes longer to validate it than to draw."""
+    """Like `st.composite`, but without validation, which costs more than drawing from a single-use strategy."""
 
     @wraps(function)
     def build(*args: _P.args, **kwargs: _P.kwargs) -> st.SearchStrategy[_T]:
@@ -267,9 +300,10 @@ def draw_from(strategy: st.SearchStrategy[_T], choices: Choices) -> Iterator[tup
 
 
 def sampler(strategy: st.SearchStrategy[_T]) -> Callable[[str], list[_T]]:
-    """Return a function that draws the one value that a text determines. Its list is empty if the strategy rejects that input.
+    """Return a function that maps a seed string to `[value]`, or to `[]` if the strategy rejects the draw.
 
-    A search with a seed would not do: it draws the simplest value first.
+    It uses Hypothesis' fuzzing interface, because a seeded search always starts with the simplest
+    value, whatever the seed.
     """
     values: list[_T] = []
 
@@ -286,7 +320,7 @@ def sampler(strategy: st.SearchStrategy[_T]) -> Callable[[str], list[_T]]:
 
     def sample(text: str) -> list[_T]:
         values.clear()
-        keep.hypothesis.fuzz_one_input(shake_256(text.encode()).digest(_BYTES))  # type: ignore[attr-defined]  # `given` adds it
+        keep.hypothesis.fuzz_one_input(shake_256(text.encode()).digest(_MAX_EXAMPLE_SIZE))  # type: ignore[attr-defined]  # `given` adds it
         return values.copy()
 
     return sample

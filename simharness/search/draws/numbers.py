@@ -1,13 +1,15 @@
-"""Strategies for numbers. They shrink towards round numbers and seed 0.
+"""Integer strategies that favour round numbers, and draw the same values in every process.
 
-Each draw is an index in a list of less than 100 entries, the simplest first. Hypothesis sometimes draws constants that it finds in
-imported modules, but never for numbers below 100. So an import cannot change a draw.
+Hypothesis sometimes draws constants that it finds in imported modules, so with `st.integers`, an
+unrelated import could change the example that a seed gives. It never does so for numbers below 100.
+Every draw here is therefore an index into a list of fewer than 100 entries, and larger ranges take
+several draws. The lists have their simplest entry first, because indices shrink to 0.
 """
 
 from collections.abc import Sequence
 from functools import cache
 from itertools import pairwise
-from typing import Final, TypeVar
+from typing import Final, NamedTuple, TypeVar
 
 from hypothesis import strategies as st
 
@@ -22,6 +24,17 @@ Number = int | st.SearchStrategy[int]
 Example:
     >>> link = sim.links(latency_ms=20, jitter_ms=sim.ints(0, 5))
 """
+
+
+_BOUNDARY_VALUES: Final = 4
+"""The two lowest and the two highest values of a range are always favoured."""
+
+
+class _Span(NamedTuple):
+    """Consecutive values of a range."""
+
+    first: int
+    length: int
 
 
 def ints(low: int, high: int, *, step: int = 1) -> st.SearchStrategy[int]:
@@ -48,27 +61,39 @@ def ints(low: int, high: int, *, step: int = 1) -> st.SearchStrategy[int]:
 
 
 def favouring(favoured: Sequence[int], *, step: int = 1) -> st.SearchStrategy[int]:
-    """Return integers from the smallest to the largest of `favoured`. Two of three are among these, and they shrink to the first.
+    """Return a strategy for the whole range that `favoured` spans. It shrinks to `favoured[0]`.
 
-    The others are most frequent where the favoured values are closest together.
+    About two draws in three give a favoured value. The others fall in between, most densely where
+    the favoured values are closest together.
     """
     ordered = sorted(favoured)
-    if ordered[-1] - ordered[0] < len(ordered) * step:
+    has_no_gaps = ordered[-1] - ordered[0] < len(ordered) * step
+    if has_no_gaps:
         return st.sampled_from(favoured)
+    spans = [_Span(value, 1) for value in favoured]
+    # One gap for every two favoured values gives the ratio above, and fewer than 100 spans.
     bounds = [*ordered[:-1:2], ordered[-1]]
-    gaps = [(low + step, (high - low) // step - 1) for low, high in pairwise(bounds) if high - low > step]
-    return _from_runs(st.sampled_from([*((value, 1) for value in favoured), *gaps]), step)
+    for low, high in pairwise(bounds):
+        if high - low > step:
+            spans.append(_Span(low + step, (high - low) // step - 1))
+    return _draw_from_spans(st.sampled_from(spans), step)
 
 
 @st.composite
-def _from_runs(draw: st.DrawFn, runs: st.SearchStrategy[tuple[int, int]], step: int) -> int:
-    """Draw a run, given as first value and length, and then one of its values, by narrowing it down to one of `POOL` parts."""
-    first, length = draw(runs)
+def _draw_from_spans(draw: st.DrawFn, spans: st.SearchStrategy[_Span], step: int) -> int:
+    """Draw a span, then keep drawing one of up to `POOL` parts of it until one value is left."""
+    first, length = draw(spans)
     while length > 1:
-        part = -(-length // POOL)
-        skipped = draw(st.sampled_from(range(-(-length // part)))) * part
-        first, length = first + skipped * step, min(part, length - skipped)
+        part_length = _ceil_div(length, POOL)
+        part_count = _ceil_div(length, part_length)
+        skipped = draw(st.sampled_from(range(part_count))) * part_length
+        first += skipped * step
+        length = min(part_length, length - skipped)
     return first
+
+
+def _ceil_div(dividend: int, divisor: int) -> int:
+    return -(-dividend // divisor)
 
 
 def logarithmic(low: int, high: int) -> st.SearchStrategy[int]:
@@ -91,21 +116,21 @@ def _complexity(value: int) -> tuple[int, int]:
 
 
 def _roundest(values: range) -> list[int]:
-    """Return the roundest of many values, evenly spread. Leave room in the pool for the boundary values."""
-    room = POOL - 4
+    """Fill the pool with evenly spread multiples of ever smaller powers of ten."""
+    room = POOL - _BOUNDARY_VALUES
     unit = 10 ** len(str(values[-1] - values[0]))
     roundest: list[int] = []
     while len(roundest) < room:
         finer = [value for value in _near_multiples(values, unit) if value not in roundest]
-        thin = -(-len(finer) // (room - len(roundest)))
-        roundest += finer[:: max(1, thin)]
+        stride = _ceil_div(len(finer), room - len(roundest))
+        roundest += finer[:: max(1, stride)]
         unit = max(1, unit // 10)
     return roundest
 
 
 def _near_multiples(values: range, unit: int) -> list[int]:
-    """Return, for every multiple of `unit` in the range, the value at or just below it; at most a few times the pool."""
-    first = -(-values[0] // unit) * unit
+    """Return the value at or just below each multiple of `unit`, thinned out to a few hundred values."""
+    first = _ceil_div(values[0], unit) * unit
     multiples = range(first, values[-1] + 1, unit)
     stride = max(1, len(multiples) // (4 * POOL))
     return list(dict.fromkeys(values[(value - values[0]) // values.step] for value in multiples[::stride]))
