@@ -1,14 +1,17 @@
-"""Coverage counters: how many faults of each kind had a visible effect in a run, and how often each event occurred (ruling K8).
+"""Count what happened in one run: faults that had an effect, events, and verdicts.
 
-A fault that was injected without effect does not count. Effects are refused sends, cancelled deliveries, delays, and host calls
-that came late, early or not at all. A kill or a restart always counts, unless its block of a service test
-has no work. The names of the counters are:
+Searches and sweeps add up these counters for their summaries, and a property can demand some of
+them with `requires`. A fault only counts if it had a visible effect, such as a lost or delayed
+message. Kills and restarts count even without one, because the host loses its memory. In a service
+test, no fault counts in a `world.faults` block whose services were idle.
+
+The counters are named as follows:
 
 - a fault kind, such as `partition`;
 - `drop:<reason>`;
 - `event:<kind>` and `event:<kind>:<probe kind>`;
 - `transition:<from>-><to>:<reason>`, for an event with these fields whose kind ends in `Transition`;
-- `ignored:<signature> (<excuse>)`, for an error of a program that has failed nothing;
+- `ignored:<signature> (<excuse>)`, for an error in a program that did not fail the test;
 - `precondition:<assertion kind>`, for a verdict other than Inconclusive;
 - `inconclusive:<assertion kind>`, for an Inconclusive one.
 """
@@ -26,11 +29,11 @@ from simharness.simulator.plugins.registry import assertion_table
 from simharness.simulator.process_formats.interactions import interaction_of
 from simharness.simulator.process_formats.service_test import FAULTS_BEGAN, TEST_PEER
 from simharness.simulator.scenario.assertions import Verdict
-from simharness.simulator.scenario.mutations import Restart, kind_of
+from simharness.simulator.scenario.mutations import Mutation, Restart, kind_of
 from simharness.simulator.scenario.scenario import Scenario
 from simharness.support.errors import InputError
 
-_OPEN: Final = ("drop:", "event:", "transition:")
+_FREE_FORM_PREFIXES: Final = ("drop:", "event:", "transition:")
 """Prefixes that any name may follow, because host kinds define their own events."""
 
 DECIDED: Final = "precondition:"
@@ -40,8 +43,10 @@ IGNORED: Final = "ignored:"
 
 
 def ignored_counts(counters: Mapping[str, int]) -> dict[str, int]:
-    """Return the counters of the errors that have failed nothing, without their prefix."""
-    return {name.removeprefix(IGNORED): seen for name, seen in counters.items() if name.startswith(IGNORED)}
+    """Return the counts of the program errors that did not fail the test, without their prefix."""
+    return {
+        name.removeprefix(IGNORED): occurrences for name, occurrences in counters.items() if name.startswith(IGNORED)
+    }
 
 
 def fixed_counters() -> tuple[str, ...]:
@@ -55,8 +60,10 @@ def check_counter(name: str, *, file: str, field: str) -> None:
     Raises:
         InputError: If it cannot exist. The error lists the choices.
     """
-    if name not in fixed_counters() and not any(name.startswith(prefix) and name != prefix for prefix in _OPEN):
-        choices = ", ".join((*fixed_counters(), *(f"{prefix}<name>" for prefix in _OPEN)))
+    if name not in fixed_counters() and not any(
+        name.startswith(prefix) and name != prefix for prefix in _FREE_FORM_PREFIXES
+    ):
+        choices = ", ".join((*fixed_counters(), *(f"{prefix}<name>" for prefix in _FREE_FORM_PREFIXES)))
         raise InputError(file=file, field=field, rule=f"unknown counter {name!r}; choose from {choices}")
 
 
@@ -68,7 +75,7 @@ def injected_kinds(scenario: Scenario) -> list[str]:
 
 def needs_observer(kinds: Iterable[str]) -> bool:
     """Tell whether any of these fault kinds has an effect that only a `DeliveryObserver` sees."""
-    return any(FAULTS[kind].in_delays for kind in kinds if kind in FAULTS)
+    return any(FAULTS[kind].needs_observer for kind in kinds if kind in FAULTS)
 
 
 @dataclass
@@ -78,7 +85,7 @@ class Block:
     peers: Sequence[str]
     """The services that its faults may hit."""
     has_work: bool
-    """Whether one of them has visited a site. A test function that is all there is to hit needs none."""
+    """Whether one of `peers` took part in an interaction. Always true if only the test function can be hit."""
     mutations: list[MutationRecord]
 
 
@@ -88,9 +95,12 @@ def blocks_of(records: Iterable[Record]) -> list[Block]:
     for record in records:
         if isinstance(record, EventRecord):
             if record.host_id == TEST_PEER and record.event["kind"] == FAULTS_BEGAN:
-                blocks.append(Block(record.event["peers"], record.event["is_alone"], []))
-            elif blocks and not blocks[-1].has_work and (visit := interaction_of(record.event)) is not None:
-                blocks[-1].has_work = visit.peer in blocks[-1].peers or visit.other_peer in blocks[-1].peers
+                blocks.append(Block(peers=record.event["peers"], has_work=record.event["is_alone"], mutations=[]))
+            elif blocks and not blocks[-1].has_work:
+                block = blocks[-1]
+                interaction = interaction_of(record.event)
+                if interaction is not None:
+                    block.has_work = interaction.peer in block.peers or interaction.other_peer in block.peers
         elif blocks and isinstance(record, MutationRecord):
             blocks[-1].mutations.append(record)
     return blocks
@@ -107,14 +117,43 @@ def noticeable_mutations(records: Sequence[Record], scenario: Scenario) -> list[
 
 
 def count(records: Sequence[Record], scenario: Scenario, verdicts: Iterable[Verdict], effects: Effects) -> Counter[str]:
-    """Return the counters of one run, including those of `effects`. `records` are in the order of emission.
+    """Return the non-zero counters of one run. `records` must be in the order of emission.
 
-    Kills and resurrections that are a part of another fault, such as a restart, do not count.
+    `effects` is the run's observer, which this function completes with the records.
     """
     events = [record for record in records if type(record) is EventRecord]
+    counts = _count_events(events)
+    for verdict in verdicts:
+        prefix = INCONCLUSIVE if verdict.outcome == "Inconclusive" else DECIDED
+        counts[f"{prefix}{verdict.kind}"] += 1
+    faults = _applied_faults(records, scenario)
+    effects.complete(events, faults)
+    for fault in faults:
+        had_effect = FAULTS[kind_of(fault)].effect(fault, effects) > 0
+        counts[kind_of(fault)] += int(had_effect)
+    return +counts  # drops the zeros
+
+
+def _applied_faults(records: Sequence[Record], scenario: Scenario) -> tuple[Mutation, ...]:
+    """Return the scenario's faults that the run applied, first the timed and then the triggered ones."""
+    noticeable = noticeable_mutations(records, scenario)
+    # A record's index points into `scenario.mutations`, or is negative if it arose during the run.
+    scheduled = [record.mutation for record in noticeable if record.index >= 0]
+    unscheduled = [record.mutation for record in noticeable if record.index < 0]
+    timed = [mutation for mutation in scheduled if kind_of(mutation) in FAULTS]  # excludes commands
+
+    # The kills and resurrections that make up a restart are not faults of their own.
+    restarts = [fault for fault in (*scenario.mutations, *unscheduled) if isinstance(fault, Restart)]
+    restart_steps = [step for restart in restarts for step in restart.steps()]
+    triggered_kinds = {kind_of(entry.mutation) for entry in scenario.triggered}
+    triggered = [fault for fault in unscheduled if kind_of(fault) in triggered_kinds and fault not in restart_steps]
+    return (*timed, *triggered)
+
+
+def _count_events(events: Sequence[EventRecord]) -> Counter[str]:
     counts: Counter[str] = Counter()
-    for kind, seen in Counter([record.event["kind"] for record in events]).items():
-        counts[f"event:{kind}"] = seen
+    for kind, occurrences in Counter([record.event["kind"] for record in events]).items():
+        counts[f"event:{kind}"] = occurrences
     for record in events:
         event = record.event
         kind = event["kind"]
@@ -125,19 +164,6 @@ def count(records: Sequence[Record], scenario: Scenario, verdicts: Iterable[Verd
         elif "probe_kind" in event:
             counts[f"event:{kind}:{event['probe_kind']}"] += 1
     if any(counts[f"event:{kind}"] for kind in IGNORED_KINDS):
-        for name, seen in ignored_errors((record.host_id, record.event) for record in events).items():
-            counts[f"{IGNORED}{name}"] = seen
-    for verdict in verdicts:
-        prefix = INCONCLUSIVE if verdict.outcome == "Inconclusive" else DECIDED
-        counts[f"{prefix}{verdict.kind}"] += 1
-    noticeable = noticeable_mutations(records, scenario)
-    later = [record.mutation for record in noticeable if record.index < 0]
-    steps = [step for fault in (*scenario.mutations, *later) if isinstance(fault, Restart) for step in fault.steps()]
-    waited = {kind_of(triggered.mutation) for triggered in scenario.triggered}
-    applied = [record.mutation for record in noticeable if record.index >= 0]
-    timed = [mutation for mutation in applied if kind_of(mutation) in FAULTS]  # a command is not a fault
-    mutations = (*timed, *(triggered for triggered in later if kind_of(triggered) in waited and triggered not in steps))
-    effects.complete(events, mutations)
-    for mutation in mutations:
-        counts[kind_of(mutation)] += FAULTS[kind_of(mutation)].effect(mutation, effects) > 0
-    return +counts
+        for name, occurrences in ignored_errors((record.host_id, record.event) for record in events).items():
+            counts[f"{IGNORED}{name}"] = occurrences
+    return counts

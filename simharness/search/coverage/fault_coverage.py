@@ -1,4 +1,9 @@
-"""How much of its list of single faults a search has tried (ruling V29)."""
+"""Summarise which faults the search of a service test has tried, so that a Pass states its limits.
+
+The search first runs the test without faults (the *baseline*), and lists every *single fault* that
+could hit that run; see `fault_list.py`. `fault_coverage` reduces that list to counts, and
+`FaultCoverage` turns them into text such as "20 examples. Tried 12 of 40 single faults in one run."
+"""
 
 from collections.abc import Iterator
 from typing import Final
@@ -12,34 +17,34 @@ from simharness.search.service_rules.long_faults import MAX_SHORT_NS
 from simharness.support.safe_repr import printable
 from simharness.support.units import NS_PER_MS
 
-_MAX_ARGUMENTS: Final = 40
-"""The characters that the arguments may take in the summary. The page and the JSON have all."""
+_MAX_ARGUMENTS_LENGTH: Final = 40
+"""The summary truncates the test's arguments to this length. The HTML and JSON reports do not."""
 
 
 class FaultCoverage(msgspec.Struct, frozen=True, kw_only=True):
-    """The counts of one list, in the form that a worker sends to the controller."""
+    """The totals of a `FaultList`, as plain data that a pytest worker can send to the controller."""
 
     examples: int
     examples_with_fault: int
     arguments: dict[str, str]
-    """Those of the baseline, as Python."""
+    """The test's arguments in the baseline, as Python source."""
     single_faults: int
-    """The entries of its list: the sum of the next four."""
+    """The length of the fault list. The next four fields break it down by `EntryStatus`."""
     tried: int
     no_effect: int
     rejected: int
     pending: int
     writes: int
-    """Its requests and file changes that may write."""
+    """The number of requests and file changes in the baseline that may write data."""
     writes_tried: int
-    """Those with at least one fault that was tried."""
+    """How many of those writes were hit by at least one fault."""
     tried_elsewhere: int
     """The faults that were tried in other baselines, or during a recovery."""
     longest_outage_ns: int
     not_tried: list[str]
     """The kinds of faults and the services that the search has left out."""
     shared_starts: int
-    """0 if the examples share no snapshots."""
+    """How many distinct start-ups of the services the examples shared through snapshots, if any."""
     has_lines: bool = False
     """Whether the entries are lines at which the test can stall."""
     copies: int = 0
@@ -49,38 +54,57 @@ class FaultCoverage(msgspec.Struct, frozen=True, kw_only=True):
     consistency: ConsistencyCoverage | None = None
 
     def lines(self, option: str = "--sim-all-faults") -> list[str]:
-        """Return what was tried, and what is left of the list. `option` is the one that runs more examples."""
+        """Return the summary. `option` is the command-line option to suggest for trying more faults."""
         if self.consistency is not None:
             return self.consistency.lines(option)
-        first, share = counted(self.examples, "example"), _share(self.tried, self.single_faults)
+        examples = counted(self.examples, "example")
         if not self.single_faults:
-            return [f"{first}, {self.examples_with_fault} with a fault. No fault point was found for a single fault."]
-        arguments = printable(", ".join(f"{name}={value}" for name, value in self.arguments.items()))
-        if len(arguments) > _MAX_ARGUMENTS:
-            arguments = f"{arguments[:_MAX_ARGUMENTS]}..."
-        run = f"the run with {arguments}" if arguments else "one run"
-        tried = f"{share} single faults in {run}"
+            return [
+                f"{examples}, {self.examples_with_fault} with a fault. No fault point was found for a single fault."
+            ]
+        lines = [f"{examples}. Tried {self._describe_tried()}."]
+        remainder = self._describe_remainder(option)
+        if remainder:
+            lines.append(remainder)
+        return lines
+
+    def _describe_tried(self) -> str:
+        share = _format_share(self.tried, self.single_faults)
         if self.has_lines:
-            tried = f"a stall at {share} {'line' if self.single_faults == 1 else 'lines'}"
-        elif self.tried_elsewhere and not self.tried:  # the search has ended just after it chose this baseline
-            tried = (
-                f"{counted(self.tried_elsewhere, 'fault')}, but none of the {self.single_faults} single faults in {run}"
-            )
-        elif self.writes_tried and self.tried < self.single_faults:
-            writes = (
-                "each write" if self.writes_tried == self.writes else f"{self.writes_tried} of {self.writes} writes"
-            )
-            tried += f", and {writes} at least once"
-        pending = "them" if 1 < self.pending == self.single_faults else f"the other {self.pending}"
-        rest = (
-            (self.no_effect, f"{self.no_effect} had no effect."),
-            (self.rejected, f"The test rejected {self.rejected}."),
-            (self.pending, f"To try {pending}, use {option}."),
-        )
-        return [f"{first}. Tried {tried}.", *filter(None, [" ".join(text for number, text in rest if number)])]
+            return f"a stall at {share} {'line' if self.single_faults == 1 else 'lines'}"
+        baseline = self._describe_baseline()
+        if self.tried_elsewhere and not self.tried:
+            # The search ended just after it chose this baseline.
+            other_faults = counted(self.tried_elsewhere, "fault")
+            return f"{other_faults}, but none of the {self.single_faults} single faults in {baseline}"
+        text = f"{share} single faults in {baseline}"
+        if self.writes_tried and self.tried < self.single_faults:
+            if self.writes_tried == self.writes:
+                text += ", and each write at least once"
+            else:
+                text += f", and {self.writes_tried} of {self.writes} writes at least once"
+        return text
+
+    def _describe_baseline(self) -> str:
+        arguments = printable(", ".join(f"{name}={value}" for name, value in self.arguments.items()))
+        if len(arguments) > _MAX_ARGUMENTS_LENGTH:
+            arguments = f"{arguments[:_MAX_ARGUMENTS_LENGTH]}..."
+        return f"the run with {arguments}" if arguments else "one run"
+
+    def _describe_remainder(self, option: str) -> str:
+        sentences = []
+        if self.no_effect:
+            sentences.append(f"{self.no_effect} had no effect.")
+        if self.rejected:
+            sentences.append(f"The test rejected {self.rejected}.")
+        if self.pending > 1 and self.pending == self.single_faults:
+            sentences.append(f"To try them, use {option}.")
+        elif self.pending:
+            sentences.append(f"To try the other {self.pending}, use {option}.")
+        return " ".join(sentences)
 
     def start_lines(self) -> list[str]:
-        """Return how few starts were tried, and what that has saved, if the examples have shared them."""
+        """Return a note if examples shared start-up snapshots, which can hide races during start-up."""
         if not 0 < self.shared_starts < self.examples:
             return []
         remedy = "To find races during the start, use `sim.system(shared_starts=False)`"
@@ -91,58 +115,78 @@ class FaultCoverage(msgspec.Struct, frozen=True, kw_only=True):
         ]
 
 
-def fault_coverage(listed: FaultList) -> FaultCoverage:
+def fault_coverage(fault_list: FaultList) -> FaultCoverage:
     """Count the entries of a list."""
-    writes = [entries for entries in listed.by_request().values() if entries[0].is_write]
+    writes = [entries for entries in fault_list.by_request().values() if entries[0].is_write]
     return FaultCoverage(
-        examples=listed.examples,
-        examples_with_fault=listed.examples_with_effect,
-        arguments=listed.arguments,
-        single_faults=len(listed.entries),
-        tried=listed.count(EntryStatus.TRIED),
-        no_effect=listed.count(EntryStatus.NO_EFFECT),
-        rejected=listed.count(EntryStatus.REJECTED),
-        pending=listed.count(EntryStatus.PENDING),
+        examples=fault_list.examples,
+        examples_with_fault=fault_list.examples_with_effect,
+        arguments=fault_list.arguments,
+        single_faults=len(fault_list.entries),
+        tried=fault_list.count(EntryStatus.TRIED),
+        no_effect=fault_list.count(EntryStatus.NO_EFFECT),
+        rejected=fault_list.count(EntryStatus.REJECTED),
+        pending=fault_list.count(EntryStatus.PENDING),
         writes=len(writes),
         writes_tried=sum(any(entry.examples for entry in entries) for entries in writes),
-        tried_elsewhere=listed.tried_elsewhere,
-        longest_outage_ns=listed.longest_outage_ns,
-        not_tried=list(not_tried(listed)),
-        shared_starts=len(listed.shared_starts),
-        has_lines=any(entry.variant is FaultVariant.STALLS for entry in listed.entries),
-        copies=listed.copies,
-        processes=listed.processes,
-        consistency=listed.consistency.coverage() if listed.consistency else None,
+        tried_elsewhere=fault_list.tried_elsewhere,
+        longest_outage_ns=fault_list.longest_outage_ns,
+        not_tried=list(not_tried(fault_list)),
+        shared_starts=len(fault_list.shared_starts),
+        has_lines=any(entry.variant is FaultVariant.STALLS for entry in fault_list.entries),
+        copies=fault_list.copies,
+        processes=fault_list.processes,
+        consistency=fault_list.consistency.coverage() if fault_list.consistency else None,
     )
 
 
-def not_tried(listed: FaultList) -> Iterator[str]:
-    """Yield what a search has left out in the services of a test."""
-    yield from listed.consistency.not_tried if listed.consistency else ()
-    tried = {entry.variant for entry in listed.entries if entry.status is not EntryStatus.PENDING}
-    untried = {entry.variant for entry in listed.entries} - tried
-    # The order puts cheap variants first, so a search of a long list may end before it reaches the others.
-    if tried and (names := [variant.value for variant in FaultVariant if variant in untried]):
-        more = f" and {counted(len(names) - 1, 'other variant')}" * (len(names) > 1)
-        yield f'"{names[0]}"{more} of the list'
-    powered = [name for name, has_lost in listed.has_lost_power.items() if not has_lost]
-    for is_set, option in ((True, ""), (False, " (power_loss=True)")):
-        if names := [name for name in powered if (name in listed.can_lose_power) == is_set]:
-            where = f" at {_names(names)}" if len(names) < len(listed.has_lost_power) else ""
-            yield f"power loss{where}{option}"
-    if listed.has_lost_power:  # faults may hit some service
-        seconds, ms = divmod(listed.longest_outage_ns // NS_PER_MS, 1_000)
-        length = f"{seconds}.{ms // 100}".removesuffix(".0")
-        # In a short search, the long outages are still in the list, and the option would not help.
-        option = " (outage_seconds)" * (listed.is_done or listed.longest_outage_ns > MAX_SHORT_NS)
-        yield "outages" if length == "0" else f"outages over {length} s{option}"
+def not_tried(fault_list: FaultList) -> Iterator[str]:
+    """Yield a phrase for each gap in the search, with the option that would close it in parentheses."""
+    if fault_list.consistency:
+        yield from fault_list.consistency.not_tried
+    yield from _untried_variants(fault_list)
+    yield from _untried_power_losses(fault_list)
+    can_hit_services = bool(fault_list.has_lost_power)  # it has a key for each such service
+    if can_hit_services:
+        yield _untried_outages(fault_list)
         yield "crashes between memory-mapped writes"
-    if listed.unlisted_files:
-        yield f"crashes between the file changes of {_names(listed.unlisted_files)} (file_faults=True)"
-    if listed.entries and listed.unlisted_kinds:
-        yield f"{' and '.join(listed.unlisted_kinds)} faults, except at random"
-    if listed.idle:
-        yield f"{_names(listed.idle)}, which did nothing during the faults"
+    if fault_list.unlisted_files:
+        yield f"crashes between the file changes of {_quote_names(fault_list.unlisted_files)} (file_faults=True)"
+    if fault_list.entries and fault_list.unlisted_kinds:
+        yield f"{' and '.join(fault_list.unlisted_kinds)} faults, except at random"
+    if fault_list.idle:
+        yield f"{_quote_names(fault_list.idle)}, which did nothing during the faults"
+
+
+def _untried_variants(fault_list: FaultList) -> Iterator[str]:
+    # Cheap variants come first, so the search of a long list may end before it reaches the others.
+    tried = {entry.variant for entry in fault_list.entries if entry.status is not EntryStatus.PENDING}
+    untried = {entry.variant for entry in fault_list.entries} - tried
+    if tried and untried:
+        first, *others = [variant.value for variant in FaultVariant if variant in untried]
+        more = f" and {counted(len(others), 'other variant')}" if others else ""
+        yield f'"{first}"{more} of the list'
+
+
+def _untried_power_losses(fault_list: FaultList) -> Iterator[str]:
+    spared = [service for service, has_lost in fault_list.has_lost_power.items() if not has_lost]
+    enabled = [service for service in spared if service in fault_list.can_lose_power]
+    disabled = [service for service in spared if service not in fault_list.can_lose_power]
+    for services, hint in ((enabled, ""), (disabled, " (power_loss=True)")):
+        if services:
+            where = f" at {_quote_names(services)}" if len(services) < len(fault_list.has_lost_power) else ""
+            yield f"power loss{where}{hint}"
+
+
+def _untried_outages(fault_list: FaultList) -> str:
+    seconds, ms = divmod(fault_list.longest_outage_ns // NS_PER_MS, 1_000)
+    longest = f"{seconds}.{ms // 100}".removesuffix(".0")
+    if longest == "0":
+        return "outages"
+    if fault_list.is_done or fault_list.longest_outage_ns > MAX_SHORT_NS:
+        return f"outages over {longest} s (outage_seconds)"
+    # The long outages are still waiting in the list, so the option would not help.
+    return f"outages over {longest} s"
 
 
 def not_tried_lines(gaps: list[str]) -> list[str]:
@@ -150,14 +194,14 @@ def not_tried_lines(gaps: list[str]) -> list[str]:
     return [f"Not tried: {'; '.join(gaps)}."] if gaps else []
 
 
-def _names(services: list[str]) -> str:
+def _quote_names(services: list[str]) -> str:
     return " and ".join(f"`{name}`" for name in services)
 
 
-def _share(part: int, whole: int) -> str:
+def _format_share(part: int, whole: int) -> str:
     return f"all {whole}" if part == whole else f"{part} of {whole}"
 
 
 def counted(number: int, noun: str) -> str:
     """Return a number with its noun, such as `2 sites`."""
-    return f"{number} {noun}{'s' * (number != 1)}"
+    return f"{number} {noun}" if number == 1 else f"{number} {noun}s"

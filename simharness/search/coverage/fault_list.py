@@ -1,4 +1,12 @@
-"""`FaultList`: the single faults of one baseline, and what a search has done with each (ruling SV7)."""
+"""The checklist of faults that the search of a service test works through.
+
+The search first runs the test without faults; that run is the *baseline*. Each connection attempt,
+request, reply or file change inside its `world.faults` blocks is a *fault point*. A point is
+identified by its *site*, such as one kind of request between two services, and by which *visit* of
+the site it is. The list has one entry for each way to fail at each point.
+
+The planners in `services/` fill in the list, and `fault_coverage.py` summarises it.
+"""
 
 from dataclasses import dataclass, field
 from enum import Enum
@@ -21,11 +29,11 @@ class EntryStatus(Enum):
 
 @dataclass
 class Entry:
-    """One variant at one fault point."""
+    """One way to fail at one fault point. Its status starts as `PENDING`."""
 
     site: Site
     request: int
-    """Which visit of `site.listed` it belongs to. A reply has the number of its request. For a line it is 0: any visit will do."""
+    """The number of the visit. A reply has its request's number. For a source line it is 0, meaning any visit."""
     variant: FaultVariant
     is_write: bool = False
     status: EntryStatus = EntryStatus.PENDING
@@ -43,31 +51,31 @@ class FaultList:
     """The list of one search, with the counts for its summary. The planner fills it in."""
 
     entries: list[Entry] = field(default_factory=list)
-    """In the order of the baseline."""
+    """The faults, in the order in which their points occur in the baseline."""
     consistency: TrialList | None = None
     """The trials of a consistency check, which take the place of entries."""
     arguments: dict[str, str] = field(default_factory=dict)
-    """Those of the baseline, as Python."""
+    """The test's arguments in the baseline, as Python source."""
     idle: list[str] = field(default_factory=list)
     """The services that faults may hit, but that did nothing inside the blocks of the baseline."""
     unlisted_files: list[str] = field(default_factory=list)
-    """The services with `file_faults=False` that changed files there."""
+    """The services that changed files, but have no entries for that because of `file_faults=False`."""
     unlisted_kinds: list[str] = field(default_factory=list)
-    """The kinds of faults that those blocks allow, but that have no fault points."""
+    """The fault kinds that the test allows, but that have no fault points and are only injected at random."""
     can_lose_power: list[str] = field(default_factory=list)
     """The services with `power_loss`."""
     has_lost_power: dict[str, bool] = field(default_factory=dict)
     """For each service that faults may hit: whether an example has restarted it with `power_loss`."""
     longest_outage_ns: int = 0
-    """In any example."""
+    """The longest outage in any example so far."""
     tried_elsewhere: int = 0
-    """The faults that were tried in other baselines, or during a recovery."""
+    """The number of faults tried outside this list: in other baselines, or during recovery from a fault."""
     examples: int = 0
     examples_with_effect: int = 0
     shared_starts: set[str] = field(default_factory=set)
-    """The starts that the examples have shared. It is empty if they share no snapshots."""
+    """The distinct start-ups of the services that examples have shared through snapshots."""
     copies: int = 0
-    """The examples that began from the snapshot of an earlier one. Only the summary may read this: it depends on real time."""
+    """How many examples began from a snapshot. This depends on real time, so it must not steer the search."""
     processes: int = 1
     """The processes that have run examples. This too depends on real time."""
 
@@ -81,7 +89,7 @@ class FaultList:
         return not self.count(EntryStatus.PENDING)
 
     def by_request(self) -> dict[tuple[Site, int], list[Entry]]:
-        """Group the entries by connect, request, file change or line. Those of a reply go with its request."""
+        """Group the entries by site and visit. The entries of a reply are grouped with its request."""
         groups: dict[tuple[Site, int], list[Entry]] = {}
         for entry in self.entries:
             groups.setdefault((entry.site.listed, entry.request), []).append(entry)

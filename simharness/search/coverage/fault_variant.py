@@ -1,4 +1,9 @@
-"""`FaultVariant`: what can go wrong at a fault point (ruling SV7)."""
+"""The ways in which a service test can disturb one operation, such as a request.
+
+The fault list (`fault_list.py`) pairs each operation with the variants that apply to it. In the
+labels, "it" is the operation, the *caller* is the process that started it, and the *other* process
+is the one being called. To *hold* a message is to delay it.
+"""
 
 from enum import Enum
 from typing import Final
@@ -28,10 +33,15 @@ class FaultVariant(Enum):
 
     @property
     def weight(self) -> int:
-        """Its cost in the order of a search: a variant of weight 1 is tried at five visits before one of weight 5 at one."""
-        return _WEIGHTS.get(self, 5)
+        """The variant's cost when the fault list is sorted. Cheaper variants are tried earlier.
+
+        A variant of weight 1 is tried at about five occurrences of a request before a variant of
+        weight 5 is tried at the first.
+        """
+        return _WEIGHTS.get(self, _DEFAULT_WEIGHT)
 
 
+_DEFAULT_WEIGHT: Final = 5
 _WEIGHTS: Final = {
     FaultVariant.REPLY_LOST: 1,
     FaultVariant.DIES_AFTER: 2,

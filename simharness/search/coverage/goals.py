@@ -1,4 +1,9 @@
-"""Goals: a property's Pass is vacuous unless some example reaches each one. `vacuity` finds the goals of a run."""
+"""Goals: what must happen in at least one example for a test's Pass to mean anything.
+
+For example, "at most 3 elections" holds trivially if no election ever occurs, so the assertion
+comes with the goal that one does. Each example reports which goals apply to it, and which of those
+it reached. `vacuity.py` merges these reports, and explains the goals that were missed.
+"""
 
 from enum import StrEnum, auto
 from typing import Final, NamedTuple
@@ -8,7 +13,7 @@ class GoalKind(StrEnum):
     """The kinds of goals. `vacuity` has the message for each."""
 
     CLAIM = auto()
-    """The property can fail."""
+    """The test has at least one assertion, so it is able to fail."""
     STEP = auto()
     """A rule or an invariant with an `assert` runs."""
     ANSWER = auto()
@@ -16,13 +21,13 @@ class GoalKind(StrEnum):
     OPERATION = auto()
     """An operation of a history gets the answer `ok`."""
     SETUP = auto()
-    """Never reached: a sweep runs no fixtures."""
+    """The test's fixtures run. A sweep cannot run them, and adds this goal as missed to say so."""
     EXAMPLE = auto()
-    """Never reached: a sweep runs no `@example`."""
+    """The test's `@example`s run. As with `SETUP`, a sweep adds this goal as missed."""
     ASSERTION = auto()
-    """An assertion is decided."""
+    """An assertion gets a verdict other than Inconclusive."""
     CHECK = auto()
-    """A check is decided."""
+    """A named check gets a verdict other than Inconclusive."""
     TEMPLATE = auto()
     """A template gives an assertion."""
     EVENT = auto()
@@ -30,15 +35,15 @@ class GoalKind(StrEnum):
     READ = auto()
     """An event occurs that a service test reads."""
     NAME = auto()
-    """Some host can record a forbidden event."""
+    """An event that must never occur has a name that some host could record, so it is not a typo."""
     PEER = auto()
-    """A peer exists that faults are limited to."""
+    """A peer that is named in `sim.faults(peers=...)` exists."""
     FAULT = auto()
     """A kind of fault can apply."""
     EFFECT = auto()
     """Some fault has an effect."""
     INJECTED = auto()
-    """The injector of a service test injects a fault. One that the test injects by hand has an effect, but is no search."""
+    """The search injects a fault into a service test. Faults that the test injects itself do not count."""
     WORK = auto()
     """A block of a service test has work that a fault could disturb."""
     STATE = auto()
@@ -54,6 +59,7 @@ class Goal(NamedTuple):
 
     kind: GoalKind
     subject: str = ""
+    """What the goal is about, such as the name of an event. Empty if it concerns the whole test."""
 
     def __str__(self) -> str:
         """Return the key of the goal in the JSON row of a sweep, such as `event:Deposited`."""

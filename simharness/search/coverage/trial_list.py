@@ -1,4 +1,12 @@
-"""The trials of a consistency check, and which of them a search has run."""
+"""Track which trials of a consistency check have run, and summarise them for the user.
+
+A consistency check first records the requests of a test, in a run called the *baseline*. Each
+*trial* then overlaps two of those requests, or hits one with a fault, and compares the resulting
+database state with serial runs. A *mask* excludes a value from that comparison. The user can also
+`ignore` parts of the state, and `accept` known anomalies.
+
+Each run returns `CheckFindings`, which the planner adds to the `TrialList`.
+"""
 
 from dataclasses import dataclass, field
 from typing import Final
@@ -15,17 +23,19 @@ class ListedTrial(msgspec.Struct, frozen=True):
 
     trial: ConsistencyTrial
     title: str
-    """That of all trials with its requests."""
+    """Names the trial's requests. All trials of the same requests share a title."""
     description: str
+    """What distinguishes this trial from the others with its title."""
     cost: int
+    """Cheaper trials run first."""
 
 
 class CheckFindings(msgspec.Struct, kw_only=True, omit_defaults=True):
-    """The contribution of a baseline or a trial to the list."""
+    """What one run has discovered, including further trials to run."""
 
     trials: list[ListedTrial] = []
     masks: list[tuple[str, str]] = []
-    """Each is a table, and a column or a path in one."""
+    """Pairs of a table and a column, or a path inside a column."""
     ignored: list[str] = []
     matched: list[str] = []
     """The entries of `ignored` that match what a request changes."""
@@ -45,9 +55,9 @@ class ConsistencyCoverage(msgspec.Struct, frozen=True, kw_only=True):
     tried: int
     pairs: int
     untried: list[str]
-    """The pairs and single requests that have had no trial."""
+    """The titles for which no trial has run."""
     unfinished: list[str]
-    """Those that have had some of their trials."""
+    """The titles for which some trials have run, but not all."""
     masks: dict[str, list[str]]
     ignored: list[str]
     unmatched: list[str]
@@ -57,52 +67,61 @@ class ConsistencyCoverage(msgspec.Struct, frozen=True, kw_only=True):
     """The entries of `accept` that have not occurred."""
 
     def lines(self, option: str) -> list[str]:
-        """Return what was tried and compared. `option` is the one that runs more examples."""
+        """Return the summary. `option` is the command-line option to suggest for running more trials."""
         is_done = self.tried == self.trials
-        share = f"all {self.trials}" if is_done else f"{self.tried} of at least {self.trials}"
-        more = "" if is_done else f" For the rest, use {option}."
-        lists = {
-            "Untried": _first(self.untried),
-            "Partly tried": _first(self.unfinished),
+        pairs = "1 pair" if self.pairs == 1 else f"{self.pairs} pairs"
+        if not self.trials:
+            headline = "Ran no trial."
+        elif is_done:
+            headline = f"Ran all {self.trials} trials, with {pairs} of requests."
+        else:
+            # The total is a lower bound, because a trial can discover more trials.
+            headline = (
+                f"Ran {self.tried} of at least {self.trials} trials, with {pairs} of requests. "
+                f"For the rest, use {option}."
+            )
+        sections = {
+            "Untried": _join_truncated(self.untried),
+            "Partly tried": _join_truncated(self.unfinished),
             "Masked": ", ".join(f"{table} ({', '.join(paths)})" for table, paths in self.masks.items()),
             "Ignored": ", ".join(self.ignored),
             "Ignored, but changed by no single request": ", ".join(self.unmatched),
             "Accepted": "; ".join(self.accepted),
             f"Accepted, but {'no longer found. Remove' if is_done else 'not found so far'}": "; ".join(self.unused),
         }
-        first = f"Ran {share} trials, with {self.pairs} pair{'s' * (self.pairs != 1)} of requests.{more}"
-        return [
-            first if self.trials else "Ran no trial.",
-            *(f"{title}: {text}." for title, text in lists.items() if text),
-        ]
+        details = [f"{title}: {text}." for title, text in sections.items() if text]
+        return [headline, *details]
 
 
-def _first(names: list[str]) -> str:
-    return "; ".join(names[:_MAX_NAMES]) + f"; and {len(names) - _MAX_NAMES} more" * (len(names) > _MAX_NAMES)
+def _join_truncated(names: list[str]) -> str:
+    text = "; ".join(names[:_MAX_NAMES])
+    if len(names) > _MAX_NAMES:
+        text += f"; and {len(names) - _MAX_NAMES} more"
+    return text
 
 
 @dataclass
 class TrialList:
-    """The trials of one search."""
+    """The trials of one search. `trials` must only be appended to, because `examples` indexes it."""
 
     findings: list[CheckFindings] = field(default_factory=list)
     trials: list[ListedTrial] = field(default_factory=list)
     examples: dict[int, int] = field(default_factory=dict)
-    """The example that has run each trial, by its index."""
+    """Maps the index of each trial that has run to the number of its example."""
 
     @property
     def not_tried(self) -> list[str]:
         """The cases that no listed trial covers."""
-        return list(dict.fromkeys(gap for found in self.findings for gap in found.not_tried))
+        return list(dict.fromkeys(gap for findings in self.findings for gap in findings.not_tried))
 
     def coverage(self) -> ConsistencyCoverage:
         """Count the trials."""
         tried = {self.trials[index].title: self.trials[index].trial for index in self.examples}
         pending = dict.fromkeys(entry.title for index, entry in enumerate(self.trials) if index not in self.examples)
-        accept = sorted({entry for found in self.findings for entry in found.accept})
-        accepted = sorted({entry for found in self.findings for entry in found.accepted})
-        masks = sorted({mask for found in self.findings for mask in found.masks})
-        matched = {name for found in self.findings for name in found.matched}
+        accept = sorted({entry for findings in self.findings for entry in findings.accept})
+        accepted = sorted({entry for findings in self.findings for entry in findings.accepted})
+        masks = sorted({mask for findings in self.findings for mask in findings.masks})
+        matched = {name for findings in self.findings for name in findings.matched}
         return ConsistencyCoverage(
             trials=len(self.trials),
             tried=len(self.examples),
@@ -111,7 +130,7 @@ class TrialList:
             unfinished=[title for title in pending if title in tried],
             masks={table: [path for other, path in masks if other == table] for table, _ in masks},
             ignored=sorted(matched),
-            unmatched=sorted({name for found in self.findings for name in found.ignored} - matched),
+            unmatched=sorted({name for findings in self.findings for name in findings.ignored} - matched),
             accepted=accepted,
             unused=[entry for entry in accept if entry not in accepted],
         )

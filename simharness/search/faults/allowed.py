@@ -1,4 +1,9 @@
-"""`Faults`: the fault kinds that a property allows, and the ranges of their numbers."""
+"""`Faults`: the fault kinds that a property allows, and the ranges of their parameters.
+
+Users build it with `sim.faults` (in `kinds.py`), which documents each option. `strategies.py` draws
+the parameters of individual faults from it. In `favouring(...)`, the first value is the one that a
+failure shrinks towards. `ppm` means parts per million, and `x100` means hundredths.
+"""
 
 from itertools import compress
 from typing import Final
@@ -10,10 +15,10 @@ from simharness.search.draws.numbers import favouring, ints, logarithmic, pick, 
 from simharness.simulator.scenario.mutations import Recovery, kinds_in
 from simharness.support.units import PPM
 
-_MANY: Final = 4
-"""With more kinds, half of the examples have only a few of them."""
+_MANY_KINDS: Final = 4
+"""With more kinds than this, `subsets` favours small subsets."""
 ENDS: Final = frozenset(kinds_in(Recovery))
-"""Mutations that only end others."""
+"""The kinds of mutations that only repair other faults, such as `heal`."""
 
 Ints = st.SearchStrategy[int]
 
@@ -43,7 +48,7 @@ class Faults(msgspec.Struct, frozen=True, kw_only=True):
     down_ms: Ints = favouring((100, 10, 30, 1_000, 3_000))
     """How long a restarted peer is down. After a short time, messages that were sent before reach the new process."""
     change: Ints = favouring((1, 2, 3, 4, 5, 6, 7, 8, 10, 12, 15, 20))
-    """Before which change of its disk a peer loses its power. 2 is often between a write and its sync, 6 between two `put`."""
+    """A peer loses power just before its nth disk change. 2 often falls between a write and its sync."""
     kept_ppm: Ints = favouring((0, PPM // 2, PPM))
     """The share of unsynced bytes that a loss of power keeps."""
     connection: Ints = favouring((0, 1, 2, 3, 4, 5, 6, 7))
@@ -51,18 +56,20 @@ class Faults(msgspec.Struct, frozen=True, kw_only=True):
     stall_ms: Ints = favouring((250, 1_000, 2_000))
     """The longest stall. Most are much shorter."""
     stall_ppm: Ints = favouring((30_000, 100_000, 10_000, 200_000, 1_000))
-    """The chance of a stall at each point of a program. With a low one, stalls reach all code of a busy program."""
+    """The probability of a stall at each point. Low values let stalls reach all the code of a busy program."""
     events: tuple[str, ...] | None = ()
     """Kinds of events that may trigger faults; () for every kind that the hosts record, None for no such faults."""
 
     def subsets(self) -> st.SearchStrategy[tuple[str, ...]]:
-        """Return a strategy for the fault kinds of one example (swarm testing, Groce et al. 2012). It is not empty.
+        """Return a strategy for the fault kinds of one example (swarm testing, Groce et al. 2012).
 
-        With many kinds, half of the examples have at most three: some bugs need two particular faults one soon after the other.
+        With many kinds, half of the examples use at most three, because some bugs need two
+        particular faults in quick succession.
         """
         flags = st.tuples(*(st.sampled_from((False, True)) for _ in self.kinds))
         subsets = flags.map(lambda on: tuple(compress(self.kinds, on)))
-        if len(self.kinds) > _MANY:
-            few = st.lists(pick(self.kinds), min_size=1, max_size=3, unique=True)
-            subsets = few.map(lambda chosen: tuple(sorted(chosen, key=self.kinds.index))) | subsets
+        if len(self.kinds) > _MANY_KINDS:
+            few_kinds = st.lists(pick(self.kinds), min_size=1, max_size=3, unique=True)
+            subsets = few_kinds.map(lambda chosen: tuple(sorted(chosen, key=self.kinds.index))) | subsets
+        # A subset that is empty or has only repairs would inject nothing, so use all kinds instead.
         return subsets.map(lambda kinds: kinds if set(kinds) - ENDS else self.kinds)

@@ -1,6 +1,8 @@
-"""Counts the effects of faults in one run: lost messages, delays, and host calls that came at another time or not at all.
+"""Collect the evidence of what faults did in one run, such as lost or delayed messages.
 
-A fault counts only if its effect is visible, not if it was merely injected (ruling K8).
+A partition between peers that never talk has tested nothing, so coverage only counts faults with a
+visible effect. Each fault kind in `kinds.py` has an `effect` function that queries this evidence.
+Attribution is approximate: many queries count everything since the fault began.
 """
 
 from collections import Counter
@@ -36,21 +38,30 @@ class Delivery(NamedTuple):
 
 
 class Effects:
-    """A `DeliveryObserver` that stores effects which no record shows. `complete` adds the records of the finished run."""
+    """The evidence from one run, collected in two phases.
+
+    During the run, the engine calls this object as its `DeliveryObserver`, to report what the
+    records do not show. Afterwards, `complete` adds the recorded events and mutations. The queries
+    are only valid after that.
+    """
 
     def __init__(self) -> None:
         self.deliveries: list[Delivery] = []
         self.message_kinds: Counter[str] = Counter()
         self.copied_at: list[int] = []
+        """The times of duplicate deliveries."""
         self.held_calls: list[tuple[str, int]] = []
+        """The peer and the time of each host call that a pause held back."""
         self.skewed_calls: list[tuple[str, int]] = []
+        """The peer and the time of each host call that saw a wrong clock."""
         self.events: Sequence[EventRecord] = ()
         self.drops: Sequence[EventRecord] = ()
         self.mutations: Sequence[Mutation] = ()
 
     def complete(self, events: Sequence[EventRecord], mutations: Sequence[Mutation]) -> None:
         """Add the events and the mutations of the run."""
-        self.events, self.mutations = events, mutations
+        self.events = events
+        self.mutations = mutations
         self.drops = [record for record in events if record.event["kind"] in ("DropOnSend", "DropOnDelivery")]
 
     # --- the observer ------------------------------------------------------------------------------------------------
@@ -76,38 +87,38 @@ class Effects:
 
     # --- counts ------------------------------------------------------------------------------------------------------
 
-    def lost(self, fault: Mutation, *reasons: str) -> list[tuple[str, str]]:
+    def dropped_messages(self, fault: Mutation, *reasons: str) -> list[tuple[str, str]]:
         """Return source and target of each message that was refused or lost for one of these reasons since the fault."""
-        since = (drop.event for drop in self.drops if drop.virtual_time_ns >= fault.at_ns)
-        return [(event["from"], event["to"]) for event in since if event["reason"] in reasons]
+        later_drops = (drop.event for drop in self.drops if drop.virtual_time_ns >= fault.at_ns)
+        return [(event["from"], event["to"]) for event in later_drops if event["reason"] in reasons]
 
-    def delayed(self, fault: Mutation, *terms: str) -> int:
-        """Return how many messages that arrived since the fault have one of these terms in their delay."""
-        late = (delivery.delay for delivery in self.deliveries if delivery.at_ns >= fault.at_ns)
-        return sum(any(getattr(delay, term) for term in terms) for delay in late)
+    def count_delayed(self, fault: Mutation, *terms: str) -> int:
+        """Count the deliveries since the fault in which one of the named fields of `Delay` is non-zero."""
+        delays = (delivery.delay for delivery in self.deliveries if delivery.at_ns >= fault.at_ns)
+        return sum(any(getattr(delay, term) for term in terms) for delay in delays)
 
     def sent_over(self, links: Sequence[LinkRef], start_ns: int, end_ns: int) -> Iterable[Delivery]:
         """Return the deliveries that were sent over one of these links in [start, end)."""
         pairs = {(link.source, link.target) for link in links}
-        timely = (delivery for delivery in self.deliveries if start_ns <= delivery.sent_at_ns < end_ns)
-        return [delivery for delivery in timely if (delivery.source, delivery.target) in pairs]
+        in_window = (delivery for delivery in self.deliveries if start_ns <= delivery.sent_at_ns < end_ns)
+        return [delivery for delivery in in_window if (delivery.source, delivery.target) in pairs]
 
-    def acted(self, peer: str) -> list[int]:
+    def event_times(self, peer: str) -> list[int]:
         """Return the times of the events that a peer recorded."""
-        own = (event for event in self.events if event.host_id == peer and event.kind_tag != "engine")
-        return [event.virtual_time_ns for event in own]
+        peer_records = (event for event in self.events if event.host_id == peer and event.kind_tag != "engine")
+        return [event.virtual_time_ns for event in peer_records]
 
-    def called(self, peer: str, at_ns: int) -> int:
+    def count_activity(self, peer: str, at_ns: int) -> int:
         """Return how many messages a peer received or sent after a time, and how many events it recorded."""
         exchanged = [
             delivery
             for delivery in self.deliveries
             if delivery.sent_at_ns >= at_ns and peer in (delivery.source, delivery.target)
         ]
-        return len(exchanged) + sum(acted_ns > at_ns for acted_ns in self.acted(peer))
+        return len(exchanged) + sum(acted_ns > at_ns for acted_ns in self.event_times(peer))
 
-    def disk_refused(self, fault: DiskCrash | DiskFull | DiskSyncFailure, reason: str) -> int:
-        """Return how many changes of its disk a peer was refused during a fault."""
+    def count_disk_errors(self, fault: DiskCrash | DiskFull | DiskSyncFailure, reason: str) -> int:
+        """Count the disk operations that failed for `reason` during a fault."""
         refused = [
             record for record in self.events if record.host_id == fault.peer and record.event["kind"] == "DiskFault"
         ]
@@ -116,27 +127,33 @@ class Effects:
             record.event["reason"] == reason and fault.at_ns <= record.virtual_time_ns < end_ns for record in refused
         )
 
-    def stalled(self, fault: Stall) -> int:
+    def count_stalled(self, fault: Stall) -> int:
         """Return how often a program has stalled during a fault."""
-        own = (record for record in self.events if record.host_id == fault.peer)
-        times = [record.virtual_time_ns for record in own if record.event["kind"] == PROGRAM_STALLED]
+        peer_records = (record for record in self.events if record.host_id == fault.peer)
+        times = [record.virtual_time_ns for record in peer_records if record.event["kind"] == PROGRAM_STALLED]
         return sum(fault.at_ns <= at_ns < fault.at_ns + fault.duration_ns for at_ns in times)
 
-    def healed(self, at_ns: int) -> int:
-        """Return how many messages were delivered, from `at_ns` on, between peers that were separated until then."""
-        earlier = [item.at_ns for item in self.mutations if isinstance(item, Heal) and item.at_ns < at_ns]
-        since_ns = max(earlier, default=0)
+    def count_healed(self, at_ns: int) -> int:
+        """Count the messages that got through after a heal at `at_ns`, between peers that it reconnected."""
+        earlier_heals = [item.at_ns for item in self.mutations if isinstance(item, Heal) and item.at_ns < at_ns]
+        since_ns = max(earlier_heals, default=0)
         cuts = [item for item in self.mutations if isinstance(item, Partition | OneWayCut)]
         cuts = [item for item in cuts if since_ns <= item.at_ns <= at_ns]
         pairs = {pair for cut in cuts for a in cut.peers_a for b in cut.peers_b for pair in ((a, b), (b, a))}
         return sum(item.sent_at_ns >= at_ns and (item.source, item.target) in pairs for item in self.deliveries)
 
-    def late_receipts(self, fault: PeerSlow) -> int:
-        """Return how many messages a slow peer processed at a time without a delivery: they had waited in its queue."""
-        handed = {(item.target, item.at_ns) for item in self.deliveries}
-        handed |= {(item.peer, item.at_ns + item.duration_ns) for item in self.mutations if isinstance(item, PeerPause)}
+    def count_late_receipts(self, fault: PeerSlow) -> int:
+        """Count the messages that waited in a slow peer's queue.
+
+        A message has waited if the peer processed it at a time when nothing was delivered and no
+        pause ended.
+        """
+        prompt_times = {(item.target, item.at_ns) for item in self.deliveries}
+        prompt_times |= {
+            (item.peer, item.at_ns + item.duration_ns) for item in self.mutations if isinstance(item, PeerPause)
+        }
         received = (
             item for item in self.events if item.host_id == fault.peer and item.event["kind"] == "MessageReceived"
         )
         times = [item.virtual_time_ns for item in received if item.virtual_time_ns >= fault.at_ns]
-        return sum((fault.peer, at_ns) not in handed for at_ns in times)
+        return sum((fault.peer, at_ns) not in prompt_times for at_ns in times)

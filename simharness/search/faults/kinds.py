@@ -1,6 +1,13 @@
-"""Every fault that a property can inject: how it is drawn, when it makes sense, and how its effect is measured (§5.5).
+"""The table of all faults that a property can inject, and `sim.faults`, which selects from it.
 
-`FAULTS` has one entry for each kind of mutation.
+`FAULTS` has one `FaultKind` for each fault class (§5.5), which answers three questions:
+
+- How is such a fault drawn? The builders are in `strategies.py`. An argument such as
+  `prob_ppm="loss_ppm"` draws the fault's field `prob_ppm` from the user's option `loss_ppm`.
+- Is the fault possible now? This is decided from the run's `FaultState`.
+- Did it have a visible effect? This is counted from the run's `Effects`, for coverage.
+
+A new fault class needs an entry in `_ENTRIES`, or this module fails to import.
 """
 
 from collections.abc import Callable, Iterable, Mapping
@@ -158,7 +165,7 @@ def faults(
         ...     faults = sim.faults(sim.fault.Restart, peers=[SERVER], down_ms=sim.ints(10, 500))
     """
     numbers.setdefault(
-        "events", tuple([event for aim in kinds if isinstance(aim, AfterEvents) for event in aim.events])
+        "events", tuple([event for argument in kinds if isinstance(argument, AfterEvents) for event in argument.events])
     )
     classes = [kind for kind in kinds if not isinstance(kind, AfterEvents)]
     names = checked_kinds(classes, offered=FAULTS, where="sim.faults(kinds)")
@@ -192,7 +199,7 @@ def _checked_option(name: str, value: Any) -> Any:
 
 
 def suited_to(allowed: Faults, start: FaultState) -> Faults:
-    """Return the default set without the kinds that cannot apply to a scenario. Kinds that a user has named all stay."""
+    """Drop the default fault kinds that cannot apply to a scenario. Kinds that the user named are kept."""
     kinds = tuple([kind for kind in allowed.kinds if not allowed.is_default or FAULTS[kind].applies_to(start)])
     return msgspec.structs.replace(allowed, kinds=kinds)
 
@@ -208,45 +215,65 @@ class FaultKind(NamedTuple):
     """Whether such a fault makes sense now."""
     effect: Callable[[Any, Effects], int]
     """Counts its visible effects in a run."""
-    in_delays: bool = False
+    needs_observer: bool = False
     """Whether the records do not show the effect, so that a `DeliveryObserver` must count it."""
     applies: Callable[[FaultState], bool] | None = None
     """Whether such a fault can ever make sense in a scenario. None if `possible` tells that at the start of a run."""
     is_default: bool = False
-    """Whether `faults()` has it: it is common on real machines, and correct code must survive it wherever it applies."""
+    """Whether `sim.faults()` includes this kind: it is common in practice, and correct code must survive it."""
 
     def applies_to(self, start: FaultState) -> bool:
         """Tell whether such a fault can ever make sense in a scenario, given the state at its start."""
         return (self.applies or self.possible)(start)
 
 
-def _has_links(now: FaultState) -> bool:
-    return any(peer in now.senders for peer in now.exposed)
+def _has_links(state: FaultState) -> bool:
+    return any(peer in state.senders for peer in state.exposed)
 
 
-def _has_target(of: type[Mutation]) -> Callable[[FaultState], bool]:
-    return lambda now: any(now.takes(of.kind, peer) for peer in now.peers)
+def _has_target(fault_class: type[Mutation]) -> Callable[[FaultState], bool]:
+    return lambda state: any(state.takes(fault_class.kind, peer) for peer in state.peers)
 
 
-def _relay_up(now: FaultState) -> bool:
-    return any(map(now.relay_is_up, now.relays))
+def _can_kill_a_peer(state: FaultState) -> bool:
+    # Another peer must stay up to notice the kill.
+    return sum(map(state.is_up, state.peers)) > 1 and _has_target(PeerKill)(state)
 
 
-def _cut_off(fault: Partition | OneWayCut, seen: Effects) -> int:
-    lost = seen.lost(fault, "partitioned", "partition")
-    backwards = isinstance(fault, Partition)
+def _has_running_relay(state: FaultState) -> bool:
+    return any(map(state.relay_is_up, state.relays))
+
+
+def _count_cut_messages(fault: Partition | OneWayCut, effects: Effects) -> int:
+    lost = effects.dropped_messages(fault, "partitioned", "partition")
+    is_two_way = isinstance(fault, Partition)
     return sum(
-        (a in fault.peers_a and b in fault.peers_b) or (backwards and b in fault.peers_a and a in fault.peers_b)
-        for a, b in lost
+        (source in fault.peers_a and target in fault.peers_b)
+        or (is_two_way and target in fault.peers_a and source in fault.peers_b)
+        for source, target in lost
     )
 
 
-def _lost_on_links(fault: LossBurst, seen: Effects) -> int:
+def _count_burst_losses(fault: LossBurst, effects: Effects) -> int:
     """Count lost messages on the links of a fault. A relayed route is given by its legs, so only one end must match."""
     end_ns = fault.at_ns + fault.duration_ns
-    timely = [drop.event for drop in seen.drops if fault.at_ns <= drop.virtual_time_ns < end_ns]
-    lossy = [(event["from"], event["to"]) for event in timely if event["reason"] == "lossy"]
-    return sum(any(a == link.source or b == link.target for link in fault.links) for a, b in lossy)
+    drops = [drop.event for drop in effects.drops if fault.at_ns <= drop.virtual_time_ns < end_ns]
+    lossy = [(event["from"], event["to"]) for event in drops if event["reason"] == "lossy"]
+    return sum(any(source == link.source or target == link.target for link in fault.links) for source, target in lossy)
+
+
+def _count_delayed_messages(fault: MessageDelay, effects: Effects) -> int:
+    # The network reports this fault's delay in the field `relay_buffer`.
+    return sum(
+        delivery.message_kind == fault.message_kind and delivery.delay.relay_buffer >= fault.delay_ns > 0
+        for delivery in effects.deliveries
+        if fault.at_ns <= delivery.sent_at_ns < fault.at_ns + fault.duration_ns
+    )
+
+
+def _count_throttled_messages(fault: BandwidthDrop, effects: Effects) -> int:
+    deliveries = effects.sent_over(fault.links, fault.at_ns, fault.at_ns + fault.duration_ns)
+    return sum(delivery.delay.serialisation > 0 for delivery in deliveries)
 
 
 def _loses_memory(_fault: PeerKill | Restart, _seen: Effects) -> int:
@@ -254,39 +281,39 @@ def _loses_memory(_fault: PeerKill | Restart, _seen: Effects) -> int:
     return 1
 
 
-def _records_at_fault(fault: Any, seen: Effects) -> int:
+def _records_at_fault(fault: Any, effects: Effects) -> int:
     """Count what the peer recorded at the instant of the fault."""
-    return seen.acted(fault.peer).count(fault.at_ns)
+    return effects.event_times(fault.peer).count(fault.at_ns)
 
 
-def _records_since_fault(fault: ProcessSignal, seen: Effects) -> int:
+def _records_since_fault(fault: ProcessSignal, effects: Effects) -> int:
     """Count what the peer recorded at the fault or later: a graceful shutdown takes time."""
-    return sum(at_ns >= fault.at_ns for at_ns in seen.acted(fault.peer))
+    return sum(at_ns >= fault.at_ns for at_ns in effects.event_times(fault.peer))
 
 
-def _misread(fault: ClockFault, seen: Effects) -> int:
-    return sum(peer == fault.peer and at_ns >= fault.at_ns for peer, at_ns in seen.skewed_calls)
+def _count_skewed_calls(fault: ClockFault, effects: Effects) -> int:
+    return sum(peer == fault.peer and at_ns >= fault.at_ns for peer, at_ns in effects.skewed_calls)
 
 
-def _held(fault: PeerPause, seen: Effects) -> int:
+def _count_held_calls(fault: PeerPause, effects: Effects) -> int:
     end_ns = fault.at_ns + fault.duration_ns
-    return sum(peer == fault.peer and fault.at_ns <= at_ns < end_ns for peer, at_ns in seen.held_calls)
+    return sum(peer == fault.peer and fault.at_ns <= at_ns < end_ns for peer, at_ns in effects.held_calls)
 
 
-def _socket_fault(of: type[Mutation], *, is_default: bool = False, **fields: str) -> FaultKind:
+def _socket_fault(fault_class: type[Mutation], *, is_default: bool = False, **fields: str) -> FaultKind:
     """Return the entry of a fault that needs a program with a link. The program records each connection or lookup that it hits."""
 
-    def hits(fault: PeerMutation, seen: Effects) -> int:
-        since = (
-            item.event for item in seen.events if item.host_id == fault.peer and item.virtual_time_ns >= fault.at_ns
+    def count_hits(fault: PeerMutation, effects: Effects) -> int:
+        events = (
+            item.event for item in effects.events if item.host_id == fault.peer and item.virtual_time_ns >= fault.at_ns
         )
-        return sum(event["kind"] == PROGRAM_SOCKET_FAULT and event.get("fault") == kind_of(fault) for event in since)
+        return sum(event["kind"] == PROGRAM_SOCKET_FAULT and event.get("fault") == kind_of(fault) for event in events)
 
     return FaultKind(
         is_default=is_default,
-        draws=at_peer(of, **fields),
-        possible=lambda now: _has_links(now) and _has_target(of)(now),
-        effect=hits,
+        draws=at_peer(fault_class, **fields),
+        possible=lambda state: _has_links(state) and _has_target(fault_class)(state),
+        effect=count_hits,
     )
 
 
@@ -294,97 +321,98 @@ _ENTRIES: Final[Mapping[type[Mutation], FaultKind]] = {
     Partition: FaultKind(
         is_default=True,
         draws=cuts(Partition),
-        possible=lambda now: len(now.senders) > 1,
-        effect=_cut_off,
+        possible=lambda state: len(state.senders) > 1,
+        effect=_count_cut_messages,
     ),
     Heal: FaultKind(
         is_default=True,
         draws=heals,
-        possible=lambda now: now.is_cut,
+        possible=lambda state: state.is_cut,
         applies=lambda start: len(start.senders) > 1,
-        effect=lambda fault, seen: seen.healed(fault.at_ns),
-        in_delays=True,
+        effect=lambda fault, effects: effects.count_healed(fault.at_ns),
+        needs_observer=True,
     ),
     LatencySpike: FaultKind(
         is_default=True,
         draws=on_links(LatencySpike, factor_x100="factor_x100", duration_ns="duration_ms"),
         possible=_has_links,
-        effect=lambda fault, seen: seen.delayed(fault, "latency_spike"),
-        in_delays=True,
+        effect=lambda fault, effects: effects.count_delayed(fault, "latency_spike"),
+        needs_observer=True,
     ),
     LossBurst: FaultKind(
         is_default=True,
         draws=on_links(LossBurst, prob_ppm="loss_ppm", duration_ns="duration_ms"),
         possible=_has_links,
-        effect=_lost_on_links,
+        effect=_count_burst_losses,
     ),
     RelayBuffer: FaultKind(
         draws=on_links(RelayBuffer, floor_ns="floor_ms", duration_ns="duration_ms"),
         possible=_has_links,
-        effect=lambda fault, seen: seen.delayed(fault, "relay_buffer"),
-        in_delays=True,
+        effect=lambda fault, effects: effects.count_delayed(fault, "relay_buffer"),
+        needs_observer=True,
     ),
     PeerKill: FaultKind(
         draws=at_peer(PeerKill),
-        possible=lambda now: (
-            sum(map(now.is_up, now.peers)) > 1 and _has_target(PeerKill)(now)
-        ),  # one must remain to detect it
+        possible=_can_kill_a_peer,
         effect=_loses_memory,
     ),
     PeerResurrect: FaultKind(
         draws=at_peer(PeerResurrect, preserve_state="preserve_state"),
         possible=_has_target(PeerResurrect),
-        effect=lambda fault, seen: seen.called(fault.peer, fault.at_ns),
-        in_delays=True,
+        effect=lambda fault, effects: effects.count_activity(fault.peer, fault.at_ns),
+        needs_observer=True,
     ),
     WorkerExit: FaultKind(draws=worker_exits, possible=_has_target(WorkerExit), effect=_records_at_fault),
     RelayKill: FaultKind(
         is_default=True,
         draws=at_relay(RelayKill, up=True),
-        possible=_relay_up,
-        effect=lambda fault, seen: len(seen.lost(fault, "relay_down")),
+        possible=_has_running_relay,
+        effect=lambda fault, effects: len(effects.dropped_messages(fault, "relay_down")),
     ),
     RelayBoot: FaultKind(
         is_default=True,
         draws=at_relay(RelayBoot, up=False),
-        possible=lambda now: not all(map(now.relay_is_up, now.relays)),
-        applies=_relay_up,
-        effect=lambda fault, seen: seen.delayed(fault, "relay_cold_start"),
-        in_delays=True,
+        possible=lambda state: not all(map(state.relay_is_up, state.relays)),
+        applies=_has_running_relay,
+        effect=lambda fault, effects: effects.count_delayed(fault, "relay_cold_start"),
+        needs_observer=True,
     ),
     RelayCapacityChange: FaultKind(
         draws=capacity_changes,
-        possible=_relay_up,
-        effect=lambda fault, seen: (
-            len(seen.lost(fault, "relay_queue_full")) + seen.delayed(fault, "relay_egress", "relay_ingress")
+        possible=_has_running_relay,
+        effect=lambda fault, effects: (
+            len(effects.dropped_messages(fault, "relay_queue_full"))
+            + effects.count_delayed(fault, "relay_egress", "relay_ingress")
         ),
-        in_delays=True,
+        needs_observer=True,
     ),
     RelayPeerConnDown: FaultKind(
         is_default=True,
         draws=refused_pairs,
-        possible=lambda now: any(now.through(relay, peer) for relay in now.relays for peer in now.exposed),
-        effect=lambda fault, seen: seen.lost(fault, "relay_peer_conn_down").count((fault.source, fault.target)),
+        possible=lambda state: any(state.through(relay, peer) for relay in state.relays for peer in state.exposed),
+        effect=lambda fault, effects: effects.dropped_messages(fault, "relay_peer_conn_down").count(
+            (fault.source, fault.target)
+        ),
     ),
     PeerPause: FaultKind(
         is_default=True,
         draws=at_peer(PeerPause, duration_ns="duration_ms", last_sender_first="last_sender_first"),
         possible=_has_target(PeerPause),
-        effect=_held,
-        in_delays=True,
+        effect=_count_held_calls,
+        needs_observer=True,
     ),
     PeerSlow: FaultKind(
         is_default=True,
         draws=at_peer(PeerSlow, factor_x100="factor_x100", duration_ns="duration_ms"),
         possible=_has_target(PeerSlow),
-        effect=lambda fault, seen: _records_at_fault(fault, seen) + seen.late_receipts(fault),
-        in_delays=True,
+        effect=lambda fault, effects: _records_at_fault(fault, effects) + effects.count_late_receipts(fault),
+        needs_observer=True,
     ),
     Stall: FaultKind(
         is_default=True,
         draws=at_peer(Stall, duration_ns="duration_ms", delay_ns="stall_ms", prob_ppm="stall_ppm"),
         possible=_has_target(Stall),
-        effect=lambda fault, seen: seen.stalled(fault),
+        effect=lambda fault, effects: effects.count_stalled(fault),
     ),
     ProcessExit: FaultKind(draws=at_peer(ProcessExit), possible=_has_target(ProcessExit), effect=_records_at_fault),
     ProcessSignal: FaultKind(
@@ -393,79 +421,72 @@ _ENTRIES: Final[Mapping[type[Mutation], FaultKind]] = {
     ClockOffset: FaultKind(
         draws=clock_offsets,
         possible=_has_target(ClockOffset),
-        effect=_misread,
-        in_delays=True,
+        effect=_count_skewed_calls,
+        needs_observer=True,
     ),
     ClockDrift: FaultKind(
         draws=at_peer(ClockDrift, drift_ppm="drift_ppm"),
         possible=_has_target(ClockDrift),
-        effect=_misread,
-        in_delays=True,
+        effect=_count_skewed_calls,
+        needs_observer=True,
     ),
     DuplicateBurst: FaultKind(
         is_default=True,
         draws=on_links(DuplicateBurst, prob_ppm="duplicate_ppm", duration_ns="duration_ms"),
         possible=_has_links,
-        effect=lambda fault, seen: sum(at_ns >= fault.at_ns for at_ns in seen.copied_at),
-        in_delays=True,
+        effect=lambda fault, effects: sum(at_ns >= fault.at_ns for at_ns in effects.copied_at),
+        needs_observer=True,
     ),
     BandwidthDrop: FaultKind(
         draws=on_links(BandwidthDrop, factor_x100="factor_x100", duration_ns="duration_ms"),
         possible=_has_links,
-        effect=lambda fault, seen: sum(
-            delivery.delay.serialisation > 0
-            for delivery in seen.sent_over(fault.links, fault.at_ns, fault.at_ns + fault.duration_ns)
-        ),
-        in_delays=True,
+        effect=_count_throttled_messages,
+        needs_observer=True,
     ),
     OneWayCut: FaultKind(
         is_default=True,
         draws=cuts(OneWayCut),
-        possible=lambda now: len(now.senders) > 1,
-        effect=_cut_off,
+        possible=lambda state: len(state.senders) > 1,
+        effect=_count_cut_messages,
     ),
     Restart: FaultKind(
         is_default=True,
         draws=restarts,
         possible=_has_target(Restart),
         effect=_loses_memory,
-        in_delays=True,  # rounds of restarts read the deliveries
+        needs_observer=True,  # rounds of restarts read the deliveries
     ),
     DiskCrash: FaultKind(
         is_default=True,
         draws=at_peer(DiskCrash, nth="change", duration_ns="duration_ms", kept_ppm="kept_ppm"),
         possible=_has_target(DiskCrash),
-        effect=lambda fault, seen: seen.disk_refused(fault, "power_lost"),
+        effect=lambda fault, effects: effects.count_disk_errors(fault, "power_lost"),
     ),
     DiskFull: FaultKind(
         draws=at_peer(DiskFull, duration_ns="duration_ms"),
         possible=_has_target(DiskFull),
-        effect=lambda fault, seen: seen.disk_refused(fault, "full"),
+        effect=lambda fault, effects: effects.count_disk_errors(fault, "full"),
     ),
     DiskSyncFailure: FaultKind(
         draws=at_peer(DiskSyncFailure, duration_ns="duration_ms"),
         possible=_has_target(DiskSyncFailure),
-        effect=lambda fault, seen: seen.disk_refused(fault, "sync_failed"),
+        effect=lambda fault, effects: effects.count_disk_errors(fault, "sync_failed"),
     ),
     MessageLoss: FaultKind(
         is_default=True,
         draws=on_messages(MessageLoss, duration_ns="duration_ms"),
-        possible=lambda now: bool(now.message_kinds),
+        possible=lambda state: bool(state.message_kinds),
         applies=lambda start: bool(start.senders),
-        effect=lambda fault, seen: len(seen.lost(fault, "message_loss")),
-        in_delays=True,
+        effect=lambda fault, effects: len(effects.dropped_messages(fault, "message_loss")),
+        needs_observer=True,
     ),
     MessageDelay: FaultKind(
         is_default=True,
         draws=on_messages(MessageDelay, delay_ns="duration_ms", duration_ns="duration_ms"),
-        possible=lambda now: bool(now.message_kinds),
+        possible=lambda state: bool(state.message_kinds),
         applies=lambda start: bool(start.senders),
-        effect=lambda fault, seen: sum(
-            delivery.message_kind == fault.message_kind and delivery.delay.relay_buffer >= fault.delay_ns > 0
-            for delivery in seen.deliveries
-            if fault.at_ns <= delivery.sent_at_ns < fault.at_ns + fault.duration_ns
-        ),
-        in_delays=True,
+        effect=_count_delayed_messages,
+        needs_observer=True,
     ),
     ConnectionReset: _socket_fault(ConnectionReset, connection="connection"),
     ConnectionDrop: _socket_fault(ConnectionDrop, is_default=True, duration_ns="duration_ms", connection="connection"),
@@ -481,17 +502,21 @@ FAULTS: Final[Mapping[str, FaultKind]] = {kind: _ENTRIES[cls] for kind, cls in F
 def faults_from_start(
     draw: st.DrawFn, kind: str, allowed: Faults, start: FaultState, last_ns: int, *, is_certain: bool
 ) -> tuple[Mutation, ...]:
-    """No fault, or faults of one of `MACHINE_FAULTS` that cover the start of programs. A program may do all its work at time 0.
+    """Draw faults that begin at time 0, since a program may do all its work in that instant.
 
-    Stalls hit each program until after `last_ns`. Another kind hits one program, and less often: it may stop it for long.
-    With `is_certain`, the faults come whenever they are possible.
+    `kind` is one of `MACHINE_FAULTS`. Stalls hit every program until after `last_ns`. Other kinds
+    hit one program, and less often, because they may block it for a long time. Unless `is_certain`
+    is set, some draws give no fault.
     """
     peers = [peer.id for peer in start.scenario.peers if peer.kind in PROCESS_KINDS and start.takes(kind, peer.id)]
+    if not peers or not FAULTS[kind].possible(start):
+        return ()
     chances = (False, True, True) if kind == Stall.kind else (False, True)
-    if not (peers and FAULTS[kind].possible(start) and (is_certain or draw(st.sampled_from(chances)))):
+    if not is_certain and not draw(st.sampled_from(chances)):
         return ()
     if kind != Stall.kind:
-        return (msgspec.structs.replace(draw(FAULTS[kind].draws(allowed, start, 0)), peer=draw(pick(peers))),)
+        fault = draw(FAULTS[kind].draws(allowed, start, 0))
+        return (msgspec.structs.replace(fault, peer=draw(pick(peers))),)
     numbers = draw_numbers(
         draw, allowed, {"duration_ns": "duration_ms", "delay_ns": "stall_ms", "prob_ppm": "stall_ppm"}
     )

@@ -1,4 +1,9 @@
-"""Tracks the peers, relays, routes and active faults of a run, to decide which faults make sense next."""
+"""Track the active faults of a run, to decide which faults make sense next.
+
+For example, a heal needs a partition, and only a peer that is up can be killed. The strategies and
+preconditions in this package ask `FaultState` such questions. A fault *kind* is the name of a fault
+class, such as `peer_kill`, whereas a *host kind* is the type of a peer.
+"""
 
 from collections.abc import Collection, Mapping
 from functools import cached_property
@@ -18,7 +23,10 @@ from simharness.support.errors import ArgumentError
 
 
 class FaultState:
-    """A scenario, and its active faults.
+    """A scenario's topology, and the faults that are currently active.
+
+    The run's `Simulation` keeps it up to date, by calling `follow` and providing `message_kinds`.
+    Peers, relays and routes never change: a route still counts while a fault blocks it.
 
     Args:
         scenario: The scenario without faults.
@@ -42,10 +50,11 @@ class FaultState:
         self._topology = Topology(scenario)
         self._accepted = {peer.id: accepted_mutations(kinds[peer.kind]) for peer in scenario.peers}
         self.in_force: tuple[Mutation, ...] = ()
+        """The faults that stay active until another mutation ends them, such as partitions."""
         self.busy_until_ns = 0
-        """The end of the last timed effect."""
+        """The time by which all faults that end by themselves are over."""
         self.message_kinds: Mapping[str, int] = {}
-        """The kinds of messages that have arrived, each with their number."""
+        """How many messages of each kind have been delivered."""
 
     @property
     def recorders(self) -> tuple[str, ...] | None:
@@ -90,7 +99,7 @@ class FaultState:
         return not any(isinstance(fault, RelayKill) and fault.relay == relay for fault in self.in_force)
 
     def all_accept(self, kind: str) -> bool:
-        """Tell whether a fault of this kind may be aimed at any peer that faults may hit."""
+        """Return whether every exposed peer accepts this fault kind."""
         return all(kind in self._accepted[peer] for peer in self.exposed)
 
     def accepts(self, kind: str, peer: str) -> bool:
@@ -98,9 +107,12 @@ class FaultState:
         return kind in self._accepted[peer]
 
     def takes(self, kind: str, peer: str) -> bool:
-        """Tell whether a fault of this kind may be aimed at a peer now: its host kind accepts it, and the peer is up."""
-        accepts = peer in self.exposed and kind in self._accepted[peer]
-        return accepts and self.is_up(peer) is not (kind == PeerResurrect.kind)
+        """Return whether a fault of this kind may hit a peer right now."""
+        if peer not in self.exposed or kind not in self._accepted[peer]:
+            return False
+        if kind == PeerResurrect.kind:
+            return not self.is_up(peer)
+        return self.is_up(peer)
 
     def follow(self, mutation: Mutation) -> None:
         """Add a mutation to the active faults, and remove the faults that it ends."""

@@ -1,7 +1,12 @@
-"""Strategies that draw one fault at a given time.
+"""Hypothesis strategies that draw one fault at a given time, for the table in `kinds.py`.
 
-Targets are drawn from all peers, relays or links. A target is rejected if the fault makes no sense there at that time. So the draws
-of one fault do not depend on earlier faults, and Hypothesis can remove one fault without changing the others.
+Each table entry needs a `Strategy`. Some functions here are one (`restarts`), and others build one
+for a fault class (`at_peer`). The builders' `fields` map each field of the fault to the option of
+`Faults` that supplies it, as in `duration_ns="duration_ms"`.
+
+Most targets are drawn from all peers or relays, and then filtered by whether the fault makes sense
+there. That keeps a fault's draws independent of earlier faults, so Hypothesis can remove one fault
+without changing the others.
 """
 
 from collections.abc import Callable, Mapping
@@ -28,33 +33,39 @@ from simharness.simulator.scenario.mutations import (
 )
 from simharness.support.units import NS_PER_MS
 
-_FEW: Final = 6
+_MAX_PEERS_TO_ENUMERATE: Final = 6
 """Six peers have 63 groups, the most that one draw can choose from."""
 
 Strategy = Callable[[Faults, FaultState, int], st.SearchStrategy[Mutation]]
 """Returns a strategy for the possible faults of one kind at a given time."""
 
 
-def cuts(of: Callable[..., Mutation]) -> Strategy:
-    """Return the strategy of a cut between peers that faults may hit, and others. In half of the draws, it separates all peers."""
+def cuts(fault_class: Callable[..., Mutation]) -> Strategy:
+    """Build the strategy for a partition or a one-way cut.
+
+    The first side has only peers that faults may hit. The second side is either all the other
+    peers, or a random group of them.
+    """
 
     @composite
     def draws(draw: st.DrawFn, allowed: Faults, fault_state: FaultState, at_ns: int) -> Mutation:
         del allowed
         peers = fault_state.peers
-        group = draw(_groups(fault_state.exposed, most=len(peers) - 1))
+        group = draw(_groups(fault_state.exposed, max_size=len(peers) - 1))
         rest = tuple(peer for peer in peers if peer not in group)
-        is_split = draw(st.sampled_from((False, True)))
-        return of(at_ns=at_ns, peers_a=group, peers_b=rest if is_split else draw(_groups(rest, most=len(rest))))
+        includes_all_peers = draw(st.sampled_from((False, True)))
+        other_side = rest if includes_all_peers else draw(_groups(rest, max_size=len(rest)))
+        return fault_class(at_ns=at_ns, peers_a=group, peers_b=other_side)
 
     return draws
 
 
-def _groups(peers: tuple[str, ...], *, most: int) -> st.SearchStrategy[tuple[str, ...]]:
+def _groups(peers: tuple[str, ...], *, max_size: int) -> st.SearchStrategy[tuple[str, ...]]:
     """Return a strategy for groups of peers in declared order, which shrinks to one peer. Few peers need only one draw."""
-    if len(peers) <= _FEW:
-        return st.sampled_from([group for size in range(1, most + 1) for group in combinations(peers, size)])
-    sizes = st.sampled_from(tuple(dict.fromkeys((1, min(most, len(peers) // 2), *range(2, most + 1)))))
+    if len(peers) <= _MAX_PEERS_TO_ENUMERATE:
+        return st.sampled_from([group for size in range(1, max_size + 1) for group in combinations(peers, size)])
+    # Order the sizes for shrinking: one peer is simplest, then half of the peers.
+    sizes = st.sampled_from(tuple(dict.fromkeys((1, min(max_size, len(peers) // 2), *range(2, max_size + 1)))))
     drawn = sizes.flatmap(lambda size: st.lists(pick(peers), min_size=size, max_size=size, unique=True))
     return drawn.map(lambda group: tuple(peer for peer in peers if peer in group))
 
@@ -67,7 +78,7 @@ def heals(allowed: Faults, fault_state: FaultState, at_ns: int) -> st.SearchStra
 
 @composite
 def _link_groups(draw: st.DrawFn, fault_state: FaultState) -> tuple[LinkRef, ...]:
-    """One link, the links from, to, or from and to one peer; shrinks to one link."""
+    """Draw a peer, and then one of its links, its outbound links, its inbound links, or both."""
     centre = draw(pick(fault_state.exposed).filter(lambda peer: peer in fault_state.senders))
     shape = draw(st.sampled_from(("one", "from", "to", "around")))
     if shape == "one":
@@ -79,28 +90,31 @@ def _link_groups(draw: st.DrawFn, fault_state: FaultState) -> tuple[LinkRef, ...
 
 
 def draw_numbers(draw: st.DrawFn, allowed: Faults, fields: Mapping[str, str]) -> dict[str, Any]:
-    """Draw each field from the named strategy in `faults`, and convert milliseconds to nanoseconds."""
-    drawn = {field: draw(getattr(allowed, number)) for field, number in fields.items()}
-    return {field: drawn[field] * NS_PER_MS if fields[field].endswith("_ms") else drawn[field] for field in fields}
+    """Draw each field from the named option of `allowed`, converting milliseconds to nanoseconds."""
+    numbers = {}
+    for field, option in fields.items():
+        value = draw(getattr(allowed, option))
+        numbers[field] = value * NS_PER_MS if option.endswith("_ms") else value
+    return numbers
 
 
-def on_links(of: Callable[..., Mutation], **fields: str) -> Strategy:
+def on_links(fault_class: Callable[..., Mutation], **fields: str) -> Strategy:
     """Return the strategy of a fault on links."""
 
     @composite
     def draws(draw: st.DrawFn, allowed: Faults, fault_state: FaultState, at_ns: int) -> Mutation:
-        return of(at_ns=at_ns, links=draw(_link_groups(fault_state)), **draw_numbers(draw, allowed, fields))
+        return fault_class(at_ns=at_ns, links=draw(_link_groups(fault_state)), **draw_numbers(draw, allowed, fields))
 
     return draws
 
 
-def at_peer(of: type[Mutation], **fields: str) -> Strategy:
+def at_peer(fault_class: type[Mutation], **fields: str) -> Strategy:
     """Return the strategy of a fault that is aimed at one peer."""
-    make: Callable[..., Mutation] = of
+    make: Callable[..., Mutation] = fault_class
 
     @composite
     def draws(draw: st.DrawFn, allowed: Faults, fault_state: FaultState, at_ns: int) -> Mutation:
-        peer = draw(pick(fault_state.peers).filter(partial(fault_state.takes, of.kind)))
+        peer = draw(pick(fault_state.peers).filter(partial(fault_state.takes, fault_class.kind)))
         return make(at_ns=at_ns, peer=peer, **draw_numbers(draw, allowed, fields))
 
     return draws
@@ -108,32 +122,34 @@ def at_peer(of: type[Mutation], **fields: str) -> Strategy:
 
 @composite
 def restarts(draw: st.DrawFn, allowed: Faults, fault_state: FaultState, at_ns: int) -> Mutation:
-    """One peer, or all in turn."""
-    able = tuple(peer for peer in fault_state.peers if fault_state.takes(Restart.kind, peer))
-    peers = draw(st.one_of(pick(able).map(lambda peer: (peer,)), st.just(able)))
-    numbers = draw_numbers(draw, allowed, {"down_ns": "down_ms"} | ({"gap_ns": "down_ms"} if len(peers) > 1 else {}))
-    return Restart(at_ns=at_ns, peers=peers, **numbers)
+    """Draw a restart of one peer, or a rolling restart of all eligible peers."""
+    restartable = tuple(peer for peer in fault_state.peers if fault_state.takes(Restart.kind, peer))
+    peers = draw(st.one_of(pick(restartable).map(lambda peer: (peer,)), st.just(restartable)))
+    fields = {"down_ns": "down_ms"}
+    if len(peers) > 1:
+        fields["gap_ns"] = "down_ms"
+    return Restart(at_ns=at_ns, peers=peers, **draw_numbers(draw, allowed, fields))
 
 
-def on_messages(of: Callable[..., Mutation], **fields: str) -> Strategy:
+def on_messages(fault_class: Callable[..., Mutation], **fields: str) -> Strategy:
     """Return the strategy of a fault that hits one kind of message, the rarest first."""
 
     @composite
     def draws(draw: st.DrawFn, allowed: Faults, fault_state: FaultState, at_ns: int) -> Mutation:
         counts = fault_state.message_kinds
         kind = draw(pick(sorted(counts, key=lambda name: (counts[name], name))))
-        return of(at_ns=at_ns, message_kind=kind, **draw_numbers(draw, allowed, fields))
+        return fault_class(at_ns=at_ns, message_kind=kind, **draw_numbers(draw, allowed, fields))
 
     return draws
 
 
-def at_relay(of: Callable[..., Mutation], *, up: bool) -> Strategy:
+def at_relay(fault_class: Callable[..., Mutation], *, up: bool) -> Strategy:
     """Return the strategy of a fault that is aimed at one relay, which has to be up or down."""
 
     def draws(allowed: Faults, fault_state: FaultState, at_ns: int) -> st.SearchStrategy[Mutation]:
         del allowed
         relays = pick(fault_state.relays).filter(lambda relay: fault_state.relay_is_up(relay) is up)
-        return relays.map(lambda relay: of(at_ns=at_ns, relay=relay))
+        return relays.map(lambda relay: fault_class(at_ns=at_ns, relay=relay))
 
     return draws
 
@@ -143,12 +159,12 @@ def worker_exits(draw: st.DrawFn, allowed: Faults, fault_state: FaultState, at_n
     """Draw the exit of a worker process, with its status."""
     del allowed
     peer = draw(pick(fault_state.peers).filter(partial(fault_state.takes, WorkerExit.kind)))
-    status = draw(st.sampled_from((1, 0, 137)))
+    status = draw(st.sampled_from((1, 0, 137)))  # an error, a clean exit, or SIGKILL
     return WorkerExit(at_ns=at_ns, peer=peer, reason="worker process ended", status_code=status)
 
 
 def clock_offsets(allowed: Faults, fault_state: FaultState, at_ns: int) -> st.SearchStrategy[Mutation]:
-    """Return offsets that do not set the clock to a time before 0 (ruling M3)."""
+    """Return a strategy for clock offsets, clamped so that the clock never shows a negative time."""
     drawn = at_peer(ClockOffset, offset_ns="offset_ms")(allowed, fault_state, at_ns)
     return drawn.map(lambda fault: msgspec.structs.replace(fault, offset_ns=max(-at_ns, fault.offset_ns)))  # type: ignore[union-attr]
 
@@ -165,11 +181,11 @@ def capacity_changes(draw: st.DrawFn, allowed: Faults, fault_state: FaultState, 
 @composite
 def refused_pairs(draw: st.DrawFn, allowed: Faults, fault_state: FaultState, at_ns: int) -> Mutation:
     """Draw a pair of peers that a relay refuses for some time."""
-    relay = draw(
-        pick(fault_state.relays).filter(
-            lambda relay: any(map(partial(fault_state.through, relay), fault_state.exposed))
-        )
-    )
+
+    def serves_exposed_peer(relay: str) -> bool:
+        return any(fault_state.through(relay, peer) for peer in fault_state.exposed)
+
+    relay = draw(pick(fault_state.relays).filter(serves_exposed_peer))
     source = draw(pick(fault_state.exposed).filter(partial(fault_state.through, relay)))
     target = draw(pick(fault_state.peers).filter(lambda peer: peer in fault_state.through(relay, source)))
     duration_ns = draw(allowed.duration_ms) * NS_PER_MS
