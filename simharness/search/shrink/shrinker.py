@@ -532,9 +532,8 @@ class Shrinker:
     def _reproduce(self, scenario: Scenario) -> Reproduction | None:
         """Write, load and run a scenario. Return its failure if it is the one being shrunk, or else None."""
         text = emit(scenario)
-        if text not in self._failure_by_text and self._runs < max(
-            2, self._max_runs
-        ):  # the first two runs find the failure
+        may_run = self._runs < max(2, self._max_runs)  # the first two runs find the failure
+        if text not in self._failure_by_text and may_run:
             self._failure_by_text[text] = None
             with suppress(RefusedError):  # the file is invalid, or a check cannot judge its run
                 self._failure_by_text[text] = self._first_failure(loads(text, self._kinds))

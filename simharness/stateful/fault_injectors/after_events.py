@@ -180,7 +180,6 @@ def triggered(
 
 
 def _draw_event(draw: st.DrawFn, allowed: Faults, counts: Mapping[str, int]) -> str:
-    # Favour rare events, such as elections: they tend to change the state of many hosts.
     if allowed.events and len(allowed.events) > _LAST_RANK + 1:
         # There are not enough ranks, and each event that the user has named needs a fair share.
         return draw(pick(allowed.events))
