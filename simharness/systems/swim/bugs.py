@@ -1,4 +1,13 @@
-"""Faulty rules of SWIM, from the deployed version or planted for tests. Each class replaces methods of one part of a node."""
+"""Planted bugs for SWIM, which show that the properties can find real mistakes.
+
+Some bugs come from the deployed production version, and the others were invented for tests. Each
+class here and in `state_bugs.py` overrides a few methods of `SwimNode` or one of its components
+(`node.Parts`), so the correct code needs no bug switches. `SwimHost` calls `node_class` to mix the
+enabled bugs into one node class.
+
+To add a bug, name it in `config.Bug`, write its class, and list it in `_BUG_CLASSES` and in
+`planted_bugs.py`. The first sentence of the class's docstring is shown to users.
+"""
 
 import hashlib
 from collections.abc import Collection, Mapping
@@ -32,7 +41,7 @@ from simharness.systems.swim.unverified_suspicions import UnverifiedSuspicions
 _BUILT: Final = count()
 """Salt of `UnorderedMembers`. It is the only process-wide state of the package."""
 
-_TABLE_SIZE: Final = 16
+_FIXED_TABLE_SIZE: Final = 16
 
 _Part = TypeVar("_Part")
 
@@ -84,7 +93,7 @@ class FailedSendSpendsGossip(Outbox):
 
     def send_failed(self, to: NodeId) -> None:
         """Forget the content of the message."""
-        self._latest.pop(to, None)
+        self._recent_updates.pop(to, None)
 
     def _wasted_on(self, to: NodeId) -> bool:
         del to
@@ -152,16 +161,16 @@ class DeadWithoutAsking(ProbeCycle):
 
     __slots__ = ()
 
-    def _heard(self, peer: NodeId) -> None:
+    def _record_answer(self, peer: NodeId) -> None:
         pass
 
-    def _silence(self, suspicion: Suspicion) -> int:
+    def _isolation_ticks(self, suspicion: Suspicion) -> int:
         del suspicion
         return 0
 
-    def _begin_suspicion(self, peer: NodeId, known: int) -> None:
+    def _begin_suspicion(self, peer: NodeId, incarnation: int) -> None:
         if peer not in self._suspicions:
-            self._suspicions[peer] = Suspicion(self._tick, known, self._tick, LAST_CALLS)
+            self._suspicions[peer] = Suspicion(self._tick, incarnation, self._tick, LAST_CALLS)
 
     def _pinged_anyway(self) -> Collection[NodeId]:
         return ()
@@ -205,9 +214,11 @@ class PauseRestartsSuspicions(ProbeCycle):
     def excuse_pause(self, tick: int) -> None:
         """End the open probe, and start all timers again."""
         if self._phase is not Phase.IDLE:
-            self._phase, self._repeat = Phase.IDLE, None
+            self._phase = Phase.IDLE
+            self._interrupted_target = None
         for suspicion in self._suspicions.values():
-            suspicion.started, suspicion.last_calls = tick, 0
+            suspicion.started = tick
+            suspicion.last_calls = 0
 
 
 class TimerSurvivesPause(ProbeCycle):
@@ -233,8 +244,8 @@ class OldProbeAccuses(ProbeCycle):
 
     __slots__ = ()
 
-    def _is_outdated(self, known: int) -> bool:
-        del known
+    def _is_outdated(self, incarnation: int) -> bool:
+        del incarnation
         return False
 
 
@@ -266,7 +277,8 @@ class ChangeRestartsRound(ProbeCycle):
         if not alive:
             return None
         if len(self._order) != len(alive) or self._index >= len(self._order):
-            self._order, self._index = self._shuffled(alive), 0
+            self._order = self._shuffled(alive)
+            self._index = 0
         self._index += 1
         return self._order[self._index - 1]
 
@@ -313,7 +325,7 @@ class FixedTable(IndirectProbes):
 
     def add(self, probe: IndirectProbe, tick: int, nack_at: int | None) -> None:
         """Drop the oldest probe if the table is full."""
-        if len(self._open) == _TABLE_SIZE:
+        if len(self._open) == _FIXED_TABLE_SIZE:
             self._open.popleft()
         super().add(probe, tick, nack_at)
 
@@ -390,7 +402,7 @@ _BUG_CLASSES: Final[Mapping[Bug, tuple[type, ...]]] = {
     Bug.NO_BACKOFF: (NoBackoff,),
     Bug.GOSSIP_FILLS_QUEUE: (GossipFillsQueue,),
 }
-"""Bug to the classes that contain it."""
+"""The classes that implement each bug. The first class supplies the description."""
 
 
 def description(bug: Bug) -> str:
@@ -400,10 +412,13 @@ def description(bug: Bug) -> str:
 
 
 def with_bugs(part: type[_Part], bugs: frozenset[Bug]) -> type[_Part]:
-    """Return the class of a part with the methods of these bugs; the class itself if none concerns it."""
-    bases = [faulty for bug in Bug if bug in bugs for faulty in _BUG_CLASSES.get(bug, ())]
-    bases = [faulty for faulty in dict.fromkeys(bases) if issubclass(faulty, part)]
-    return cast("type[_Part]", type(part.__name__, (*bases, part), {"__slots__": ()})) if bases else part
+    """Return a subclass of `part` with the bugs that apply to it, or `part` itself if none do."""
+    # Iterate over the enum, not the set, so that the method resolution order is deterministic.
+    bug_classes = [faulty for bug in Bug if bug in bugs for faulty in _BUG_CLASSES.get(bug, ())]
+    bases = [faulty for faulty in dict.fromkeys(bug_classes) if issubclass(faulty, part)]
+    if not bases:
+        return part
+    return cast("type[_Part]", type(part.__name__, (*bases, part), {"__slots__": ()}))
 
 
 @lru_cache(maxsize=64)

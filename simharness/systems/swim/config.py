@@ -1,4 +1,11 @@
-"""The configuration of a node, and the names of its bugs. It imports no node code, so that `check` stays fast."""
+"""The settings of a SWIM node, their limits and defaults, and the names of the planted bugs.
+
+`kind.py` validates a peer's `kind_config` and fills in the defaults of its *profile*: `current` for
+the correct protocol, or `deployed` for the version that ran in production. `config_from` converts
+the result into the `SwimConfig` that the node reads.
+
+This module imports no node code, so that `simharness check` starts quickly.
+"""
 
 from collections.abc import Mapping
 from enum import StrEnum
@@ -7,7 +14,7 @@ from typing import Annotated, Any, Final
 import msgspec
 
 MAX_INCARNATION: Final = 2**63 - 1
-"""Highest incarnation in a message (ruling S3)."""
+"""The highest valid incarnation. Only Alive may be claimed at it, since an accusation could not be refuted."""
 
 MIN_MESSAGE_BYTES: Final = 1_000
 """Smallest byte limit of a message. With less, the largest PingReq with one update or one name could never be sent."""
@@ -92,18 +99,22 @@ DEPLOYED: Final = frozenset(
 
 
 class SwimProfile(msgspec.Struct, frozen=True, kw_only=True):
-    """Bugs and defaults that are used together. `ticks` and `counts` are defaults by field name."""
+    """A named set of bugs and of defaults for `kind_config` fields.
+
+    `ticks` holds the durations. Its keys are field names and so end in `_ns`, but its values are
+    numbers of ticks. `counts` holds the other numbers.
+    """
 
     bugs: frozenset[Bug] = frozenset()
     ticks: Mapping[str, int] = {}
     counts: Mapping[str, int] = {}
 
 
-_COUNTS: Final = {"indirect_ping_fanout": 3, "gossip_lambda": 3, "max_piggyback": 6, "max_message_bytes": 4_096}
+_DEFAULT_COUNTS: Final = {"indirect_ping_fanout": 3, "gossip_lambda": 3, "max_piggyback": 6, "max_message_bytes": 4_096}
 
 PROFILES: Final[Mapping[str, SwimProfile]] = {
-    "current": SwimProfile(ticks={"join_at_ns": 0}, counts=_COUNTS),
-    "deployed": SwimProfile(  # from the three N3 runs of 2026-05-20
+    "current": SwimProfile(ticks={"join_at_ns": 0}, counts=_DEFAULT_COUNTS),
+    "deployed": SwimProfile(  # from the three captured production runs of 2026-05-20
         bugs=DEPLOYED,
         ticks={
             "probe_interval_ns": 10,
@@ -112,7 +123,7 @@ PROFILES: Final[Mapping[str, SwimProfile]] = {
             "dead_reprobe_interval_ns": 100,
             "join_at_ns": 0,
         },
-        counts={**_COUNTS, "indirect_ping_fanout": 2, "max_piggyback": 8, "max_message_bytes": 0},
+        counts={**_DEFAULT_COUNTS, "indirect_ping_fanout": 2, "max_piggyback": 8, "max_message_bytes": 0},
     ),
 }
 
@@ -139,13 +150,19 @@ class SwimConfig(msgspec.Struct, frozen=True, kw_only=True):
     probe_timeout: int
     suspicion_timeout: int
     indirect_ping_fanout: int = 3
+    """How many relays are asked to ping a peer that has not answered."""
     dead_reprobe_interval: int = 0
+    """The time between Pings to Dead members. 0 turns them off."""
     gossip_lambda: int = 3
+    """Each update is sent `gossip_lambda * ceil(log2(cluster size))` times."""
     max_piggyback: int = 6
+    """The maximum number of updates in a message."""
     max_message_bytes: int = 4_096
+    """0 means no limit."""
     join_at_ns: int = 0
     leave_at_ns: int | None = None
     names: tuple[str, ...] = ()
+    """The names that the node registers when it starts. The next two fields are its metadata."""
     relay_url: str | None = None
     node_name: str | None = None
     bugs: frozenset[Bug] = frozenset()

@@ -1,4 +1,8 @@
-"""The diagnostic events of a node."""
+"""The events by which a SWIM node reports what it did.
+
+The node returns them along with its outgoing messages. `host.py` records them in the trace, and the
+protocol model checks them. They have no effect on the protocol.
+"""
 
 from typing import Literal
 
@@ -21,7 +25,11 @@ class Transition(msgspec.Struct, gc=False):
 
 
 class ProbeSent(msgspec.Struct, gc=False):
-    """A Ping of the probe was sent, or one PingReq to a relay. The Ping of a re-probe of a Dead peer never gets a result."""
+    """The node sent a Ping (`direct`) or one PingReq (`indirect`) on its own behalf.
+
+    Extra Pings to suspects and Dead members open no probe, so no `ProbeAcked` or `ProbeTimedOut`
+    follows them.
+    """
 
     target: NodeId
     sequence: int

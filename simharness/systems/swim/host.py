@@ -1,4 +1,10 @@
-"""Connects one SWIM node to the host interface (§6.2). It translates messages into calls, and outputs into actions."""
+"""Run a SWIM node as a host of the simulator (§6.2).
+
+The engine calls `SwimHost` with ticks, messages and commands. The host passes them to its
+`SwimNode`, and turns the node's outputs into engine actions: messages to send and events to record.
+It also queues messages while the process is slowed down, lets the engine skip idle ticks, and shows
+each step to the protocol model if `check_model` is set.
+"""
 
 from collections import deque
 from collections.abc import Iterable, Mapping, Sequence
@@ -49,11 +55,11 @@ _directory: Final = lru_cache(maxsize=8)(Directory)
 SERVICE_NS: Final = 10 * NS_PER_MS
 """Cost of one message at full speed. Link latency already includes it, so only the extra cost of slowness is simulated."""
 
-FIRST_TICKET: Final = 16
+FIRST_BACKLOG_TOKEN: Final = 16
 """Lowest timer token of the queue. Lower tokens are free for a kind that embeds a node."""
 
 
-def _record(event: object, directory: Directory) -> dict[str, Any] | None:
+def _event_fields(event: object, directory: Directory) -> dict[str, Any] | None:
     """Return the record of a diagnostic event, with host names in place of node ids; None for other events."""
     if isinstance(event, Transition):
         return {
@@ -123,17 +129,19 @@ def _sender(message: Any) -> NodeId | None:
 
 
 class Backlog:
-    """The queue of received messages in a slow process. At full speed it stays empty.
+    """The received messages that a slowed-down process has not handled yet.
 
-    The process handles one message at a time, at a fixed cost (rulings K2, M5).
+    The process handles one message at a time, and each takes `_extra_ns`. A timer marks the end of
+    the first waiting message. When it fires, the host calls `served` and then `begin`. Each timer
+    gets a new token, so that a superseded timer is ignored.
     """
 
-    __slots__ = ("_due_ns", "_extra_ns", "_ticket", "_waiting")
+    __slots__ = ("_due_ns", "_extra_ns", "_timer_token", "_waiting")
 
     def __init__(self) -> None:
         self._extra_ns = 0
         self._waiting: deque[Any] = deque()
-        self._ticket = FIRST_TICKET
+        self._timer_token = FIRST_BACKLOG_TOKEN
         self._due_ns = 0
 
     @property
@@ -142,16 +150,14 @@ class Backlog:
         return bool(self._extra_ns or self._waiting)
 
     def slow(self, factor_x100: int) -> None:
-        """Set the slowness.
-
-        From the next message on, each costs SERVICE_NS x (factor - 100) / 100, and nothing if the factor is 100 or less.
-        """
+        """Set the slowdown factor, in percent, from the next message on. 100 or less means full speed."""
         self._extra_ns = max(0, SERVICE_NS * (factor_x100 - 100) // 100)
 
     def add(self, message: Any, now_ns: int) -> Sequence[Action]:
-        """Add a message to the queue. Start it if no other message is being handled.
+        """Queue a message, and start a timer unless one is running.
 
-        An overdue timer was lost when the process died and returned with its memory (ruling E8). Its message is started again.
+        If the timer is overdue, it was lost while the process was down (and later resumed with its
+        memory). The first message is then started again.
         """
         overdue = now_ns > self._due_ns
         self._waiting.append(message)
@@ -161,16 +167,16 @@ class Backlog:
         """Start the first message, if there is one, and request the timer that ends it."""
         if not self._waiting:
             return ()
-        self._ticket += 1
+        self._timer_token += 1
         self._due_ns = now_ns + self._extra_ns
-        return (ScheduleTimer(self._due_ns, self._ticket),)
+        return (ScheduleTimer(self._due_ns, self._timer_token),)
 
     def served(self, token: int) -> list[Any]:
         """Return the messages that are finished when the timer `token` fires.
 
         This is the first message, or every message if the process is no longer slow.
         """
-        if token != self._ticket or not self._waiting:
+        if token != self._timer_token or not self._waiting:
             return []
         done = list(self._waiting) if not self._extra_ns else [self._waiting[0]]
         for _ in done:
@@ -183,12 +189,13 @@ class SwimHost:
 
     Args:
         host_id: The peer.
-        config: A table that `systems.swim.config.resolve` resolved.
+        config: The node's `kind_config`, as returned by `kind.resolve_node`.
         joining: True if the node knows only its seeds at the start; False if it knows every peer that runs a node.
         tick_period_ns: The tick period of the peer.
         peers: Every declared peer.
         instance: 0 for the first process of this peer. A later process starts without any state, also without its incarnation.
-        wanted_events: The kinds of events that are read, or None for all. Most events are the two for each message.
+        wanted_events: The event kinds that the run needs, or None for all. The two most frequent
+            kinds, `MessageSent` and `MessageReceived`, are only built if they are wanted.
     """
 
     kind_tag = "swim"
@@ -212,47 +219,45 @@ class SwimHost:
         self._directory = directory
         self.idle_ticks = IdleTicks()
         settings = config_from(config, tick_period_ns, instance)
-        own = node_id(host_id)
-        members = [] if joining else _membership(peers)
+        self_id = node_id(host_id)
+        members = [] if joining else _initial_members(peers)
         seeds = [node_id(seed) for seed in config["seeds"]] if joining else []
         incarnation = 0 if instance else config["initial_incarnation"]
         self.node = node_class(settings.bugs)(
             directory=directory,
-            self_id=own,
+            self_id=self_id,
             config=settings,
             members=members,
             seeds=seeds,
             incarnation=incarnation,
             restarted=bool(instance),
         )
-        self._interval_ns: int = config["probe_interval_ns"]
+        self._probe_interval_ns: int = config["probe_interval_ns"]
         self._model: Model | None = None
         if config.get("check_model"):
-            others = tuple([member for member in members if member[0] != own])
-            self._model = Model(
-                Start(
-                    own,
-                    settings,
-                    others,
-                    tuple(seeds),
-                    incarnation,
-                    bool(instance),
-                    directory,
-                    self.node.resolve,
-                    self.node.detector,
-                    self.node.entries,
-                    self.node.digest,
-                    rules_off=config.get("rules_off", ()),
-                )
+            start = Start(
+                node=self_id,
+                config=settings,
+                members=tuple([(peer, peer_incarnation) for peer, peer_incarnation in members if peer != self_id]),
+                seeds=tuple(seeds),
+                incarnation=incarnation,
+                restarted=bool(instance),
+                directory=directory,
+                resolve=self.node.resolve,
+                detector=self.node.detector,
+                entries=self.node.entries,
+                digest=self.node.digest,
+                rules_off=config.get("rules_off", ()),
             )
+            self._model = Model(start)
 
     def tick(self, now_ns: int) -> Sequence[Action]:
         """Tick the node."""
         self._catch_up()
         outputs = self.node.tick(now_ns)
-        self._sleep(now_ns)
+        self._allow_idle_ticks(now_ns)
         if self._model is not None:
-            return self._checked(None, now_ns, outputs, [])
+            return self._translate_and_check(None, now_ns, outputs, [])
         return self._actions(outputs, []) if outputs else _NOTHING
 
     def recv(self, message: HostMessage, now_ns: int) -> Sequence[Action]:
@@ -267,11 +272,12 @@ class SwimHost:
                 return self._backlog.add(message.message, now_ns)
             return self._receive(message.message, now_ns)
         if isinstance(message, SendFailed):
-            target, queue_full = self._directory.ids[message.to], message.reason == "relay_queue_full"
+            target = self._directory.ids[message.to]
+            queue_full = message.reason == "relay_queue_full"
             outputs = self.node.report_send_failure(target, now_ns, queue_full=queue_full)
-            return self._checked(FailedSend(target, queue_full), now_ns, outputs, [])
+            return self._translate_and_check(FailedSend(target, queue_full), now_ns, outputs, [])
         if isinstance(message, TimerFired):
-            return self._served(message.token, now_ns)
+            return self._serve_backlog(message.token, now_ns)
         if isinstance(message, Command):
             return self._execute(message, now_ns)
         if isinstance(message, SlowedDown):
@@ -299,31 +305,39 @@ class SwimHost:
             self.node.unregister(operation.name)
         else:
             self.node.set_metadata(operation.relay_url, operation.node_name)
-        self._sleep(now_ns)
-        return self._checked(operation, now_ns, outputs, [])
+        self._allow_idle_ticks(now_ns)
+        return self._translate_and_check(operation, now_ns, outputs, [])
 
     def snapshot(self) -> bytes:
-        """Return the node's tier-2 state with host names, registered names, and unverified claims (§9.3)."""
+        """Return the node's state as JSON (§9.3)."""
         self._catch_up()
         return self.node.snapshot()
 
     def _execute(self, command: Command, now_ns: int) -> Sequence[Action]:
-        """Carry out an operation. Or, for `receive`, take the argument as the payload of a message with the key as its tag."""
+        """Execute a scenario's command, which is either an operation or `receive`.
+
+        `receive` injects a raw message: the command's key is the type tag, and its argument is the
+        payload.
+        """
         try:
             if command.call == "receive":
-                given = SwimCodec().decode(Wire(str(command.key), str(command.argument).encode()))
+                node_input = SwimCodec().decode(Wire(str(command.key), str(command.argument).encode()))
             else:
-                given = operation_of(command.call, command.argument)
+                node_input = operation_of(command.call, command.argument)
         except ValueError as error:
             detail = f"{command.call}: {error}"
             raise EngineAbort(rule="unknown-command", detail=detail, host_id=self.id, at_ns=now_ns) from None
-        actions = self._receive(given, now_ns) if command.call == "receive" else self.operate(given, now_ns)
+        actions = self._receive(node_input, now_ns) if command.call == "receive" else self.operate(node_input, now_ns)
         return [*actions, Answer(command.id)]
 
-    def _sleep(self, now_ns: int) -> None:
-        """Let the engine skip idle ticks. The model judges them at the next call, so that must come, even if the node is wrong."""
+    def _allow_idle_ticks(self, now_ns: int) -> None:
+        """Tell the engine until when it may skip ticks.
+
+        With the model on, skip at most a probe interval. Otherwise a node that wrongly claims to be
+        idle forever would never be checked again.
+        """
         until_ns = self.node.idle_until_ns()
-        self.idle_ticks.until_ns = until_ns if self._model is None else min(until_ns, now_ns + self._interval_ns)
+        self.idle_ticks.until_ns = until_ns if self._model is None else min(until_ns, now_ns + self._probe_interval_ns)
 
     def _catch_up(self) -> None:
         """Tell the node of the ticks that the engine has skipped."""
@@ -333,25 +347,27 @@ class SwimHost:
                 self._model.skip_ticks(self.idle_ticks.skipped)
             self.idle_ticks.skipped = 0
 
-    def _checked(self, given: Input | None, now_ns: int, outputs: Sequence[Any], actions: list[Action]) -> list[Action]:
-        """Translate the outputs of one input, or of a tick if it is None, and show both to the model."""
+    def _translate_and_check(
+        self, node_input: Input | None, now_ns: int, outputs: Sequence[Any], actions: list[Action]
+    ) -> list[Action]:
+        """Append the node's outputs to `actions`, and let the model check the step. An input of None is a tick."""
         actions = self._actions(outputs, actions)
         model = self._model
         if model is None:
             return actions
         sent = [Sent(output.to, output.message) for output in outputs if isinstance(output, Outgoing)]
         events = [output for output in outputs if not isinstance(output, Outgoing)]
-        if given is None:
+        if node_input is None:
             model.tick(now_ns, sent, events)
         else:
-            model.follow(now_ns, given, sent, events)
+            model.follow(now_ns, node_input, sent, events)
         if model.broken is not None:
             # First, because the other events of this step may fail other assertions, and the first failure is reported.
             actions.insert(0, RecordEvent({"kind": RULE_BROKEN, **model.broken}))
             self._model = None  # it no longer knows the state of the node
         return actions
 
-    def _served(self, token: int, now_ns: int) -> Sequence[Action]:
+    def _serve_backlog(self, token: int, now_ns: int) -> Sequence[Action]:
         """Process the message that a slow process has finished, and start the next one. The node itself sets no timers."""
         done = self._backlog.served(token)
         if not done:
@@ -367,8 +383,8 @@ class SwimHost:
             return self._actions([InputRefused("codec", text, None)], [])
         receipts: list[Action] = [self._receipt(message)] if self._records_receipts else []
         outputs = self.node.handle(message, now_ns)
-        self._sleep(now_ns)
-        return self._checked(message, now_ns, outputs, receipts)
+        self._allow_idle_ticks(now_ns)
+        return self._translate_and_check(message, now_ns, outputs, receipts)
 
     def _receipt(self, message: Any) -> RecordEvent:
         sender = _sender(message)
@@ -386,7 +402,7 @@ class SwimHost:
         for output in outputs:
             if isinstance(output, Outgoing):
                 self._send(self._directory.name(output.to), output.message, actions)
-            elif (record := _record(output, self._directory)) is not None:
+            elif (record := _event_fields(output, self._directory)) is not None:
                 records.append(RecordEvent(record))
             else:
                 raise EngineAbort(rule="unknown-output", detail=f"the node put out {output!r}", host_id=self.id)
@@ -403,10 +419,12 @@ class SwimHost:
         actions.append(Send(to, message, Wire(tag, payload)))
 
 
-def _membership(peers: Iterable[PeerDecl]) -> list[tuple[NodeId, int]]:
-    """Return the id and first incarnation of every declared peer that runs a node.
-
-    The node may be embedded in another kind (ruling S2).
-    """
-    tables = [(peer.id, peer.kind_config if peer.kind == "swim" else peer.kind_config.get("node")) for peer in peers]
-    return [(node_id(host_id), table["initial_incarnation"]) for host_id, table in tables if table is not None]
+def _initial_members(peers: Iterable[PeerDecl]) -> list[tuple[NodeId, int]]:
+    """Return the id and initial incarnation of every declared peer that runs a node."""
+    members = []
+    for peer in peers:
+        # Other kinds, such as `stage`, can embed a node.
+        table = peer.kind_config if peer.kind == "swim" else peer.kind_config.get("node")
+        if table is not None:
+            members.append((node_id(peer.id), table["initial_incarnation"]))
+    return members

@@ -1,4 +1,8 @@
-"""SWIM's implementation of the Codec Protocol, with the bytes and tags of production (§3.3)."""
+"""Adapt SWIM's wire format (`wire.py`) to the simulator's `Codec` interface (§3.3).
+
+The simulator uses the codec to convert between messages and bytes, and to describe messages in
+readable form.
+"""
 
 from collections.abc import Callable, Sequence
 from functools import lru_cache
@@ -12,12 +16,12 @@ from simharness.systems.swim.ids import Directory, NodeId
 from simharness.systems.swim.members import STATE_NAMES
 from simharness.systems.swim.messages import MetadataEntry, NameEntry, Record
 
-_OPTIONAL: Final = ("names", "metadata", "digest", "final")
+_OPTIONAL_FIELDS: Final = ("names", "metadata", "digest", "final")
 """Fields that are on the wire only if they have a value."""
 
 
 class Malformed(msgspec.Struct):
-    """A payload that does not match its known tag. A node drops it and reports a fault (ruling S3)."""
+    """An invalid payload with a known tag. The host drops it and records an `Error` event."""
 
     tag: str
     payload: bytes
@@ -47,7 +51,8 @@ class SwimCodec:
         Raises:
             ValueError: If the tag is unknown.
         """
-        tag, payload = wire.tag, wire.payload
+        tag = wire.tag
+        payload = wire.payload
         try:
             return swim_wire.decode(tag, payload)
         except swim_wire.WireError as error:
@@ -57,48 +62,49 @@ class SwimCodec:
 
     def describe(self, message: Any, peers: Sequence[str]) -> str:
         """Return the text of a message with the names of peers, and its gossip decoded."""
-        return _describe(message, _directory(tuple(peers)).name)
+        return _describe_message(message, _directory(tuple(peers)).name)
 
     def frame_overhead(self, tag: str) -> int:
-        """Return the size of the length field and the tag (ruling N19)."""
+        """Return the bytes that framing adds to a payload: the length field and the tag."""
         return swim_wire.frame_overhead(tag)
 
 
-def _describe(message: msgspec.Struct, name: Callable[[NodeId], str]) -> str:
+def _describe_message(message: msgspec.Struct, host_name: Callable[[NodeId], str]) -> str:
     """Return the fields of a message, with its gossip decoded and names in place of node ids."""
-    words = [
-        f"{field}={_value(getattr(message, field), name)}"
-        for field in message.__struct_fields__
-        if field not in ("sender", "piggyback")  # the picture shows the sender
-        and (field not in _OPTIONAL or getattr(message, field))
-    ]
-    blob = getattr(message, "piggyback", b"")
-    if blob:
-        words.append(_gossip(blob, name))
+    words = []
+    for field in message.__struct_fields__:
+        if field in ("sender", "piggyback"):
+            continue  # the caller shows the sender, and the gossip follows below
+        value = getattr(message, field)
+        if value or field not in _OPTIONAL_FIELDS:
+            words.append(f"{field}={_describe_value(value, host_name)}")
+    piggyback = getattr(message, "piggyback", b"")
+    if piggyback:
+        words.append(_describe_gossip(piggyback, host_name))
     return " ".join(words)
 
 
 @lru_cache(maxsize=256)  # a node repeats its gossip in many messages
-def _gossip(blob: bytes, name: Callable[[NodeId], str]) -> str:
+def _describe_gossip(piggyback: bytes, host_name: Callable[[NodeId], str]) -> str:
     try:
-        gossip = swim_wire.unpack(blob)
+        gossip = swim_wire.unpack(piggyback)
     except swim_wire.WireError as error:
         return f"gossip: {error}"
-    items = [_value(item, name) for item in (*gossip.updates, *gossip.names, *gossip.metadata)]
+    items = [_describe_value(item, host_name) for item in (*gossip.updates, *gossip.names, *gossip.metadata)]
     return f"gossip: {', '.join(items) or 'none'}"
 
 
-def _value(value: Any, name: Callable[[NodeId], str]) -> str:
+def _describe_value(value: Any, host_name: Callable[[NodeId], str]) -> str:
     match value:
         case Record(node, state, incarnation):
-            return f"{name(node)} {STATE_NAMES[state]} {incarnation}"
+            return f"{host_name(node)} {STATE_NAMES[state]} {incarnation}"
         case NameEntry():
             return f"name {value.name}{' removed' if value.tombstone else ''}"
         case MetadataEntry():
-            return f"metadata of {name(value.node)}"
+            return f"metadata of {host_name(value.node)}"
         case tuple():
-            return ", ".join(_value(item, name) for item in value)
+            return ", ".join(_describe_value(item, host_name) for item in value)
         case bytes():
-            return name(NodeId(value))
+            return host_name(NodeId(value))
         case _:
             return str(value)

@@ -1,4 +1,8 @@
-"""Node identities: 32 opaque bytes in bytewise order, and their host names for input and output."""
+"""Node ids, and their mapping to host names.
+
+The protocol identifies a node by 32 opaque bytes, whereas scenarios, traces and reports use host
+names. An id is the hash of the name, and a `Directory` translates it back.
+"""
 
 import hashlib
 from collections.abc import Iterable
@@ -22,12 +26,12 @@ def node_id(host_id: str) -> NodeId:
 class Directory:
     """Host names of the known ids. All nodes of a process can share one instance, because its answers never change."""
 
-    __slots__ = ("_names", "_twins", "ids")
+    __slots__ = ("_json_fields", "_names", "ids")
 
     def __init__(self, host_ids: Iterable[str]) -> None:
         self.ids = {host_id: node_id(host_id) for host_id in host_ids}
         self._names = {node: host_id for host_id, node in self.ids.items()}
-        self._twins: dict[NodeId, bytes] = {}
+        self._json_fields: dict[NodeId, bytes] = {}
 
     def host(self, node: NodeId) -> str | None:
         """Return the host name of `node`, or None if it is unknown."""
@@ -37,11 +41,11 @@ class Directory:
         """Return the host name of `node`, or its lower-case hex if it is unknown."""
         return self._names.get(node) or node.hex()
 
-    def twin(self, node: NodeId) -> bytes:
+    def json_fields(self, node: NodeId) -> bytes:
         """Return two JSON fields for `node`: its id in hex, then its host name."""
-        twin = self._twins.get(node)
-        if twin is None:
-            twin = b'"peer_node_id_hex":"%b","peer":%b' % (node.hex().encode(), orjson.dumps(self.name(node)))
+        fields = self._json_fields.get(node)
+        if fields is None:
+            fields = b'"peer_node_id_hex":"%b","peer":%b' % (node.hex().encode(), orjson.dumps(self.name(node)))
             if node in self._names:  # unknown ids from the network are not cached, so that the shared table cannot grow
-                self._twins[node] = twin
-        return twin
+                self._json_fields[node] = fields
+        return fields

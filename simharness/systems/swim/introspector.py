@@ -1,4 +1,9 @@
-"""The tier-2 state in the snapshots of a node: its opinions, and its recent contacts and messages."""
+"""Render a node's state as JSON for snapshots.
+
+The format is the production system's *tier-2 state*: the node's settings, its view of each peer
+with the times of their last contacts, and its most recently received messages. The node reports
+contacts and changes to its `Introspector`, but the protocol never reads anything back.
+"""
 
 from collections import deque
 from functools import lru_cache
@@ -12,8 +17,7 @@ from simharness.systems.swim.ids import Directory, NodeId
 from simharness.systems.swim.members import STATE_NAMES, MemberList, MemberState
 from simharness.systems.swim.names import Metadata
 
-RING: Final = 64
-"""Number of recent messages in the tier-2 state."""
+_MAX_RECENT_MESSAGES: Final = 64
 
 _NS_PER_MS: Final = 1_000_000
 
@@ -36,33 +40,45 @@ _CONTACT_FIELDS: Final = (
 
 
 @lru_cache(maxsize=65_536)
-def _opinion_json(twin: bytes, state: str, incarnation: int) -> bytes:
+def _opinion_json(id_fields: bytes, state: str, incarnation: int) -> bytes:
     # Cached: in a quiet cluster most nodes hold the same opinion of a peer, and have exchanged no message with it.
-    return b'{%b,"state":"%b","incarnation":%d' % (twin, state.encode(), incarnation)
+    return b'{%b,"state":"%b","incarnation":%d' % (id_fields, state.encode(), incarnation)
 
 
 class Introspector:
-    """Keeps the part of the tier-2 state that the protocol does not need, and renders all of it.
+    """Records a node's contacts, and renders its snapshots incrementally.
 
-    A snapshot renders only the entries that changed since the last one. With many peers, rendering all would cost more than the
-    protocol.
+    With many peers, rendering each of them for every snapshot would cost more than the protocol
+    itself. Their JSON is therefore cached. After the first snapshot, every change to a peer must
+    add it to `_stale_peers`.
     """
 
-    __slots__ = ("_contacts", "_directory", "_fresh", "_members", "_metadata", "_ring", "_stale", "_texts")
+    __slots__ = (
+        "_contacts",
+        "_directory",
+        "_members",
+        "_metadata",
+        "_new_messages",
+        "_rendered_messages",
+        "_rendered_peers",
+        "_stale_peers",
+    )
 
     def __init__(self, members: MemberList, metadata: Metadata, directory: Directory) -> None:
         self._members = members
         self._metadata = metadata
         self._directory = directory
         self._contacts: dict[NodeId, _Contact] = {}
-        self._texts: dict[NodeId, bytes] = {}  # in the order of ids
-        self._stale: dict[NodeId, None] = {}  # a dict, because it keeps the order
-        self._fresh: deque[tuple[str, NodeId, int, int | None]] = deque(maxlen=RING)
-        self._ring: deque[bytes] = deque(maxlen=RING)
+        self._rendered_peers: dict[NodeId, bytes] = {}  # in the order of ids
+        self._stale_peers: dict[NodeId, None] = {}  # an ordered set
+        # The (kind, peer, time, sequence) of messages since the last snapshot, not rendered yet.
+        self._new_messages: deque[tuple[str, NodeId, int, int | None]] = deque(maxlen=_MAX_RECENT_MESSAGES)
+        self._rendered_messages: deque[bytes] = deque(maxlen=_MAX_RECENT_MESSAGES)
 
-    def _contact(self, peer: NodeId) -> _Contact:
-        if self._texts:  # the first snapshot renders all entries anyway
-            self._stale[peer] = None
+    def _touch_contact(self, peer: NodeId) -> _Contact:
+        """Return a peer's contact record for an update, and mark its cached JSON as stale."""
+        if self._rendered_peers:  # the first snapshot renders all entries anyway
+            self._stale_peers[peer] = None
         contact = self._contacts.get(peer)
         if contact is None:
             self._contacts[peer] = contact = _Contact()
@@ -70,26 +86,26 @@ class Introspector:
 
     def ping_sent(self, peer: NodeId, now_ns: int) -> None:
         """Record a Ping to `peer`."""
-        self._contact(peer).ping_sent_ns = now_ns
+        self._touch_contact(peer).ping_sent_ns = now_ns
 
     def ping_received(self, peer: NodeId, sequence: int, now_ns: int) -> None:
         """Record a Ping from `peer`."""
-        self._contact(peer).ping_received_ns = now_ns
-        self._fresh.append(("ping", peer, now_ns, sequence))
+        self._touch_contact(peer).ping_received_ns = now_ns
+        self._new_messages.append(("ping", peer, now_ns, sequence))
 
     def ack_received(self, peer: NodeId, sequence: int, now_ns: int) -> None:
         """Record an Ack from `peer`."""
-        self._contact(peer).ack_received_ns = now_ns
-        self._fresh.append(("ack", peer, now_ns, sequence))
+        self._touch_contact(peer).ack_received_ns = now_ns
+        self._new_messages.append(("ack", peer, now_ns, sequence))
 
     def received(self, kind: str, peer: NodeId, sequence: int | None, now_ns: int) -> None:
         """Record another message. For a JoinResponse, `sequence` is its number of records, as in production."""
-        self._contact(peer)
-        self._fresh.append((kind, peer, now_ns, sequence))
+        self._touch_contact(peer)
+        self._new_messages.append((kind, peer, now_ns, sequence))
 
     def state_changed(self, peer: NodeId, state: MemberState, now_ns: int) -> None:
         """Record a new opinion. The start of a suspicion is kept while the suspicion lasts."""
-        contact = self._contact(peer)
+        contact = self._touch_contact(peer)
         if state is not MemberState.SUSPECT:
             contact.suspected_ns = None
         elif contact.suspected_ns is None:
@@ -97,12 +113,13 @@ class Introspector:
 
     def metadata_seen(self, peer: NodeId) -> None:
         """Record that `peer` published new metadata."""
-        self._stale[peer] = None
+        self._stale_peers[peer] = None
 
     def tier2(self, config: SwimConfig, now_ns: int) -> bytes:
         """Return the fields of the tier-2 state as JSON, in production's order and without the outer braces.
 
-        Unknown values are left out. Each `*_node_id_hex` field is followed by a field with the host name of the same node.
+        Unknown values are left out. Each `*_node_id_hex` field is followed by a field with the host
+        name of the same node.
         """
         members = self._members
         parts = [
@@ -112,32 +129,34 @@ class Introspector:
             b'"self_incarnation":%d' % members.self_incarnation,
             b'"metadata_local_version":%d' % (self._metadata.version(members.self_id) or 0),
         ]
-        peers = self._peers()
+        peers = self._peers_json()
         if peers:
             parts.append(b'"peers":[%b]' % peers)
-        self._ring.extend([self._ring_json(*entry) for entry in self._fresh])
-        self._fresh.clear()
-        if self._ring:
-            parts.append(b'"recent_messages":[%b]' % b",".join(self._ring))
+        self._rendered_messages.extend([self._message_json(*entry) for entry in self._new_messages])
+        self._new_messages.clear()
+        if self._rendered_messages:
+            parts.append(b'"recent_messages":[%b]' % b",".join(self._rendered_messages))
         parts.append(b'"scraped_at_ms":%d' % (now_ns // _NS_PER_MS))
         return b",".join(parts)
 
-    def _peers(self) -> bytes:
-        texts, known = self._texts, len(self._texts)
-        if not known:
-            self._stale.update(dict.fromkeys([*self._contacts, *(node for node, _ in self._members)]))
-        self._stale.pop(self._members.self_id, None)
-        for node in self._stale:
+    def _peers_json(self) -> bytes:
+        """Render the stale peers again, and return the JSON objects of all peers, separated by commas."""
+        rendered = self._rendered_peers
+        count_before = len(self._rendered_peers)
+        if not count_before:
+            self._stale_peers.update(dict.fromkeys([*self._contacts, *(node for node, _ in self._members)]))
+        self._stale_peers.pop(self._members.self_id, None)
+        for node in self._stale_peers:
             member = self._members.get(node)
             state, incarnation = ("Unknown", 0) if member is None else (STATE_NAMES[member.state], member.incarnation)
-            texts[node] = self._peer_json(node, state, incarnation, self._contacts.get(node))
-        self._stale.clear()
-        if len(texts) > known:
-            texts = self._texts = dict(sorted(texts.items()))
-        return b",".join(texts.values())
+            rendered[node] = self._peer_json(node, state, incarnation, self._contacts.get(node))
+        self._stale_peers.clear()
+        if len(rendered) > count_before:  # new peers were appended out of order
+            rendered = self._rendered_peers = dict(sorted(rendered.items()))
+        return b",".join(rendered.values())
 
     def _peer_json(self, node: NodeId, state: str, incarnation: int, contact: _Contact | None) -> bytes:
-        text = _opinion_json(self._directory.twin(node), state, incarnation)
+        text = _opinion_json(self._directory.json_fields(node), state, incarnation)
         if contact is not None:
             times = (contact.ping_sent_ns, contact.ack_received_ns, contact.ping_received_ns, contact.suspected_ns)
             for field, at_ns in zip(_CONTACT_FIELDS, times, strict=True):
@@ -146,8 +165,8 @@ class Introspector:
         version = self._metadata.version(node)
         return text + (b"}" if version is None else b',"metadata_version_seen":%d}' % version)
 
-    def _ring_json(self, kind: str, peer: NodeId, at_ns: int, sequence: int | None) -> bytes:
-        text = b'{"kind":"%b",%b,"at_ms":%d' % (kind.encode(), self._directory.twin(peer), at_ns // _NS_PER_MS)
+    def _message_json(self, kind: str, peer: NodeId, at_ns: int, sequence: int | None) -> bytes:
+        text = b'{"kind":"%b",%b,"at_ms":%d' % (kind.encode(), self._directory.json_fields(peer), at_ns // _NS_PER_MS)
         return text + (b"}" if sequence is None else b',"sequence":%d}' % sequence)
 
 

@@ -1,4 +1,11 @@
-"""The host kind `swim`. Validation does not import node code; the node is imported when a host is built (§6.3, §8.2)."""
+"""The host kind `swim`: the schema, defaults and validation of its `kind_config` (§6.3, §8.2).
+
+The scenario loader checks the field types against `SwimTable`, and then calls `SwimKind.validate`
+for the rules that span several fields. Errors are (field, message) pairs. The `stage` kind
+validates its embedded node through `resolve_node`.
+
+The node itself is imported only when a host is built, so that `simharness check` starts quickly.
+"""
 
 from collections.abc import Iterator, Mapping
 from functools import cached_property
@@ -25,11 +32,18 @@ if TYPE_CHECKING:
     from simharness.host import Host
 
 EVENT_KINDS: Final = (
-    *("Error", "GossipReceived", "MessageReceived", "MessageSent", "SwimIncarnationBumped", "SwimProbeAcked"),
-    *("SwimProbeSent", "SwimProbeTimedOut", "SwimTransition"),
+    "Error",
+    "GossipReceived",
+    "MessageReceived",
+    "MessageSent",
+    "SwimIncarnationBumped",
+    "SwimProbeAcked",
+    "SwimProbeSent",
+    "SwimProbeTimedOut",
+    "SwimTransition",
 )
 _TEXT_RULE: Final = f"must be a non-empty string of at most {MAX_TEXT_BYTES} bytes as JSON text"
-_ORDERED: Final = (
+_ORDERED_DURATIONS: Final = (
     ("probe_interval_ns", "suspicion_timeout_ns"),
     ("probe_timeout_ns", "suspicion_timeout_ns"),
     ("join_at_ns", "leave_at_ns"),
@@ -124,11 +138,13 @@ class SwimKind(Kind):
 
 
 def resolve_node(config: Mapping[str, Any], facts: PeerFacts) -> tuple[dict[str, Any], list[tuple[str, str]]]:
-    """Return a `SwimTable` with all defaults, and its mistakes. Resolving it again changes nothing."""
+    """Return the table with all defaults filled in, and its errors. Resolving is idempotent."""
     table = _with_defaults(config, facts.tick_period_ns)
     errors = list(_duration_errors(table, config, facts.tick_period_ns))
     errors += _list_errors(config, facts)
-    errors += [(f"metadata.{key}", _TEXT_RULE) for key, text in table.get("metadata", {}).items() if not fits(text)]
+    errors += [
+        (f"metadata.{key}", _TEXT_RULE) for key, text in table.get("metadata", {}).items() if not is_valid_text(text)
+    ]
     # With Lifeguard, an update also names its accuser.
     minimum = MIN_LIFEGUARD_BYTES if "lifeguard" in table else MIN_MESSAGE_BYTES
     if 0 < table["max_message_bytes"] < minimum:
@@ -136,12 +152,13 @@ def resolve_node(config: Mapping[str, Any], facts: PeerFacts) -> tuple[dict[str,
     return table, errors
 
 
-def fits(text: str) -> bool:
-    """Tell whether a message of a node can carry a text."""
+def is_valid_text(text: str) -> bool:
+    """Return whether a name or metadata string is non-empty and short enough for any message."""
     return bool(text) and json_text_bytes(text) <= MAX_TEXT_BYTES
 
 
 def _with_defaults(config: Mapping[str, Any], tick_ns: int) -> dict[str, Any]:
+    """Apply the profile and the derived defaults. Features that are turned off are left out of the result."""
     profile = PROFILES[config["profile"]]
     table: dict[str, Any] = {field: ticks * tick_ns for field, ticks in profile.ticks.items()} | dict(profile.counts)
     table |= config
@@ -158,17 +175,16 @@ def _with_defaults(config: Mapping[str, Any], tick_ns: int) -> dict[str, Any]:
 
 
 def _duration_errors(table: Mapping[str, Any], written: Mapping[str, Any], tick_ns: int) -> Iterator[tuple[str, str]]:
+    """Check the durations. `written` holds what the user wrote, and `table` also has the defaults."""
     for field in ("probe_interval_ns", "suspicion_timeout_ns"):
         if field not in table:
             yield field, 'required; only profile = "deployed" has a default'
     uneven = [field for field, value in written.items() if field.endswith("_ns") and value % tick_ns]
     for field in uneven:
         yield field, f"must be a whole multiple of the tick ({tick_ns} ns)"
-    for smaller, larger in _ORDERED:
-        if (
-            all(field in table and field not in uneven for field in (smaller, larger))
-            and table[smaller] >= table[larger]
-        ):
+    for smaller, larger in _ORDERED_DURATIONS:
+        both_are_valid = all(field in table and field not in uneven for field in (smaller, larger))
+        if both_are_valid and table[smaller] >= table[larger]:
             yield smaller, f"must be smaller than {larger} ({table[smaller]} >= {table[larger]})"
 
 
@@ -180,13 +196,12 @@ def _list_errors(config: Mapping[str, Any], facts: PeerFacts) -> Iterator[tuple[
         if name not in RULES_OFF_CHOICES:
             yield f"rules_off[{index}]", f"unknown rule {name!r}; choose from {', '.join(RULES_OFF_CHOICES)}"
     for field in ("seeds", "names", "bugs"):
-        first_index: dict[str, int] = {}
         for index, item in enumerate(config[field]):
-            if first_index.setdefault(item, index) != index:
+            if config[field].index(item) < index:
                 yield f"{field}[{index}]", f"{item!r} is listed twice"
             elif field == "seeds" and item == facts.id:
                 yield f"seeds[{index}]", "a node cannot be its own seed"
-            elif field == "names" and not fits(item):
+            elif field == "names" and not is_valid_text(item):
                 yield f"names[{index}]", _TEXT_RULE
 
 

@@ -1,4 +1,9 @@
-"""The messages between nodes, as values. `wire` encodes them."""
+"""The messages that SWIM nodes exchange. `wire.py` encodes and decodes them.
+
+Ping, Ack, PingReq, IndirectAck and IndirectNack detect failures. An answer repeats the `sequence`
+of its request, and `piggyback` holds membership gossip that is already encoded as JSON. The other
+messages transfer state when a node joins, compares its state with a peer, or leaves.
+"""
 
 from typing import NamedTuple
 
@@ -17,9 +22,10 @@ class Record(NamedTuple):
 
 
 class NameEntry(NamedTuple):
-    """One registration of a name. The highest (timestamp, generation) of each owner wins; in a tie, the tombstone wins.
+    """A registration of `name` at the address `actor_addr`, or its withdrawal if `tombstone` is set.
 
-    Timestamps are logical.
+    `node` is the owner. `timestamp` comes from a logical clock, and `generation` counts the owner's
+    writes to this name. `names.rank` decides between competing entries.
     """
 
     name: str
@@ -88,7 +94,8 @@ class IndirectNack(msgspec.Struct, frozen=True, kw_only=True, gc=False):
 class JoinRequest(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     """Asks for the members, names and metadata of the receiver, unless they have this `digest`.
 
-    If the request has a digest and is not `final`, the receiver asks in return. The deployed version knows neither field.
+    If the request has a digest and is not `final`, the receiver asks in return. The deployed
+    version knows neither field.
     """
 
     sender: NodeId

@@ -6,11 +6,11 @@ from simharness.systems.swim.config import MAX_TEXT_BYTES, json_text_bytes
 
 
 class Leave(msgspec.Struct, frozen=True, tag="leave", tag_field="kind"):
-    """Push the withdrawals of the own names and announce the own death, as at `leave_at_ns`. The node keeps running."""
+    """Withdraw the node's names and announce its death, as at `leave_at_ns`. The node keeps running."""
 
 
 class Farewell(msgspec.Struct, frozen=True, tag="farewell", tag_field="kind"):
-    """Push the withdrawals of the own names, because the process ends."""
+    """Tell all living members at once that the node's names are withdrawn, because its process is ending."""
 
 
 class Register(msgspec.Struct, frozen=True, tag="register", tag_field="kind"):
@@ -36,14 +36,15 @@ Operation = Leave | Farewell | Register | Unregister | SetMetadata
 
 
 def operation_of(call: str, argument: object) -> Operation:
-    """Return the operation of a command. `call` is its tag, such as `register`, and `argument` has its fields, if it has any.
+    """Parse a scenario command. `call` names the operation, such as `register`, and `argument` holds its fields.
 
     Raises:
-        ValueError: If there is no such operation, or if a field is wrong.
+        ValueError: If there is no such operation, or if a field is invalid.
     """
     if not isinstance(argument, dict | None):
         raise ValueError('the argument is a table of fields, such as { name = "db" }')  # noqa: TRY004  # one error for all input
     operation: Operation = msgspec.convert({**(argument or {}), "kind": call}, Operation)
+    # Every field of an operation is a string that must fit into a message.
     for text in msgspec.structs.astuple(operation):
         if text is not None and not (text and json_text_bytes(text) <= MAX_TEXT_BYTES):
             raise ValueError(f"a text is non-empty and at most {MAX_TEXT_BYTES} bytes as JSON text")

@@ -1,4 +1,7 @@
-"""A check of the traffic of a whole cluster. The model cannot judge that, because it sees one node at a time."""
+"""Check that a SWIM cluster's traffic returns to its idle level by the end of a run.
+
+The protocol model cannot check this, because it sees only one node at a time.
+"""
 
 from collections import Counter
 from typing import Final
@@ -8,28 +11,30 @@ from simharness.scenario import PeerDecl
 from simharness.systems.swim.checks import swim_peers
 from simharness.systems.swim.config import SYNC_INTERVALS
 
-_BARE_BYTES: Final = 330
-"""A Ping or Ack is shorter without an update, a name or metadata, and longer with one."""
+_MAX_BYTES_WITHOUT_GOSSIP: Final = 330
+"""A Ping or Ack exceeds this size exactly if it carries an update, a name or metadata."""
+
+_PING_COUNT_TOLERANCE: Final = 1 + SYNC_INTERVALS // 10
 
 
-def _message(line: Event) -> str:
-    """Return the kind of message that an event sends or receives; empty for other events."""
-    return str(line.event.get("message_kind", "")).rpartition("::")[2]
+def _message_type(record: Event) -> str:
+    """Return the type of an event's message without its namespace, such as `Ping`."""
+    return str(record.event.get("message_kind", "")).rpartition("::")[2]
 
 
-def _members_in_the_end(run: Trace) -> dict[str, PeerDecl]:
+def _final_members(run: Trace) -> dict[str, PeerDecl]:
     """Return the peers that run at the end, and have not left."""
-    mutations = [line.event["mutation"] for line in run.of_kind("Mutation")]
-    last = {mutation.get("peer"): mutation["kind"] for mutation in mutations}
+    mutations = [record.event["mutation"] for record in run.of_kind("Mutation")]
+    last_mutation = {mutation.get("peer"): mutation["kind"] for mutation in mutations}
     return {
         host: peer
         for host, peer in swim_peers(run.scenario).items()
-        if last.get(host) != "peer_kill" and "leave_at_ns" not in peer.kind_config
+        if last_mutation.get(host) != "peer_kill" and "leave_at_ns" not in peer.kind_config
     }
 
 
 def _last_event(run: Trace, host: str) -> Event:
-    return next((line for line in reversed(run.events) if line.host == host), run.events[-1])
+    return next((record for record in reversed(run.events) if record.host == host), run.events[-1])
 
 
 @check
@@ -40,19 +45,23 @@ def traffic_settles(run: Trace) -> CheckResult:
 
     In a run without faults, gossip has ended by then too. Only for runs that end long after their last change.
     """
-    members = _members_in_the_end(run)
+    members = _final_members(run)
     config = next(iter(members.values())).kind_config
     start_ns = run.scenario.duration_ns - SYNC_INTERVALS * config["probe_interval_ns"]
-    sent = [
-        line
-        for line in run.of_kind("MessageSent")
-        if start_ns <= line.at_ns < run.scenario.duration_ns and line.host in members and line.event["peer"] in members
+    in_last_period = [
+        record for record in run.of_kind("MessageSent") if start_ns <= record.at_ns < run.scenario.duration_ns
     ]
-    broken = [line for line in sent if _message(line) not in ("Ping", "Ack", "JoinRequest")]
+    sent = [record for record in in_last_period if record.host in members and record.event["peer"] in members]
+
+    violations = [record for record in sent if _message_type(record) not in ("Ping", "Ack", "JoinRequest")]
     if not run.scenario.mutations:
-        broken += [line for line in sent if line.event["size"] > _BARE_BYTES]
-    for host in members if len(members) > 1 else ():
-        counts = Counter(_message(line) for line in sent if line.host == host)
-        if abs(counts["Ping"] - SYNC_INTERVALS) > 1 + SYNC_INTERVALS // 10 or counts["JoinRequest"] > 2 * len(members):
-            broken.append(_last_event(run, host))
-    return CheckResult(len(sent), broken)
+        violations += [record for record in sent if record.event["size"] > _MAX_BYTES_WITHOUT_GOSSIP]
+    if len(members) > 1:  # a lone member has no peer to ping
+        for host in members:
+            counts = Counter(_message_type(record) for record in sent if record.host == host)
+            has_wrong_ping_rate = abs(counts["Ping"] - SYNC_INTERVALS) > _PING_COUNT_TOLERANCE
+            has_too_many_digests = counts["JoinRequest"] > 2 * len(members)
+            if has_wrong_ping_rate or has_too_many_digests:
+                # No single event is at fault, so point at the host's last event.
+                violations.append(_last_event(run, host))
+    return CheckResult(len(sent), violations)

@@ -1,4 +1,9 @@
-"""Faulty rules about names, metadata and the exchange of state. `bugs.py` has the other rules, and selects among all."""
+"""Planted bugs in SWIM's names, metadata and anti-entropy.
+
+Each class is wrong on purpose: it overrides a few methods of the correct component that it extends.
+`bugs.py` maps bug names to these classes and mixes them into a node. The first sentence of a
+class's docstring is shown to users as the description of its bug.
+"""
 
 from collections.abc import Iterable, Sequence
 from typing import Any
@@ -20,8 +25,8 @@ from simharness.systems.swim.messages import (
     RegistryGossip,
 )
 from simharness.systems.swim.names import (
-    METADATA_A_MESSAGE,
-    NAMES_A_MESSAGE,
+    METADATA_PER_MESSAGE,
+    NAMES_PER_MESSAGE,
     Metadata,
     Names,
     Registry,
@@ -41,7 +46,7 @@ class StateNeverCompared(AntiEntropy):
     __slots__ = ()
 
     def start_round(self, tick: int) -> list[Outgoing]:
-        """Wait the longest delay from the start."""
+        """Use the full period from the first round on, without quick retries for a join."""
         self._delay = self._period
         return super().start_round(tick)
 
@@ -87,7 +92,7 @@ class FalseDeathErasesNames(Registry):
     __slots__ = ()
 
     def _correct(self, entry: NameEntry) -> None:
-        pass
+        """Accept a tombstone for one of this node's names, instead of registering the name again."""
 
     def _resolves(self, entry: NameEntry) -> bool:
         return not entry.tombstone
@@ -96,10 +101,11 @@ class FalseDeathErasesNames(Registry):
 class DeathWritesTombstones(SwimNode):
     """A node writes tombstones for the names of a peer that it holds Dead, and deletes its metadata.
 
-    A node that was cut off then deletes the names of healthy peers everywhere, until their owners register them again.
+    A node that was cut off then deletes the names of healthy peers everywhere, until their owners
+    register them again.
     """
 
-    def _changed(
+    def _on_member_changed(
         self,
         peer: NodeId,
         before: MemberState | None,
@@ -109,8 +115,9 @@ class DeathWritesTombstones(SwimNode):
         *,
         gossip: bool = True,
     ) -> None:
-        super()._changed(peer, before, member, reason, out, gossip=gossip)
-        registry, metadata = self._names.registry, self._names.metadata
+        super()._on_member_changed(peer, before, member, reason, out, gossip=gossip)
+        registry = self._names.registry
+        metadata = self._names.metadata
         if member.state is MemberState.DEAD:
             for entry in list(registry.entries()):
                 if entry.node == peer and not entry.tombstone:
@@ -119,19 +126,24 @@ class DeathWritesTombstones(SwimNode):
             metadata.pending.pop(peer, None)
 
     def _answer_claim(self, claim: Record, source: NodeId, out: list[Output]) -> None:
+        """After a refutation, gossip this node's metadata again, since its peers may have deleted it."""
         before = self.members.self_incarnation
         super()._answer_claim(claim, source, out)
         if self.members.self_incarnation > before and self._id in self._names.metadata.known:
             self._names.metadata.queue(self._id)
 
     def handle(self, message: Message, now_ns: int) -> Sequence[Output]:
-        """Also send a node the tombstones that beat its entries."""
+        """Also answer an owner's entries with the tombstones that outrank them, so that it registers them again."""
         if not isinstance(message, RegistryGossip):
             return super().handle(message, now_ns)
         tombstones = {entry.name: entry for entry in self._names.registry.entries() if entry.tombstone}
-        own = [entry for entry in message.entries if entry.node == message.sender and entry.name in tombstones]
-        frames = self._names.pack([tombstones[one.name] for one in own if rank(one) < rank(tombstones[one.name])])
-        return [*super().handle(message, now_ns), *[Outgoing(message.sender, frame) for frame in frames]]
+        outranking = []
+        for entry in message.entries:
+            tombstone = tombstones.get(entry.name)
+            if entry.node == message.sender and tombstone is not None and rank(entry) < rank(tombstone):
+                outranking.append(tombstone)
+        replies = [Outgoing(message.sender, reply) for reply in self._names.pack(outranking)]
+        return [*super().handle(message, now_ns), *replies]
 
 
 class NameDiesWithOneOwner(Registry):
@@ -140,6 +152,7 @@ class NameDiesWithOneOwner(Registry):
     __slots__ = ()
 
     def _key(self, name: str, owner: NodeId) -> tuple[str, bytes]:
+        """Ignore the owner, so that all registrations of a name share one entry."""
         del owner
         return name, b""
 
@@ -147,7 +160,7 @@ class NameDiesWithOneOwner(Registry):
         """Keep the entry of a later owner."""
         known = self.known.get((name, b""))
         if known is not None and known.node != self._members.self_id:
-            self._own.pop(name, None)
+            self._own_names.pop(name, None)
         return super().unregister(name)
 
 
@@ -157,6 +170,7 @@ class OldMetadataWins(Metadata):
     __slots__ = ()
 
     def _correct(self, entry: MetadataEntry) -> None:
+        """Adopt the metadata of an earlier process, instead of overriding it."""
         if entry.generation > (self.version(entry.node) or 0):
             self.known[entry.node] = entry
             self.queue(entry.node)
@@ -165,7 +179,7 @@ class OldMetadataWins(Metadata):
 class NamesSentAgain(SwimNode):
     """Each change of a member to Alive makes every node send all names and metadata again."""
 
-    def _changed(
+    def _on_member_changed(
         self,
         peer: NodeId,
         before: MemberState | None,
@@ -175,7 +189,7 @@ class NamesSentAgain(SwimNode):
         *,
         gossip: bool = True,
     ) -> None:
-        super()._changed(peer, before, member, reason, out, gossip=gossip)
+        super()._on_member_changed(peer, before, member, reason, out, gossip=gossip)
         if member.state is MemberState.ALIVE:
             for key in self._names.registry.known:
                 self._names.registry.queue(key)
@@ -190,7 +204,7 @@ class NamesDelayProbes(Outbox):
 
     def _send_probe(self, to: NodeId, probe: Any, out: list[Output]) -> None:
         out.append(Outgoing(to, probe))
-        out.extend([Outgoing(to, frame) for frame in self._names.pack(self._names.registry.take(UNBOUNDED))])
+        out.extend([Outgoing(to, message) for message in self._names.pack(self._names.registry.take(UNBOUNDED))])
 
 
 class CombinedPiggyback(Names):
@@ -202,8 +216,10 @@ class CombinedPiggyback(Names):
 
     def wrap(self, membership: bytes) -> bytes:
         """Add the oldest pending names and metadata to the membership."""
-        names, metadata = self.registry, self.metadata
-        keys, nodes = list(names.pending)[:NAMES_A_MESSAGE], list(metadata.pending)[:METADATA_A_MESSAGE]
+        names = self.registry
+        metadata = self.metadata
+        keys = list(names.pending)[:NAMES_PER_MESSAGE]
+        nodes = list(metadata.pending)[:METADATA_PER_MESSAGE]
         return pack_combined(
             membership,
             take_pending(keys, names.pending, names.known, UNBOUNDED, name_json),

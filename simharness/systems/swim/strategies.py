@@ -1,4 +1,9 @@
-"""Base scenarios of SWIM clusters."""
+"""Building blocks for the scenarios of SWIM properties.
+
+`swim_meshes` is a Hypothesis strategy that draws a cluster. `swim_cluster` builds one from given
+numbers, for use with `simharness.space` or in a plain test. The other helpers add a relay, a fault
+or the protocol model to such a scenario.
+"""
 
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Final
@@ -41,8 +46,9 @@ def swim_meshes(
 ) -> Scenario:
     """Generate scenarios of SWIM peers that all know each other. Durations are in milliseconds, and whole multiples of the tick.
 
-    `profile` and `bugs` are the defaults of the caller. The test session can replace the profile and add bugs. `config` holds
-    further fields of the `kind_config`, as in a scenario file. `meshes` describes the other arguments.
+    `profile` and `bugs` are the defaults of the caller. The test session can replace the profile
+    and add bugs. `config` holds further fields of the `kind_config`, as in a scenario file.
+    `meshes` describes the other arguments.
     """
     link = links(
         latency_ms=latency_ms,
@@ -61,13 +67,13 @@ def swim_meshes(
         "suspicion_timeout_ns": value_of(draw, suspicion_timeout_ms) * NS_PER_MS,
         "indirect_ping_fanout": value_of(draw, fanout),
     }
-    own = {} if profile is None else {"profile": profile}
-    raw = {**own, **timings, "bugs": list(map(str, bugs)), **(config or {})}
+    profile_field = {} if profile is None else {"profile": profile}
+    kind_config = {**profile_field, **timings, "bugs": list(map(str, bugs)), **(config or {})}
     return draw(
         meshes(
             kind="swim",
             peers=peers,
-            config=raw,
+            config=kind_config,
             initial_state="alive",
             tick_ms=tick_ms,
             link=link,
@@ -98,7 +104,8 @@ def swim_cluster(
     """Return a full mesh of SWIM peers that all know each other, under the session's SWIM options.
 
     Args:
-        numbers: `peers`, how many; `latency_ms`, one way; `jitter_ms`, a standard deviation, and `loss_ppm`, both 0 if not there.
+        numbers: The cluster size `peers` and the one-way `latency_ms`. It may also have `jitter_ms`
+            (a standard deviation) and `loss_ppm`, which default to 0.
         duration_ms: How long it runs.
         cold_dial_ms: Penalty of a first send, and how long a link takes to warm up.
         occupancy: When a link is free again.
@@ -118,7 +125,11 @@ def swim_cluster(
         "probe_timeout_ns": timeout_ms * NS_PER_MS,
         "suspicion_timeout_ns": suspicion_ms * NS_PER_MS,
     }
-    peers = {peer: ("swim", {**timings, **(config or {}), **(own(peer) if own is not None else {})}) for peer in ids}
+    shared_fields = {**timings, **(config or {})}
+    peers = {}
+    for peer in ids:
+        peer_fields = {} if own is None else own(peer)
+        peers[peer] = ("swim", {**shared_fields, **peer_fields})
     return Scenario(
         name="swim_cluster",
         seed=0,
@@ -143,14 +154,14 @@ def swim_cluster(
 
 
 _BANDWIDTH_BPS: Final = 25_000_000
-"""Bytes a second of the reference's links between regions."""
+"""The bandwidth of a link between regions, in bytes per second."""
 
 
 RELAY: Final = "R"
 OWN_RELAY: Final = RelayDecl(
     id=RELAY, ingress_capacity_bps=1_000_000_000, egress_capacity_bps_per_link=100_000_000, queue_depth_bytes=65_536
 )
-"""The relay of the later N3 runs. Its capacity is so high that it never queues."""
+"""The relay of the later captured production runs. Its capacity is so high that it never queues."""
 
 
 def behind(relay: RelayDecl, scenario: Scenario) -> Scenario:
@@ -167,8 +178,13 @@ FAULT_KINDS: Final = ("outage", "inbound", "outbound", "pause", "restart")
 def short_fault(
     kind: str, at_ms: int, length_ms: int, victims: tuple[str, ...], others: tuple[str, ...]
 ) -> list[fault.Mutation]:
-    """Return one fault of some peers: a pause, a restart, or an outage of their links in one direction or both."""
-    at_ns, duration_ns = at_ms * NS_PER_MS, length_ms * NS_PER_MS
+    """Return the mutations for one temporary fault of `victims`. `kind` is one of `FAULT_KINDS`.
+
+    An `outage` drops all messages between the victims and `others`. `inbound` drops only those to
+    the victims, and `outbound` only those from them.
+    """
+    at_ns = at_ms * NS_PER_MS
+    duration_ns = length_ms * NS_PER_MS
     if kind == "pause":
         return [fault.PeerPause(at_ns=at_ns, peer=peer, duration_ns=duration_ns) for peer in victims]
     if kind == "restart":
@@ -183,8 +199,9 @@ def short_fault(
 def dead_everywhere_ms(peers: int, interval_ms: int = 500, timeout_ms: int = 600, suspicion_ms: int = 2_000) -> int:
     """Return the latest time after a kill at which every observer holds the peer Dead. Valid up to 10 % loss.
 
-    The bound is (N - 1) rounds until the peer is probed, one round for the probe, and twice the suspicion timeout. A round is the
-    longer of the probe interval and twice the probe timeout. Round trips must be shorter than the probe timeout.
+    The bound is (N - 1) rounds until the peer is probed, one round for the probe, and twice the
+    suspicion timeout. A round is the longer of the probe interval and twice the probe timeout.
+    Round trips must be shorter than the probe timeout.
     """
     return peers * max(interval_ms, 2 * timeout_ms) + 2 * suspicion_ms
 

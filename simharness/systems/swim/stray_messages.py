@@ -1,4 +1,8 @@
-"""Messages that no node of a healthy cluster sends, as arguments of the command `receive`. A node must survive each."""
+"""Malformed and extreme messages that a SWIM node must survive.
+
+Simulated nodes do not produce these messages by themselves, so properties inject them with the host
+command `receive`, which takes a type tag and a payload.
+"""
 
 from collections.abc import Mapping
 from typing import Final
@@ -13,18 +17,19 @@ from simharness.systems.swim.wire import TAGS, encode, pack_updates, update_json
 _SENDER: Final = node_id("a")
 _UNUSED_SEQUENCE: Final = 2**40
 _IRREFUTABLE: Final = pack_updates([update_json(_SENDER, MemberState.DEAD, MAX_INCARNATION)])
+"""A death at the highest incarnation. No refutation could outrank it, so a node must refuse it."""
 _LATE_TOMBSTONE: Final = NameEntry("old", _SENDER, _SENDER, 2 * COLLECT_AFTER, 1, tombstone=True)
-"""It moves the logical clock as far as thousands of registrations would. Earlier tombstones may then be collected."""
+"""Advances the receiver's logical clock so far that its earlier tombstones can be garbage collected."""
 
 
-def _text(message: Message) -> tuple[str, str]:
+def _tag_and_payload(message: Message) -> tuple[str, str]:
     return TAGS[type(message)], encode(message).decode()
 
 
 STRAY_MESSAGES: Final[Mapping[str, tuple[str, str]]] = {
-    "late_tombstone": _text(RegistryGossip(sender=_SENDER, entries=(_LATE_TOMBSTONE,))),
+    "late_tombstone": _tag_and_payload(RegistryGossip(sender=_SENDER, entries=(_LATE_TOMBSTONE,))),
     "truncated": (TAGS[Ping], '{"from":'),
-    "broken_gossip": _text(Ping(_SENDER, _UNUSED_SEQUENCE, b"[{")),
-    "irrefutable_claim": _text(Ack(_SENDER, _UNUSED_SEQUENCE, _IRREFUTABLE)),
+    "broken_gossip": _tag_and_payload(Ping(_SENDER, _UNUSED_SEQUENCE, b"[{")),
+    "irrefutable_claim": _tag_and_payload(Ack(_SENDER, _UNUSED_SEQUENCE, _IRREFUTABLE)),
 }
-"""The tag and the payload of each. All come from the peer `a`."""
+"""The tag and payload of each message, by name. The cluster must have a peer `a`, their supposed sender."""

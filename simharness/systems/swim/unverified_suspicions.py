@@ -1,4 +1,13 @@
-"""Claims against a peer that answered recently are not believed until a probe has verified them."""
+"""Hold back gossip against a peer until this node has verified it.
+
+If nodes believed every claim that a peer is Suspect or Dead, one member with a bad link could make
+a healthy peer flap everywhere. `SwimNode` therefore offers such claims to `hold` first, and probes
+the peer. A held claim ends in one of three ways:
+
+- The peer answers, which disproves the claim (`acked`).
+- The member list accepts a claim that is at least as strong (`overtaken`).
+- The node applies the claim (`release`), because its probes failed too or the last Ack has `expired`.
+"""
 
 from collections.abc import Mapping
 
@@ -8,10 +17,10 @@ from simharness.systems.swim.messages import Record
 
 
 class UnverifiedSuspicions:
-    """Claims that a peer is Suspect or Dead, held back while this node has newer evidence. Ages are in ticks.
+    """The held claims, at most one per peer. Times are in ticks.
 
-    A peer is declared Dead only after a whole suspicion timeout without an answer. A peer that answered this node within that time
-    contradicts the claim.
+    An Ack counts as evidence against a suspicion for one suspicion timeout. A peer with a held
+    suspicion is always in `_acked`, and `_deaths` has exactly the peers with a held death.
     """
 
     __slots__ = ("_acked", "_age_limit", "_claims", "_deaths", "_members")
@@ -20,7 +29,7 @@ class UnverifiedSuspicions:
         self._members = members
         self._age_limit = suspicion_timeout
         self._claims: dict[NodeId, Record] = {}
-        self._acked: dict[NodeId, int] = {}
+        self._acked: dict[NodeId, int] = {}  # the tick of each peer's last Ack
         self._deaths: dict[NodeId, int] = {}  # the tick of the first report
 
     @property
@@ -36,7 +45,8 @@ class UnverifiedSuspicions:
     def hold(self, claim: Record, tick: int) -> bool:
         """Hold a claim back if it would change the entry and this node has to verify it first.
 
-        A death is always verified. A suspicion is verified if the last ack of the peer is younger than the suspicion timeout.
+        A death is always verified. A suspicion is verified if the last ack of the peer is younger
+        than the suspicion timeout.
 
         Returns:
             Whether the claim is held back.
@@ -48,10 +58,13 @@ class UnverifiedSuspicions:
         if member is None or (incarnation, state) <= (member.incarnation, member.state):
             return False
         if state is MemberState.DEAD:
-            if member.state is MemberState.DEAD:
-                return False
-        elif member.state is not MemberState.ALIVE or tick - self._acked.get(peer, -self._age_limit) >= self._age_limit:
+            needs_proof = member.state is not MemberState.DEAD
+        else:
+            answered_recently = peer in self._acked and tick - self._acked[peer] < self._age_limit
+            needs_proof = member.state is MemberState.ALIVE and answered_recently
+        if not needs_proof:
             return False
+
         held = self._claims.get(peer)
         if held is None or (incarnation, state) > (held.incarnation, held.state):
             self._claims[peer] = claim

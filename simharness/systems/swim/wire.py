@@ -1,6 +1,12 @@
-"""Encodes and decodes messages: compact JSON with ids and byte strings as arrays of decimal bytes. A type tag selects the decoder.
+"""Encode and decode SWIM messages in the wire format of the production system.
 
-The frame around a payload is `u32 big-endian tag length | tag | payload`, with one message per stream.
+A payload is compact JSON, in which ids and other byte strings are arrays of decimal numbers.
+Membership gossip is thus encoded twice: its updates form a JSON array, and the bytes of that array
+become the message's `piggyback`. A type tag selects the decoder. The frame around a payload is `u32
+big-endian tag length | tag | payload`, with one message per stream.
+
+Every simulated message is encoded here, so the encoders use byte templates and cache repeated
+parts.
 """
 
 from collections.abc import Callable, Iterable, Sequence
@@ -45,8 +51,15 @@ from simharness.systems.swim.wire_schema import (
 TAGS: Final[dict[type, str]] = {
     kind: f"swactor_dist::{kind.__name__}"
     for kind in (
-        *(Ping, Ack, PingReq, IndirectAck, IndirectNack),
-        *(JoinRequest, JoinResponse, RegistryGossip, MetadataGossip),
+        Ping,
+        Ack,
+        PingReq,
+        IndirectAck,
+        IndirectNack,
+        JoinRequest,
+        JoinResponse,
+        RegistryGossip,
+        MetadataGossip,
     )
 }
 """Type tag by message class."""
@@ -63,7 +76,8 @@ class WireError(ValueError):
 
     def __init__(self, tag: str, detail: str) -> None:
         super().__init__(f"{tag}: {detail}")
-        self.tag, self.detail = tag, detail
+        self.tag = tag
+        self.detail = detail
 
 
 def frame_overhead(tag: str) -> int:
@@ -80,12 +94,12 @@ BYTE_ARRAYS: Final = Cache[bytes, bytes](lambda blob: orjson.dumps(list(blob)), 
 
 def update_json(node: NodeId, state: MemberState, incarnation: int, accuser: NodeId | None = None) -> bytes:
     """Return one membership claim as JSON. Only nodes with Lifeguard add the accuser of a Suspect, in hex."""
-    by = b"" if accuser is None else b',"accuser":"%b"' % accuser.hex().encode()
+    accuser_field = b"" if accuser is None else b',"accuser":"%b"' % accuser.hex().encode()
     return b'{"node_id":%b,"state":"%b","incarnation":%d%b}' % (
         BYTE_ARRAYS[node],
         STATE_NAMES[state].encode(),
         incarnation,
-        by,
+        accuser_field,
     )
 
 
@@ -137,30 +151,33 @@ GOSSIP_BASE: Final = 4
 
 def nested_cost(text: bytes) -> int:
     """Return the bytes that one update adds to a message: a list item with its separator, inside a byte array."""
+    # The array's two brackets fall away, and the separating comma adds the four bytes `,44,`.
     return len(BYTE_ARRAYS[text]) + 2
 
 
-_SEQUENCES: Final = Cache[int, bytes](lambda sequence: b',"sequence":%d,"piggyback":' % sequence)
+_SEQUENCE_FIELDS: Final = Cache[int, bytes](lambda sequence: b',"sequence":%d,"piggyback":' % sequence)
 
 
 def _probe_parts(message: Any) -> list[bytes]:
+    """Return the pieces of a Ping's or Ack's payload, for `encode` to join or `encoded_size` to measure."""
     return [
         b'{"from":',
         BYTE_ARRAYS[message.sender],
-        _SEQUENCES[message.sequence],
+        _SEQUENCE_FIELDS[message.sequence],
         BYTE_ARRAYS[message.piggyback],
-        _records(message.names, message.metadata) if message.names or message.metadata else b"}",
+        _encode_attached_entries(message.names, message.metadata) if message.names or message.metadata else b"}",
     ]
 
 
-def _records(names: Iterable[NameEntry], metadata: Iterable[MetadataEntry]) -> bytes:
+def _encode_attached_entries(names: Iterable[NameEntry], metadata: Iterable[MetadataEntry]) -> bytes:
+    """Return the end of a Ping or Ack that carries names or metadata, including the closing brace."""
     return b',"names":[%b],"metadata":[%b]}' % (
         b",".join(map(name_json, names)),
         b",".join(map(metadata_json, metadata)),
     )
 
 
-RECORDS_BASE: Final = len(_records((), ()))
+RECORDS_BASE: Final = len(_encode_attached_entries((), ()))
 """Bytes of names and metadata in a Ping or an Ack, on top of the entries and their separators."""
 
 
@@ -200,13 +217,13 @@ _ENCODERS: Final[dict[type, Callable[[Any], bytes]]] = {
         )
     ),
     JoinResponse: lambda message: b'{"members":[%b]}' % b",".join([update_json(*record) for record in message.members]),
-    RegistryGossip: lambda message: _entries(message, name_json),
-    MetadataGossip: lambda message: _entries(message, metadata_json),
+    RegistryGossip: lambda message: _encode_entry_message(message, name_json),
+    MetadataGossip: lambda message: _encode_entry_message(message, metadata_json),
 }
 
 
-def _entries(message: Any, text: Callable[[Any], bytes]) -> bytes:
-    return b'{"from":%b,"entries":[%b]}' % (BYTE_ARRAYS[message.sender], b",".join(map(text, message.entries)))
+def _encode_entry_message(message: Any, to_json: Callable[[Any], bytes]) -> bytes:
+    return b'{"from":%b,"entries":[%b]}' % (BYTE_ARRAYS[message.sender], b",".join(map(to_json, message.entries)))
 
 
 def encode(message: Message) -> bytes:
@@ -229,82 +246,98 @@ def encoded_size(message: Message) -> int:
 # --- decoding -------------------------------------------------------------------------------------------------------
 
 
-def _id(array: list[int]) -> NodeId:
+def _to_node_id(array: list[int]) -> NodeId:
     return NodeId(bytes(array))
 
 
-def _record(body: RecordBody) -> Record:
-    return Record(_id(body.node_id), _STATES[body.state], body.incarnation)
+def _to_record(body: RecordBody) -> Record:
+    return Record(_to_node_id(body.node_id), _STATES[body.state], body.incarnation)
 
 
-def _name(body: NameBody) -> NameEntry:
-    stamp, generation = _logical(body.timestamp), _logical(body.generation)
-    return NameEntry(_text(body.name), _id(body.actor_addr), _id(body.node_id), stamp, generation, body.tombstone)
+def _to_name_entry(body: NameBody) -> NameEntry:
+    timestamp = _checked_counter(body.timestamp)
+    generation = _checked_counter(body.generation)
+    return NameEntry(
+        _checked_text(body.name),
+        _to_node_id(body.actor_addr),
+        _to_node_id(body.node_id),
+        timestamp,
+        generation,
+        body.tombstone,
+    )
 
 
-def _meta(body: MetadataBody) -> MetadataEntry:
-    relay_url = None if body.relay_url is None else _text(body.relay_url)
-    node_name = None if body.node_name is None else _text(body.node_name)
-    return MetadataEntry(_id(body.node_id), relay_url, node_name, _logical(body.generation))
+def _to_metadata_entry(body: MetadataBody) -> MetadataEntry:
+    relay_url = None if body.relay_url is None else _checked_text(body.relay_url)
+    node_name = None if body.node_name is None else _checked_text(body.node_name)
+    return MetadataEntry(_to_node_id(body.node_id), relay_url, node_name, _checked_counter(body.generation))
 
 
-def _logical(value: int) -> int:
-    # No later value could replace one at the end of the range, as with incarnations (ruling S3).
+def _checked_counter(value: int) -> int:
+    # An entry with a counter at the end of the range could never be replaced by a newer entry.
     if value > MAX_LOGICAL:
         raise ValueError(f"{value} leaves a logical clock no room")
     return value
 
 
-def _text(text: str) -> str:
+def _checked_text(text: str) -> str:
     # A longer text would not fit into the smallest allowed message, so it could not be passed on.
     if json_text_bytes(text) > MAX_TEXT_BYTES:
         raise ValueError(f"a text of more than {MAX_TEXT_BYTES} bytes")
     return text
 
 
-_IDS: Final = Cache[bytes, NodeId](lambda text: _id(decode_id(text)))
-_GOSSIP: Final = Cache[bytes, bytes](lambda text: bytes(decode_bytes(text)))
+_DECODED_IDS: Final = Cache[bytes, NodeId](lambda text: _to_node_id(decode_id(text)))
+_DECODED_PIGGYBACKS: Final = Cache[bytes, bytes](lambda text: bytes(decode_bytes(text)))
 
 
-def _sequence(body: Body) -> int:
+def _checked_sequence(body: Body) -> int:
     if not 0 <= body.sequence <= U64_MAX:
         raise ValueError("the sequence is missing, or does not fit 64 bits")
     return body.sequence
 
 
-def _probe(kind: type[Ping] | type[Ack], body: Body) -> Message:
-    names = tuple(map(_name, decode_names(body.names))) if body.names else ()
-    metadata = tuple(map(_meta, decode_metadata(body.metadata))) if body.metadata else ()
-    return kind(_IDS[bytes(body.sender)], _sequence(body), _GOSSIP[bytes(body.piggyback)], names, metadata)
+def _to_ping_or_ack(kind: type[Ping] | type[Ack], body: Body) -> Message:
+    names = tuple(map(_to_name_entry, decode_names(body.names))) if body.names else ()
+    metadata = tuple(map(_to_metadata_entry, decode_metadata(body.metadata))) if body.metadata else ()
+    return kind(
+        _DECODED_IDS[bytes(body.sender)],
+        _checked_sequence(body),
+        _DECODED_PIGGYBACKS[bytes(body.piggyback)],
+        names,
+        metadata,
+    )
 
 
 _READERS: Final[dict[str, Callable[[Body], Message]]] = {
-    TAGS[Ping]: lambda body: _probe(Ping, body),
-    TAGS[Ack]: lambda body: _probe(Ack, body),
+    TAGS[Ping]: lambda body: _to_ping_or_ack(Ping, body),
+    TAGS[Ack]: lambda body: _to_ping_or_ack(Ack, body),
     TAGS[PingReq]: lambda body: PingReq(
-        sender=_IDS[bytes(body.sender)],
-        target=_IDS[bytes(body.target)],
-        sequence=_sequence(body),
-        piggyback=_GOSSIP[bytes(body.piggyback)],
+        sender=_DECODED_IDS[bytes(body.sender)],
+        target=_DECODED_IDS[bytes(body.target)],
+        sequence=_checked_sequence(body),
+        piggyback=_DECODED_PIGGYBACKS[bytes(body.piggyback)],
         nack=body.nack,
     ),
     TAGS[IndirectAck]: lambda body: IndirectAck(
-        target=_IDS[bytes(body.target)],
-        sequence=_sequence(body),
-        piggyback=_GOSSIP[bytes(body.piggyback)],
+        target=_DECODED_IDS[bytes(body.target)],
+        sequence=_checked_sequence(body),
+        piggyback=_DECODED_PIGGYBACKS[bytes(body.piggyback)],
     ),
     TAGS[IndirectNack]: lambda body: IndirectNack(
-        sender=_IDS[bytes(body.sender)],
-        target=_IDS[bytes(body.target)],
-        sequence=_sequence(body),
+        sender=_DECODED_IDS[bytes(body.sender)],
+        target=_DECODED_IDS[bytes(body.target)],
+        sequence=_checked_sequence(body),
     ),
-    TAGS[JoinRequest]: lambda body: JoinRequest(sender=_IDS[bytes(body.sender)], digest=body.digest, final=body.final),
-    TAGS[JoinResponse]: lambda body: JoinResponse(members=tuple(map(_record, decode_updates(body.members)))),
+    TAGS[JoinRequest]: lambda body: JoinRequest(
+        sender=_DECODED_IDS[bytes(body.sender)], digest=body.digest, final=body.final
+    ),
+    TAGS[JoinResponse]: lambda body: JoinResponse(members=tuple(map(_to_record, decode_updates(body.members)))),
     TAGS[RegistryGossip]: lambda body: RegistryGossip(
-        sender=_IDS[bytes(body.sender)], entries=tuple(map(_name, decode_names(body.entries)))
+        sender=_DECODED_IDS[bytes(body.sender)], entries=tuple(map(_to_name_entry, decode_names(body.entries)))
     ),
     TAGS[MetadataGossip]: lambda body: MetadataGossip(
-        sender=_IDS[bytes(body.sender)], entries=tuple(map(_meta, decode_metadata(body.entries)))
+        sender=_DECODED_IDS[bytes(body.sender)], entries=tuple(map(_to_metadata_entry, decode_metadata(body.entries)))
     ),
 }
 
@@ -349,16 +382,17 @@ def unpack(piggyback: bytes) -> Gossip:
         if piggyback.startswith(b"{"):
             body = decode_combined(piggyback)
             membership = bytes(body.membership)
-            names, metadata = tuple(map(_name, body.registry)), tuple(map(_meta, body.metadata))
-            return Gossip(len(membership), *_updates(membership), names, metadata)
-        return Gossip(len(piggyback), *_updates(piggyback))
+            names = tuple(map(_to_name_entry, body.registry))
+            metadata = tuple(map(_to_metadata_entry, body.metadata))
+            return Gossip(len(membership), *_decode_membership(membership), names, metadata)
+        return Gossip(len(piggyback), *_decode_membership(piggyback))
     except ValueError as error:
         raise WireError("piggyback", str(error)) from None
 
 
-def _updates(membership: bytes) -> tuple[tuple[Record, ...], tuple[NodeId | None, ...]]:
+def _decode_membership(membership: bytes) -> tuple[tuple[Record, ...], tuple[NodeId | None, ...]]:
     bodies = decode_updates(membership) if membership else []
-    return tuple(map(_record, bodies)), tuple(map(_accuser, bodies))
+    return tuple(map(_to_record, bodies)), tuple(map(_accuser, bodies))
 
 
 def _accuser(body: RecordBody) -> NodeId | None:
@@ -366,7 +400,7 @@ def _accuser(body: RecordBody) -> NodeId | None:
 
 
 def malformed_claim(record: Record) -> str | None:
-    """Return why a claim is invalid (ruling S3), or None if it is valid."""
+    """Return why a claim is invalid, or None if it is valid."""
     if record.incarnation > MAX_INCARNATION:
         return f"incarnation {record.incarnation} is above 2**63-1"
     if record.incarnation == MAX_INCARNATION and record.state is not MemberState.ALIVE:

@@ -1,4 +1,8 @@
-"""The JSON forms that `wire` decodes."""
+"""The JSON schemas of SWIM's messages.
+
+msgspec checks types and ranges against these structs while it parses. `wire.py` calls the decoders
+below, and converts their results into the types of `messages.py`.
+"""
 
 from typing import Annotated, Final, Literal
 
@@ -14,7 +18,12 @@ _MISSING: Final = msgspec.Raw(b"")
 
 
 class Body(msgspec.Struct, rename={"sender": "from"}, gc=False):
-    """The fields of all messages. Each type has some of them. Parts that repeat are decoded separately, and cached."""
+    """The union of the fields of all message types. `wire.py` reads those that the message's tag requires.
+
+    `Raw` fields are decoded in a second step. That lets `wire.py` cache repeated ids and gossip,
+    and choose the type of `entries` by the tag. The defaults `_MISSING` and -1 are invalid on
+    purpose, so that reading a required field fails if it was absent.
+    """
 
     sender: msgspec.Raw = _MISSING
     target: msgspec.Raw = _MISSING
@@ -59,7 +68,7 @@ class MetadataBody(msgspec.Struct):
 
 
 class CombinedBody(msgspec.Struct):
-    """The gossip of the deployed version."""
+    """The piggyback of the deployed production version, which wraps the encoded claims with names and metadata."""
 
     membership: list[_Byte]
     registry: list[NameBody] = []

@@ -135,4 +135,4 @@ def test_no_claim_below_another_about_the_same_node(
     while queue.take(8):
         pass
     assert len(queue) == 0
-    assert queue._seconds == queue._entries == {}
+    assert queue._extra_accusations == queue._entries == {}

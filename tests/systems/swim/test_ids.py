@@ -34,5 +34,5 @@ def test_directory_names_known_ids_and_shows_others_in_hex() -> None:
     assert directory.name(node_id("a")) == "a"
     assert directory.host(node_id("z")) is None
     assert directory.name(node_id("z")) == node_id("z").hex()
-    assert directory.twin(node_id("z")).endswith(b'"peer":"%b"' % node_id("z").hex().encode())
+    assert directory.json_fields(node_id("z")).endswith(b'"peer":"%b"' % node_id("z").hex().encode())
     assert BYTE_ARRAYS[node_id("a")].startswith(b"[202,151,129,")

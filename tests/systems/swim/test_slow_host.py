@@ -18,7 +18,7 @@ from simharness.simulator.hosts.host import (
 )
 from simharness.simulator.scenario.mutations import kinds_in
 from simharness.support.units import NS_PER_MS
-from simharness.systems.swim.host import FIRST_TICKET, SERVICE_NS, Backlog
+from simharness.systems.swim.host import FIRST_BACKLOG_TOKEN, SERVICE_NS, Backlog
 from simharness.systems.swim.ids import node_id
 from simharness.systems.swim.kind import KIND as SWIM
 from simharness.systems.swim.messages import Ping
@@ -45,7 +45,7 @@ def test_the_mutations_that_each_kind_accepts() -> None:
     """M1: both kinds take every mutation of hosts; a worker exit only the stage."""
     for kind in (SWIM, STAGE):
         assert {"peer_pause", "peer_slow", "clock_offset", "clock_drift"} <= set(kinds_in(*kind.accepts))
-    assert FIRST_TICKET > 2  # the stage's own timers come first
+    assert FIRST_BACKLOG_TOKEN > 2  # the stage's own timers come first
 
 
 def test_at_full_pace_a_message_is_looked_at_at_once() -> None:

@@ -1,4 +1,6 @@
-"""The rules of SWIM, as a slow and obvious model that runs in lockstep beside a real node.
+"""An executable specification of SWIM that runs in lockstep beside a real node.
 
-It sees only what crosses the boundary of the node (`steps`), and imports none of its logic. `lockstep` lists the groups of rules.
+The model sees each input of the node and the outputs that it caused (`steps.py`), and checks them
+against named rules. A rule says what is allowed instead of predicting the node's choices, so most
+correct changes to the node need no change here. Start reading at `lockstep.py`.
 """

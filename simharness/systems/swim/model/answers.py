@@ -1,4 +1,12 @@
-"""The rules of what a node does for the probes of others: it answers Pings, and relays PingReqs."""
+"""Model rules for how a node serves the probes of other nodes.
+
+A node answers a Ping with an Ack. It also acts as a relay: on a PingReq it pings the target, and
+forwards the target's Ack to the requester as an IndirectAck. With the Lifeguard extension, the
+requester can ask for a nack, which tells it that the relay works although the target is silent.
+
+The checks describe the required messages (`due`) and the sent messages (`seen`) as strings, so the
+same lists serve for the comparison and for the failure report.
+"""
 
 from typing import NamedTuple
 
@@ -28,7 +36,7 @@ class AnswerRule(Rule):
 
 
 class _Request(NamedTuple):
-    """The answer that a PingReq needs, and the step in which the node relayed it."""
+    """A relayed PingReq: the description of the answer that it needs, and the step that received it."""
 
     answer: str
     step: Step
@@ -39,63 +47,88 @@ class AnswerRules(Rules):
 
     def __init__(self, start: Start) -> None:
         super().__init__(start)
-        self._own, self._config, self._name = start.node, start.config, start.directory.name
-        self._sequence = -1
-        self._requests: dict[tuple[int, NodeId], _Request] = {}  # by the sequence and target of the node's own Ping
-        self._nacks: dict[tuple[int, NodeId], _Request] = {}
+        self._self_id = start.node
+        self._config = start.config
+        self._name = start.directory.name
+        self._last_sequence = -1
+        # Both are keyed by the sequence and target of the Ping that this node sent as a relay.
+        # A request stays in `_awaiting_ack` after its nack, because a late Ack is still forwarded.
+        self._awaiting_ack: dict[tuple[int, NodeId], _Request] = {}
+        self._awaiting_nack: dict[tuple[int, NodeId], _Request] = {}
 
     def step(self, step: Step) -> None:
         """Check one step."""
         for _, message in step.sent:
-            if isinstance(message, Ping | Ack | PingReq | IndirectNack) and message.sender != self._own:
+            if isinstance(message, Ping | Ack | PingReq | IndirectNack) and message.sender != self._self_id:
                 self._expect(
-                    AnswerRule.PROBE_NAMES_ITS_SENDER, [f"the sender {self._name(self._own)}"], [self.show(message)]
+                    AnswerRule.PROBE_NAMES_ITS_SENDER, [f"the sender {self._name(self._self_id)}"], [self.show(message)]
                 )
-        pings = sorted((ping.sequence, to) for to, ping in step.sent if isinstance(ping, Ping))
-        for sequence, _ in pings:
-            if sequence <= self._sequence:
-                self.report(AnswerRule.PING_HAS_NEW_SEQUENCE, f"more than {self._sequence}", f"Ping {sequence}")
-            self._sequence = sequence
-        given = step.input
-        due = [f"Ack {given.sequence} to {self._name(given.sender)}"] if isinstance(given, Ping) else []
+
+        for sequence in sorted(ping.sequence for _, ping in step.sent if isinstance(ping, Ping)):
+            if sequence <= self._last_sequence:
+                self.report(AnswerRule.PING_HAS_NEW_SEQUENCE, f"more than {self._last_sequence}", f"Ping {sequence}")
+            self._last_sequence = sequence
+
+        received = step.input
+        due = [f"Ack {received.sequence} to {self._name(received.sender)}"] if isinstance(received, Ping) else []
         seen = [f"Ack {ack.sequence} to {self._name(to)}" for to, ack in step.sent if isinstance(ack, Ack)]
         self._expect(AnswerRule.PING_GETS_ONE_ACK, due, seen)
-        if isinstance(given, PingReq):
-            pings = relayed_pings(step)
-            seen = [f"a Ping to {self._name(to)}" for _, to in pings]
-            self._expect(AnswerRule.REQUEST_IS_RELAYED, [f"a Ping to {self._name(given.target)}"], seen)
-            for ping in pings:
-                self._requests[ping] = _Request(self._text(given.sender, given), step)
-                if given.nack:
-                    self._nacks[ping] = self._requests[ping]
+
+        if isinstance(received, PingReq):
+            self._check_relaying(step, received)
         self._check_forwarding(step)
         self._check_nacks(step)
 
+    def _check_relaying(self, step: Step, ping_req: PingReq) -> None:
+        """Check that the node pinged the target, and remember which answers the requester expects."""
+        pings = relayed_pings(step)
+        seen = [f"a Ping to {self._name(to)}" for _, to in pings]
+        self._expect(AnswerRule.REQUEST_IS_RELAYED, [f"a Ping to {self._name(ping_req.target)}"], seen)
+        for ping in pings:
+            request = _Request(self._describe_answer(ping_req.sender, ping_req), step)
+            self._awaiting_ack[ping] = request
+            if ping_req.nack:
+                self._awaiting_nack[ping] = request
+
     def _check_forwarding(self, step: Step) -> None:
-        rule, ack = AnswerRule.RELAY_FORWARDS_THE_ACK, step.input
-        seen = [f"IndirectAck {self._text(to, sent)}" for to, sent in step.sent if isinstance(sent, IndirectAck)]
-        if not isinstance(ack, Ack) or (request := self._requests.pop((ack.sequence, ack.sender), None)) is None:
+        """Check that the node sends an IndirectAck exactly when a relayed Ping is answered."""
+        rule = AnswerRule.RELAY_FORWARDS_THE_ACK
+        ack = step.input
+        seen = [
+            f"IndirectAck {self._describe_answer(to, sent)}" for to, sent in step.sent if isinstance(sent, IndirectAck)
+        ]
+        if not isinstance(ack, Ack) or (ack.sequence, ack.sender) not in self._awaiting_ack:
             self._expect(rule, [], seen)
-        elif seen or step.tick - request.step.tick < min(
-            2 * self._config.probe_timeout, self._config.suspicion_timeout
-        ):
-            self._nacks.pop((ack.sequence, ack.sender), None)
+            return
+
+        ping = (ack.sequence, ack.sender)
+        request = self._awaiting_ack.pop(ping)
+        min_lifetime = min(2 * self._config.probe_timeout, self._config.suspicion_timeout)
+        may_be_forgotten = step.tick - request.step.tick >= min_lifetime
+        if seen or not may_be_forgotten:
+            self._awaiting_nack.pop(ping, None)
             self._expect(rule, [f"IndirectAck {request.answer}"], seen, request.step)
 
     def _check_nacks(self, step: Step) -> None:
-        rule, timeout = AnswerRule.RELAY_REPORTS_SILENCE, self._config.probe_timeout
-        seen = [self._text(to, sent) for to, sent in step.sent if isinstance(sent, IndirectNack)]
-        for ping, (answer, asked) in list(self._nacks.items()):
-            first, last = asked.tick + timeout // 2, asked.tick + max(1, timeout - 1)
-            if is_sent := answer in seen:
-                seen.remove(answer)
-                del self._nacks[ping]
-            if step.tick < first if is_sent else step.tick >= last:
-                expected = f"nack {answer} at tick {first} to {last}"
-                self.report(rule, expected, f"one at tick {step.tick}" if is_sent else "nothing", [asked])
+        """Check that no nack is early, overdue or unrequested."""
+        rule = AnswerRule.RELAY_REPORTS_SILENCE
+        timeout = self._config.probe_timeout
+        seen = [self._describe_answer(to, sent) for to, sent in step.sent if isinstance(sent, IndirectNack)]
+        for ping, request in list(self._awaiting_nack.items()):
+            earliest = request.step.tick + timeout // 2
+            latest = request.step.tick + max(1, timeout - 1)
+            was_sent = request.answer in seen
+            if was_sent:
+                seen.remove(request.answer)
+                del self._awaiting_nack[ping]
+            is_early = was_sent and step.tick < earliest
+            is_overdue = not was_sent and step.tick >= latest
+            if is_early or is_overdue:
+                expected = f"nack {request.answer} at tick {earliest} to {latest}"
+                self.report(rule, expected, f"one at tick {step.tick}" if was_sent else "nothing", [request.step])
         self._expect(rule, [], [f"nack {text}" for text in seen])
 
-    def _text(self, to: NodeId, about: PingReq | IndirectAck | IndirectNack) -> str:
+    def _describe_answer(self, to: NodeId, about: PingReq | IndirectAck | IndirectNack) -> str:
         return f"{about.sequence} for {self._name(about.target)} to {self._name(to)}"
 
     def _expect(self, rule: Rule, due: list[str], seen: list[str], earlier: Step | None = None) -> None:

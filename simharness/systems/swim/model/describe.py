@@ -1,4 +1,7 @@
-"""Values of the protocol as text, with host names and decoded gossip."""
+"""Format messages, events and other protocol values for the report of a broken rule.
+
+Node ids are replaced by host names, and piggybacked gossip is decoded.
+"""
 
 from collections.abc import Collection
 from inspect import get_annotations
@@ -9,11 +12,11 @@ import msgspec
 from simharness.systems.swim.ids import ID_BYTES, Directory, NodeId
 from simharness.systems.swim.members import MemberState
 from simharness.systems.swim.messages import MetadataEntry, NameEntry, Record
-from simharness.systems.swim.model.gossip import Claim, flaw_of, gossip_of
+from simharness.systems.swim.model.gossip import Claim, gossip_of, piggyback_error
 from simharness.systems.swim.model.steps import Sent
 
 _MAX_TEXT: Final = 40
-"""A longer name or URL is abbreviated. A few of them would hide the rest of a message."""
+"""Longer names and URLs are abbreviated, so that they do not drown out the rest of a message."""
 
 
 def describe(value: object, directory: Directory) -> str:
@@ -23,17 +26,22 @@ def describe(value: object, directory: Directory) -> str:
     if isinstance(value, MemberState):
         return value.name.title()
     if isinstance(value, Claim | Record | NameEntry | MetadataEntry | Sent):
-        return _entry(value, directory)
+        return _describe_entry(value, directory)
     if isinstance(value, msgspec.Struct):
-        return f"{type(value).__name__}({', '.join(_fields(value, directory))})"
+        return f"{type(value).__name__}({', '.join(_describe_fields(value, directory))})"
     if isinstance(value, Collection) and not isinstance(value, str):
-        items = [describe(item, directory) for item in (value.items() if isinstance(value, dict) else value)]
-        return f"[{', '.join(sorted(items) if isinstance(value, set | frozenset) else items)}]"
+        elements = value.items() if isinstance(value, dict) else value
+        items = [describe(element, directory) for element in elements]
+        if isinstance(value, set | frozenset):
+            items.sort()  # reports must not depend on the hash order
+        return f"[{', '.join(items)}]"
     text = str(value)
-    return text if len(text) <= _MAX_TEXT else f"{text[:12]}...{text[-4:]}({len(text)} characters)"
+    if len(text) <= _MAX_TEXT:
+        return text
+    return f"{text[:12]}...{text[-4:]}({len(text)} characters)"
 
 
-def _entry(value: Claim | Record | NameEntry | MetadataEntry | Sent, directory: Directory) -> str:
+def _describe_entry(value: Claim | Record | NameEntry | MetadataEntry | Sent, directory: Directory) -> str:
     if isinstance(value, Sent):
         return f"{describe(value.message, directory)} to {directory.name(value.to)}"
     node = directory.name(value.node)
@@ -43,16 +51,18 @@ def _entry(value: Claim | Record | NameEntry | MetadataEntry | Sent, directory: 
         name = describe(value.name, directory)
         return f"{word}({name}, owner={node}{address}, timestamp={value.timestamp}, generation={value.generation})"
     if isinstance(value, MetadataEntry):
-        url, name = describe(value.relay_url, directory), describe(value.node_name, directory)
+        url = describe(value.relay_url, directory)
+        name = describe(value.node_name, directory)
         return f"Metadata({node}, {url}, {name}, generation={value.generation})"
     accuser = f", accuser={directory.name(value.accuser)}" if isinstance(value, Claim) and value.accuser else ""
     return f"{value.state.name.title()}({node}, {value.incarnation}{accuser})"
 
 
-def _fields(value: object, directory: Directory) -> list[str]:
+def _describe_fields(value: object, directory: Directory) -> list[str]:
+    """Return `name=value` for each field that is not empty or False. Zeros are shown."""
     fields = {name: getattr(value, name) for name in get_annotations(type(value))}
     if "piggyback" in fields:
-        if flaw_of(value):
+        if piggyback_error(value):
             fields["piggyback"] = repr(fields["piggyback"])
         else:
             fields["piggyback"], fields["names"], fields["metadata"] = gossip_of(value)

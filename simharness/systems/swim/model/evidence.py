@@ -1,7 +1,8 @@
-"""The node state that the failure detection rules see, before and after each step.
+"""The base class of the model's failure detection rules (`probes`, `suspicions` and `timers`).
 
-The model does not predict this state. It reads it from the node, and one rule checks each part of it as it changes. So a wrong
-health score is reported as such, not as a wrong timeout many steps later. After a violation, the other rules still apply.
+The model does not predict the state of the failure detector. It reads that state from the node
+after each step, and one rule checks each change to it. A wrong health score is therefore reported
+where it arises, not as a wrong timeout many steps later.
 """
 
 from collections import defaultdict, deque
@@ -22,7 +23,19 @@ DEAD: Final = MemberState.DEAD
 
 
 class DetectorRules(Rules):
-    """A group of rules that compares the failure detector `before` a step with what it is `now`."""
+    """A group of rules that compares the failure detector before and after each step.
+
+    A subclass must call `super().step` before its own checks.
+
+    Attributes:
+        before: The detector's state before the current step.
+        now: The detector's state after the current step.
+        states_before: The state of each other member before the current step.
+        states: The state of each other member after it. The dict is copied on each change, so
+            `states is states_before` means that the step changed no member.
+        incarnations: The incarnation of each other member after the current step.
+        history: The last few steps that concerned each peer. Subclasses add them for reports.
+    """
 
     def __init__(self, start: Start) -> None:
         super().__init__(start)
@@ -33,34 +46,41 @@ class DetectorRules(Rules):
         self.history: defaultdict[NodeId, deque[Step]] = defaultdict(lambda: deque(maxlen=4))
 
     def step(self, step: Step) -> None:
-        """Follow the node. The rules of membership check its opinions and rumours."""
-        self.before, self.now, self.states_before = self.now, self.start.detector(), self.states
+        """Read the node's new state. Transitions are trusted here, because `MembershipRules` checks them."""
+        self.before = self.now
+        self.now = self.start.detector()
+        self.states_before = self.states
         for event in step.events:
             if isinstance(event, Transition):
                 self.states = {**self.states, event.peer: MemberState[event.after.upper()]}
                 self.incarnations[event.peer] = event.incarnation
 
     def members(self, *states: MemberState, but: NodeId | None = None) -> list[NodeId]:
-        """Return the other members that have one of these states."""
+        """Return the other members that are in any of these states, except `but`."""
         return [peer for peer, state in self.states.items() if state in states and peer != but]
 
     def fail(self, rule: Rule, peer: NodeId, expected: str, seen: str = "nothing") -> None:
-        """Report a violation, with the latest steps that concern `peer`. Its name replaces `{}` in `expected`."""
+        """Report a violation with the history of `peer`. The peer's name replaces `{}` in `expected`."""
         self.report(rule, expected.replace("{}", self.show(peer)), seen, self.history[peer])
 
     def is_long_pause(self, gap_ns: int) -> bool:
-        """Return whether a node must treat this time between two ticks as a pause. It may treat any late tick as one."""
+        """Return whether a node must treat this gap between ticks as a pause. For shorter delays it may choose."""
         return gap_ns > max(2, self.config.probe_timeout) * self.config.tick_period_ns
 
 
 def accusations_in(step: Step) -> list[Claim]:
     """Return the valid claims of the input that a peer is Suspect or Dead."""
-    given = step.input
-    claims = [Claim(*one) for one in given.members] if isinstance(given, JoinResponse) else gossip_of(given).claims
+    message = step.input
+    claims = list(gossip_of(message).claims)
+    if isinstance(message, JoinResponse):
+        claims += [Claim(*record) for record in message.members]
     return [claim for claim in claims if claim.state is not ALIVE and claim.incarnation < MAX_INCARNATION]
 
 
 def answering_peer(step: Step) -> NodeId | None:
-    """Return the peer whose direct or relayed Ack is the input."""
-    given = step.input
-    return given.sender if isinstance(given, Ack) else given.target if isinstance(given, IndirectAck) else None
+    """Return the peer that answered a Ping in this step, directly or through a relay, if any."""
+    if isinstance(step.input, Ack):
+        return step.input.sender
+    if isinstance(step.input, IndirectAck):
+        return step.input.target
+    return None

@@ -1,7 +1,14 @@
-"""The rules of joins and anti-entropy: when a node asks for the state of another, and what it answers.
+"""Model rules for joins and anti-entropy: when a node asks for another's state, and how it answers.
 
-The node chooses the time of a round, its partners and its hash function. The rules bound how long a peer waits.
+In each *round*, a node sends JoinRequests with a digest of its state. A receiver with a different
+digest sends its full state, and asks back with a request that is marked `final`. A joining node
+sends an empty digest, so it always gets the state (see `anti_entropy.py`).
+
+The node is free to choose the exact time of a round, its partners and its hash function. The rules
+only bound how long a peer waits. All times are in ticks.
 """
+
+from typing import Final
 
 from msgspec.structs import replace
 
@@ -9,10 +16,16 @@ from simharness.systems.swim.config import SYNC_INTERVALS
 from simharness.systems.swim.diagnostics import Transition
 from simharness.systems.swim.ids import NodeId, node_id
 from simharness.systems.swim.messages import JoinRequest, JoinResponse, MetadataGossip, NameEntry, RegistryGossip
-from simharness.systems.swim.model.holdings import Holdings
+from simharness.systems.swim.model.holdings import Entry, Holdings
 from simharness.systems.swim.model.rules import Rule, Rules
 from simharness.systems.swim.model.steps import Start, Step, Tick
 from simharness.systems.swim.node import SwimNode
+
+# A joining node starts with frequent rounds and backs off. Even a linear backoff reaches half a
+# period in fewer rounds than this.
+_MAX_EARLY_ROUNDS: Final = SYNC_INTERVALS + 2
+# While a node joins, the delay between its rounds may grow by this factor per round.
+_MAX_DELAY_GROWTH: Final = 4
 
 
 class ExchangeRule(Rule):
@@ -45,102 +58,134 @@ class ExchangeRule(Rule):
 
 
 class Exchange(Rules):
-    """Checks the requests and answers of one process. `NameRules` calls it, because both need the same holdings."""
+    """Checks the JoinRequests that one process sends, and its answers to those that it receives.
 
-    def __init__(self, start: Start, held: Holdings) -> None:
+    In each step, `NameRules` first updates the shared `Holdings`. It then calls `check_answer` if
+    the input is a JoinRequest, and `step` otherwise.
+    """
+
+    def __init__(self, start: Start, holdings: Holdings) -> None:
         super().__init__(start)
-        self._held = held
+        self._holdings = holdings
         self.joining = start.restarted or bool(start.seeds)
-        """True until the round after the first answer."""
-        self._answered = not self.joining
-        self._last_round: Step | None = None
+        """Whether requests must have an empty digest. True until the round after the first JoinResponse."""
+        self._answered = not self.joining  # a node that does not join needs no JoinResponse
+        self._last_round: Step | None = None  # for reports
         self._period = SYNC_INTERVALS * start.config.probe_interval
-        self._since, self._max_delay = 0, start.config.probe_interval if self.joining else 2 * self._period
-        self._early_rounds = 0
-        self._waiting: dict[NodeId, int] = {}  # the rounds since each peer was asked
-        self._states: dict[str, list[object]] = {}  # by digest
+        # The next round is due by tick `_delay_start + _max_delay`.
+        self._delay_start = 0
+        self._max_delay = start.config.probe_interval if self.joining else 2 * self._period
+        self._early_rounds = 0  # rounds that came after less than half of the normal delay
+        self._rounds_since_asked: dict[NodeId, int] = {}
+        self._state_by_digest: dict[str, list[object]] = {}
 
     def step(self, step: Step) -> None:
         """Check the requests of a step whose input is not a JoinRequest."""
         self._answered = self._answered or isinstance(step.input, JoinResponse)
         requests = {to: message for to, message in step.sent if isinstance(message, JoinRequest)}
-        if self._held.changed:
-            self._digest()
+        if self._holdings.changed:
+            self._read_digest()  # fails if the digest did not change with the state
         if step.now_ns < self.start.config.join_at_ns:
-            self._since = step.tick
+            self._delay_start = step.tick
             if requests:
                 self.report(ExchangeRule.ROUNDS_KEEP_THEIR_TIME, "no request before the time to join", "a round")
         elif requests:
             self._check_round(step, requests)
-        elif not self.start.seeds and all(self._held.is_dead.values()):  # rounds without a receiver pass unseen
-            self._since, self._max_delay, self.joining = step.tick, 2 * self._period, not self._answered
-        elif isinstance(step.input, Tick) and step.tick > self._since + self._max_delay:
-            expected = f"a round by tick {self._since + self._max_delay}"
+        elif not self.start.seeds and all(self._holdings.is_dead.values()):
+            # With no peer to ask, a round sends nothing. Any step may have been such a round.
+            self._delay_start = step.tick
+            self._max_delay = 2 * self._period
+            self.joining = not self._answered
+        elif isinstance(step.input, Tick) and step.tick > self._delay_start + self._max_delay:
+            expected = f"a round by tick {self._delay_start + self._max_delay}"
             self.report(ExchangeRule.ROUNDS_KEEP_THEIR_TIME, expected, "none", [self._last_round])
 
     def _check_round(self, step: Step, requests: dict[NodeId, JoinRequest]) -> None:
-        delay, held, seeds = step.tick - self._since, self._held, self.start.seeds
-        interval = self.start.config.probe_interval
-        # Even a linear backoff reaches half a period in fewer rounds than a period has intervals.
-        self._early_rounds += 2 * delay < (self._period if self._answered else interval)
-        if self._early_rounds > SYNC_INTERVALS + 2:
-            expected, seen = (
-                f"about {self._period} ticks between rounds",
-                f"{delay}, in {self._early_rounds} early rounds",
-            )
-            self.report(ExchangeRule.ROUNDS_KEEP_THEIR_TIME, expected, seen, [self._last_round])
         self.joining = not self._answered
-        backoff = 4 * max(delay, self._max_delay) if self.joining else 2 * self._period
-        self._since, self._max_delay, self._last_round = step.tick, min(backoff, 2 * self._period), step
-        is_settled = not held.changed and not any(isinstance(event, Transition) for event in step.events)
-        bounds = dict.fromkeys(seeds, 2 * len(seeds)) | dict.fromkeys(held.living(), 2 * len(held.is_dead))
-        self._waiting = {peer: self._waiting.get(peer, 0) + 1 for peer in bounds if peer not in requests}
-        for peer, rounds in self._waiting.items():
-            if is_settled and rounds >= bounds[peer]:
-                self.report(
-                    ExchangeRule.ROUNDS_REACH_EACH_PEER, f"a request to {self.show(peer)}", f"none in {rounds} rounds"
-                )
+        self._check_round_time(step)
+        # If the state changed in this step, the node may have chosen its partners and computed its
+        # digest before the change.
+        is_settled = not self._holdings.changed and not any(isinstance(event, Transition) for event in step.events)
+        self._check_partners(requests, is_settled=is_settled)
         for request in requests.values():
-            digest = self._digest() if is_settled else request.digest  # it may be from before the changes of this step
+            digest = self._read_digest() if is_settled else request.digest
             self._check_request(request, "" if self.joining else digest, final=False)
 
-    def check_answer(self, step: Step, request: JoinRequest, *, left: bool) -> bool:
-        """Check the answer to a JoinRequest, and return whether it has the state. The membership rules check its members."""
-        digest = self._digest()
-        due = request.digest != digest and not (left and request.digest)
+    def _check_round_time(self, step: Step) -> None:
+        """Check that rounds are not too frequent, and set the deadline for the next round."""
+        delay = step.tick - self._delay_start
+        normal_delay = self.start.config.probe_interval if self.joining else self._period
+        if 2 * delay < normal_delay:
+            self._early_rounds += 1
+        if self._early_rounds > _MAX_EARLY_ROUNDS:
+            expected = f"about {self._period} ticks between rounds"
+            seen = f"{delay}, in {self._early_rounds} early rounds"
+            self.report(ExchangeRule.ROUNDS_KEEP_THEIR_TIME, expected, seen, [self._last_round])
+
+        if self.joining:
+            self._max_delay = min(_MAX_DELAY_GROWTH * max(delay, self._max_delay), 2 * self._period)
+        else:
+            self._max_delay = 2 * self._period
+        self._delay_start = step.tick
+        self._last_round = step
+
+    def _check_partners(self, requests: dict[NodeId, JoinRequest], *, is_settled: bool) -> None:
+        """Check that no seed or living member goes too many rounds without a request."""
+        member_count = len(self._holdings.is_dead)
+        max_rounds = dict.fromkeys(self.start.seeds, 2 * len(self.start.seeds))
+        max_rounds |= dict.fromkeys(self._holdings.living(), 2 * member_count)
+        self._rounds_since_asked = {
+            peer: self._rounds_since_asked.get(peer, 0) + 1 for peer in max_rounds if peer not in requests
+        }
+        for peer, rounds in self._rounds_since_asked.items():
+            if is_settled and rounds >= max_rounds[peer]:
+                expected = f"a request to {self.show(peer)}"
+                self.report(ExchangeRule.ROUNDS_REACH_EACH_PEER, expected, f"none in {rounds} rounds")
+
+    def check_answer(self, step: Step, request: JoinRequest, *, has_left: bool) -> bool:
+        """Check the answer to a JoinRequest, and return whether the node sent its state.
+
+        The content of that state is checked elsewhere: the members by `MembershipRules`, and the
+        names and metadata by `NameRules`.
+        """
+        digest = self._read_digest()
+        must_send_state = request.digest != digest and not (has_left and request.digest)
         receivers = {to for to, message in step.sent if isinstance(message, JoinResponse)}
-        if receivers != ({request.sender} if due else set()):
-            expected = f"the state for {self.show(request.sender)}" if due else "no answer"
+        if receivers != ({request.sender} if must_send_state else set()):
+            expected = f"the state for {self.show(request.sender)}" if must_send_state else "no answer"
             seen = f"the state for {self.show(sorted(receivers))}" if receivers else "no answer"
             self.report(ExchangeRule.OTHER_DIGEST_GETS_THE_STATE, f"{expected} (own digest {digest})", seen)
         requests = [message for to, message in step.sent if isinstance(message, JoinRequest) and to == request.sender]
-        count = int(bool(receivers and request.digest) and not request.final)
-        if len(requests) != count:
-            self.report(ExchangeRule.OTHER_DIGEST_IS_ASKED_BACK, f"{count} requests", self.show(requests))
-        for own in requests:
-            self._check_request(own, digest, final=True)
-        if due and request.final:  # an exchange has not made the digests equal
-            self._compare_digests()
+        must_ask_back = bool(receivers) and request.digest != "" and not request.final
+        expected_count = 1 if must_ask_back else 0
+        if len(requests) != expected_count:
+            self.report(ExchangeRule.OTHER_DIGEST_IS_ASKED_BACK, f"{expected_count} requests", self.show(requests))
+        for sent_request in requests:
+            self._check_request(sent_request, digest, final=True)
+        if must_send_state and request.final:
+            # The digests still differ after an exchange, so the digest function may be at fault.
+            self._check_digest_ignores_order()
         return bool(receivers)
 
-    def _compare_digests(self) -> None:
-        """Give the entries to two new nodes in opposite orders, because one node alone cannot show a difference."""
+    def _check_digest_ignores_order(self) -> None:
+        """Give the node's entries to two new nodes in opposite orders, and compare their digests."""
+        entries = list(self._holdings.entries.values())
+        first = node_id("first copy")
+        second = node_id("second copy")
+        backward = self._digest_of_new_node(first, second, entries[::-1])
+        forward = self._digest_of_new_node(second, first, entries)
+        if backward != forward:
+            expected = f"one digest of {self.show(entries)}"
+            self.report(ExchangeRule.EQUAL_STATES_HAVE_ONE_DIGEST, expected, f"{backward} and {forward}")
+
+    def _digest_of_new_node(self, self_id: NodeId, peer: NodeId, entries: list[Entry]) -> str:
         config = replace(self.start.config, names=(), relay_url=None, node_name=None)
-        ids, entries, digests = [node_id("first copy"), node_id("second copy")], list(self._held.entries.values()), []
-        for own, other in (ids, ids[::-1]):
-            node = SwimNode(directory=self.start.directory, self_id=own, config=config, members=[(other, 0)])
-            entries.reverse()
-            node.handle(
-                RegistryGossip(sender=other, entries=tuple(one for one in entries if isinstance(one, NameEntry))), 0
-            )
-            node.handle(
-                MetadataGossip(sender=other, entries=tuple(one for one in entries if not isinstance(one, NameEntry))), 0
-            )
-            digests.append(node.digest())
-        if digests[0] != digests[1]:
-            self.report(
-                ExchangeRule.EQUAL_STATES_HAVE_ONE_DIGEST, f"one digest of {self.show(entries)}", " and ".join(digests)
-            )
+        node = SwimNode(directory=self.start.directory, self_id=self_id, config=config, members=[(peer, 0)])
+        names = tuple(entry for entry in entries if isinstance(entry, NameEntry))
+        metadata = tuple(entry for entry in entries if not isinstance(entry, NameEntry))
+        node.handle(RegistryGossip(sender=peer, entries=names), 0)
+        node.handle(MetadataGossip(sender=peer, entries=metadata), 0)
+        return node.digest()
 
     def _check_request(self, request: JoinRequest, digest: str, *, final: bool) -> None:
         expected = JoinRequest(sender=self.start.node, digest=digest, final=final)
@@ -149,12 +194,15 @@ class Exchange(Rules):
         elif request != expected:
             self.report(ExchangeRule.DIGEST_STATES_WHAT_IS_HELD, self.show(expected), self.show(request))
 
-    def _digest(self) -> str:
+    def _read_digest(self) -> str:
         """Return the digest of the node, and check that it never stood for another state."""
-        digest, held = self.start.digest(), self._held
-        state: list[object] = [(node, "Dead" if is_dead else "not Dead") for node, is_dead in held.is_dead.items()]
-        state += [entry for entry in held.entries.values() if not (isinstance(entry, NameEntry) and entry.tombstone)]
-        earlier = self._states.setdefault(digest, state)
+        digest = self.start.digest()
+        holdings = self._holdings
+        state: list[object] = [(node, "Dead" if is_dead else "not Dead") for node, is_dead in holdings.is_dead.items()]
+        state += [
+            entry for entry in holdings.entries.values() if not (isinstance(entry, NameEntry) and entry.tombstone)
+        ]
+        earlier = self._state_by_digest.setdefault(digest, state)
         if set(earlier) != set(state):
             difference = self.show([part for part in (*earlier, *state) if (part in earlier) != (part in state)])
             self.report(

@@ -1,4 +1,9 @@
-"""Reads what a message carries. It does not use the decoder of the node, so that a bug in that one breaks a rule."""
+"""Decode the gossip in a message for the model's rules.
+
+Gossip consists of membership claims, name entries and metadata. The claims travel as JSON in a
+message's `piggyback` field. This module deliberately does not use the node's decoder (`wire.py`),
+so that a bug in that decoder shows up as a broken rule.
+"""
 
 from functools import lru_cache
 from typing import Any, NamedTuple
@@ -20,12 +25,16 @@ from simharness.systems.swim.messages import (
 
 
 class Claim(NamedTuple):
-    """One update of the membership. Only Lifeguard names the accuser of a Suspect."""
+    """A statement about a member. With Lifeguard, a Suspect claim also names the node whose probe failed."""
 
     node: NodeId
     state: MemberState
     incarnation: int
     accuser: NodeId | None = None
+
+    def without_accuser(self) -> tuple[NodeId, MemberState, int]:
+        """Return a tuple that compares equal to the `Record` of this claim."""
+        return self.node, self.state, self.incarnation
 
 
 class Gossip(NamedTuple):
@@ -37,53 +46,56 @@ class Gossip(NamedTuple):
 
 
 def gossip_of(message: object) -> Gossip:
-    """Return what a message carries; nothing for any other input. The members of a JoinResponse are not gossip.
+    """Return the gossip in any input of a node, which is empty if the input is not a message.
 
-    A malformed piggyback carries nothing.
+    A malformed piggyback counts as empty. The member list in a JoinResponse is not gossip.
     """
     if isinstance(message, Ping | Ack):
-        inner = Gossip() if flaw_of(message) else _piggyback(message.piggyback)
+        inner = Gossip() if piggyback_error(message) else _decode_piggyback(message.piggyback)
         if message.names or message.metadata:
             return Gossip(inner.claims, inner.names + message.names, inner.metadata + message.metadata)
         return inner
     if isinstance(message, PingReq | IndirectAck):
-        return Gossip() if flaw_of(message) else _piggyback(message.piggyback)
+        return Gossip() if piggyback_error(message) else _decode_piggyback(message.piggyback)
     if isinstance(message, RegistryGossip):
         return Gossip(names=message.entries)
     return Gossip(metadata=message.entries) if isinstance(message, MetadataGossip) else Gossip()
 
 
-def flaw_of(message: object) -> str | None:
-    """Return why the piggyback of a message is malformed; None if it is not, or if there is none."""
+def piggyback_error(message: object) -> str | None:
+    """Return why a message's piggyback cannot be decoded, or None if it is valid or absent."""
     try:
-        _piggyback(getattr(message, "piggyback", b""))
+        _decode_piggyback(getattr(message, "piggyback", b""))
     except ValueError as error:
         return str(error)
     return None
 
 
 @lru_cache(maxsize=4_096)
-def _piggyback(text: bytes) -> Gossip:
+def _decode_piggyback(text: bytes) -> Gossip:
     try:
         body = orjson.loads(text or b"[]")
         if isinstance(body, list):
-            return Gossip(tuple(map(_claim, body)))
+            return Gossip(tuple(map(_decode_claim, body)))
         # The deployed version puts names and metadata around the claims.
-        claims = _piggyback(bytes(body["membership"])).claims
-        return Gossip(claims, tuple(map(_name, body["registry"])), tuple(map(_metadata, body["metadata"])))
+        claims = _decode_piggyback(bytes(body["membership"])).claims
+        return Gossip(
+            claims, tuple(map(_decode_name, body["registry"])), tuple(map(_decode_metadata, body["metadata"]))
+        )
     except (KeyError, TypeError, AttributeError) as error:
         raise ValueError(f"a field is missing or wrong: {error}") from None
 
 
-def _claim(body: dict[str, Any]) -> Claim:
+def _decode_claim(body: dict[str, Any]) -> Claim:
     accuser = NodeId(bytes.fromhex(body["accuser"])) if "accuser" in body else None
     return Claim(NodeId(bytes(body["node_id"])), MemberState[body["state"].upper()], body["incarnation"], accuser)
 
 
-def _name(body: dict[str, Any]) -> NameEntry:
-    address, owner = NodeId(bytes(body["actor_addr"])), NodeId(bytes(body["node_id"]))
+def _decode_name(body: dict[str, Any]) -> NameEntry:
+    address = NodeId(bytes(body["actor_addr"]))
+    owner = NodeId(bytes(body["node_id"]))
     return NameEntry(body["name"], address, owner, body["timestamp"], body["generation"], body["tombstone"])
 
 
-def _metadata(body: dict[str, Any]) -> MetadataEntry:
+def _decode_metadata(body: dict[str, Any]) -> MetadataEntry:
     return MetadataEntry(NodeId(bytes(body["node_id"])), body["relay_url"], body["node_name"], body["generation"])

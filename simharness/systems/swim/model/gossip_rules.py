@@ -1,7 +1,12 @@
-"""Rules of gossip: what a message may carry, and what it must carry.
+"""Model rules for membership gossip: which updates a message may carry, and which it must carry.
 
-The node chooses the updates of a message and their order. The model counts how often each one was sent, and keeps the count
-between two bounds. No update starves: a message with room must carry it, and the updates that fill the others run out.
+An *update* is a claim such as "b is Suspect at incarnation 3", piggybacked on a probe message (a
+*carrier*). An update is *news* once the node has a reason to pass it on, and its *budget* is the
+number of messages that must then carry it.
+
+The node chooses which updates go into a message. The model counts how often each update was sent,
+and keeps that count between two bounds. No update can starve: a message with room must carry it,
+and the updates that fill up messages eventually run out of budget.
 """
 
 from collections import Counter
@@ -15,7 +20,7 @@ from simharness.systems.swim.messages import Ack, IndirectAck, Ping, PingReq, Re
 from simharness.systems.swim.model.gossip import Claim, gossip_of
 from simharness.systems.swim.model.rules import Rule, Rules
 from simharness.systems.swim.model.steps import FailedSend, Start, Step
-from simharness.systems.swim.outbox import _REMEMBERED
+from simharness.systems.swim.outbox import REFUNDABLE_MESSAGES
 from simharness.systems.swim.wire import encoded_size, nested_cost, update_json
 
 
@@ -48,7 +53,7 @@ MAX_BUDGETS: Final = 4
 
 
 def budget(multiplier: int, cluster_size: int) -> int:
-    """Return multiplier x ceil(log2 N): so many transmissions reach all members with high probability."""
+    """Return multiplier x ceil(log2 N), the number of sends that reaches all members with high probability."""
     return multiplier * max(1, (cluster_size - 1).bit_length())
 
 
@@ -58,10 +63,13 @@ def strength(claim: Record | Claim) -> tuple[int, MemberState]:
 
 
 class Congestion:
-    """How far a node has recovered from a full send queue."""
+    """Tracks the slowest allowed recovery from a full send queue.
+
+    A full queue closes the window. Each Ack that completes a probe widens it by one update.
+    """
 
     def __init__(self, max_piggyback: int) -> None:
-        self._max = max_piggyback
+        self._max_window = max_piggyback
         self._next_window = self.window = max_piggyback
         """A message has room for at least this many updates."""
         self.stops_gossip = False
@@ -71,168 +79,232 @@ class Congestion:
     @property
     def is_over(self) -> bool:
         """Whether even the slowest allowed recovery is complete."""
-        return self.window == self._max
+        return self.window == self._max_window
 
     def follow(self, step: Step) -> None:
-        """Follow the input of a step. An Ack counts from the next step on, because a message of this one may precede it."""
+        """Update the window. An Ack widens it only in the next step, as this step's messages may be older."""
         self.window = self._next_window
         if isinstance(step.input, FailedSend) and step.input.queue_full:
             self._next_window = self.window = 0
-            self.stops_gossip, self.has_resumed = True, False
+            self.stops_gossip = True
+            self.has_resumed = False
         elif isinstance(step.input, Ack | IndirectAck):
             self.stops_gossip = False
             if isinstance(step.input, Ack) and any(isinstance(event, ProbeAcked) for event in step.events):
-                self._next_window = min(self.window + 1, self._max)
+                self._next_window = min(self.window + 1, self._max_window)
 
 
 @dataclass(eq=False)
 class _News:
+    """An update that the node may gossip, and how often it has done so."""
+
     update: Claim
     cause: Step
-    minimum: int
-    maximum: int
-    inherited: int | None
-    """The remaining budget of the update that it replaced."""
+    """The step that made the update news."""
+    minimum: int = 0
+    """The required number of successful sends."""
+    maximum: int = 0
+    """The allowed number of sends."""
+    inherited: int | None = None
+    """The unused budget of the update that this one replaced. It only helps to diagnose a failure."""
     sent: int = 0
     failed: int = 0
+    """How many of the sends failed and must be repeated."""
     has_ended: bool = False
-    """Whether a message with room went without it."""
-    repeated: Step | None = None
-    """The latest step that brought this accusation again."""
+    """Whether a message had room for the update, but did not carry it."""
+    repeated_in: Step | None = None
+    """The latest step in which the node received this same accusation again."""
 
     @property
-    def left(self) -> int:
+    def remaining(self) -> int:
+        """How many more sends are required. Negative once the node has exceeded the minimum."""
         return self.minimum + self.failed - self.sent
 
 
 class PendingGossip(Rules):
-    """The updates that one node may send. `MembershipRules` says what is news, and which messages were sent."""
+    """The model of one node's gossip queue.
+
+    In each step, `MembershipRules` first calls `step`, then `spread` and `repeat` for what the node
+    learned, and finally `check` for each carrier that the node sent.
+    """
 
     _step: Step
 
     def __init__(self, start: Start) -> None:
         super().__init__(start)
         self._congestion = Congestion(start.config.max_piggyback)
+        # News is kept after its budget is spent, until a stronger claim moves it to `_replaced_in`.
         self._news: dict[Claim, _News] = {}
-        self._replaced: dict[Claim, Step] = {}
+        self._replaced_in: dict[Claim, Step] = {}
+        # The updates in the last few messages to each peer, oldest first, in case a send fails.
         self._carried: dict[NodeId, list[list[_News]]] = {}
-        self._retries = Counter[NodeId]()  # failed updates about each node, which may return even if they are outdated
-        self._longest = 0
+        # Failed sends of updates about each node. Each allows one retry, even of an outdated update.
+        self._retries = Counter[NodeId]()
+        self._largest_update_bytes = 0
 
     def step(self, step: Step) -> None:
         """Begin a step: follow a failed send, and check the size of each message."""
-        self._step, config = step, self.start.config
+        self._step = step
+        config = self.start.config
         self._congestion.follow(step)
         if isinstance(step.input, FailedSend) and self._carried.get(step.input.to):
             for news in self._carried[step.input.to].pop():
                 self._retries[news.update.node] += 1
-                if news.left > 0 or self._about(news.update.node) == [news]:  # else another accusation may stand for it
+                # A spent update need not be retried if another accusation can stand in for it.
+                if news.remaining > 0 or self._news_about(news.update.node) == [news]:
                     news.failed += 1
         for _, message in step.sent:
-            size, count = encoded_size(message), len(gossip_of(message).claims)
-            if 0 < config.max_message_bytes < size or count > config.max_piggyback:
-                limit = (
-                    f"{config.max_piggyback} updates"
-                    if count > config.max_piggyback
-                    else f"{config.max_message_bytes} bytes"
-                )
-                seen = f"a {type(message).__name__} of {size} bytes with {count} updates"
-                self.report(GossipRule.MESSAGE_KEEPS_ITS_LIMITS, f"at most {limit}", seen)
+            size = encoded_size(message)
+            count = len(gossip_of(message).claims)
+            if count > config.max_piggyback:
+                limit = f"{config.max_piggyback} updates"
+            elif 0 < config.max_message_bytes < size:
+                limit = f"{config.max_message_bytes} bytes"
+            else:
+                continue
+            seen = f"a {type(message).__name__} of {size} bytes with {count} updates"
+            self.report(GossipRule.MESSAGE_KEEPS_ITS_LIMITS, f"at most {limit}", seen)
 
     def spread(self, update: Claim, cluster_sizes: tuple[int, int], *, is_required: bool) -> None:
-        """Record news. `cluster_sizes` are the fewest and the most members that the node may have counted."""
+        """Record that the node may gossip an update, or must do so if `is_required`.
+
+        `cluster_sizes` holds the smallest and the largest size that the node may have used for the
+        budget.
+        """
         minimum, maximum = (budget(self.start.config.gossip_lambda, size) for size in cluster_sizes)
         inherited = None
-        for old in self._about(update.node):
+        for old in self._news_about(update.node):
             if old.update == update:  # the node may still have it queued, and need not renew it
-                minimum = min(minimum, max(1, old.left))
+                minimum = min(minimum, max(1, old.remaining))
             elif strength(old.update) < strength(update):
-                inherited, old.minimum = old.left if old.left > 0 else None, 0
+                inherited = old.remaining if old.remaining > 0 else None
+                old.minimum = 0
                 if is_required:
-                    self._replaced[self._news.pop(old.update).update] = self._step
+                    del self._news[old.update]
+                    self._replaced_in[old.update] = self._step
         self._news[update] = _News(update, self._step, minimum if is_required else 0, MAX_BUDGETS * maximum, inherited)
-        self._longest = max(self._longest, nested_cost(update_json(*update)))
+        self._largest_update_bytes = max(self._largest_update_bytes, nested_cost(update_json(*update)))
 
     def repeat(self, accusation: Claim) -> None:
         """Record that a known accusation came again."""
         if accusation in self._news:
-            self._news[accusation].repeated = self._step
+            self._news[accusation].repeated_in = self._step
 
     def check(
-        self, to: NodeId, message: Carrier, told: Record | None, known: list[Record], *, is_dead: bool | None
+        self, to: NodeId, message: Carrier, required: Record | None, exempt: list[Record], *, is_dead: bool | None
     ) -> None:
-        """Check a message that must have the claim `told`, and may have the `known` ones although they are not news.
+        """Check the updates in a sent message, and charge them to their budgets.
 
-        `is_dead` is the opinion of the receiver, or None if that may have changed after the message was sent.
+        Args:
+            to: The receiver.
+            message: The message.
+            required: A claim that the receiver must be told, if any.
+            exempt: Claims that the message may carry whether or not they are news.
+            is_dead: Whether the node considers the receiver Dead. None if that is uncertain,
+                because the node's opinion changed during this step.
         """
-        seen, cap = gossip_of(message).claims, self.start.config.max_message_bytes
-        gossip = [update for update in seen if update[:3] not in known]
-        # The node need not pack tightly, so a message has room only if two more updates would fit.
-        is_full = len(seen) >= self._congestion.window or (
-            bool(seen) and 0 < cap < encoded_size(message) + 2 * self._longest
-        )
-        is_wasted = isinstance(message, Ping) and is_dead is not False
-        refutes = isinstance(message, Ack) and any(update.node == self.start.node for update in seen)
-        is_told = told in [update[:3] for update in seen]
-        if told is not None and not is_told and not (is_full and refutes):
-            self.report(
-                GossipRule.RECEIVER_IS_TOLD_THE_CLAIM, f"{self.show(told)} to {self.show(to)}", self.show(message)
-            )
-        if gossip and is_wasted and is_dead:
+        updates = gossip_of(message).claims
+        records = [update.without_accuser() for update in updates]
+        gossip = [update for update, record in zip(updates, records, strict=True) if record not in exempt]
+        is_full = self._is_full(message, len(updates))
+        has_refutation = isinstance(message, Ack) and any(update.node == self.start.node for update in updates)
+        has_required = required in records
+
+        # In a full Ack, the node's own refutation may take the place of the required claim.
+        if required is not None and not has_required and not (is_full and has_refutation):
+            expected = f"{self.show(required)} to {self.show(to)}"
+            self.report(GossipRule.RECEIVER_IS_TOLD_THE_CLAIM, expected, self.show(message))
+        if gossip and isinstance(message, Ping) and is_dead:
             self.report(GossipRule.NO_GOSSIP_FOR_THE_DEAD, f"no gossip to {self.show(to)}", self.show(gossip))
         if gossip and self._congestion.stops_gossip:
             self.report(GossipRule.CONGESTION_STOPS_GOSSIP, "no gossip", self.show(gossip))
         for update in gossip:
             self._congestion.has_resumed = True
             self._check_allowed(update)
-        must_refute = isinstance(message, Ack) and self._congestion.is_over and not refutes
-        must_refute = must_refute and (is_told or any(update.node != to for update in seen))
-        for update, news in self._news.items():
-            is_later = news.cause is self._step and not isinstance(message, Ack)  # only an Ack must end its step
-            if is_wasted or is_later or update in seen or update.node == to:
-                continue
-            if not is_full:
-                self._check_ended(news, message)
-            elif must_refute and update.node == self.start.node and news.left > 0:
-                self.report(GossipRule.REFUTATION_IS_URGENT, self.show(update), self.show(message), [news.cause])
-        carried = [self._news.get(update) or _News(update, self._step, 0, 0, None) for update in seen]
+
+        may_be_ping_to_dead = isinstance(message, Ping) and is_dead is not False
+        if not may_be_ping_to_dead:
+            must_refute = False
+            if isinstance(message, Ack) and self._congestion.is_over and not has_refutation:
+                # Only ordinary updates about the receiver may crowd out a refutation.
+                must_refute = has_required or any(update.node != to for update in updates)
+            self._check_missing_news(to, message, updates, is_full=is_full, must_refute=must_refute)
+
+        carried = [self._news.get(update) or _News(update, self._step) for update in updates]
         for news in carried:
             news.sent += 1
-            news.maximum += news.update not in gossip
-        self._carried[to] = [*self._carried.get(to, []), carried][-_REMEMBERED:]
+            if news.update not in gossip:
+                news.maximum += 1  # exempt claims may be sent any number of times
+        self._carried[to] = [*self._carried.get(to, []), carried][-REFUNDABLE_MESSAGES:]
 
-    def _about(self, node: NodeId) -> list[_News]:
+    def _is_full(self, message: Carrier, update_count: int) -> bool:
+        if update_count >= self._congestion.window:
+            return True
+        max_bytes = self.start.config.max_message_bytes
+        if update_count == 0 or max_bytes == 0:
+            return False
+        # The node need not pack tightly, so a message has room only if two more updates would fit.
+        return encoded_size(message) + 2 * self._largest_update_bytes > max_bytes
+
+    def _check_missing_news(
+        self, to: NodeId, message: Carrier, updates: tuple[Claim, ...], *, is_full: bool, must_refute: bool
+    ) -> None:
+        """Check the news that a message does not carry. With `must_refute`, being full is no excuse for a refutation."""
+        for update, news in self._news.items():
+            # Only an Ack is required to be built after all the changes of its step.
+            may_be_newer_than_message = news.cause is self._step and not isinstance(message, Ack)
+            if may_be_newer_than_message or update in updates or update.node == to:
+                continue
+            if not is_full:
+                self._check_omission(news, message)
+            elif must_refute and update.node == self.start.node and news.remaining > 0:
+                self.report(GossipRule.REFUTATION_IS_URGENT, self.show(update), self.show(message), [news.cause])
+
+    def _news_about(self, node: NodeId) -> list[_News]:
         return [news for update, news in self._news.items() if update.node == node]
 
     def _check_allowed(self, update: Claim) -> None:
         """Check that the node may send an update once more."""
-        news, replaced = self._news.get(update), self._replaced.get(update)
-        is_revived = news is not None and news.has_ended and news.repeated is not None
-        if replaced is self._step or (news is not None and news.sent < news.maximum and not is_revived):
+        news = self._news.get(update)
+        replaced = self._replaced_in.get(update)
+        if replaced is self._step:
+            return  # the message may have been built before the update was replaced
+        # The node had stopped sending this accusation, and a duplicate has restarted it.
+        is_revived = news is not None and news.has_ended and news.repeated_in is not None
+        if news is not None and news.sent < news.maximum and not is_revived:
             return
+
         if self._retries[update.node] and (news or replaced):
             self._retries[update.node] -= 1
-            for other in self._about(update.node):  # the retry may have taken the place of theirs
+            # This retry may have displaced the retries of other updates about the same node.
+            for other in self._news_about(update.node):
                 other.failed = 0
         elif news is None:
-            latest = self.show([other.update for other in self._about(update.node)] or "no update about that node")
+            latest = self.show([other.update for other in self._news_about(update.node)] or "no update about that node")
             self.report(GossipRule.GOSSIP_IS_NEWS, latest, self.show(update), [replaced])
-        elif is_revived or (news.repeated and any(other.sent and other.has_ended for other in self._news.values())):
+        elif is_revived or (news.repeated_in and any(other.sent and other.has_ended for other in self._news.values())):
             seen = f"{self.show(update)} again, after {news.sent} sends"
             self.report(
-                GossipRule.ACCUSER_COUNTS_ONCE, "no new budget for a known accuser", seen, [news.cause, news.repeated]
+                GossipRule.ACCUSER_COUNTS_ONCE,
+                "no new budget for a known accuser",
+                seen,
+                [news.cause, news.repeated_in],
             )
         else:
             self.report(
                 GossipRule.GOSSIP_ENDS, f"{self.show(update)} at most {news.maximum} times", "once more", [news.cause]
             )
 
-    def _check_ended(self, news: _News, message: Carrier) -> None:
-        """Check that a message with room may go without an update. The count at which it ended shows the cause."""
+    def _check_omission(self, news: _News, message: Carrier) -> None:
+        """Check that an update has used up its budget, given that a message with room left it out.
+
+        If budget remains, the number of sends so far points to the cause, and so selects the rule
+        to report.
+        """
         news.has_ended = True
-        if news.left <= 0:
+        if news.remaining <= 0:
             return
-        repeats = [other.repeated for other in self._about(news.update.node) if other.repeated]
+        repeats = [other.repeated_in for other in self._news_about(news.update.node) if other.repeated_in]
         if news.sent >= news.minimum:
             rule = GossipRule.FAILED_SEND_SPENDS_NO_GOSSIP
         elif repeats and not news.sent:

@@ -1,7 +1,13 @@
-"""The rules of the names and metadata that a node holds.
+"""Model rules for the names and metadata that a node stores.
 
-The model reads the entries of the node after a step, and checks that the input allows each change. So the node chooses its
-timestamps and generations, how it breaks ties, and when it deletes an old tombstone.
+An *entry* is a name registration, a tombstone that withdraws a registration, or a node's metadata.
+Only its owner writes an entry; other nodes keep the latest version that they receive. After a
+restart, an owner may receive entries that its earlier process wrote, and must override those that
+are no longer true.
+
+The model reads the node's entries after a step, and checks that the input justifies each change.
+The node is thus free to choose its timestamps and generations, how it breaks ties, and when it
+deletes an old tombstone.
 """
 
 from collections.abc import Sequence
@@ -48,21 +54,32 @@ def key_of(entry: Entry) -> Key:
 
 
 def _precedence(entry: Entry) -> tuple[object, ...]:
-    """The entry itself comes last, so that a node whose `rank` leaves a tie to the order of arrival breaks a rule."""
+    """Return the sort key by which the highest of several competing entries wins.
+
+    The entry itself is the final tie-breaker. If the node's `rank` left a tie to the order of
+    arrival, the node would thus disagree with the model and break a rule.
+    """
     return (entry.timestamp, rank(entry), entry) if isinstance(entry, NameEntry) else (entry.generation,)
 
 
 class Holdings(Rules):
-    """The data that one process holds. Changes of the membership are taken as given, because other rules verify them."""
+    """Mirrors and checks the entries of one process.
+
+    `NameRules` calls `step` first, and then reads the public attributes. Membership changes are
+    trusted here, because `MembershipRules` checks them.
+    """
 
     def __init__(self, start: Start) -> None:
         super().__init__(start)
+        # What the application wants this node to publish: an ordered set of names, and its metadata.
         self._registered = dict.fromkeys(start.config.names)
-        self._published = start.config.relay_url, start.config.node_name
-        self._old: list[NameEntry] = []
+        self._published = (start.config.relay_url, start.config.node_name)
+        self._collectable: list[NameEntry] = []  # tombstones that are old enough to be deleted
         self.is_dead = {node: False for node, _ in start.members}
+        """For every other known member, whether the node considers it Dead."""
         self.entries = {key_of(entry): entry for entry in start.entries()}
-        self._latest = max([entry.timestamp for entry in self._names()], default=0)
+        """The entries as last read. The dict is replaced, never mutated, so a caller can keep the old one."""
+        self._latest_timestamp = max([entry.timestamp for entry in self._name_entries()], default=0)
         self.causes: dict[Key, Step] = {}
         """The step that stored each entry."""
         self.changed: list[Entry] = []
@@ -73,100 +90,119 @@ class Holdings(Rules):
         return [node for node, is_dead in self.is_dead.items() if not is_dead]
 
     def step(self, step: Step) -> None:
-        """Check how a step changes the entries, and the owners of names."""
-        gossip, written, self.changed = gossip_of(step.input), self._operate(step), []
-        if written or gossip.names or gossip.metadata or self._old or isinstance(step.input, JoinRequest):
+        """Check how a step changed the entries, and how the affected names now resolve."""
+        gossip = gossip_of(step.input)
+        written = self._apply_operation(step)
+        self.changed = []
+        # Read the entries only if they are allowed to change, or may be sent in an answer.
+        if written or gossip.names or gossip.metadata or self._collectable or isinstance(step.input, JoinRequest):
             self._read_entries(step, written, [*gossip.names, *gossip.metadata])
-        touched = [entry.name for entry in self.changed if isinstance(entry, NameEntry)]
+
+        affected_names = [entry.name for entry in self.changed if isinstance(entry, NameEntry)]
         for event in step.events:
             if isinstance(event, Transition):
                 self.is_dead[event.peer] = event.after == "Dead"
-                touched += [entry.name for entry in self._names() if entry.node == event.peer]
-        for name in touched:
-            rivals = [entry for entry in self._names() if entry.name == name]
-            valid = [entry for entry in rivals if not entry.tombstone and not self.is_dead.get(entry.node)]
-            address, seen = max(valid, key=_precedence).actor_addr if valid else None, self.start.resolve(name)
-            if seen != address:
-                expected = f"{name} at {self.show(address or 'no node')}, of {self.show(rivals)}"
-                self.report(HoldingRule.LATEST_OWNER_HAS_THE_NAME, expected, self.show(seen or "no node"))
+                affected_names += [entry.name for entry in self._name_entries() if entry.node == event.peer]
+        for name in affected_names:
+            self._check_resolution(name)
 
-    def _names(self) -> list[NameEntry]:
+    def _check_resolution(self, name: str) -> None:
+        candidates = [entry for entry in self._name_entries() if entry.name == name]
+        valid = [entry for entry in candidates if not entry.tombstone and not self.is_dead.get(entry.node)]
+        address = max(valid, key=_precedence).actor_addr if valid else None
+        resolved = self.start.resolve(name)
+        if resolved != address:
+            expected = f"{name} at {self.show(address or 'no node')}, of {self.show(candidates)}"
+            self.report(HoldingRule.LATEST_OWNER_HAS_THE_NAME, expected, self.show(resolved or "no node"))
+
+    def _name_entries(self) -> list[NameEntry]:
         return [entry for entry in self.entries.values() if isinstance(entry, NameEntry)]
 
-    def _operate(self, step: Step) -> list[Key]:
-        """Follow an operation, and return the keys that it writes."""
-        given, own = step.input, self.start.node
-        if isinstance(given, Register):
-            self._registered[given.name] = None
-            return [(own, given.name)]
-        if isinstance(given, SetMetadata):
-            self._published = given.relay_url, given.node_name
-            return [(own, None)]
-        if isinstance(given, Unregister) and given.name in self._registered:
-            del self._registered[given.name]
-            return [(own, given.name)]
-        if isinstance(given, Farewell) or leaves(self.start, step):
-            gone, self._registered = self._registered, {}
-            return [(own, name) for name in gone]
+    def _apply_operation(self, step: Step) -> list[Key]:
+        """Apply the application's request, if the step has one. Return the keys that the node must write."""
+        operation = step.input
+        self_id = self.start.node
+        if isinstance(operation, Register):
+            self._registered[operation.name] = None
+            return [(self_id, operation.name)]
+        if isinstance(operation, SetMetadata):
+            self._published = operation.relay_url, operation.node_name
+            return [(self_id, None)]
+        if isinstance(operation, Unregister) and operation.name in self._registered:
+            del self._registered[operation.name]
+            return [(self_id, operation.name)]
+        if isinstance(operation, Farewell) or leaves(self.start, step):
+            withdrawn = self._registered
+            self._registered = {}
+            return [(self_id, name) for name in withdrawn]
         return []
 
     def _read_entries(self, step: Step, written: list[Key], received: list[Entry]) -> None:
-        before, self.entries = self.entries, {key_of(entry): entry for entry in self.start.entries()}
+        """Read the node's entries, and check each key that has changed or had a reason to change."""
+        before = self.entries
+        self.entries = {key_of(entry): entry for entry in self.start.entries()}
         self.changed = [entry for key, entry in self.entries.items() if entry != before.get(key)]
         deleted = [key for key in before if key not in self.entries]
         for key in dict.fromkeys([*written, *deleted, *map(key_of, [*received, *self.changed])]):
-            rivals = [entry for entry in (before.get(key), *received) if entry and key_of(entry) == key]
-            held, winner = self.entries.get(key), max(rivals, key=_precedence, default=None)
+            candidates = [entry for entry in (before.get(key), *received) if entry and key_of(entry) == key]
+            stored = self.entries.get(key)
+            winner = max(candidates, key=_precedence, default=None)
+            owner, name = key
             if key in deleted:
-                if winner not in self._old or key in written:
-                    self.report(
-                        HoldingRule.ONLY_OLD_TOMBSTONES_ARE_DELETED,
-                        self.show(winner),
-                        "no entry",
-                        [self.causes.get(key)],
-                    )
-            elif key == (self.start.node, None):
-                self._check_own_metadata(held, before.get(key), rivals, is_written=key in written)
-            elif key[0] == self.start.node:
+                if winner not in self._collectable or key in written:
+                    rule = HoldingRule.ONLY_OLD_TOMBSTONES_ARE_DELETED
+                    self.report(rule, self.show(winner), "no entry", [self.causes.get(key)])
+            elif owner == self.start.node and name is None:
+                self._check_own_metadata(stored, before.get(key), candidates, is_written=key in written)
+            elif owner == self.start.node:
                 self._check_own_name(key, winner, is_written=key in written)
-            elif held != winner:
-                rule = HoldingRule.LATEST_METADATA_WINS if key[1] is None else HoldingRule.LATEST_NAME_ENTRY_WINS
+            elif stored != winner:
+                rule = HoldingRule.LATEST_METADATA_WINS if name is None else HoldingRule.LATEST_NAME_ENTRY_WINS
                 self.report(
-                    rule, self.show(winner or "no entry"), self.show(held or "no entry"), [self.causes.get(key)]
+                    rule, self.show(winner or "no entry"), self.show(stored or "no entry"), [self.causes.get(key)]
                 )
+
         self.causes.update({key_of(entry): step for entry in self.changed})
-        names = self._names()
-        self._latest = max([self._latest, *[entry.timestamp for entry in names]])
+        names = self._name_entries()
+        self._latest_timestamp = max([self._latest_timestamp, *[entry.timestamp for entry in names]])
         # The clock of the node may be ahead of the latest timestamp, so half the age is enough.
-        self._old = [
-            entry for entry in names if entry.tombstone and self._latest - entry.timestamp >= COLLECT_AFTER // 2
+        self._collectable = [
+            entry
+            for entry in names
+            if entry.tombstone and self._latest_timestamp - entry.timestamp >= COLLECT_AFTER // 2
         ]
 
     def _check_own_name(self, key: Key, winner: Entry | None, *, is_written: bool) -> None:
-        held, address = self.entries.get(key), self.start.node if key[1] in self._registered else None
+        """Check a name of this node. `winner` is the entry that a plain merge would have kept."""
+        _, name = key
+        stored = self.entries.get(key)
+        address = self.start.node if name in self._registered else None
 
-        def is_true(entry: NameEntry) -> bool:
+        def is_up_to_date(entry: NameEntry) -> bool:
             return address == (None if entry.tombstone else entry.actor_addr)
 
-        if is_written or (isinstance(winner, NameEntry) and not is_true(winner)):
-            latest = max(self._latest, winner.timestamp if isinstance(winner, NameEntry) else 0)
-            if not (isinstance(held, NameEntry) and is_true(held) and held.timestamp > latest):
-                expected = f"a {'registration' if address else 'tombstone'} of {key[1]} with a timestamp above {latest}"
-                self.report(HoldingRule.OWNER_WRITES_ITS_NAMES, expected, self.show(held or "no entry"))
-        elif held != winner:
+        must_override = isinstance(winner, NameEntry) and not is_up_to_date(winner)
+        if is_written or must_override:
+            latest = max(self._latest_timestamp, winner.timestamp if isinstance(winner, NameEntry) else 0)
+            if not (isinstance(stored, NameEntry) and is_up_to_date(stored) and stored.timestamp > latest):
+                entry_kind = "registration" if address else "tombstone"
+                expected = f"a {entry_kind} of {name} with a timestamp above {latest}"
+                self.report(HoldingRule.OWNER_WRITES_ITS_NAMES, expected, self.show(stored or "no entry"))
+        elif stored != winner:
             self.report(
-                HoldingRule.OWNER_WRITES_ITS_NAMES, self.show(winner or "no entry"), self.show(held or "no entry")
+                HoldingRule.OWNER_WRITES_ITS_NAMES, self.show(winner or "no entry"), self.show(stored or "no entry")
             )
 
     def _check_own_metadata(
-        self, held: Entry | None, before: Entry | None, rivals: Sequence[Entry], *, is_written: bool
+        self, stored: Entry | None, before: Entry | None, candidates: Sequence[Entry], *, is_written: bool
     ) -> None:
-        latest = max([entry.generation for entry in rivals if entry != held], default=0)
-        is_true = isinstance(held, MetadataEntry) and (held.relay_url, held.node_name) == self._published
-        if held is None or not is_true or held.generation <= latest:
+        """Check that this node's metadata beats all other versions, and was not rewritten without need."""
+        latest = max([entry.generation for entry in candidates if entry != stored], default=0)
+        is_up_to_date = isinstance(stored, MetadataEntry) and (stored.relay_url, stored.node_name) == self._published
+        if stored is None or not is_up_to_date or stored.generation <= latest:
             expected = f"{self._published} with a generation above {latest}"
-            self.report(HoldingRule.OWNER_WRITES_ITS_METADATA, expected, self.show(held or "no entry"))
-        elif (
-            held != before and not is_written and all(entry == before or entry.generation < latest for entry in rivals)
-        ):
-            self.report(HoldingRule.OWNER_WRITES_ITS_METADATA, "no new generation", self.show(held))
+            self.report(HoldingRule.OWNER_WRITES_ITS_METADATA, expected, self.show(stored or "no entry"))
+        elif stored != before and not is_written:
+            had_to_override = any(entry != before and entry.generation >= latest for entry in candidates)
+            if not had_to_override:
+                self.report(HoldingRule.OWNER_WRITES_ITS_METADATA, "no new generation", self.show(stored))

@@ -1,7 +1,12 @@
-"""The rules of how names and metadata spread. The node chooses their order, and how it divides them into messages."""
+"""Model rules for how a node spreads names and metadata.
+
+These *entries* travel in two ways. A new entry rides on a limited number of Pings and Acks, which
+is its *budget*. Entries are also *pushed* in messages of their own (RegistryGossip and
+MetadataGossip) when a node answers a JoinRequest, or withdraws its names as it leaves. The node
+chooses the order of the entries, and how it divides them into messages.
+"""
 
 from collections import Counter
-from typing import Final
 
 from simharness.systems.swim.diagnostics import Transition
 from simharness.systems.swim.ids import NodeId
@@ -33,88 +38,115 @@ class NameRule(Rule):
 
 
 class NameRules(Rules):
-    """Compares each name and each metadata that a node sends with what it holds."""
+    """Compares the entries that a node sends with those that it stores.
+
+    This group also drives `Holdings` and `Exchange`, because all three need the same view of the
+    stored entries.
+    """
 
     def __init__(self, start: Start) -> None:
         super().__init__(start)
-        self._held = Holdings(start)
-        self._exchange = Exchange(start, self._held)
+        self._holdings = Holdings(start)
+        self._exchange = Exchange(start, self._holdings)
         self._congestion = Congestion(start.config.max_piggyback)
-        self._left = False
-        self._required, self._allowed = Counter[Key](), Counter[Key]()  # how many more probes carry each entry
-        self._longest = 0
-        for entry in self._held.entries.values():
-            self._spread(entry, 1 + len(start.members), is_pushed=False)
+        self._has_left = False
+        # How many more Pings and Acks must, and may, carry each entry.
+        self._required_sends = Counter[Key]()
+        self._allowed_sends = Counter[Key]()
+        self._largest_entry_bytes = 0
+        for entry in self._holdings.entries.values():
+            self._grant_budget(entry, 1 + len(start.members), is_pushed=False)
 
     def step(self, step: Step) -> None:
         """Check one step."""
-        given, held = step.input, self._held
-        before = held.entries
-        held.step(step)
+        received = step.input
+        holdings = self._holdings
+        entries_before = holdings.entries
+        holdings.step(step)
         self._congestion.follow(step)
         # A step does not show whether the opinion of these peers changed before or after a send.
         changing = [event.peer for event in step.events if isinstance(event, Transition)]
-        living = [peer for peer in held.living() if peer not in changing] if held.changed else []
-        for entry in held.changed:
-            is_pushed = isinstance(given, RegistryGossip | MetadataGossip) and entry in given.entries
-            self._spread(entry, 1 + len(living), is_pushed=is_pushed)
-        self._left = self._left or leaves(self.start, step)
-        if not isinstance(given, JoinRequest):
-            self._exchange.step(step)
-            withdrawn = held.changed if isinstance(given, Farewell) or leaves(self.start, step) else []
-            self._check_pushed(step, living, withdrawn, NameRule.LEAVING_PUSHES_WITHDRAWALS)
-        elif self._exchange.check_answer(step, given, left=self._left):
-            self._check_pushed(step, [given.sender], list(held.entries.values()), ExchangeRule.STATE_IS_COMPLETE)
-        for to, probe in step.sent:
-            if isinstance(probe, Ping | Ack):
-                is_wasted = isinstance(probe, Ping) and (None if to in changing else held.is_dead.get(to, False))
-                self._check_probe(probe, before, is_wasted=is_wasted)
+        living = [peer for peer in holdings.living() if peer not in changing] if holdings.changed else []
+        for entry in holdings.changed:
+            is_pushed = isinstance(received, RegistryGossip | MetadataGossip) and entry in received.entries
+            self._grant_budget(entry, 1 + len(living), is_pushed=is_pushed)
 
-    def _spread(self, entry: Entry, cluster_size: int, *, is_pushed: bool) -> None:
-        """Give a new entry its budget. One from a dedicated message reaches the other nodes in the same way."""
-        self._required[key_of(entry)] = 0 if is_pushed else budget(_TRANSMITS, cluster_size)
-        if not (is_pushed and self._exchange.joining) or entry.node == self.start.node:
-            self._allowed[key_of(entry)] = MAX_BUDGETS * budget(_TRANSMITS, 1 + len(self._held.is_dead))
-        self._longest = max(
-            self._longest, len(name_json(entry) if isinstance(entry, NameEntry) else metadata_json(entry))
-        )
+        self._has_left = self._has_left or leaves(self.start, step)
+        if not isinstance(received, JoinRequest):
+            self._exchange.step(step)
+            withdrawn = holdings.changed if isinstance(received, Farewell) or leaves(self.start, step) else []
+            self._check_pushed(step, living, withdrawn, NameRule.LEAVING_PUSHES_WITHDRAWALS)
+        elif self._exchange.check_answer(step, received, has_left=self._has_left):
+            self._check_pushed(step, [received.sender], list(holdings.entries.values()), ExchangeRule.STATE_IS_COMPLETE)
+
+        for to, probe in step.sent:
+            if isinstance(probe, Ack):
+                self._check_probe(probe, entries_before, pings_dead_peer=False)
+            elif isinstance(probe, Ping):
+                is_dead = None if to in changing else holdings.is_dead.get(to, False)
+                self._check_probe(probe, entries_before, pings_dead_peer=is_dead)
+
+    def _grant_budget(self, entry: Entry, cluster_size: int, *, is_pushed: bool) -> None:
+        """Set how often a newly stored entry must and may be passed on."""
+        key = key_of(entry)
+        # A pushed entry need not be passed on, because pushes bring it to the other nodes too.
+        self._required_sends[key] = 0 if is_pushed else budget(_TRANSMITS, cluster_size)
+        # The cluster already knows the state that a node receives as it joins.
+        is_initial_state = is_pushed and self._exchange.joining
+        if not is_initial_state or entry.node == self.start.node:
+            max_cluster_size = 1 + len(self._holdings.is_dead)
+            self._allowed_sends[key] = MAX_BUDGETS * budget(_TRANSMITS, max_cluster_size)
+        encoded = name_json(entry) if isinstance(entry, NameEntry) else metadata_json(entry)
+        self._largest_entry_bytes = max(self._largest_entry_bytes, len(encoded))
 
     def _check_pushed(self, step: Step, receivers: list[NodeId], due: list[Entry], rule: Rule) -> None:
-        """Check the messages that have only names or only metadata."""
+        """Check that each of `receivers`, and any other peer that got a push, got exactly the `due` entries."""
         pushed = {peer: Counter[Entry]() for peer in receivers if due}
         for to, message in step.sent:
             if isinstance(message, RegistryGossip | MetadataGossip):
                 pushed.setdefault(to, Counter()).update(message.entries)
         for peer, seen in pushed.items():
-            missing, surplus = list(Counter(due) - seen), list(seen - Counter(due))
+            missing = list(Counter(due) - seen)
+            surplus = list(seen - Counter(due))
             if missing or surplus:
                 difference = f"missing {self.show(missing)}, surplus {self.show(surplus)}"
                 self.report(rule, f"{len(due)} entries to {self.show(peer)}", difference)
 
-    def _check_probe(self, probe: Ping | Ack, before: dict[Key, Entry], *, is_wasted: bool | None) -> None:
-        held, gossip, size = self._held, gossip_of(probe), encoded_size(probe)
-        seen: list[Entry] = [*gossip.metadata, *gossip.names]
-        if seen and is_wasted:
+    def _check_probe(
+        self, probe: Ping | Ack, entries_before: dict[Key, Entry], *, pings_dead_peer: bool | None
+    ) -> None:
+        """Check the entries in a Ping or Ack. `pings_dead_peer` is None if the receiver's state is uncertain."""
+        holdings = self._holdings
+        gossip = gossip_of(probe)
+        size = encoded_size(probe)
+        carried: list[Entry] = [*gossip.metadata, *gossip.names]
+        if carried and pings_dead_peer:
             self.report(GossipRule.NO_GOSSIP_FOR_THE_DEAD, "no names or metadata", self.show(probe))
-        if seen and self._congestion.stops_gossip:
+        if carried and self._congestion.stops_gossip:
             self.report(GossipRule.CONGESTION_STOPS_GOSSIP, "no names or metadata", self.show(probe))
-        if seen and size > PACKET_BYTES:
+        if carried and size > PACKET_BYTES:
             self.report(NameRule.NAMES_FIT_THE_PACKET, f"at most {PACKET_BYTES} bytes", f"{size} in {self.show(probe)}")
-        for entry in seen:
-            key, self._congestion.has_resumed = key_of(entry), True
-            if self._allowed[key] <= 0 or entry not in (held.entries.get(key), before.get(key)):
+        for entry in carried:
+            key = key_of(entry)
+            self._congestion.has_resumed = True
+            if self._allowed_sends[key] <= 0 or entry not in (holdings.entries.get(key), entries_before.get(key)):
                 expected = f"no further probe with {self.show(entry)}"
-                self.report(NameRule.ONLY_NEWS_IS_PASSED_ON, expected, self.show(probe), [held.causes.get(key)])
-            self._allowed[key] -= 1
-            self._required[key] -= 1
-        room = min(self.start.config.max_message_bytes or PACKET_BYTES, PACKET_BYTES) - size - RECORDS_BASE
-        if not seen and is_wasted is False and self._congestion.is_over and room > 2 * self._longest:
-            for key, count in self._required.items():
-                if count > 0 and key in before and before[key] == held.entries.get(key, before[key]):
-                    expected = f"{self.show(before[key])} in {count} more probes"
-                    has_resumed = self._congestion.has_resumed
-                    rule = NameRule.PROBES_CARRY_THE_NEWS if has_resumed else GossipRule.CONGESTION_STOPS_GOSSIP
-                    self.report(rule, expected, self.show(probe), [held.causes.get(key)])
+                self.report(NameRule.ONLY_NEWS_IS_PASSED_ON, expected, self.show(probe), [holdings.causes.get(key)])
+            self._allowed_sends[key] -= 1
+            self._required_sends[key] -= 1
 
-
-GROUPS: Final[tuple[type[Rules], ...]] = (NameRules,)
+        max_bytes = min(self.start.config.max_message_bytes or PACKET_BYTES, PACKET_BYTES)
+        # The node need not pack tightly, so a probe has room only if two entries would fit.
+        has_room = max_bytes - size - RECORDS_BASE > 2 * self._largest_entry_bytes
+        if carried or not has_room or pings_dead_peer is not False or not self._congestion.is_over:
+            return
+        # The probe could have carried an entry but has none, so no entry may have budget left.
+        rule = NameRule.PROBES_CARRY_THE_NEWS if self._congestion.has_resumed else GossipRule.CONGESTION_STOPS_GOSSIP
+        for key, count in self._required_sends.items():
+            if count <= 0 or key not in entries_before:
+                continue
+            entry = entries_before[key]
+            was_replaced = holdings.entries.get(key, entry) != entry
+            if not was_replaced:
+                expected = f"{self.show(entry)} in {count} more probes"
+                self.report(rule, expected, self.show(probe), [holdings.causes.get(key)])

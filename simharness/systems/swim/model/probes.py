@@ -1,11 +1,17 @@
-"""The rules of a node's own probes: how often and how fairly it pings, which Ack counts, and which relays it asks.
+"""Model rules for a node's own probes: their pace and fairness, their timeouts, and their relays.
 
-The node chooses targets, relays and ticks, and the rules check that each choice is allowed. To predict the choices instead would
-reject every change of the node, right or wrong.
+A *probe* starts with a Ping (the direct phase). If that times out, the node asks relays to ping the
+target (the indirect phase). *Regular* probes visit the members in turn, and a *demanded* probe
+checks a doubtful peer out of turn. Not every Ping opens a probe: a node also pings suspects, and
+*reprobes* Dead members to notice their return.
+
+The node chooses targets, relays and times, and the rules check that each choice is allowed.
+Predicting the choices would reject every change to the node, right or wrong. Times are in ticks.
 """
 
 from collections import defaultdict, deque
 from dataclasses import dataclass
+from typing import Final
 
 from simharness.systems.swim.diagnostics import IncarnationBumped, ProbeAcked, ProbeKind, ProbeSent, ProbeTimedOut
 from simharness.systems.swim.ids import NodeId
@@ -14,6 +20,12 @@ from simharness.systems.swim.model.evidence import ALIVE, DEAD, SUSPECT, Detecto
 from simharness.systems.swim.model.rules import Rule
 from simharness.systems.swim.model.steps import FailedSend, Start, Step, Tick, leaves, relayed_pings
 from simharness.systems.swim.probe import DetectorState
+
+_PingKey = tuple[NodeId, int]
+"""The target and the sequence number of a Ping."""
+
+_UNFAIR_TURNS: Final = 3
+_NO_TURN: Final = -1  # earlier than every tick
 
 
 class ProbeRule(Rule):
@@ -54,22 +66,31 @@ class ProbeRule(Rule):
 class _Ping:
     """A Ping that waits for its Ack."""
 
-    since: int
-    """The tick at which the current phase began."""
+    phase_start: int
     next_probe_due: int
+    """The deadline for the next regular probe, if this Ping turns out to be a probe."""
     is_probe: bool
-    """Whether it must end with an Ack or a timeout. A Ping of a suspect may or may not open a probe."""
+    """Whether the Ping must end with an Ack or a timeout. If False, it may still have opened a probe."""
     follows_pause: bool
+    """Whether the Ping was sent in a late tick, and so may repeat a probe that a pause interrupted."""
     is_repeat: bool
+    """Whether the Ping certainly repeats such a probe."""
     phase: ProbeKind = "direct"
 
 
 class _Turns:
-    """Bounded fairness. If each round is a permutation, no member has more than two turns while another waits (SWIM, 4.3)."""
+    """Detects members that are starved of Pings.
+
+    If each round visits the members in some order, no member gets more than two turns while another
+    waits (section 4.3 of the SWIM paper).
+    """
 
     def __init__(self) -> None:
         self.waiting_since: dict[NodeId, int] = {}
-        self._turns: defaultdict[NodeId, deque[int]] = defaultdict(lambda: deque([-1] * 3, maxlen=3))
+        # The ticks of each member's latest turns, oldest first.
+        self._turns: defaultdict[NodeId, deque[int]] = defaultdict(
+            lambda: deque([_NO_TURN] * _UNFAIR_TURNS, maxlen=_UNFAIR_TURNS)
+        )
 
     def take(self, peer: NodeId, members: list[NodeId], tick: int) -> list[NodeId]:
         """Give `peer` a turn, and return the members that have waited through three of its turns."""
@@ -79,16 +100,21 @@ class _Turns:
 
 
 class ProbeRules(DetectorRules):
-    """Follows each Ping that the node sends for itself."""
+    """Tracks each Ping that the node sends on its own behalf, until it is answered or times out."""
 
     def __init__(self, start: Start) -> None:
         super().__init__(start)
-        self._open: dict[tuple[NodeId, int], _Ping] = {}  # by target and sequence
-        self._probe_from, self._probe_due = 0, 2 * self.config.probe_interval
-        self._round, self._dead_round = _Turns(), _Turns()
-        self._reprobed_at = self._reprobe_from = 0
-        self._doubted: set[NodeId] = set()  # may be probed out of turn
-        self._demanded_at: dict[NodeId, int] = {}  # must be
+        self._open: dict[_PingKey, _Ping] = {}
+        # The window for the next regular probe. The deadline only ever moves forward.
+        self._earliest_probe = 0
+        self._probe_deadline = 2 * self.config.probe_interval
+        self._round = _Turns()
+        # The same for reprobes. Their deadline counts from `_reprobed_at`.
+        self._earliest_reprobe = 0
+        self._reprobed_at = 0
+        self._dead_round = _Turns()
+        self._doubted: set[NodeId] = set()  # peers that may be probed out of turn
+        self._demanded_at: dict[NodeId, int] = {}  # peers that must be probed out of turn, and since when
 
     def step(self, step: Step) -> None:
         """Check one step."""
@@ -100,16 +126,24 @@ class ProbeRules(DetectorRules):
             if isinstance(sent, Ping) and (sent.sequence, to) not in relayed
         ]
         requests = [(to, sent) for to, sent in step.sent if isinstance(sent, PingReq)]
-        sent = [(*ping, "direct") for ping in pings] + [(r.target, r.sequence, "indirect") for _, r in requests]
-        reported = [(e.target, e.sequence, e.probe_kind) for e in step.events if isinstance(e, ProbeSent)]
+        sent = [(target, sequence, "direct") for target, sequence in pings]
+        sent += [(request.target, request.sequence, "indirect") for _, request in requests]
+        reported = [
+            (event.target, event.sequence, event.probe_kind) for event in step.events if isinstance(event, ProbeSent)
+        ]
         if sorted(sent) != sorted(reported):
             self.report(ProbeRule.PROBES_ARE_REPORTED, self.show(sent), self.show(reported))
-        gap_ns = (step.input.gap_ns or 0) if isinstance(step.input, Tick) else 0
+
+        # Settle the Pings that were already open before adding those of this step.
+        gap_ns = step.tick_gap_ns
         is_late = gap_ns > self.config.tick_period_ns
         repeated = self._check_pause(gap_ns, [to for to, _ in pings]) if is_late else []
         self._check_ack(step)
-        self._check_relays(requests, self._check_timeouts(step), pings)
+        timed_out = self._check_timeouts(step)
+        self._check_relays(requests, timed_out, pings)
         self._follow_doubts(step)
+        if self.states is not self.states_before:
+            self._follow_deaths_and_returns()
         for peer, sequence in pings:
             self._check_ping(step, peer, sequence, follows_pause=is_late, is_repeat=peer in repeated)
         if isinstance(step.input, Tick):
@@ -118,11 +152,11 @@ class ProbeRules(DetectorRules):
     def _timeout(self, peer: NodeId, state: DetectorState) -> int:
         return self.config.probe_timeout * max(state.factor, state.backoff_of.get(peer, 1))
 
-    def _targets(self) -> list[NodeId]:
+    def _regular_targets(self) -> list[NodeId]:
         return [peer for peer in self.members(ALIVE, SUSPECT) if peer not in self.now.suspects]
 
     def _check_pause(self, gap_ns: int, pinged: list[NodeId]) -> list[NodeId]:
-        """Return the peers whose open probe is certainly repeated."""
+        """Check that a pause restarts the open probe once. Return the targets that were certainly pinged for that reason."""
         repeated = []
         for (peer, _), ping in self._open.items():
             if ping.is_probe and self.states.get(peer) is not DEAD:
@@ -134,104 +168,144 @@ class ProbeRules(DetectorRules):
                         self.fail(
                             ProbeRule.PAUSE_REPEATS_THE_PROBE, peer, "one repeat of the probe of {}", "a second one"
                         )
-            ping.is_probe &= peer not in pinged
+            if peer in pinged:
+                ping.is_probe = False  # the new Ping takes over
         return repeated
 
     def _check_ack(self, step: Step) -> None:
-        ack, peer = step.input, answering_peer(step)
-        seen, allowed = [event for event in step.events if isinstance(event, ProbeAcked)], []
-        key = (peer, ack.sequence) if peer and isinstance(ack, Ack | IndirectAck) else None
-        if key and (ping := self._open.get(key)) and (isinstance(ack, Ack) or ping.phase == "indirect"):
-            del self._open[key]
-            allowed = [ProbeAcked(*key, ping.phase)]
-            if seen:
-                self._probe_due = max(self._probe_due, ping.next_probe_due)
-            elif ping.is_probe and self.states.get(key[0]) is not DEAD:
-                self.fail(ProbeRule.ACK_ANSWERS_ITS_PROBE, key[0], f"the end of probe {key[1]} of {{}}")
+        """Check that the node reports a probe as answered exactly when the matching Ack arrives."""
+        rule = ProbeRule.ACK_ANSWERS_ITS_PROBE
+        ack = step.input
+        seen = [event for event in step.events if isinstance(event, ProbeAcked)]
+        allowed = []
+        if isinstance(ack, Ack | IndirectAck):
+            peer = ack.sender if isinstance(ack, Ack) else ack.target
+            ping = self._open.get((peer, ack.sequence))
+            if ping is not None and (isinstance(ack, Ack) or ping.phase == "indirect"):
+                del self._open[peer, ack.sequence]
+                allowed = [ProbeAcked(peer, ack.sequence, ping.phase)]
+                if seen:
+                    self._probe_deadline = max(self._probe_deadline, ping.next_probe_due)
+                elif ping.is_probe and self.states.get(peer) is not DEAD:
+                    self.fail(rule, peer, f"the end of probe {ack.sequence} of {{}}")
         if seen and seen != allowed:
-            self._open.pop((seen[0].target, seen[0].sequence), None)
+            acked = seen[0]
+            self._open.pop((acked.target, acked.sequence), None)
             expected = self.show(allowed) if allowed else "no end of a probe, because this input answers none"
-            self.fail(ProbeRule.ACK_ANSWERS_ITS_PROBE, seen[0].target, expected, self.show(seen))
+            self.fail(rule, acked.target, expected, self.show(seen))
 
-    def _check_timeouts(self, step: Step) -> list[tuple[NodeId, int]]:
-        """Return the probes whose second phase begins."""
-        rule, indirect = ProbeRule.PROBE_TIMES_OUT_ON_TIME, []
+    def _check_timeouts(self, step: Step) -> list[_PingKey]:
+        """Check that no reported timeout is early. Return the probes that enter their indirect phase."""
+        rule = ProbeRule.PROBE_TIMES_OUT_ON_TIME
+        indirect = []
         for event in step.events:
             if not isinstance(event, ProbeTimedOut):
                 continue
-            peer, key = event.target, (event.target, event.sequence)
+            peer = event.target
+            key = (event.target, event.sequence)
             if event.probe_kind == "direct":
                 indirect.append(key)
             else:
+                # If a failed probe started no suspicion, it was outdated and must be repeated.
                 self._demand(peer, step, is_required=peer not in self.now.suspects)
-            if (ping := self._open.pop(key, None)) is None or ping.phase != event.probe_kind:
+            ping = self._open.pop(key, None)
+            if ping is None or ping.phase != event.probe_kind:
                 self.fail(rule, peer, "a timeout only for an open phase of a probe of {}", self.show(event))
                 continue
-            if not (timeout := self._timeout(peer, self.before)) <= event.budget_ticks <= step.tick - ping.since:
+            timeout = self._timeout(peer, self.before)
+            if not timeout <= event.budget_ticks <= step.tick - ping.phase_start:
                 expected = f"{timeout} ticks for {{}} (backoff {self.before.backoff}, health score {self.before.score})"
-                self.fail(rule, peer, expected, f"{self.show(event)} after {step.tick - ping.since} ticks")
-            self._probe_due = max(self._probe_due, ping.next_probe_due)
+                self.fail(rule, peer, expected, f"{self.show(event)} after {step.tick - ping.phase_start} ticks")
+            self._probe_deadline = max(self._probe_deadline, ping.next_probe_due)
             if event.probe_kind == "direct":
-                ping.since, ping.phase, ping.is_probe = step.tick, "indirect", True
+                ping.phase_start = step.tick
+                ping.phase = "indirect"
+                ping.is_probe = True
                 self._open[key] = ping
         return indirect
 
     def _check_relays(
-        self, requests: list[tuple[NodeId, PingReq]], probes: list[tuple[NodeId, int]], pings: list[tuple[NodeId, int]]
+        self, requests: list[tuple[NodeId, PingReq]], timed_out: list[_PingKey], pings: list[_PingKey]
     ) -> None:
-        rule, fanout = ProbeRule.RELAYS_ARE_ASKED, self.config.indirect_ping_fanout
-        for key in dict.fromkeys([*probes, *[(request.target, request.sequence) for _, request in requests]]):
-            peer, own = key[0], [(to, sent) for to, sent in requests if (sent.target, sent.sequence) == key]
-            asked = [to for to, _ in own]
+        """Check the PingReqs of a step, each given with its relay.
+
+        They are required when a direct phase has `timed_out`, and allowed beside a Ping to a suspect.
+        """
+        rule = ProbeRule.RELAYS_ARE_ASKED
+        fanout = self.config.indirect_ping_fanout
+        needs_nack = self.config.lifeguard is not None
+        requests_by_ping: dict[_PingKey, list[tuple[NodeId, PingReq]]] = {key: [] for key in timed_out}
+        for relay, request in requests:
+            requests_by_ping.setdefault((request.target, request.sequence), []).append((relay, request))
+
+        for key, sent in requests_by_ping.items():
+            peer, sequence = key
+            relays = [relay for relay, _ in sent]
             living = [other for other, state in self.states_before.items() if state is not DEAD and other != peer]
-            fewest = min(fanout, len(set(self.members(ALIVE, but=peer)).difference(self.now.suspects)))
-            if key not in probes and not (key in pings and peer in self.now.suspects):
-                self.fail(
-                    rule, peer, "PingReqs for {} only after a timeout, or with a Ping of a suspect", self.show(own)
-                )
-            elif not fewest <= len(asked) == len(set(asked).intersection(living)) <= fanout:
-                expected = f"PingReq {key[1]} for {{}} to {min(fanout, len(living))} of {self.show(living)}"
-                self.fail(rule, peer, expected, f"PingReqs to {self.show(asked)}" if asked else "nothing")
-            elif key in probes and any(sent.nack != (self.config.lifeguard is not None) for _, sent in own):
-                self.fail(rule, peer, "PingReqs for {} that ask for a nack exactly with Lifeguard", self.show(own))
+            unsuspected = set(self.members(ALIVE, but=peer)).difference(self.now.suspects)
+            has_right_count = min(fanout, len(unsuspected)) <= len(relays) <= fanout
+            are_distinct_and_living = len(set(relays).intersection(living)) == len(relays)
+            pings_suspect = key in pings and peer in self.now.suspects
+            if key not in timed_out and not pings_suspect:
+                expected = "PingReqs for {} only after a timeout, or with a Ping of a suspect"
+                self.fail(rule, peer, expected, self.show(sent))
+            elif not has_right_count or not are_distinct_and_living:
+                expected = f"PingReq {sequence} for {{}} to {min(fanout, len(living))} of {self.show(living)}"
+                self.fail(rule, peer, expected, f"PingReqs to {self.show(relays)}" if relays else "nothing")
+            elif key in timed_out and any(request.nack != needs_nack for _, request in sent):
+                self.fail(rule, peer, "PingReqs for {} that ask for a nack exactly with Lifeguard", self.show(sent))
 
     def _demand(self, peer: NodeId, step: Step, *, is_required: bool) -> None:
+        """Allow, or require, a probe of `peer` out of turn."""
         self._doubted.add(peer)
         if is_required and self.states.get(peer, DEAD) is not DEAD:
             self._demanded_at.setdefault(peer, step.tick)
             self.history[peer].append(step)
 
     def _follow_doubts(self, step: Step) -> None:
+        """Demand probes after failed sends and rumours, and drop the demands that became pointless."""
         pinged = [peer for peer, _ in self._open]
         if isinstance(step.input, FailedSend):
             self._demand(step.input.to, step, is_required=step.input.to not in pinged)
-        for peer, *_ in accusations_in(step):
-            rumour = None if peer in self.before.rumours or peer in pinged else self.now.rumours.get(peer)
-            self._demand(peer, step, is_required=rumour is not None and rumour.state is SUSPECT)
+        for claim in accusations_in(step):
+            peer = claim.node
+            rumour = self.now.rumours.get(peer)
+            is_new_suspicion = rumour is not None and rumour.state is SUSPECT and peer not in self.before.rumours
+            self._demand(peer, step, is_required=is_new_suspicion and peer not in pinged)
         for peer in list(self._demanded_at):
             if peer == answering_peer(step) or self.states[peer] is DEAD:
                 del self._demanded_at[peer]
-        for peer, state in self.states.items() if self.states is not self.states_before else ():
-            if (state is DEAD) != (self.states_before.get(peer) is DEAD):
-                self._dead_round = _Turns()
-                self._round.waiting_since.pop(peer, None)
-                for (target, _), ping in self._open.items():
-                    ping.is_probe &= target != peer  # the node may give up the probe of a Dead peer
+
+    def _follow_deaths_and_returns(self) -> None:
+        """Reset the fairness checks for peers that move between the living and the Dead."""
+        for peer, state in self.states.items():
+            was_dead = self.states_before.get(peer) is DEAD
+            if (state is DEAD) == was_dead:
+                continue
+            self._dead_round = _Turns()
+            self._round.waiting_since.pop(peer, None)
+            for (target, _), ping in self._open.items():
+                if target == peer:
+                    ping.is_probe = False  # the node may give up the probe of a Dead peer
 
     def _check_ping(self, step: Step, peer: NodeId, sequence: int, *, follows_pause: bool, is_repeat: bool) -> None:
-        tick, interval = step.tick, self.config.probe_interval * self.now.factor
+        """Work out why the node sent a Ping, check that it was allowed to, and start tracking the Ping."""
+        tick = step.tick
+        interval = self.config.probe_interval * self.now.factor
         is_suspect = peer in self.before.suspects or peer in self.now.suspects
         is_dead = self.states.get(peer, DEAD) is DEAD
         # A node may push news about itself in extra Pings, which need neither a turn nor an answer.
         has_news = leaves(self.start, step) or any(isinstance(event, IncarnationBumped) for event in step.events)
         is_probe = not (is_suspect or is_dead or has_news)
         # Between two ticks, part of the current one has passed. So the timeout counts from the next.
-        since = tick + (not isinstance(step.input, Tick))
-        ping = _Ping(since, tick + interval * 3 // 2, is_probe, follows_pause, is_repeat)
+        phase_start = tick if isinstance(step.input, Tick) else tick + 1
+        next_probe_due = tick + interval * 3 // 2
+        ping = _Ping(phase_start, next_probe_due, is_probe, follows_pause, is_repeat)
+
         if is_dead:
             self._reprobed_at = tick
         if is_probe:
-            self._probe_due = max(self._probe_due, ping.next_probe_due)
+            self._probe_deadline = max(self._probe_deadline, ping.next_probe_due)
         if is_dead and not is_suspect and not follows_pause:
             self._check_reprobe(peer, tick)
         elif is_probe and not follows_pause:
@@ -246,24 +320,27 @@ class ProbeRules(DetectorRules):
     def _check_regular_probe(self, peer: NodeId, tick: int, interval: int) -> None:
         for other in self._demanded_at:
             self.fail(ProbeRule.DOUBT_DEMANDS_A_PROBE, other, "a Ping to {}", f"a regular probe of {self.show(peer)}")
-        if tick < self._probe_from:
-            expected = f"no regular probe of {{}} before tick {self._probe_from}"
+        if tick < self._earliest_probe:
+            expected = f"no regular probe of {{}} before tick {self._earliest_probe}"
             self.fail(ProbeRule.PROBES_KEEP_THEIR_PACE, peer, expected, f"one at tick {tick}")
-        self._probe_from = tick + interval // 2 + 1
-        for other in self._round.take(peer, self._targets(), tick):
+        self._earliest_probe = tick + interval // 2 + 1
+        for other in self._round.take(peer, self._regular_targets(), tick):
             self.fail(ProbeRule.PROBES_GO_ROUND, other, "a Ping to {}", f"a third probe of {self.show(peer)} meanwhile")
 
     def _check_reprobe(self, peer: NodeId, tick: int) -> None:
-        rule, interval = ProbeRule.DEAD_ARE_REPROBED, self.config.dead_reprobe_interval
-        if not interval or tick < self._reprobe_from:
+        rule = ProbeRule.DEAD_ARE_REPROBED
+        interval = self.config.dead_reprobe_interval
+        if not interval or tick < self._earliest_reprobe:
             self.fail(rule, peer, "no Ping to {}, which is not a living member, until a reprobe is due", "a Ping")
-        self._reprobe_from = tick + interval // 2
+        self._earliest_reprobe = tick + interval // 2
         for other in self._dead_round.take(peer, self.members(DEAD), tick):
             self.fail(rule, other, "a Ping to {}", f"a third one to {self.show(peer)} meanwhile")
 
     def _check_deadlines(self, tick: int) -> None:
+        """Check that no timeout, demanded probe, regular probe or reprobe is overdue."""
         for (peer, sequence), ping in list(self._open.items()):
-            if tick > (due := ping.since + self._timeout(peer, self.now)):
+            due = ping.phase_start + self._timeout(peer, self.now)
+            if tick > due:
                 if ping.is_probe and self.states.get(peer) is not DEAD:
                     expected = f"the {ping.phase} timeout of probe {sequence} of {{}} at tick {due}"
                     self.fail(ProbeRule.PROBE_TIMES_OUT_ON_TIME, peer, expected)
@@ -272,11 +349,16 @@ class ProbeRules(DetectorRules):
         for peer, since in self._demanded_at.items():
             if not self._open and tick > since + 1:
                 self.fail(ProbeRule.DOUBT_DEMANDS_A_PROBE, peer, f"a Ping to {{}}, demanded at tick {since}")
+
+        # The deadlines for regular probes and reprobes do not run while there is no peer to ping.
         if all(state is DEAD or peer in self.now.suspects for peer, state in self.states.items()):
-            self._probe_due = max(self._probe_due, tick + self.config.probe_interval * self.now.factor * 3 // 2)
-        if tick > self._probe_due and not self._open:
-            self.report(ProbeRule.PROBES_KEEP_THEIR_PACE, f"a probe by tick {self._probe_due}", "nothing")
+            self._probe_deadline = max(
+                self._probe_deadline, tick + self.config.probe_interval * self.now.factor * 3 // 2
+            )
+        if tick > self._probe_deadline and not self._open:
+            self.report(ProbeRule.PROBES_KEEP_THEIR_PACE, f"a probe by tick {self._probe_deadline}", "nothing")
         if not self.config.dead_reprobe_interval or DEAD not in self.states_before.values():
             self._reprobed_at = tick
-        if tick > (due := self._reprobed_at + 2 * self.config.dead_reprobe_interval):
+        due = self._reprobed_at + 2 * self.config.dead_reprobe_interval
+        if tick > due:
             self.report(ProbeRule.DEAD_ARE_REPROBED, f"a Ping to a Dead member by tick {due}", "nothing")

@@ -1,4 +1,9 @@
-"""A rule, a group of rules, and the error for a rule that is broken."""
+"""The base classes of the protocol model.
+
+Each area of the protocol has a `Rule` enum, which states its rules in words, and a `Rules` subclass
+(a *group*), which checks them. A group reports a violation by raising `Broken`, and
+`lockstep.Model` turns that into a failure report.
+"""
 
 import inspect
 from collections.abc import Iterable
@@ -10,7 +15,7 @@ from simharness.systems.swim.model.steps import Start, Step
 
 
 class Rule(Enum):
-    """Each group has one subclass. The name of a member is that of the rule, and its value is the rule in one sentence."""
+    """A named rule. The value is the statement that failure reports print, and the name is used in `rules_off`."""
 
     @cached_property
     def location(self) -> str:
@@ -31,12 +36,14 @@ class Broken(Exception):  # noqa: N818  # it reads as a verdict: `raise Broken(.
         rule: The rule.
         expected: The required behaviour, with host names and numbers.
         seen: The node's actual behaviour.
-        earlier: The earlier steps that matter. The report shows them, and the current one. None is left out.
+        earlier: Earlier steps that the report should show before the current one. None values are skipped.
     """
 
     def __init__(self, rule: Rule, expected: str, seen: str, earlier: Iterable[Step | None] = ()) -> None:
         super().__init__(f"{rule.name}: expected {expected}, seen {seen}")
-        self.rule, self.expected, self.seen = rule, expected, seen
+        self.rule = rule
+        self.expected = expected
+        self.seen = seen
         self.earlier = [step for step in earlier if step is not None]
 
 
@@ -55,7 +62,10 @@ class Rules:
         raise NotImplementedError  # each group defines it
 
     def report(self, rule: Rule, expected: str, seen: str, earlier: Iterable[Step | None] = ()) -> None:
-        """Raise `Broken`, unless the rule is switched off. The caller then follows what the node did."""
+        """Raise `Broken`, unless the rule is switched off.
+
+        Since this can return, the caller must carry on from what the node actually did.
+        """
         if rule.name not in self.start.rules_off:
             raise Broken(rule, expected, seen, earlier)
 

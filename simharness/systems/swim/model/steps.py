@@ -1,4 +1,8 @@
-"""The model's view of one process of a node: how it starts, and each input with what the node then did."""
+"""What the protocol model can see of a node.
+
+`SwimHost` describes each new process with a `Start`. After that, every input of the node (a tick, a
+message, a failed send or an operation) becomes a `Step`, together with the outputs it caused.
+"""
 
 from collections.abc import Callable, Collection, Iterable
 from typing import NamedTuple
@@ -14,7 +18,7 @@ from simharness.systems.swim.probe import DetectorState
 
 
 class Start(NamedTuple):
-    """The start of one process. A restart without memory is a new start, with new groups of rules."""
+    """A process's initial state, and read-only access to its node. A restart that loses memory gets a new `Start`."""
 
     node: NodeId
     config: SwimConfig
@@ -38,7 +42,7 @@ class Start(NamedTuple):
 
 
 class Tick(msgspec.Struct, frozen=True):
-    """A tick. Ticks that the engine skipped, because the node said that nothing is due, are one step: the last of them."""
+    """A clock tick. A run of idle ticks that the engine skipped appears as a single step, for the last of them."""
 
     gap_ns: int | None
     """The time since the tick just before it, skipped or not; None for the first. It is longer after a pause."""
@@ -71,18 +75,31 @@ class Step(NamedTuple):
     sent: tuple[Sent, ...] = ()
     events: tuple[DiagnosticEvent, ...] = ()
 
+    @property
+    def tick_gap_ns(self) -> int:
+        """The time since the previous tick, or 0 for the first tick and for other inputs."""
+        if isinstance(self.input, Tick) and self.input.gap_ns is not None:
+            return self.input.gap_ns
+        return 0
+
 
 def leaves(start: Start, step: Step) -> bool:
-    """Return whether the node leaves in a step. A configured time before the first tick was that of an earlier process."""
-    at_ns = start.config.leave_at_ns
-    if isinstance(step.input, Tick) and at_ns is not None:
-        return 0 <= step.now_ns - at_ns < (1 if step.input.gap_ns is None else step.input.gap_ns)
-    return isinstance(step.input, Leave)
+    """Return whether the node leaves the cluster in this step, on request or at its configured time."""
+    leave_at_ns = start.config.leave_at_ns
+    if not isinstance(step.input, Tick) or leave_at_ns is None:
+        return isinstance(step.input, Leave)
+    if step.input.gap_ns is None:
+        # This is the first tick. An earlier leave time applied to an earlier process.
+        return step.now_ns == leave_at_ns
+    previous_tick_ns = step.now_ns - step.input.gap_ns
+    return previous_tick_ns < leave_at_ns <= step.now_ns
 
 
 def relayed_pings(step: Step) -> list[tuple[int, NodeId]]:
-    """Return the sequence and the receiver of each Ping for another node. The node reports only its own as probes."""
+    """Return the sequence and target of each Ping that the node sent as a relay. These have no `ProbeSent` event."""
     if not isinstance(step.input, PingReq):
         return []
-    own = [event.sequence for event in step.events if isinstance(event, ProbeSent)]
-    return [(ping.sequence, to) for to, ping in step.sent if isinstance(ping, Ping) and ping.sequence not in own]
+    own_sequences = [event.sequence for event in step.events if isinstance(event, ProbeSent)]
+    return [
+        (ping.sequence, to) for to, ping in step.sent if isinstance(ping, Ping) and ping.sequence not in own_sequences
+    ]

@@ -1,6 +1,12 @@
-"""The rules of suspicions: when one begins and ends, how the suspect is pinged, and when it is Dead.
+"""Model rules for suspicion timers: when they start and stop, and when a suspect may be declared Dead.
 
-A death has a window. Its start is strict, because an early death may hit a living peer. Its end leaves room for the last calls.
+A timer starts when a probe fails, or when another node reports a death that this node must verify.
+The node keeps pinging the suspect, and sends a few final Pings, the *last calls*, just before the
+timer expires. The timer is *postponed* if the suspect still sends messages, or if no member answers
+at all, which suggests that this node is the one that is cut off (*isolated*).
+
+A death must fall within a window. The start of the window is strict, because an early death may hit
+a living peer. Its end leaves room for the last calls. Times are in ticks.
 """
 
 from dataclasses import dataclass
@@ -48,75 +54,95 @@ class _Suspicion:
     """The earliest tick from which the node may count the timeout."""
     pinged_at: int
     confirmations: int = 0
+    """How many other nodes accuse the peer. With Lifeguard, they shorten the timeout."""
     last_calls: int = 0
+    """How many Pings were late enough to count as last calls."""
     relayed_at: int | None = None
+    """When a last call first went through relays, or was sent with no relay available."""
     overdue_since: int | None = None
+    """The first tick at which the timeout was seen to have expired."""
     was_paused: bool = False
+    """Whether this node was paused after its last calls had begun."""
     may_be_isolated: bool = False
+    """Whether all members were silent for so long that the node may have postponed the timer."""
 
 
 class SuspicionRules(DetectorRules):
-    """Follows each suspicion timer of the node."""
+    """Mirrors the node's suspicion timers. After each step, `_suspicions` has exactly the node's suspects."""
 
     def __init__(self, start: Start) -> None:
         super().__init__(start)
         self._suspicions: dict[NodeId, _Suspicion] = {}
-        self._pinged: dict[int, int] = {}  # the incarnation of the target of each Ping, by sequence
-        self._heard_at: dict[NodeId, int] = {}
-        self._reported_at: dict[NodeId, int] = {}  # the first report of each unverified death
-        self._answered_at, self._answered_factor = 0, 1
+        self._pinged_incarnations: dict[int, int] = {}  # the incarnation of the target of each Ping, by sequence
+        self._heard_at: dict[NodeId, int] = {}  # the last sign of life from each member
+        self._death_reported_at: dict[NodeId, int] = {}  # the first report of each unverified death
+        # The last Ack from any peer, and the factor that stretched the probe interval at that time.
+        self._answered_at = 0
+        self._answered_factor = 1
 
     def step(self, step: Step) -> None:
         """Check one step."""
         super().step(step)
-        given, answered = step.input, answering_peer(step)
-        gap_ns = (given.gap_ns or 0) if isinstance(given, Tick) else 0
-        for suspicion in self._suspicions.values():
-            if suspicion.last_calls and not suspicion.was_paused and gap_ns > self.config.tick_period_ns:
-                suspicion.was_paused = True
-                suspicion.relayed_at = None if self.is_long_pause(gap_ns) else suspicion.relayed_at
-        self._check_timers(step, self._check_verdicts(step), answered)
+        if step.tick_gap_ns > self.config.tick_period_ns:
+            self._follow_pause(step.tick_gap_ns)
+        answered = answering_peer(step)
+        refuted = self._check_verdicts(step)
+        self._check_timers(step, refuted, answered)
+
         if answered is not None:
             for peer in self._suspicions:
                 self._excuse_isolation(peer, step.tick)
-            self._answered_at, self._answered_factor = step.tick, self.before.factor
-        if (heard := given.sender if isinstance(given, Ping | PingReq) else answered) and heard in self.states:
+            self._answered_at = step.tick
+            self._answered_factor = self.before.factor
+        heard = step.input.sender if isinstance(step.input, Ping | PingReq) else answered
+        if heard is not None and heard in self.states:
             self._heard_at[heard] = step.tick
+
         for peer, suspicion in self._suspicions.items():
             suspicion.confirmations = len(set(self.now.accusers(peer)) - {None, self.start.node})
-            if (
-                peer in self._heard_at
-                and peer not in self._reported_at
-                and (peer == heard or suspicion.began == step.tick)
-            ):
-                # As if both phases of the failed probe had followed the last message.
+            is_new_or_heard = suspicion.began == step.tick or peer == heard
+            if is_new_or_heard and peer in self._heard_at and peer not in self._death_reported_at:
+                # Count as if both phases of the failed probe had followed the peer's last message.
                 self._postpone(suspicion, self._heard_at[peer] + 2 * self.config.probe_timeout, step.tick)
-            if isinstance(given, Tick):
+            if isinstance(step.input, Tick):
                 self._check_progress(peer, suspicion, step)
 
-    def _incarnation(self, peer: NodeId) -> int:
+    def _follow_pause(self, gap_ns: int) -> None:
+        """Require the relayed last call again, once, if a long pause may have lost its answer."""
+        for suspicion in self._suspicions.values():
+            if suspicion.last_calls and not suspicion.was_paused:
+                suspicion.was_paused = True
+                if self.is_long_pause(gap_ns):
+                    suspicion.relayed_at = None
+
+    def _highest_incarnation(self, peer: NodeId) -> int:
         rumour = self.now.rumours.get(peer)
         return max(self.incarnations.get(peer, 0), rumour.incarnation if rumour else 0)
 
     def _is_in_doubt(self, peer: NodeId) -> bool:
-        return self.states.get(peer) is SUSPECT or peer in self._reported_at
+        return self.states.get(peer) is SUSPECT or peer in self._death_reported_at
 
-    def _begin(self, peer: NodeId, step: Step) -> None:
-        self._suspicions[peer] = _Suspicion(self._incarnation(peer), step.tick, step.tick, step.tick)
+    def _start_timer(self, peer: NodeId, step: Step) -> None:
+        self._suspicions[peer] = _Suspicion(
+            self._highest_incarnation(peer), began=step.tick, counts_from=step.tick, pinged_at=step.tick
+        )
         self.history[peer].append(step)
 
     def _check_verdicts(self, step: Step) -> list[NodeId]:
         """Check each peer that becomes Suspect or Dead. Return the peers that have refuted their suspicion."""
-        failed, refuted = [], []
+        failed = []
+        refuted = []
         for event in step.events:
             if isinstance(event, ProbeSent) and event.probe_kind == "direct":
-                self._pinged[event.sequence] = self._incarnation(event.target)
+                self._pinged_incarnations[event.sequence] = self._highest_incarnation(event.target)
             elif isinstance(event, ProbeTimedOut) and event.probe_kind == "indirect":
-                if self._incarnation(peer := event.target) <= self._pinged.get(event.sequence, -1):
+                peer = event.target
+                if self._highest_incarnation(peer) <= self._pinged_incarnations.get(event.sequence, -1):
                     failed.append(peer)
                     self._check_failed_probe(peer, step)
             elif isinstance(event, Transition):
-                suspicion = self._suspicions.get(peer := event.peer)
+                peer = event.peer
+                suspicion = self._suspicions.get(peer)
                 if event.reason == "probe-timeout" and peer not in failed:
                     self.fail(SuspicionRule.FAILED_PROBE_SUSPECTS, peer, "a failed probe of {} at this incarnation")
                 if event.after == "Dead" and (isinstance(step.input, Tick) or event.reason == "suspicion-timeout"):
@@ -127,51 +153,67 @@ class SuspicionRules(DetectorRules):
         return refuted
 
     def _check_failed_probe(self, peer: NodeId, step: Step) -> None:
-        if self.states.get(peer) is ALIVE and self.incarnations[peer] < MAX_INCARNATION:  # else it could not refute
+        # A peer at the highest incarnation is never suspected, because it could not refute.
+        if self.states.get(peer) is ALIVE and self.incarnations[peer] < MAX_INCARNATION:
             self.fail(SuspicionRule.FAILED_PROBE_SUSPECTS, peer, "{} becoming Suspect")
         if peer not in self._suspicions or self.states_before.get(peer) is ALIVE:
-            self._begin(peer, step)
+            self._start_timer(peer, step)
 
     def _check_timers(self, step: Step, refuted: list[NodeId], answered: NodeId | None) -> None:
-        rule, rumours = SuspicionRule.SUSPICION_RUNS_UNTIL_ANSWERED, self.now.rumours.values()
-        self._reported_at = {
-            peer: self._reported_at.get(peer, step.tick) for peer, state, _ in rumours if state is DEAD
+        """Check that the node runs every required timer and no forbidden one, and adopt its set of timers."""
+        rule = SuspicionRule.SUSPICION_RUNS_UNTIL_ANSWERED
+        rumours = self.now.rumours.values()
+        self._death_reported_at = {
+            peer: self._death_reported_at.get(peer, step.tick) for peer, state, _ in rumours if state is DEAD
         }
-        for peer in self._reported_at:
+        for peer in self._death_reported_at:
             is_new = self.before.rumours.get(peer) != self.now.rumours[peer]
             if is_new and peer not in self._suspicions and peer not in refuted:
-                self._begin(peer, step)
+                self._start_timer(peer, step)
         for peer in self.now.suspects:
             if peer == answered or (peer not in self._suspicions and not self._is_in_doubt(peer)):
                 self.fail(rule, peer, "no timer for {}, which has answered or is not in doubt", "a running timer")
             if peer not in self._suspicions:  # a node may also time a suspicion that it has only heard of
-                self._begin(peer, step)
+                self._start_timer(peer, step)
         for peer in [peer for peer in self._suspicions if peer not in self.now.suspects]:
             del self._suspicions[peer]
             if peer != answered and self._is_in_doubt(peer):
                 self.fail(rule, peer, "a running timer for {}")
 
-    def _postpone(self, suspicion: _Suspicion, to: int, tick: int) -> None:
-        if (to := min(to, suspicion.began + self.config.suspicion_timeout)) > suspicion.counts_from:
-            suspicion.counts_from, suspicion.overdue_since = to, None
-            if suspicion.last_calls and not suspicion.may_be_isolated:  # else the node may count from later already
-                suspicion.last_calls, suspicion.relayed_at, suspicion.pinged_at = 0, None, tick
+    def _postpone(self, suspicion: _Suspicion, new_start: int, tick: int) -> None:
+        """Count the timeout from `new_start`, but from no later than one suspicion timeout after it began."""
+        new_start = min(new_start, suspicion.began + self.config.suspicion_timeout)
+        if new_start <= suspicion.counts_from:
+            return
+        suspicion.counts_from = new_start
+        suspicion.overdue_since = None
+        # The last calls must be repeated, unless an isolated node may have postponed its timer already.
+        if suspicion.last_calls and not suspicion.may_be_isolated:
+            suspicion.last_calls = 0
+            suspicion.relayed_at = None
+            suspicion.pinged_at = tick
 
     def _excuse_isolation(self, peer: NodeId, tick: int) -> None:
-        """Do not count the silence of all members beyond two probe intervals and a timeout. The node may excuse all of it."""
-        suspicion, config = self._suspicions[peer], self.config
+        """Postpone a timer if no member has answered for unusually long.
+
+        Only the silence beyond two probe intervals and a probe timeout must be discounted. The node
+        may discount all of it.
+        """
+        suspicion = self._suspicions[peer]
+        config = self.config
         factor = max(self._answered_factor, self.before.factor, self.now.factor, *self.before.backoff_of.values())
         silence = tick - max(self._answered_at, suspicion.counts_from)
         excess = silence - factor * (2 * config.probe_interval + config.probe_timeout)
         if excess > 0 and self.members(ALIVE, SUSPECT, but=peer):
             self._postpone(suspicion, suspicion.counts_from + excess, tick)
 
-    def _end(self, peer: NodeId) -> int:
+    def _earliest_death(self, peer: NodeId) -> int:
         """Return the earliest tick of the death. After a reported death, only the last calls remain."""
-        suspicion, config = self._suspicions[peer], self.config
+        suspicion = self._suspicions[peer]
+        config = self.config
         ticks = suspicion_ticks(config, suspicion.confirmations, len(self.members(ALIVE, SUSPECT, but=peer)))
         end = suspicion.counts_from + max(ticks - 1, config.suspicion_timeout * self.now.backoff)  # 1 for rounding
-        return min(end, self._reported_at.get(peer, end))
+        return min(end, self._death_reported_at.get(peer, end))
 
     def _describe(self, peer: NodeId) -> str:
         suspicion = self._suspicions[peer]
@@ -181,41 +223,67 @@ class SuspicionRules(DetectorRules):
         )
 
     def _check_progress(self, peer: NodeId, suspicion: _Suspicion, step: Step) -> None:
-        config, tick, end = self.config, step.tick, self._end(peer)
-        calls_ticks = (probe.LAST_CALLS + 1) * (config.probe_timeout + probe.LAST_CALLS + 1)
-        if tick - max(self._answered_at, suspicion.began) > config.probe_interval + config.probe_timeout // 2:
+        """Check, at a tick, that neither the next Ping to a suspect nor its death is overdue."""
+        config = self.config
+        silence = step.tick - max(self._answered_at, suspicion.began)
+        if silence > config.probe_interval + config.probe_timeout // 2:
             suspicion.may_be_isolated = True
+        earliest_death = self._earliest_death(peer)
+        # A generous bound on how long the last calls take, since the node chooses their spacing.
+        last_calls_ticks = (probe.LAST_CALLS + 1) * (config.probe_timeout + probe.LAST_CALLS + 1)
+        self._check_pings(peer, suspicion, step, last_calls_from=earliest_death - last_calls_ticks)
+
+        if step.tick < earliest_death or not self._is_in_doubt(peer):
+            suspicion.overdue_since = None
+            return
+        # A confirmation can move the expiry into the past, so the time for the last calls counts
+        # from when the node could know about it.
+        if suspicion.overdue_since is None:
+            suspicion.overdue_since = step.tick
+        deadline = suspicion.overdue_since + last_calls_ticks
+        if suspicion.was_paused:
+            deadline += config.probe_timeout
+        if suspicion.may_be_isolated:
+            deadline += config.suspicion_timeout
+        if step.tick > deadline:
+            expected = f"{{}} Dead by tick {deadline} ({self._describe(peer)})"
+            self.fail(SuspicionRule.SUSPICION_ENDS_ON_TIME, peer, expected)
+
+    def _check_pings(self, peer: NodeId, suspicion: _Suspicion, step: Step, last_calls_from: int) -> None:
+        """Record this tick's Ping to a suspect, if any, and check that the Pings are frequent enough."""
         kinds = {event.probe_kind for event in step.events if isinstance(event, ProbeSent) and event.target == peer}
         if "direct" in kinds:
             self.history[peer].append(step)
-            suspicion.pinged_at = tick
-            if tick >= end - calls_ticks:
+            suspicion.pinged_at = step.tick
+            if step.tick >= last_calls_from:
                 suspicion.last_calls += 1
-                has_relay = config.indirect_ping_fanout and set(self.members(ALIVE)).difference(self.now.suspects)
-                if suspicion.relayed_at is None and ("indirect" in kinds or not has_relay):
-                    suspicion.relayed_at = tick
-        ping_due = suspicion.pinged_at + 2 * config.probe_interval * self.now.backoff
-        if tick > ping_due and suspicion.last_calls < probe.LAST_CALLS and self._is_in_doubt(peer):
+                relays = set(self.members(ALIVE)).difference(self.now.suspects)
+                can_relay = self.config.indirect_ping_fanout > 0 and bool(relays)
+                if suspicion.relayed_at is None and ("indirect" in kinds or not can_relay):
+                    suspicion.relayed_at = step.tick
+        ping_due = suspicion.pinged_at + 2 * self.config.probe_interval * self.now.backoff
+        if step.tick > ping_due and suspicion.last_calls < probe.LAST_CALLS and self._is_in_doubt(peer):
             self.fail(SuspicionRule.SUSPECT_IS_PINGED, peer, f"a Ping to {{}} by tick {ping_due}")
-        # A confirmation can move the end into the past, so the time for the last calls counts from when that is known.
-        suspicion.overdue_since = (suspicion.overdue_since or tick) if tick >= end and self._is_in_doubt(peer) else None
-        due = (suspicion.overdue_since or tick) + calls_ticks + suspicion.was_paused * config.probe_timeout
-        if tick > (due := due + suspicion.may_be_isolated * config.suspicion_timeout):
-            self.fail(SuspicionRule.SUSPICION_ENDS_ON_TIME, peer, f"{{}} Dead by tick {due} ({self._describe(peer)})")
 
     def _check_death(self, peer: NodeId, tick: int) -> None:
-        if (suspicion := self._suspicions.get(peer)) is None:
+        """Check that a death follows a full timeout, and last calls that had time to be answered."""
+        suspicion = self._suspicions.get(peer)
+        if suspicion is None:
             self.fail(SuspicionRule.SUSPICION_ENDS_ON_TIME, peer, "a suspicion of {} before its death")
             return
         self._excuse_isolation(peer, tick)
-        if tick < (end := self._end(peer)):
+        end = self._earliest_death(peer)
+        if tick < end:
             expected = f"{{}} Dead at tick {end} or later ({self._describe(peer)})"
             self.fail(SuspicionRule.SUSPICION_ENDS_ON_TIME, peer, expected, f"its death at tick {tick}")
         latest = tick - self.config.probe_timeout
-        if suspicion.last_calls < probe.LAST_CALLS or (suspicion.relayed_at or tick) > latest:
+        relayed_in_time = suspicion.relayed_at is not None and suspicion.relayed_at <= latest
+        if suspicion.last_calls < probe.LAST_CALLS or not relayed_in_time:
             expected = f"{probe.LAST_CALLS} last calls to {{}}, one through relays by tick {latest}"
-            relayed = (
-                f"one through relays at tick {suspicion.relayed_at}" if suspicion.relayed_at else "none through relays"
-            )
-            seen = f"{suspicion.last_calls}, {relayed}{' since the pause' * suspicion.was_paused}"
+            if suspicion.relayed_at is None:
+                seen = f"{suspicion.last_calls}, none through relays"
+            else:
+                seen = f"{suspicion.last_calls}, one through relays at tick {suspicion.relayed_at}"
+            if suspicion.was_paused:
+                seen += " since the pause"
             self.fail(SuspicionRule.LAST_CALLS_PRECEDE_DEATH, peer, expected, seen)

@@ -1,4 +1,9 @@
-"""The host kind `stage`, with the validation of its `kind_config` (§6A, §8.2). It imports no host, so that `check` stays fast."""
+"""The host kind `stage`: the schema, defaults and validation of its `kind_config` (§6A, §8.2).
+
+A stage supervises one scripted worker process, and may embed a SWIM node that gossips the stage's
+names. Validation errors are (field, message) pairs. The host is imported only when one is built, so
+that `simharness check` starts quickly.
+"""
 
 from collections.abc import Iterator, Mapping
 from functools import cached_property
@@ -10,7 +15,7 @@ from simharness import fault
 from simharness.extension import Kind, PeerFacts, Validated
 from simharness.host import HostContext
 from simharness.systems.swim.config import MAX_TEXT_BYTES
-from simharness.systems.swim.kind import EVENT_KINDS, SwimTable, fits, resolve_node
+from simharness.systems.swim.kind import EVENT_KINDS, SwimTable, is_valid_text, resolve_node
 from simharness.systems.swim.kind import KIND as SWIM
 
 if TYPE_CHECKING:
@@ -42,7 +47,7 @@ class StageConfig(msgspec.Struct):
     name: str = ""
     address: str = ""
     node: SwimTable | None = None
-    """The embedded node. With seeds it joins through them; without, it knows every member (ruling S2)."""
+    """The embedded node. With seeds it joins through them; without, it knows every member."""
     subprocess: WorkerScript | None = None
     """Without it there is no worker process, and only the mutation `worker_exit` ends the stage."""
 
@@ -57,14 +62,19 @@ class StageKind(Kind):
     uses_wall_clock = True
     accepts = (*Kind.accepts, fault.PeerSlow, fault.WorkerExit)
     event_kinds = (
-        *("SubprocessExited", "SubprocessSpawned", "register_name", "stage_lifecycle", "worker_exited", "worker_ready"),
+        "SubprocessExited",
+        "SubprocessSpawned",
+        "register_name",
+        "stage_lifecycle",
+        "worker_exited",
+        "worker_ready",
         *EVENT_KINDS,
     )
     live_process = "simharness.systems.swim.stage.live.process:StageProcess"
     always_rebuilt = True
     """A stage runs only once.
 
-    A resurrection always creates a new, cold stage, whatever `preserve_state` says (§6A.2, ruling E25).
+    A resurrection always creates a new, cold stage, whatever `preserve_state` says (§6A.2).
     """
 
     @cached_property
@@ -74,17 +84,21 @@ class StageKind(Kind):
 
     def validate(self, config: Mapping[str, Any], facts: PeerFacts) -> Validated:
         """Check the rules across fields, and fill in the defaults that depend on other fields."""
-        resolved, shared = dict(config), "node" in config
-        errors = [*_text(config, "name", shared=shared), *_text(config, "address", shared=False)]
-        if shared:
-            resolved["node"], in_node = resolve_node(config["node"], facts)
+        resolved = dict(config)
+        has_node = "node" in config
+        errors = [
+            *_string_errors(config, "name", is_gossiped=has_node),
+            *_string_errors(config, "address", is_gossiped=False),
+        ]
+        if has_node:
+            resolved["node"], node_errors = resolve_node(config["node"], facts)
             if config["name"] in config["node"]["names"]:
-                in_node.append(("names", "the stage itself registers its name, when it starts running"))
-            errors += [(f"node.{field}", rule) for field, rule in in_node]
+                node_errors.append(("names", "the stage itself registers its name, when it starts running"))
+            errors += [(f"node.{field}", rule) for field, rule in node_errors]
         if "subprocess" in config:
             script = config["subprocess"]
             resolved["subprocess"] = _resolved_script(script)
-            errors += [(f"subprocess.{field}", rule) for field, rule in _script_errors(script, shared=shared)]
+            errors += [(f"subprocess.{field}", rule) for field, rule in _script_errors(script, is_gossiped=has_node)]
         return Validated.of(resolved, errors)
 
     def state_of(self, host: str, event: Mapping[str, Any]) -> tuple[str, str] | None:
@@ -98,16 +112,16 @@ class StageKind(Kind):
         return StageHost(context)
 
 
-def _text(table: Mapping[str, Any], field: str, *, shared: bool) -> Iterator[tuple[str, str]]:
-    """Yield what is wrong with a text, if it is there. One that is `shared` with the cluster must fit into a message of a node."""
+def _string_errors(table: Mapping[str, Any], field: str, *, is_gossiped: bool) -> Iterator[tuple[str, str]]:
+    """Check an optional string field. A string that the node gossips must also fit into a message."""
     value = table.get(field)
     if value == "":
         yield field, "must be a non-empty string"
-    elif value is not None and shared and not fits(value):
+    elif value is not None and is_gossiped and not is_valid_text(value):
         yield field, f"a name that a node carries has at most {MAX_TEXT_BYTES} bytes as JSON text"
 
 
-def _script_errors(script: Mapping[str, Any], *, shared: bool) -> Iterator[tuple[str, str]]:
+def _script_errors(script: Mapping[str, Any], *, is_gossiped: bool) -> Iterator[tuple[str, str]]:
     if script["never_ready"] and "ready_after_ns" in script:
         yield "ready_after_ns", "contradicts never_ready"
     if "exit_after_ns" not in script:
@@ -116,19 +130,26 @@ def _script_errors(script: Mapping[str, Any], *, shared: bool) -> Iterator[tuple
                 yield field, "needs exit_after_ns: a worker that stays has no end"
     elif "exit_signal" in script and "exit_code" in script:
         yield "exit_signal", "a process ends by exit_code or by exit_signal, not by both"
-    yield from _text(script, "exit_reason", shared=False)
-    yield from _text(script, "ready_name", shared=shared)
+    yield from _string_errors(script, "exit_reason", is_gossiped=False)
+    yield from _string_errors(script, "ready_name", is_gossiped=is_gossiped)
 
 
 def _resolved_script(script: Mapping[str, Any]) -> dict[str, Any]:
-    resolved: dict[str, Any] = (
-        {"never_ready": True} if script["never_ready"] else {"ready_after_ns": script.get("ready_after_ns", 0)}
-    )
+    """Return the script with its defaults filled in, and only the fields that apply."""
+    resolved: dict[str, Any] = {}
+    if script["never_ready"]:
+        resolved["never_ready"] = True
+    else:
+        resolved["ready_after_ns"] = script.get("ready_after_ns", 0)
     if "exit_after_ns" in script:
-        field, word = ("exit_signal", "signal") if "exit_signal" in script else ("exit_code", "exit code")
-        number = script.get(field, 0)
-        reason = script.get("exit_reason", f"{word} {number}")
-        resolved |= {"exit_after_ns": script["exit_after_ns"], field: number, "exit_reason": reason}
+        resolved["exit_after_ns"] = script["exit_after_ns"]
+        if "exit_signal" in script:
+            resolved["exit_signal"] = script["exit_signal"]
+            default_reason = f"signal {resolved['exit_signal']}"
+        else:
+            resolved["exit_code"] = script.get("exit_code", 0)
+            default_reason = f"exit code {resolved['exit_code']}"
+        resolved["exit_reason"] = script.get("exit_reason", default_reason)
     if "ready_name" in script:
         resolved["ready_name"] = script["ready_name"]
     return resolved

@@ -128,7 +128,7 @@ FAULTY_PARTS: list[tuple[str, tuple[Any, str, Any], list[Input]]] = [
         (UnverifiedSuspicions, "expired", lambda *_: []),
         [Ack(C, 9), ping((C, SUSPECT, 0)), *[Tick(1)] * 53],
     ),
-    ("MALFORMED_CLAIM_IS_REFUSED", (SwimNode, "_credible", lambda *_: True), [ping((C, DEAD, MAX_INCARNATION))]),
+    ("MALFORMED_CLAIM_IS_REFUSED", (SwimNode, "_validate_claim", lambda *_: True), [ping((C, DEAD, MAX_INCARNATION))]),
     ("JOIN_RESPONSE_LISTS_ALL", (MemberList, "__iter__", lambda _: iter(())), [JoinRequest(sender=B)]),
     ("UPDATE_IS_SENT_ITS_BUDGET", (MemberList, "cluster_size", 2), [ping((C, ALIVE, 1))] * 3),
     (

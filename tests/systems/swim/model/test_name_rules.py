@@ -71,7 +71,7 @@ HARMLESS_LINES: dict[str, tuple[type, str, str, str]] = {
     "more retransmissions": (GossipQueue, "enqueue", "self._multiplier", "self._multiplier + 1"),
     "larger refutation": (MemberList, "refute", "claim + 1", "claim + 2"),
     "small parts": (Outbox, "join_response", "cap and size + cost > cap", "part"),
-    "one name per message": (Names, "pack", "NAMES_A_MESSAGE", "1"),
+    "one name per message": (Names, "pack", "NAMES_PER_MESSAGE", "1"),
     "oldest name first": (Registry, "take", "_least_sent_first", "list"),
     "faster clock": (Registry, "write", "+= 1", "+= 2"),
     "other hash": (AntiEntropy, "digest", "sha256", "blake2b"),
