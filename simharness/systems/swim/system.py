@@ -1,4 +1,8 @@
-"""The entry point of SWIM."""
+"""Register SWIM's host kinds, assertions, checks, properties and commands with simharness.
+
+The plugin registry reads `SYSTEM`. Code is named by `module:attribute` or `file:class` strings, so
+that it is imported only when it is used.
+"""
 
 from typing import Final
 
