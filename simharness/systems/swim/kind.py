@@ -196,8 +196,10 @@ def _list_errors(config: Mapping[str, Any], facts: PeerFacts) -> Iterator[tuple[
         if name not in RULES_OFF_CHOICES:
             yield f"rules_off[{index}]", f"unknown rule {name!r}; choose from {', '.join(RULES_OFF_CHOICES)}"
     for field in ("seeds", "names", "bugs"):
+        first_index: dict[str, int] = {}
         for index, item in enumerate(config[field]):
-            if config[field].index(item) < index:
+            first_index.setdefault(item, index)
+            if first_index[item] < index:
                 yield f"{field}[{index}]", f"{item!r} is listed twice"
             elif field == "seeds" and item == facts.id:
                 yield f"seeds[{index}]", "a node cannot be its own seed"
