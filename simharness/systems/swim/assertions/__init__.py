@@ -1,4 +1,10 @@
-"""The assertions that read the events of SWIM nodes and of stages (§10.1).
+"""Assertions about SWIM nodes and pipeline stages (specification, §10.1).
+
+Each assertion is a frozen set of parameters, declared in a scenario or a property. For each run it
+creates a `Checker`, which reads events and state snapshots until it reaches a verdict. Methods such
+as `each_peer` return templates for properties, whose peers and duration vary between examples.
+
+Failure reports quote the first paragraph of an assertion's docstring.
 
 Example:
     >>> from simharness.systems.swim.assertions import NoFlapWhileProbesOk

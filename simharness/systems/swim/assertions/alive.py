@@ -1,7 +1,9 @@
-"""`all_alive_at` and `all_alive_throughout`: the states that the named peers hold for each other.
+"""Assertions that a group of SWIM peers consider each other Alive, at an instant or over a window.
 
-Both read membership views that are exact at the end of each instant (`cluster.py`). A named peer that is dead or halted has no
-view. A rebuilt peer has none until its first snapshot. If a view is missing and nothing else fails, the outcome is Inconclusive.
+A peer's *view* is the state (Alive, Suspect or Dead) that it holds for each other peer. `Views`
+reconstructs the views from the run's snapshots and transition events. A peer that is down has no
+view, and after a restart its view is incomplete until its next snapshot. Missing information makes
+the verdict Inconclusive, unless the known views already show a violation.
 """
 
 from collections.abc import Iterator, Mapping
@@ -19,7 +21,7 @@ from simharness.extension import (
     SnapshotView,
     Subscription,
 )
-from simharness.systems.swim.assertions.cluster import ALIVE, Cluster, Views, single_peer
+from simharness.systems.swim.assertions.cluster import ALIVE, Cluster, Views, single_peer_errors
 
 
 class AllAliveAt(SafetyAssertion, frozen=True, kw_only=True, tag="all_alive_at"):
@@ -32,7 +34,7 @@ class AllAliveAt(SafetyAssertion, frozen=True, kw_only=True, tag="all_alive_at")
     def parameter_errors(cls, values: Mapping[str, Any], *, complete: bool) -> Iterator[tuple[str, str]]:
         """Refuse a single peer."""
         del complete
-        return single_peer(values)
+        return single_peer_errors(values)
 
     def checker(self, scenario: Scenario) -> Checker:
         """Return a new checker for one run."""
@@ -48,11 +50,11 @@ class AllAliveThroughout(SafetyAssertion, frozen=True, kw_only=True, tag="all_al
 
     @staticmethod
     def all_peers(*, kind: str | None = None, from_ms: int = 0, until_ms: int | None = None) -> AssertionTemplate:
-        """One over all peers, over a window of the run."""
+        """Return a template that asserts this for all peers of `kind` as one group."""
 
         def bind(facts: Facts) -> Iterator[Assertion]:
-            start, end = facts.window(from_ms, until_ms)
-            yield AllAliveThroughout(peers=facts.peers(kind), window_start_ns=start, window_end_ns=end)
+            start_ns, end_ns = facts.window(from_ms, until_ms)
+            yield AllAliveThroughout(peers=facts.peers(kind), window_start_ns=start_ns, window_end_ns=end_ns)
 
         return AssertionTemplate(bind)
 
@@ -60,15 +62,15 @@ class AllAliveThroughout(SafetyAssertion, frozen=True, kw_only=True, tag="all_al
     def parameter_errors(cls, values: Mapping[str, Any], *, complete: bool) -> Iterator[tuple[str, str]]:
         """Refuse a single peer."""
         del complete
-        return single_peer(values)
+        return single_peer_errors(values)
 
     def checker(self, scenario: Scenario) -> Checker:
         """Return a new checker for one run."""
         return _AllAliveThroughoutChecker(self, Cluster(scenario))
 
 
-class _MutualViews(Checker):
-    """Tracks the states that `peers` hold for each other."""
+class _AllAliveChecker(Checker):
+    """The base of both checkers: keeps `views` up to date with the states that `peers` hold for each other."""
 
     def __init__(self, peers: tuple[str, ...], cluster: Cluster) -> None:
         super().__init__()
@@ -78,37 +80,42 @@ class _MutualViews(Checker):
     def subscriptions(self) -> tuple[Subscription, ...]:
         """Subscribe to transitions recorded by the named observers, kills and resurrections."""
         transitions = (Subscription("SwimTransition", "host_id", peer, self.on_transition) for peer in self.peers)
-        return (*transitions, *self.views.lives.subscriptions(self.on_life))
+        return (*transitions, *self.views.status.subscriptions(self.on_status_event))
 
     def snapshot_hosts(self) -> tuple[str, ...]:
         """Subscribe to the snapshots of the named peers."""
         return self.peers
 
-    def on_life(self, _at_ns: int, host: str | None, event: Payload, _key: int) -> None:
-        """Follow a kill or a resurrection."""
-        self.views.on_life(host, event)
+    def on_status_event(self, _at_ns: int, host: str | None, event: Payload, _key: int) -> None:
+        """Update the views after a fault or a stage's halt."""
+        self.views.on_status_event(host, event)
 
     def on_transition(self, at_ns: int, host: str | None, event: Payload, key: int) -> None:
-        """Follow a transition."""
+        """Update the view of `host`, if the transition is about a named peer."""
         if host is not None and event.get("peer") in self.peers:
             self.views.on_transition(at_ns, host, event, key)
 
-    def on_snapshot(self, at_ns: int, host: str, shown: SnapshotView, key: int) -> None:
-        """Follow a snapshot."""
-        self.views.on_snapshot(at_ns, host, shown, key)
+    def on_snapshot(self, at_ns: int, host: str, snapshot: SnapshotView, key: int) -> None:
+        """Update the view of `host` from its snapshot."""
+        self.views.on_snapshot(at_ns, host, snapshot, key)
 
-    def others(self, observer: str) -> Iterator[str]:
+    def other_peers(self, observer: str) -> Iterator[str]:
         """Yield the other named peers."""
         return (peer for peer in self.peers if peer != observer)
 
-    def not_alive(self) -> list[EvidenceRef]:
+    def violations(self) -> list[EvidenceRef]:
         """Return the records that currently show a named peer in a state other than Alive."""
-        held = (self.views.of(observer, subject) for observer in self.peers for subject in self.others(observer))
-        return [view.shown for view in held if view is not None and view.state != ALIVE]
+        evidence = []
+        for observer in self.peers:
+            for subject in self.other_peers(observer):
+                belief = self.views.belief(observer, subject)
+                if belief is not None and belief.state != ALIVE:
+                    evidence.append(belief.evidence)
+        return evidence
 
 
-class _AllAliveAtChecker(_MutualViews):
-    """Decided at the end of `at_ns`. Fail: a state is not Alive, or an entry is missing. Pass: every view is known."""
+class _AllAliveAtChecker(_AllAliveChecker):
+    """Checks the views once, at the end of the instant `at_ns`. A peer that is missing from a snapshot is a violation."""
 
     def __init__(self, assertion: AllAliveAt, cluster: Cluster) -> None:
         super().__init__(assertion.peers, cluster)
@@ -116,67 +123,73 @@ class _AllAliveAtChecker(_MutualViews):
 
     def on_passed(self, _at_ns: int) -> None:
         """Judge the views at the end of the instant."""
-        bad = self.not_alive()
-        if bad:
-            self.conclude("Fail", min(bad))
+        violations = self.violations()
+        if violations:
+            self.conclude("Fail", min(violations))
+        elif all(self.views.is_complete(peer) for peer in self.peers):
+            self.conclude("Pass")
         else:
-            known = all(self.views.complete(peer) for peer in self.peers)
-            self.conclude("Pass" if known else "Inconclusive")
+            self.conclude("Inconclusive")
 
 
-class _AllAliveThroughoutChecker(_MutualViews):
-    """Fails at the first state other than Alive: at the start of the window, or in a snapshot or transition inside it.
+class _AllAliveThroughoutChecker(_AllAliveChecker):
+    """Checks the views at the start of the window, then each snapshot and transition inside it.
 
-    A transition *from* another state shows that the peer was not Alive before it. A Pass needs a snapshot from every named peer in
-    the window, and every named peer must be up in the whole window.
+    To pass, every named peer must stay up for the whole window and have a snapshot in it.
     """
 
     def __init__(self, assertion: AllAliveThroughout, cluster: Cluster) -> None:
         super().__init__(assertion.peers, cluster)
-        self._start_ns, self._end_ns = assertion.window_start_ns, assertion.window_end_ns
-        self._seen: dict[str, bool] = {}
-        self._gap = False
+        self._start_ns = assertion.window_start_ns
+        self._end_ns = assertion.window_end_ns
+        # Both fields describe only what has happened inside the window.
+        self._peers_with_snapshot: set[str] = set()
+        self._peer_was_down = False
         self.wake(self._start_ns)
 
-    def on_life(self, at_ns: int, host: str | None, event: Payload, _key: int) -> None:
+    def on_status_event(self, at_ns: int, host: str | None, event: Payload, _key: int) -> None:
         """Note a named peer that goes down in the window."""
-        change = self.views.on_life(host, event)
-        if change is None or change[0] not in self.peers or not self._within(at_ns):
+        change = self.views.on_status_event(host, event)
+        if change is None or change.peer not in self.peers or not self._in_window(at_ns):
             return
-        if change[1] in ("killed", "halted"):
-            self._gap = True
+        if change.kind in ("killed", "halted"):
+            self._peer_was_down = True
 
     def on_transition(self, at_ns: int, host: str | None, event: Payload, key: int) -> None:
         """Fail on a transition to a state other than Alive, or, inside the window, from one."""
         super().on_transition(at_ns, host, event, key)
-        if event.get("peer") not in self.peers or not self._within(at_ns):
+        if event.get("peer") not in self.peers or not self._in_window(at_ns):
             return
-        left_other = at_ns > self._start_ns and event.get("from") != ALIVE
-        if left_other or event.get("to") != ALIVE:
+        # The old state of a transition at the very start of the window lies outside the window.
+        was_not_alive = at_ns > self._start_ns and event.get("from") != ALIVE
+        if was_not_alive or event.get("to") != ALIVE:
             self.violated(EvidenceRef(at_ns, "", key))
 
-    def on_snapshot(self, at_ns: int, host: str, shown: SnapshotView, key: int) -> None:
+    def on_snapshot(self, at_ns: int, host: str, snapshot: SnapshotView, key: int) -> None:
         """Fail on a snapshot in the window that lacks a named peer or shows it in a state other than Alive."""
-        super().on_snapshot(at_ns, host, shown, key)
-        if not self._within(at_ns):
+        super().on_snapshot(at_ns, host, snapshot, key)
+        if not self._in_window(at_ns):
             return
-        self._seen[host] = True
-        if any(shown.state(peer) != ALIVE for peer in self.others(host)):
+        self._peers_with_snapshot.add(host)
+        if any(snapshot.state(peer) != ALIVE for peer in self.other_peers(host)):
             self.violated(EvidenceRef(at_ns, host, key))
 
     def on_passed(self, at_ns: int) -> None:
         """Check the states at the start of the window; decide the outcome at its end."""
         if at_ns == self._start_ns:
-            self._gap |= not all(self.views.alive(peer) for peer in self.peers)
-            bad = self.not_alive()
-            if bad:
-                self.conclude("Fail", min(bad))
-            elif self._start_ns < self._end_ns:
-                self.wake(self._end_ns)
-                return
-        if self.outcome is None:
-            shown = all(peer in self._seen for peer in self.peers)
-            self.conclude("Pass" if shown and not self._gap else "Inconclusive")
+            self._open_window()
+        if at_ns == self._end_ns and self.outcome is None:
+            all_have_snapshots = all(peer in self._peers_with_snapshot for peer in self.peers)
+            self.conclude("Pass" if all_have_snapshots and not self._peer_was_down else "Inconclusive")
 
-    def _within(self, at_ns: int) -> bool:
+    def _open_window(self) -> None:
+        if not all(self.views.status.is_up(peer) for peer in self.peers):
+            self._peer_was_down = True
+        violations = self.violations()
+        if violations:
+            self.conclude("Fail", min(violations))
+        elif self._start_ns < self._end_ns:
+            self.wake(self._end_ns)
+
+    def _in_window(self, at_ns: int) -> bool:
         return self._start_ns <= at_ns <= self._end_ns

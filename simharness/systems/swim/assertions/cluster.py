@@ -1,10 +1,11 @@
-"""The assertions' model of a cluster: its members, which of them run and are connected, and the view of each observer.
+"""Reconstruct the state of a SWIM cluster from a run's records, for the checkers in this package.
 
-The facts about members come from the scenario alone. No code of a host kind runs, so a bundle can be judged without it (ruling B8).
+- `Cluster` has the fixed facts about each peer, taken from the scenario.
+- `ClusterStatus` tracks what is really the case: which peers are up, and which are partitioned.
+- `Views` tracks what each peer (the *observer*) believes about other peers (the *subjects*).
 
-The views come from snapshots and the `SwimTransition` events between them. They are exact at the end of every instant. If a
-transition and a snapshot have the same time, the transition wins, because a bundle does not keep their order. That is safe: if the
-transition came first, the snapshot agrees with it; if it came second, it is newer.
+A *stage* is a pipeline worker that may embed a SWIM node, and that halts when its worker exits.
+Nothing here calls the hosts' code, so a saved run can be checked without that code.
 """
 
 from collections.abc import Iterator, Mapping
@@ -27,7 +28,7 @@ class MemberFacts(msgspec.Struct, frozen=True, kw_only=True):
     id: str
     kind: str
     membership: str
-    """Peers with the same value share a membership: the host kind, or `swim` for a stage that embeds a SWIM node (ruling S2)."""
+    """Peers with the same value form one cluster. It is the host kind, or `swim` for a stage that embeds a SWIM node."""
     tick_period_ns: int
     suspicion_timeout_ns: int | None
     """None for a peer that runs no failure detector."""
@@ -39,16 +40,17 @@ class Cluster:
 
     def __init__(self, scenario: Scenario) -> None:
         self.members = tuple(
-            _member(peer.id, peer.kind, scenario.tick_period_ns(peer), peer.kind_config) for peer in scenario.peers
+            _member_facts(peer.id, peer.kind, scenario.tick_period_ns(peer), peer.kind_config)
+            for peer in scenario.peers
         )
 
     def member(self, peer: str) -> MemberFacts | None:
-        """Return the declared peer of that id."""
+        """Return the facts about `peer`, or None if the scenario does not declare it."""
         return next((member for member in self.members if member.id == peer), None)
 
 
-def _member(peer: str, kind: str, tick_period_ns: int, config: Mapping[str, Any]) -> MemberFacts:
-    node = config.get("node", config)
+def _member_facts(peer: str, kind: str, tick_period_ns: int, config: Mapping[str, Any]) -> MemberFacts:
+    node = config.get("node", config)  # A stage nests its SWIM settings under `node`.
     return MemberFacts(
         id=peer,
         kind=kind,
@@ -59,133 +61,152 @@ def _member(peer: str, kind: str, tick_period_ns: int, config: Mapping[str, Any]
     )
 
 
-def single_peer(values: Mapping[str, Any]) -> Iterator[tuple[str, str]]:
-    """Yield the mistake of an assertion about several peers that names only one: it would always hold (ruling L23)."""
+def single_peer_errors(values: Mapping[str, Any]) -> Iterator[tuple[str, str]]:
+    """Yield a (field, message) error if `peers` has just one peer, because the assertion would be vacuous."""
     if len(values.get("peers", ())) == 1:
         yield "peers", "names one peer; what peers hold of each other needs at least two"
 
 
-Change = Literal["killed", "halted", "resumed", "rebuilt"]
+class StatusChange(NamedTuple):
+    """A peer went down or came back. A `resumed` peer keeps its state, whereas a `rebuilt` peer starts afresh."""
+
+    peer: str
+    kind: Literal["killed", "halted", "resumed", "rebuilt"]
 
 
-class Lives:
-    """Follows `peer_kill`, `peer_resurrect`, the halt of a stage, and partitions.
+class ClusterStatus:
+    """Tracks which peers are up and which partitions are active.
 
-    A second kill changes nothing; neither does the resurrection of a running peer. A stage is always rebuilt, and a stage that
-    halted by itself can be rebuilt too. A halted stage still gives snapshots (ruling E12), but they show its state at the halt. It
-    therefore does not count as an observer.
+    A checker registers `subscriptions()` and passes each of those events to `apply`, in order.
+    A halted stage counts as down: it still has snapshots, but they are frozen at the halt.
     """
 
     def __init__(self, cluster: Cluster) -> None:
-        self._stages = {member.id: member.kind == "stage" for member in cluster.members}
-        self._dead: dict[str, bool] = {}
-        self._halted: dict[str, bool] = {}
+        self._stages = [member.id for member in cluster.members if member.kind == "stage"]
         self._memberships = {member.id: member.membership for member in cluster.members}
+        # A stage can be in both sets. A resurrection removes it from both.
+        self._killed: set[str] = set()
+        self._halted: set[str] = set()
+        # The `partition` faults since the last `heal`.
         self._partitions: list[Payload] = []
 
     def subscriptions(self, handler: Handler) -> tuple[Subscription, ...]:
-        """Return the subscriptions of `handler`, which must pass each event to `follow`."""
+        """Subscribe `handler` to all faults and stage lifecycle events. It must pass them to `apply`."""
         return Subscription("Mutation", "", "", handler), Subscription("stage_lifecycle", "", "", handler)
 
-    def alive(self, peer: str) -> bool:
-        """Tell whether `peer` is up: neither killed nor halted."""
-        return peer not in self._dead and peer not in self._halted
+    def is_up(self, peer: str) -> bool:
+        """Return whether `peer` is neither killed nor halted."""
+        return peer not in self._killed and peer not in self._halted
 
-    def connected_to(self, peer: str) -> dict[str, bool]:
+    def connected_to(self, peer: str) -> set[str]:
         """Return `peer` and the live peers that reach it, directly or through other live members of its cluster."""
-        reached, waiting = {peer: True}, [peer]
-        while waiting:
-            current = waiting.pop()
+        reached = {peer}
+        to_visit = [peer]
+        while to_visit:
+            current = to_visit.pop()
             for other, membership in self._memberships.items():
-                if other not in reached and self.alive(other) and not self._separated(current, other):
-                    reached[other] = True
+                if other not in reached and self.is_up(other) and not self._are_partitioned(current, other):
+                    reached.add(other)
                     if membership == self._memberships.get(peer):
-                        waiting.append(other)
+                        to_visit.append(other)
         return reached
 
-    def _separated(self, first: str, other: str) -> bool:
-        return any(
-            (first in cut["peers_a"] and other in cut["peers_b"])
-            or (first in cut["peers_b"] and other in cut["peers_a"])
-            for cut in self._partitions
-        )
+    def _are_partitioned(self, first: str, second: str) -> bool:
+        for partition in self._partitions:
+            if first in partition["peers_a"] and second in partition["peers_b"]:
+                return True
+            if first in partition["peers_b"] and second in partition["peers_a"]:
+                return True
+        return False
 
-    def follow(self, host: str | None, event: Payload) -> tuple[str, Change] | None:
-        """Apply one subscribed event; return which peer it changed, and how."""
+    def apply(self, host: str | None, event: Payload) -> StatusChange | None:
+        """Apply a subscribed event, and return the change to a peer's status, if there is one."""
         if host is not None and event.get("to") == "Halted":
-            self._halted[host] = True
-            return host, "halted"
+            self._halted.add(host)
+            return StatusChange(host, "halted")
+
         mutation = recorded_mutation(event)
-        if mutation.get("kind") == "partition":
-            self._partitions.append(mutation)
-        if mutation.get("kind") == "heal":
-            self._partitions.clear()
         peer = str(mutation.get("peer"))
-        if mutation.get("kind") == "peer_kill" and peer not in self._dead:
-            self._dead[peer] = True
-            return peer, "killed"
-        if mutation.get("kind") == "peer_resurrect" and (peer in self._dead or peer in self._halted):
-            self._dead.pop(peer, None)
-            self._halted.pop(peer, None)
-            same = mutation.get("preserve_state") is True and not self._stages.get(peer, False)
-            return peer, "resumed" if same else "rebuilt"
+        # Like the engine, ignore a second kill and the resurrection of a running peer.
+        match mutation.get("kind"):
+            case "partition":
+                self._partitions.append(mutation)
+            case "heal":
+                self._partitions.clear()
+            case "peer_kill" if peer not in self._killed:
+                self._killed.add(peer)
+                return StatusChange(peer, "killed")
+            case "peer_resurrect" if not self.is_up(peer):
+                self._killed.discard(peer)
+                self._halted.discard(peer)
+                # A stage is always rebuilt, whatever the fault asks for.
+                keeps_state = mutation.get("preserve_state") is True and peer not in self._stages
+                return StatusChange(peer, "resumed" if keeps_state else "rebuilt")
         return None
 
 
-class Held(NamedTuple):
-    """A state and the record that shows it."""
+class Belief(NamedTuple):
+    """The state that an observer holds for a subject, and the snapshot or transition that shows it."""
 
     state: str
-    shown: EvidenceRef
+    evidence: EvidenceRef
 
 
 class Views:
-    """The states that all observers hold for `subjects`. A rebuilt peer starts without a view; a dead one has none."""
+    """Tracks each observer's beliefs about `subjects`, from snapshots and `SwimTransition` events.
+
+    A checker forwards its records to the `on_...` methods. The beliefs are exact only at the end of
+    an instant, so query them from `Checker.on_passed`.
+    """
 
     def __init__(self, subjects: tuple[str, ...], cluster: Cluster) -> None:
         self._subjects = subjects
-        self.lives = Lives(cluster)
-        self._held: dict[str, dict[str, Held]] = {}
-        self._snapshots: dict[str, EvidenceRef] = {}
+        self.status = ClusterStatus(cluster)
+        # Both are keyed by observer, and hold nothing from before the observer's last rebuild.
+        self._beliefs: dict[str, dict[str, Belief]] = {}
+        self._last_snapshot: dict[str, EvidenceRef] = {}
 
-    def alive(self, observer: str) -> bool:
-        """Tell whether `observer` is up."""
-        return self.lives.alive(observer)
+    def is_complete(self, observer: str) -> bool:
+        """Return whether `observer` is up and has a snapshot since its last rebuild, so that its whole view is known."""
+        return self.status.is_up(observer) and observer in self._last_snapshot
 
-    def complete(self, observer: str) -> bool:
-        """Tell whether the whole view of `observer` is known: it is up and has given a snapshot since its last rebuild."""
-        return self.alive(observer) and observer in self._snapshots
+    def belief(self, observer: str, subject: str) -> Belief | None:
+        """Return what `observer` believes about `subject`, or None if it is down or no record says.
 
-    def of(self, observer: str, subject: str) -> Held | None:
-        """Return the state that `observer` holds and the record that shows it, or None if that is not known."""
-        if not self.alive(observer):
+        The state is `UNKNOWN` if a snapshot shows that the observer has no entry for the subject.
+        """
+        if not self.status.is_up(observer):
             return None
-        held = self._held.get(observer, {}).get(subject)
-        if held is None and observer in self._snapshots:
-            return Held(UNKNOWN, self._snapshots[observer])
-        return held
+        belief = self._beliefs.get(observer, {}).get(subject)
+        if belief is None and observer in self._last_snapshot:
+            return Belief(UNKNOWN, self._last_snapshot[observer])
+        return belief
 
-    def on_life(self, host: str | None, event: Payload) -> tuple[str, Change] | None:
-        """Follow a kill or a resurrection."""
-        change = self.lives.follow(host, event)
-        if change is not None and change[1] == "rebuilt":
-            self._held.pop(change[0], None)
-            self._snapshots.pop(change[0], None)
+    def on_status_event(self, host: str | None, event: Payload) -> StatusChange | None:
+        """Call `ClusterStatus.apply`, and discard the view of a peer that was rebuilt."""
+        change = self.status.apply(host, event)
+        if change is not None and change.kind == "rebuilt":
+            self._beliefs.pop(change.peer, None)
+            self._last_snapshot.pop(change.peer, None)
         return change
 
     def on_transition(self, at_ns: int, observer: str, event: Payload, key: int) -> None:
-        """Follow a transition in the view of `observer`."""
-        self._held.setdefault(observer, {})[event["peer"]] = Held(str(event.get("to")), EvidenceRef(at_ns, "", key))
+        """Update one of the observer's beliefs."""
+        beliefs = self._beliefs.setdefault(observer, {})
+        beliefs[event["peer"]] = Belief(str(event.get("to")), EvidenceRef(at_ns, "", key))
 
-    def on_snapshot(self, at_ns: int, observer: str, shown: SnapshotView, key: int) -> None:
-        """Follow a snapshot of `observer`."""
-        mark = self._snapshots[observer] = EvidenceRef(at_ns, observer, key)
-        newer = {
-            subject: held
-            for subject, held in self._held.get(observer, {}).items()
-            if held.shown.at_ns == at_ns and not held.shown.host
-        }
-        states = shown.states
-        self._held[observer] = {
-            subject: Held(states[subject], mark) for subject in self._subjects if subject in states
-        } | newer
+    def on_snapshot(self, at_ns: int, observer: str, snapshot: SnapshotView, key: int) -> None:
+        """Replace the observer's beliefs with the contents of its snapshot."""
+        ref = EvidenceRef(at_ns, observer, key)
+        states = snapshot.states
+        beliefs = {subject: Belief(states[subject], ref) for subject in self._subjects if subject in states}
+
+        # A saved run does not order a snapshot and a transition of the same instant, so let the
+        # transition win. If it came first, the snapshot agrees with it; otherwise it is newer.
+        for subject, belief in self._beliefs.get(observer, {}).items():
+            is_from_transition = not belief.evidence.host  # Only references to snapshots name a host.
+            if is_from_transition and belief.evidence.at_ns == at_ns:
+                beliefs[subject] = belief
+
+        self._beliefs[observer] = beliefs
+        self._last_snapshot[observer] = ref

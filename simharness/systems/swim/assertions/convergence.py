@@ -1,11 +1,12 @@
-"""`convergence_after` and `peer_detected_dead_within`: conditions on all snapshots of one instant.
+"""Assertions that the membership views of a SWIM cluster reach some condition before a deadline.
 
-Only snapshots in (after, after + within] count. Each instant is judged at its end, using the peers that are up then. A rebuilt peer
-counts from its first snapshot after the rebuild. Dead and halted peers do not count.
+An *observer* is a peer whose view is checked. Both assertions read only the state snapshots in the
+window (after, after + within], so the scenario must schedule some there. They pass as soon as the
+observers' latest snapshots meet the condition together. Observers that are down are left out.
 """
 
 from collections.abc import Iterable, Iterator, Mapping
-from typing import Any
+from typing import Any, NamedTuple
 
 from simharness import NS_PER_MS, Scenario, fault
 from simharness.extension import (
@@ -19,13 +20,14 @@ from simharness.extension import (
     SnapshotView,
     Subscription,
 )
-from simharness.systems.swim.assertions.cluster import ALIVE, DEAD, UNKNOWN, Cluster, Lives, single_peer
+from simharness.systems.swim.assertions.cluster import ALIVE, DEAD, UNKNOWN, Cluster, ClusterStatus, single_peer_errors
 
 
 class ConvergenceAfter(SafetyAssertion, frozen=True, kw_only=True, tag="convergence_after"):
     """Within `within_ns` after `after_ns` the peers `peers` agree on the state of every peer.
 
-    Ruling V5 has the details.
+    Only those of `peers` that are up must agree, but they must agree about every member of their
+    cluster, including members that `peers` does not list.
     """
 
     after_ns: int
@@ -34,7 +36,10 @@ class ConvergenceAfter(SafetyAssertion, frozen=True, kw_only=True, tag="converge
 
     @staticmethod
     def in_quiet_phase(*, within_ms: int, kind: str | None = None) -> AssertionTemplate:
-        """All peers agree within this time after the start of the quiet phase. None if there is no quiet phase."""
+        """Return a template that requires agreement within `within_ms` of the start of the quiet phase.
+
+        The quiet phase is the fault-free end of a run. Nothing is asserted if the run has none.
+        """
 
         def bind(facts: Facts) -> Iterator[Assertion]:
             after_ns = facts.quiet_from_ns
@@ -48,7 +53,7 @@ class ConvergenceAfter(SafetyAssertion, frozen=True, kw_only=True, tag="converge
     def parameter_errors(cls, values: Mapping[str, Any], *, complete: bool) -> Iterator[tuple[str, str]]:
         """Refuse a single peer."""
         del complete
-        return single_peer(values)
+        return single_peer_errors(values)
 
     def checker(self, scenario: Scenario) -> Checker:
         """Return a new checker for one run."""
@@ -64,20 +69,20 @@ class PeerDetectedDeadWithin(SafetyAssertion, frozen=True, kw_only=True, tag="pe
 
     @staticmethod
     def each_kill(*, within_ms: int) -> AssertionTemplate:
-        """One for each peer that was killed once and never restarted, starting at its kill."""
+        """Return a template that asserts this after each kill of a peer that is never resurrected."""
 
         def bind(facts: Facts) -> Iterator[Assertion]:
             kills = [mutation for mutation in facts.mutations if isinstance(mutation, fault.PeerKill)]
-            back = [mutation.peer for mutation in facts.mutations if isinstance(mutation, fault.PeerResurrect)]
+            restarted = [mutation.peer for mutation in facts.mutations if isinstance(mutation, fault.PeerResurrect)]
             for kill in kills:
-                if kill.peer not in back:
+                if kill.peer not in restarted:
                     within_ns = within_ms * NS_PER_MS
                     yield PeerDetectedDeadWithin(peer=kill.peer, after_ns=kill.at_ns, within_ns=within_ns)
 
         return AssertionTemplate(bind)
 
     def presumed_peer(self) -> str:
-        """Only a peer that was killed can be detected as dead."""
+        """Return the peer that this assertion presumes to be killed: a running peer cannot be detected as dead."""
         return self.peer
 
     def checker(self, scenario: Scenario) -> Checker:
@@ -85,91 +90,105 @@ class PeerDetectedDeadWithin(SafetyAssertion, frozen=True, kw_only=True, tag="pe
         return _PeerDetectedDeadWithinChecker(self, Cluster(scenario))
 
 
-class _Instants(Checker):
-    """Passes at the first instant in the window that meets the condition. Fails at the deadline if an instant was judged."""
+class _View(NamedTuple):
+    """The state of each peer according to one observer's snapshot."""
+
+    states: dict[str, str]
+    evidence: EvidenceRef
+
+
+class _EventuallyChecker(Checker):
+    """Passes at the first instant in the window for which `find_counterexample` finds nothing.
+
+    `on_snapshot` collects the views, and `on_passed` checks them once their instant is over. At the
+    deadline the checker fails with the last counterexample, or is Inconclusive if it never had the
+    views of all live observers.
+    """
 
     def __init__(self, after_ns: int, within_ns: int, observers: Iterable[str], cluster: Cluster) -> None:
         super().__init__()
-        self._after_ns, self._deadline_ns = after_ns, after_ns + within_ns
+        self._after_ns = after_ns
+        self._deadline_ns = after_ns + within_ns
         self._observers = tuple(observers)
-        self._lives = Lives(cluster)
-        self._latest: dict[str, tuple[dict[str, str], EvidenceRef]] = {}
-        self._pending = False
-        self._disagreement: tuple[EvidenceRef, ...] = ()
+        self._status = ClusterStatus(cluster)
+        # Each observer's latest snapshot in the window, unless the observer has been rebuilt since.
+        self._latest_views: dict[str, _View] = {}
+        # While this is true, a call to `on_passed` is scheduled for the current instant.
+        self._has_unchecked_snapshots = False
+        self._last_counterexample: tuple[EvidenceRef, ...] = ()
         self.wake(self._deadline_ns)
 
     def subscriptions(self) -> tuple[Subscription, ...]:
         """Subscribe to kills and resurrections."""
-        return self._lives.subscriptions(self.on_life)
+        return self._status.subscriptions(self.on_status_event)
 
     def snapshot_hosts(self) -> tuple[str, ...]:
         """Subscribe to the observers' snapshots."""
         return self._observers
 
-    def on_life(self, _at_ns: int, host: str | None, event: Payload, _key: int) -> None:
+    def on_status_event(self, _at_ns: int, host: str | None, event: Payload, _key: int) -> None:
         """Discard the snapshots that a peer gave before it was rebuilt."""
-        change = self._lives.follow(host, event)
-        if change is not None and change[1] == "rebuilt":
-            self._latest.pop(change[0], None)
+        change = self._status.apply(host, event)
+        if change is not None and change.kind == "rebuilt":
+            self._latest_views.pop(change.peer, None)
 
-    def on_snapshot(self, at_ns: int, host: str, shown: SnapshotView, key: int) -> None:
+    def on_snapshot(self, at_ns: int, host: str, snapshot: SnapshotView, key: int) -> None:
         """Store a snapshot in the window, and request a call at the end of its instant."""
         if self._after_ns < at_ns <= self._deadline_ns:
-            self._latest[host] = shown.states | {host: ALIVE}, EvidenceRef(at_ns, host, key)
-            if not self._pending:
-                self._pending = True
+            # An observer counts itself as Alive, so that its view can equal the views of the others.
+            self._latest_views[host] = _View(snapshot.states | {host: ALIVE}, EvidenceRef(at_ns, host, key))
+            if not self._has_unchecked_snapshots:
+                self._has_unchecked_snapshots = True
                 self.wake(at_ns)
 
     def on_passed(self, at_ns: int) -> None:
         """Judge the snapshots of an instant; decide the outcome at the deadline."""
-        if self._pending:
-            self._pending = False
-            self._judge()
+        if self._has_unchecked_snapshots:
+            self._has_unchecked_snapshots = False
+            self._check_views()
         if at_ns == self._deadline_ns and self.outcome is None:
-            if self._disagreement:
-                self.conclude("Fail", *self._disagreement)
+            if self._last_counterexample:
+                self.conclude("Fail", *self._last_counterexample)
             else:
                 self.conclude("Inconclusive")
 
-    def _judge(self) -> None:
-        """Pass if the condition holds for the live observers; else store the contradicting snapshots, if all observers gave one."""
-        live = [observer for observer in self._observers if self._lives.alive(observer)]
-        if not live or not all(observer in self._latest for observer in live):
+    def _check_views(self) -> None:
+        """Check the condition, provided that every live observer has a snapshot."""
+        live = [observer for observer in self._observers if self._status.is_up(observer)]
+        if not live or not all(observer in self._latest_views for observer in live):
             return
-        views = [self._latest[observer] for observer in live]
-        against = self.against(views)
-        if against:
-            self._disagreement = against
+        views = [self._latest_views[observer] for observer in live]
+        counterexample = self.find_counterexample(views)
+        if counterexample:
+            self._last_counterexample = counterexample
         else:
-            self.conclude("Pass", *(mark for _, mark in views))
+            self.conclude("Pass", *(view.evidence for view in views))
 
-    def against(self, views: list[tuple[dict[str, str], EvidenceRef]]) -> tuple[EvidenceRef, ...]:
-        """Return the snapshots that contradict the condition; none if it holds."""
+    def find_counterexample(self, views: list[_View]) -> tuple[EvidenceRef, ...]:
+        """Return snapshots that contradict the condition, or () if it holds. `views` is never empty."""
         raise NotImplementedError  # each subclass defines it
 
 
-class _ConvergenceAfterChecker(_Instants):
-    """The live named peers agree on the state of every declared peer of their membership (ruling V5).
-
-    A live observer counts itself as Alive. A missing entry counts as the state `Unknown`.
-    """
+class _ConvergenceAfterChecker(_EventuallyChecker):
+    """Requires equal states for every member of the observers' cluster. A missing entry counts as `Unknown`."""
 
     def __init__(self, assertion: ConvergenceAfter, cluster: Cluster) -> None:
         super().__init__(assertion.after_ns, assertion.within_ns, assertion.peers, cluster)
         memberships = [member.membership for member in cluster.members if member.id in assertion.peers]
         self._subjects = [member.id for member in cluster.members if member.membership in memberships]
 
-    def against(self, views: list[tuple[dict[str, str], EvidenceRef]]) -> tuple[EvidenceRef, ...]:
-        """Return the first observer's snapshot and the first one that differs from it."""
-        (first, shown), *rest = views
-        for view, mark in rest:
-            if any(view.get(subject, UNKNOWN) != first.get(subject, UNKNOWN) for subject in self._subjects):
-                return shown, mark
+    def find_counterexample(self, views: list[_View]) -> tuple[EvidenceRef, ...]:
+        """Return the first observer's snapshot and the first snapshot that differs from it."""
+        first, *others = views
+        for other in others:
+            for subject in self._subjects:
+                if other.states.get(subject, UNKNOWN) != first.states.get(subject, UNKNOWN):
+                    return first.evidence, other.evidence
         return ()
 
 
-class _PeerDetectedDeadWithinChecker(_Instants):
-    """Every other live peer of the same membership shows `peer` Dead."""
+class _PeerDetectedDeadWithinChecker(_EventuallyChecker):
+    """Requires that every other live member of the peer's cluster shows the peer as Dead."""
 
     def __init__(self, assertion: PeerDetectedDeadWithin, cluster: Cluster) -> None:
         self._peer = assertion.peer
@@ -181,6 +200,9 @@ class _PeerDetectedDeadWithinChecker(_Instants):
         )
         super().__init__(assertion.after_ns, assertion.within_ns, observers, cluster)
 
-    def against(self, views: list[tuple[dict[str, str], EvidenceRef]]) -> tuple[EvidenceRef, ...]:
+    def find_counterexample(self, views: list[_View]) -> tuple[EvidenceRef, ...]:
         """Return the first snapshot that does not show the peer Dead."""
-        return next(((mark,) for view, mark in views if view.get(self._peer, UNKNOWN) != DEAD), ())
+        for view in views:
+            if view.states.get(self._peer) != DEAD:
+                return (view.evidence,)
+        return ()

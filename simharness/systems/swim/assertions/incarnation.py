@@ -1,4 +1,8 @@
-"""`self_incarnation_bounded`: a node refutes suspicions only so often."""
+"""The assertion `self_incarnation_bounded`, which limits a SWIM node's incarnation number.
+
+A node raises ("bumps") its incarnation number to refute a claim that it is Suspect or Dead. A number
+that keeps growing therefore shows that a running node is accused again and again.
+"""
 
 from collections.abc import Iterator
 
@@ -21,7 +25,7 @@ from simharness.systems.swim.assertions.cluster import Cluster
 class SelfIncarnationBounded(SafetyAssertion, frozen=True, kw_only=True, tag="self_incarnation_bounded"):
     """The incarnation number of `peer` never exceeds `max_value`.
 
-    Ruling V7 has the details.
+    The verdict is Inconclusive if the peer has neither an event nor a snapshot, since it may never have run.
     """
 
     peer: str
@@ -29,7 +33,7 @@ class SelfIncarnationBounded(SafetyAssertion, frozen=True, kw_only=True, tag="se
 
     @staticmethod
     def each_peer(*, max_value: int, kind: str | None = None) -> AssertionTemplate:
-        """One for each peer."""
+        """Return a template that asserts this for each peer of `kind`."""
 
         def bind(facts: Facts) -> Iterator[Assertion]:
             for peer in facts.peers(kind):
@@ -43,18 +47,21 @@ class SelfIncarnationBounded(SafetyAssertion, frozen=True, kw_only=True, tag="se
 
 
 class _SelfIncarnationBoundedChecker(Checker):
-    """Fails at the first incarnation above the bound, in a `SwimIncarnationBumped` event, a snapshot or the initial configuration.
+    """Fails at the first incarnation above the bound: in a bump event, a snapshot or the initial configuration.
 
-    Inconclusive unless the peer has recorded an event or given a snapshot (ruling V7): a peer that never ran shows nothing.
+    The checker also waits for the peer's first record of any kind, which proves that the peer ran.
+    `awaited` asks for that record, `on_presence` receives it along with the others of its instant,
+    and `on_passed` then ends the wait.
     """
 
     def __init__(self, assertion: SelfIncarnationBounded, cluster: Cluster) -> None:
         super().__init__()
-        self._peer, self._max = assertion.peer, assertion.max_value
+        self._peer = assertion.peer
+        self._max_value = assertion.max_value
         member = cluster.member(assertion.peer)
-        self._starts_above = member is not None and member.initial_incarnation > self._max
-        self._present_at_ns: int | None = None
-        self._waiting = True
+        self._starts_above_max = member is not None and member.initial_incarnation > self._max_value
+        self._first_record_ns: int | None = None
+        self._awaits_first_record = True
 
     def subscriptions(self) -> tuple[Subscription, ...]:
         """Subscribe to the peer's bumps."""
@@ -66,31 +73,32 @@ class _SelfIncarnationBoundedChecker(Checker):
 
     def awaited(self) -> str | None:
         """Wait for the peer's first record."""
-        return self._peer if self._waiting else None
+        return self._peer if self._awaits_first_record else None
 
-    def on_presence(self, mark: EvidenceRef) -> None:
-        """Store the peer's first record, and compare the other records of that instant."""
-        if self._present_at_ns is None:
-            self._present_at_ns = mark.at_ns
-            self.wake(mark.at_ns)
-        if self._starts_above and mark.at_ns == self._present_at_ns:
-            self.violated(mark)
+    def on_presence(self, ref: EvidenceRef) -> None:
+        """Note that the peer has run, and fail if it was configured to start above the bound."""
+        if self._first_record_ns is None:
+            self._first_record_ns = ref.at_ns
+            self.wake(ref.at_ns)
+        if self._starts_above_max and ref.at_ns == self._first_record_ns:
+            # A failure must cite a record, and the configuration is not one.
+            self.violated(ref)
 
     def on_passed(self, _at_ns: int) -> None:
-        """Stop waiting."""
-        self._waiting = False
+        """Stop the calls to `on_presence`, now that the instant of the first record is over."""
+        self._awaits_first_record = False
         self.resubscribe()
 
     def on_bump(self, at_ns: int, _host: str | None, event: Payload, key: int) -> None:
         """Compare a bump with the bound."""
-        if max(int_field(event, "from"), int_field(event, "to")) > self._max:
+        if max(int_field(event, "from"), int_field(event, "to")) > self._max_value:
             self.violated(EvidenceRef(at_ns, "", key))
 
-    def on_snapshot(self, at_ns: int, host: str, shown: SnapshotView, key: int) -> None:
+    def on_snapshot(self, at_ns: int, host: str, snapshot: SnapshotView, key: int) -> None:
         """Compare a snapshot with the bound."""
-        if int_field(shown.body, "self_incarnation") > self._max:
+        if int_field(snapshot.body, "self_incarnation") > self._max_value:
             self.violated(EvidenceRef(at_ns, host, key))
 
     def on_end(self, _end_ns: int, *, cut: bool) -> None:
-        """Nothing above the bound was seen."""
-        self.conclude("Inconclusive" if cut or self._present_at_ns is None else "Pass")
+        """Pass if the peer ran and the run was not `cut` short."""
+        self.conclude("Inconclusive" if cut or self._first_record_ns is None else "Pass")

@@ -1,4 +1,9 @@
-"""`swim_rules_hold`: no node breaks a rule of the model."""
+"""The assertion `swim_rules_hold`, which turns a violation of the protocol model into a failure.
+
+A SWIM node with `check_model = true` runs in lockstep with an executable model of the protocol
+(`swim/model/`). When the node breaks one of the model's rules, its host records a `SwimRuleBroken`
+event. This module only watches for that event and formats the report.
+"""
 
 from typing import ClassVar, Final
 
@@ -18,35 +23,49 @@ class SwimRulesHold(SafetyAssertion, frozen=True, kw_only=True, tag="swim_rules_
 
     def checker(self, scenario: Scenario) -> Checker:
         """Return a new checker for one run."""
-        tables = {peer.id: peer.kind_config.get("node") or peer.kind_config for peer in scenario.peers}
-        return _SwimRulesHoldChecker({host for host, table in tables.items() if table.get("check_model")})
+        modelled_peers = set()
+        for peer in scenario.peers:
+            # A stage nests its SWIM settings under `node`.
+            swim_config = peer.kind_config.get("node") or peer.kind_config
+            if swim_config.get("check_model"):
+                modelled_peers.add(peer.id)
+        return _SwimRulesHoldChecker(modelled_peers)
 
 
 class _SwimRulesHoldChecker(Checker):
-    def __init__(self, modelled: set[str]) -> None:
+    """Fails at the first broken rule. To pass, a modelled peer must have sent a probe, which shows that a model ran."""
+
+    def __init__(self, modelled_peers: set[str]) -> None:
         super().__init__()
-        self._modelled, self._has_run = modelled, False
+        self._modelled_peers = modelled_peers
+        self._model_has_run = False
 
     def subscriptions(self) -> tuple[Subscription, ...]:
-        """Subscribe to the broken rules of all nodes."""
-        return (Subscription(RULE_BROKEN, "", "", self.on_broken), Subscription("SwimProbeSent", "", "", self.on_probe))
+        """Subscribe to the broken rules and the probes of all nodes."""
+        return (
+            Subscription(RULE_BROKEN, "", "", self.on_rule_broken),
+            Subscription("SwimProbeSent", "", "", self.on_probe),
+        )
 
     def on_probe(self, _at_ns: int, host: str | None, _event: Payload, _key: int) -> None:
         """Note that a model has had something to judge."""
-        self._has_run |= host in self._modelled
+        if host in self._modelled_peers:
+            self._model_has_run = True
 
-    def on_broken(self, at_ns: int, host: str | None, event: Payload, key: int) -> None:
-        """Fail at the first one."""
+    def on_rule_broken(self, at_ns: int, host: str | None, event: Payload, key: int) -> None:
+        """Fail, and explain which rule was broken."""
         if self.outcome is None:
-            self.note, self.broken_rule = _explain(host, event), event["rule"]
+            self.note = _describe_violation(host, event)
+            self.broken_rule = event["rule"]
             self.conclude("Fail", EvidenceRef(at_ns, "", key))
 
     def on_end(self, _end_ns: int, *, cut: bool) -> None:
-        """No rule was broken."""
-        self.conclude("Pass" if self._has_run and not cut else "Inconclusive")
+        """Pass if a model ran and the run was not `cut` short."""
+        self.conclude("Pass" if self._model_has_run and not cut else "Inconclusive")
 
 
-def _explain(host: str | None, event: Payload) -> str:
+def _describe_violation(host: str | None, event: Payload) -> str:
+    """Format a `SwimRuleBroken` event: the rule, then the node's steps that led to the violation."""
     from simharness.systems.swim.model.lockstep import RULES  # noqa: PLC0415  # slow to import
 
     lines = [
@@ -58,6 +77,7 @@ def _explain(host: str | None, event: Payload) -> str:
         f"to allow: pytest --sim-option=swim.rule_off={event['rule']}",
     ]
     for step in event["steps"]:
-        first, *rest = step["lines"]
-        lines += [f"at {step['at_ns'] // NS_PER_MS} ms, {host} {first}", *[f"    {line}" for line in rest]]
+        summary, *details = step["lines"]
+        lines.append(f"at {step['at_ns'] // NS_PER_MS} ms, {host} {summary}")
+        lines.extend(f"    {detail}" for detail in details)
     return "\n".join(lines)

@@ -1,16 +1,18 @@
-"""`no_flap_while_probes_ok` and `no_dead_when_probes_ok` (rulings V4, V7).
+"""Assertions that SWIM does not flap on a peer, or declare it Dead, while probes show it to be healthy.
 
-Both are judged for each observer separately. A probe completes with `SwimProbeAcked`, or with `SwimProbeTimedOut` of the indirect
-phase, which is a failure. A timeout of the direct phase does not complete a probe.
+Each assertion is about one *peer*, and is checked separately for every other node (an *observer*).
+A probe completes when it is acknowledged, or fails when its indirect phase times out. A timeout of
+the direct phase decides nothing, because the indirect phase follows.
 
-The probes of a pair are ok between two records if three things hold. At least one probe completed in each direction. None of them
-failed. The observer's last completed probe is younger than its suspicion timeout minus one tick.
+The probes between an observer and the peer are *ok* over an interval if:
 
-A rebuilt observer starts without memory, so its earlier records do not count. An observer that resumes with its state keeps them.
+1. at least one probe was acknowledged in each direction,
+2. no probe failed in either direction, and
+3. at the end, the observer's last ack is younger than its suspicion timeout minus one tick.
 """
 
 from collections.abc import Iterator
-from typing import Final
+from typing import Final, NamedTuple
 
 from simharness import Scenario
 from simharness.extension import (
@@ -23,9 +25,11 @@ from simharness.extension import (
     SafetyAssertion,
     Subscription,
 )
-from simharness.systems.swim.assertions.cluster import ALIVE, DEAD, SUSPECT, Cluster, Lives
+from simharness.systems.swim.assertions.cluster import ALIVE, DEAD, SUSPECT, Cluster, ClusterStatus
 
+# Earlier than every real time or position.
 _NEVER: Final = -1
+_FLAP: Final = (SUSPECT, ALIVE, SUSPECT)
 
 
 class _WhileProbesOk(SafetyAssertion, frozen=True, kw_only=True):
@@ -37,12 +41,12 @@ class _WhileProbesOk(SafetyAssertion, frozen=True, kw_only=True):
 
     @classmethod
     def each_peer(cls, *, kind: str | None = None, from_ms: int = 0, until_ms: int | None = None) -> AssertionTemplate:
-        """One for each peer, over a window of the run."""
+        """Return a template that asserts this for each peer of `kind`, by default over the whole run."""
 
         def bind(facts: Facts) -> Iterator[Assertion]:
-            start, end = facts.window(from_ms, until_ms)
+            start_ns, end_ns = facts.window(from_ms, until_ms)
             for peer in facts.peers(kind):
-                yield cls(peer=peer, window_start_ns=start, window_end_ns=end)
+                yield cls(peer=peer, window_start_ns=start_ns, window_end_ns=end_ns)
 
         return AssertionTemplate(bind)
 
@@ -50,7 +54,7 @@ class _WhileProbesOk(SafetyAssertion, frozen=True, kw_only=True):
 class NoFlapWhileProbesOk(_WhileProbesOk, frozen=True, kw_only=True, tag="no_flap_while_probes_ok"):
     """No observer moves `peer` from Suspect to Alive and back to Suspect while probes succeed both ways.
 
-    Ruling V4 has the details.
+    Only the probes between the two suspicions count. Inconclusive if no probe to or from `peer` completes in the window.
     """
 
     def checker(self, scenario: Scenario) -> Checker:
@@ -61,7 +65,8 @@ class NoFlapWhileProbesOk(_WhileProbesOk, frozen=True, kw_only=True, tag="no_fla
 class NoDeadWhenProbesOk(_WhileProbesOk, frozen=True, kw_only=True, tag="no_dead_when_probes_ok"):
     """No observer declares `peer` Dead while probes succeed both ways.
 
-    Ruling V4 has the details.
+    Only the probes within one suspicion timeout before the declaration count. Inconclusive if no
+    probe to or from `peer` completes in the window.
     """
 
     def checker(self, scenario: Scenario) -> Checker:
@@ -69,41 +74,75 @@ class NoDeadWhenProbesOk(_WhileProbesOk, frozen=True, kw_only=True, tag="no_dead
         return _NoDeadWhenProbesOkChecker(self, Cluster(scenario))
 
 
-class _Pair:
-    """The last completed probes between one observer and the peer. `order` numbers count the records of this checker."""
+class _Transition(NamedTuple):
+    """An observer moved the peer to `state`."""
 
-    def __init__(self, timeout_ns: int, tick_period_ns: int) -> None:
-        self.timeout_ns = timeout_ns
-        self.fresh_ns = timeout_ns - tick_period_ns
+    state: str
+    position: int
+    evidence: EvidenceRef
+
+
+class _PairHistory:
+    """The latest probe results and transitions between one observer and the peer.
+
+    Each result has a time and a *position*, the checker's running count of records. Positions
+    order the records that share a time. Both are `_NEVER` until there is such a result.
+    """
+
+    def __init__(self, suspicion_timeout_ns: int, tick_period_ns: int) -> None:
+        self._suspicion_timeout_ns = suspicion_timeout_ns
+        self._ack_age_limit_ns = suspicion_timeout_ns - tick_period_ns
         self.reset()
 
     def reset(self) -> None:
-        """Forget everything."""
-        self.acked_out = self.acked_back = self.failed = _NEVER
-        self.acked_out_ns = self.acked_back_ns = self.failed_ns = _NEVER
-        self.states: list[tuple[str, int, EvidenceRef]] = []
+        """Forget all probes and transitions."""
+        # The last acknowledged probe from the observer to the peer.
+        self.to_peer_position = _NEVER
+        self.to_peer_ns = _NEVER
+        # The last acknowledged probe from the peer to the observer.
+        self.from_peer_position = _NEVER
+        self.from_peer_ns = _NEVER
+        # The last failed probe in either direction.
+        self.failure_position = _NEVER
+        self.failure_ns = _NEVER
+        # The last three changes of state, oldest first. Only the flap checker uses them.
+        self.transitions: list[_Transition] = []
 
-    def ok_since(self, order: int, now_ns: int) -> bool:
-        """Tell whether the probes of the pair were ok after record number `order` until now."""
-        both_ways = self.acked_out > order and self.acked_back > order
-        return both_ways and self.failed <= order and now_ns - self.acked_out_ns < self.fresh_ns
+    def probes_ok_since(self, position: int, now_ns: int) -> bool:
+        """Return whether the probes have been ok since the record at `position`."""
+        acked_both_ways = self.to_peer_position > position and self.from_peer_position > position
+        return acked_both_ways and self.failure_position <= position and self._has_recent_ack(now_ns)
+
+    def probes_ok_for_suspicion_timeout(self, now_ns: int) -> bool:
+        """Return whether the probes were ok in (now - suspicion timeout, now]."""
+        # Early in a run the difference is negative, and `_NEVER` must not fall inside the interval.
+        since_ns = max(now_ns - self._suspicion_timeout_ns, _NEVER)
+        acked_both_ways = self.to_peer_ns > since_ns and self.from_peer_ns > since_ns
+        return acked_both_ways and self.failure_ns <= since_ns and self._has_recent_ack(now_ns)
+
+    def _has_recent_ack(self, now_ns: int) -> bool:
+        return now_ns - self.to_peer_ns < self._ack_age_limit_ns
 
 
-class _Probes(Checker):
-    """Tracks transitions and probes between one peer and each of its observers."""
+class _ProbeChecker(Checker):
+    """Keeps a `_PairHistory` for each observer, and calls `check_transition` for each transition in the window.
+
+    Probes are tracked from the start of the run, because a check may look back beyond the window.
+    """
 
     def __init__(self, assertion: NoFlapWhileProbesOk | NoDeadWhenProbesOk, cluster: Cluster) -> None:
         super().__init__()
         self._peer = assertion.peer
-        self._start_ns, self._end_ns = assertion.window_start_ns, assertion.window_end_ns
-        self._lives = Lives(cluster)
+        self._start_ns = assertion.window_start_ns
+        self._end_ns = assertion.window_end_ns
+        self._status = ClusterStatus(cluster)
         self._pairs = {
-            member.id: _Pair(member.suspicion_timeout_ns, member.tick_period_ns)
+            member.id: _PairHistory(member.suspicion_timeout_ns, member.tick_period_ns)
             for member in cluster.members
             if member.suspicion_timeout_ns is not None and member.id != assertion.peer
         }
-        self._order = 0
-        self._probed = False
+        self._position = 0
+        self._probe_completed_in_window = False
         self.wake(self._end_ns)
 
     def subscriptions(self) -> tuple[Subscription, ...]:
@@ -111,81 +150,79 @@ class _Probes(Checker):
         peer = self._peer
         return (
             Subscription("SwimTransition", "peer", peer, self.on_transition),
-            Subscription("SwimProbeAcked", "target", peer, self.on_probe_out),
-            Subscription("SwimProbeAcked", "host_id", peer, self.on_probe_back),
-            Subscription("SwimProbeTimedOut", "target", peer, self.on_probe_out),
-            Subscription("SwimProbeTimedOut", "host_id", peer, self.on_probe_back),
-            *self._lives.subscriptions(self.on_life),
+            Subscription("SwimProbeAcked", "target", peer, self.on_probe_to_peer),
+            Subscription("SwimProbeAcked", "host_id", peer, self.on_probe_from_peer),
+            Subscription("SwimProbeTimedOut", "target", peer, self.on_probe_to_peer),
+            Subscription("SwimProbeTimedOut", "host_id", peer, self.on_probe_from_peer),
+            *self._status.subscriptions(self.on_status_event),
         )
 
-    def on_life(self, _at_ns: int, host: str | None, event: Payload, _key: int) -> None:
-        """Reset a rebuilt observer."""
-        change = self._lives.follow(host, event)
-        if change is not None and change[1] == "rebuilt" and change[0] in self._pairs:
-            self._pairs[change[0]].reset()
+    def on_status_event(self, _at_ns: int, host: str | None, event: Payload, _key: int) -> None:
+        """Forget the history of an observer that has restarted without its state."""
+        change = self._status.apply(host, event)
+        if change is not None and change.kind == "rebuilt" and change.peer in self._pairs:
+            self._pairs[change.peer].reset()
 
-    def on_probe_out(self, at_ns: int, host: str | None, event: Payload, _key: int) -> None:
+    def on_probe_to_peer(self, at_ns: int, host: str | None, event: Payload, _key: int) -> None:
         """Count a completed probe from an observer to the peer."""
         pair = self._pairs.get(host or "")
-        if pair is not None and self._completed(at_ns, pair, event):
-            pair.acked_out, pair.acked_out_ns = self._order, at_ns
+        if pair is not None and self._count_probe(at_ns, pair, event):
+            pair.to_peer_position = self._position
+            pair.to_peer_ns = at_ns
 
-    def on_probe_back(self, at_ns: int, _host: str | None, event: Payload, _key: int) -> None:
+    def on_probe_from_peer(self, at_ns: int, _host: str | None, event: Payload, _key: int) -> None:
         """Count a completed probe from the peer to an observer."""
         pair = self._pairs.get(str(event.get("target")))
-        if pair is not None and self._completed(at_ns, pair, event):
-            pair.acked_back, pair.acked_back_ns = self._order, at_ns
+        if pair is not None and self._count_probe(at_ns, pair, event):
+            pair.from_peer_position = self._position
+            pair.from_peer_ns = at_ns
 
     def on_transition(self, at_ns: int, host: str | None, event: Payload, key: int) -> None:
         """Judge a transition of the peer in an observer's view."""
         pair = self._pairs.get(host or "")
         if pair is not None and self._start_ns <= at_ns <= self._end_ns and self.outcome is None:
-            self._order += 1
-            self.judge(pair, str(event.get("to")), EvidenceRef(at_ns, "", key))
+            self._position += 1
+            self.check_transition(pair, str(event.get("to")), EvidenceRef(at_ns, "", key))
 
     def on_passed(self, _at_ns: int) -> None:
         """Decide the outcome at the end of the window. It is Inconclusive if no probe completed in it."""
-        self.conclude("Pass" if self._probed else "Inconclusive")
+        self.conclude("Pass" if self._probe_completed_in_window else "Inconclusive")
 
-    def judge(self, pair: _Pair, state: str, mark: EvidenceRef) -> None:
-        """Judge a transition in the window."""
+    def check_transition(self, pair: _PairHistory, state: str, ref: EvidenceRef) -> None:
+        """Fail if the observer was wrong to move the peer to `state`."""
         raise NotImplementedError  # each subclass defines it
 
-    def _completed(self, at_ns: int, pair: _Pair, event: Payload) -> bool:
-        """Count a completed probe; return whether it was acknowledged."""
+    def _count_probe(self, at_ns: int, pair: _PairHistory, event: Payload) -> bool:
+        """Record a probe result, and return whether it is an ack. The caller stores an ack under its direction."""
         acked = event.get("kind") == "SwimProbeAcked"
         if not acked and event.get("probe_kind") != "indirect":
             return False
-        self._order += 1
+        self._position += 1
         if self._start_ns <= at_ns <= self._end_ns:
-            self._probed = True
+            self._probe_completed_in_window = True
         if not acked:
-            pair.failed, pair.failed_ns = self._order, at_ns
+            pair.failure_position = self._position
+            pair.failure_ns = at_ns
         return acked
 
 
-class _NoFlapWhileProbesOkChecker(_Probes):
+class _NoFlapWhileProbesOkChecker(_ProbeChecker):
     """Fails at Suspect, Alive, Suspect if the probes were ok in between. Equal states in a row count once."""
 
-    def judge(self, pair: _Pair, state: str, mark: EvidenceRef) -> None:
-        """Keep the last three states."""
-        states = pair.states
-        if states and states[-1][0] == state:
+    def check_transition(self, pair: _PairHistory, state: str, ref: EvidenceRef) -> None:
+        """Remember the transition, and fail if it completes a flap."""
+        recent = pair.transitions
+        if recent and recent[-1].state == state:
             return
-        states.append((state, self._order, mark))
-        del states[:-3]
-        if [name for name, _, _ in states] == [SUSPECT, ALIVE, SUSPECT] and pair.ok_since(states[0][1], mark.at_ns):
-            self.conclude("Fail", *(shown for _, _, shown in states))
+        recent.append(_Transition(state, self._position, ref))
+        del recent[: -len(_FLAP)]
+        is_flap = tuple(transition.state for transition in recent) == _FLAP
+        if is_flap and pair.probes_ok_since(recent[0].position, ref.at_ns):
+            self.conclude("Fail", *(transition.evidence for transition in recent))
 
 
-class _NoDeadWhenProbesOkChecker(_Probes):
-    """Fails at a Dead if the probes were ok during the suspicion timeout before it, excluding its first nanosecond."""
-
-    def judge(self, pair: _Pair, state: str, mark: EvidenceRef) -> None:
-        """Look back one suspicion timeout."""
-        since_ns = mark.at_ns - pair.timeout_ns
-        both_ways = min(pair.acked_out_ns, pair.acked_back_ns) > max(since_ns, _NEVER)
-        failed = pair.failed_ns > max(since_ns, _NEVER)
-        fresh = mark.at_ns - pair.acked_out_ns < pair.fresh_ns
-        if state == DEAD and both_ways and not failed and fresh:
-            self.conclude("Fail", mark)
+class _NoDeadWhenProbesOkChecker(_ProbeChecker):
+    def check_transition(self, pair: _PairHistory, state: str, ref: EvidenceRef) -> None:
+        """Fail if the peer is declared Dead although the probes were ok for the last suspicion timeout."""
+        if state == DEAD and pair.probes_ok_for_suspicion_timeout(ref.at_ns):
+            self.conclude("Fail", ref)

@@ -1,4 +1,8 @@
-"""`dead_peer_resurrects_within`: each observer that held the peer Dead holds it Alive at the deadline (ruling V5)."""
+"""The assertion `dead_peer_resurrects_within`: a SWIM cluster takes back a peer that it had declared Dead.
+
+Use it after a partition heals or a peer restarts. Every other peer is an *observer*, whose belief
+about the peer is reconstructed from snapshots and transition events by `Views`.
+"""
 
 from collections.abc import Iterator
 
@@ -28,7 +32,10 @@ class DeadPeerResurrectsWithin(SafetyAssertion, frozen=True, kw_only=True, tag="
 
     @staticmethod
     def in_quiet_phase(*, within_ms: int, kind: str | None = None) -> AssertionTemplate:
-        """One for each peer, starting with the quiet phase. None if there is no quiet phase."""
+        """Return a template that asserts this for each peer, counting from the start of the quiet phase.
+
+        The quiet phase is the fault-free end of a run. Nothing is asserted if the run has none.
+        """
 
         def bind(facts: Facts) -> Iterator[Assertion]:
             after_ns = facts.quiet_from_ns
@@ -44,12 +51,11 @@ class DeadPeerResurrectsWithin(SafetyAssertion, frozen=True, kw_only=True, tag="
 
 
 class _DeadPeerResurrectsWithinChecker(Checker):
-    """Decided at the end of `after + within`.
+    """Collects the observers that ever hold the peer Dead, and checks their beliefs at the deadline.
 
-    The judged observers are those that are up then and have held the peer Dead at any time before. A rebuilt observer has no
-    memory, so it counts only if it held the peer Dead after its rebuild. An observer that a partition separates from the peer does
-    not count. The outcome is Inconclusive if no observer is left, or if the peer itself is dead then: it never became reachable
-    again (§10.2).
+    Observers that are down or cut off from the peer at the deadline are skipped. The verdict is
+    Inconclusive if that leaves no observer, or if the peer itself is down, because the protocol
+    then had no chance to recover.
     """
 
     def __init__(self, assertion: DeadPeerResurrectsWithin, cluster: Cluster) -> None:
@@ -57,49 +63,54 @@ class _DeadPeerResurrectsWithinChecker(Checker):
         self._peer = assertion.peer
         self._observers = tuple(member.id for member in cluster.members if member.id != assertion.peer)
         self._views = Views((assertion.peer,), cluster)
-        self._held_dead: dict[str, bool] = {}
+        # The observers that have held the peer Dead since they last lost their state.
+        self._held_dead: set[str] = set()
         self.wake(assertion.after_ns + assertion.within_ns)
 
     def subscriptions(self) -> tuple[Subscription, ...]:
         """Subscribe to transitions of the peer, kills and resurrections."""
         return (
             Subscription("SwimTransition", "peer", self._peer, self.on_transition),
-            *self._views.lives.subscriptions(self.on_life),
+            *self._views.status.subscriptions(self.on_status_event),
         )
 
     def snapshot_hosts(self) -> tuple[str, ...]:
         """Subscribe to the snapshots of all other peers."""
         return self._observers
 
-    def on_life(self, _at_ns: int, host: str | None, event: Payload, _key: int) -> None:
-        """Discard the view of a rebuilt observer."""
-        change = self._views.on_life(host, event)
-        if change is not None and change[1] == "rebuilt":
-            self._held_dead.pop(change[0], None)
+    def on_status_event(self, _at_ns: int, host: str | None, event: Payload, _key: int) -> None:
+        """Track faults, and forget an observer that has restarted without its state."""
+        change = self._views.on_status_event(host, event)
+        if change is not None and change.kind == "rebuilt":
+            self._held_dead.discard(change.peer)
 
     def on_transition(self, at_ns: int, host: str | None, event: Payload, key: int) -> None:
-        """Follow a transition of the peer."""
+        """Update the belief of `host`, and note whether it was or is now Dead."""
         if host is not None and host != self._peer:
             self._views.on_transition(at_ns, host, event, key)
             if DEAD in (event.get("from"), event.get("to")):
-                self._held_dead[host] = True
+                self._held_dead.add(host)
 
-    def on_snapshot(self, at_ns: int, host: str, shown: SnapshotView, key: int) -> None:
-        """Follow a snapshot."""
-        self._views.on_snapshot(at_ns, host, shown, key)
-        if shown.state(self._peer) == DEAD:
-            self._held_dead[host] = True
+    def on_snapshot(self, at_ns: int, host: str, snapshot: SnapshotView, key: int) -> None:
+        """Update the belief of `host`, and note whether it is Dead."""
+        self._views.on_snapshot(at_ns, host, snapshot, key)
+        if snapshot.state(self._peer) == DEAD:
+            self._held_dead.add(host)
 
     def on_passed(self, _at_ns: int) -> None:
-        """Check the observers that held the peer Dead."""
-        if not self._views.lives.alive(self._peer):
+        """Decide the verdict at the deadline."""
+        if not self._views.status.is_up(self._peer):
             self.conclude("Inconclusive")
             return
-        connected = self._views.lives.connected_to(self._peer)
-        views = [self._views.of(observer, self._peer) for observer in self._held_dead if observer in connected]
-        known = [view for view in views if view is not None]
-        still = [view.shown for view in known if view.state != ALIVE]
-        if still:
-            self.conclude("Fail", min(still))
+        connected = self._views.status.connected_to(self._peer)
+        beliefs = []
+        for observer in sorted(self._held_dead):
+            belief = self._views.belief(observer, self._peer)
+            if observer in connected and belief is not None:
+                beliefs.append(belief)
+
+        violations = [belief.evidence for belief in beliefs if belief.state != ALIVE]
+        if violations:
+            self.conclude("Fail", min(violations))
         else:
-            self.conclude("Pass" if known else "Inconclusive")
+            self.conclude("Pass" if beliefs else "Inconclusive")

@@ -1,4 +1,9 @@
-"""`worker_alive_throughout` and `name_resolves_within`: stages and their names."""
+"""Assertions that pipeline stages keep running, and that other peers can find them by name.
+
+A *stage* is a host that runs one worker of a pipeline. It records a `stage_lifecycle` event when it
+becomes Running or Halted. A stage that embeds a SWIM node also registers a name, which gossip
+spreads to the `name_registry` in the other peers' state snapshots.
+"""
 
 from collections.abc import Iterator
 
@@ -26,12 +31,12 @@ class WorkerAliveThroughout(SafetyAssertion, frozen=True, kw_only=True, tag="wor
 
     @staticmethod
     def each_peer(*, kind: str = "stage", from_ms: int = 0, until_ms: int | None = None) -> AssertionTemplate:
-        """One for each stage, over a window of the run."""
+        """Return a template that asserts this for each stage, by default over the whole run."""
 
         def bind(facts: Facts) -> Iterator[Assertion]:
-            start, end = facts.window(from_ms, until_ms)
+            start_ns, end_ns = facts.window(from_ms, until_ms)
             for peer in facts.peers(kind):
-                yield WorkerAliveThroughout(peer=peer, window_start_ns=start, window_end_ns=end)
+                yield WorkerAliveThroughout(peer=peer, window_start_ns=start_ns, window_end_ns=end_ns)
 
         return AssertionTemplate(bind)
 
@@ -51,7 +56,7 @@ class NameResolvesWithin(SafetyAssertion, frozen=True, kw_only=True, tag="name_r
 
     @staticmethod
     def everywhere(*, name: str, within_ms: int, from_ms: int = 0, kind: str | None = None) -> AssertionTemplate:
-        """Every peer of the kind shows the name in time."""
+        """Return a template in which every peer of `kind` is an observer."""
 
         def bind(facts: Facts) -> Iterator[Assertion]:
             yield NameResolvesWithin(
@@ -72,18 +77,20 @@ class NameResolvesWithin(SafetyAssertion, frozen=True, kw_only=True, tag="name_r
 class _WorkerAliveThroughoutChecker(Checker):
     """Fails at a halt or a kill in the window, both ends included, or if the stage is down at its start.
 
-    A killed process cannot record that it halts, so its `peer_kill` counts as the halt (ruling E14). The time before the first
-    start of the stage is not a violation. The outcome is Inconclusive if the stage has not started by the end of the window.
+    A killed process cannot record that it halts, so the `peer_kill` fault counts as its halt. The time
+    before the stage first starts is not a violation, but the verdict is Inconclusive if the stage
+    has not started by the end of the window.
     """
 
     def __init__(self, assertion: WorkerAliveThroughout) -> None:
         super().__init__()
         self._peer = assertion.peer
-        self._start_ns, self._end_ns = assertion.window_start_ns, assertion.window_end_ns
-        self._ran = False
-        self._dead = False
-        self._down: EvidenceRef | None = None
-        """The halt or kill after which the stage has not run again; None while it runs."""
+        self._start_ns = assertion.window_start_ns
+        self._end_ns = assertion.window_end_ns
+        self._has_started = False
+        self._is_killed = False
+        self._down_since: EvidenceRef | None = None
+        """The halt or kill that stopped the stage before the window. Cleared when the stage runs again."""
         self.wake(self._start_ns)
 
     def subscriptions(self) -> tuple[Subscription, ...]:
@@ -94,76 +101,83 @@ class _WorkerAliveThroughoutChecker(Checker):
         )
 
     def on_lifecycle(self, at_ns: int, _host: str | None, event: Payload, key: int) -> None:
-        """Follow the lifecycle."""
+        """Note that the stage has started or halted."""
         if event.get("to") == "Running":
-            self._ran, self._down = True, None
+            self._has_started = True
+            self._down_since = None
         elif event.get("to") == "Halted":
-            self._halt(EvidenceRef(at_ns, "", key))
+            self._on_stop(EvidenceRef(at_ns, "", key))
 
     def on_mutation(self, at_ns: int, _host: str | None, event: Payload, key: int) -> None:
-        """Follow kills. Killing a dead peer changes nothing (ruling E8)."""
+        """Treat a kill as a halt. Like the engine, ignore the kill of a peer that is already dead."""
         mutation = recorded_mutation(event)
         if mutation.get("peer") != self._peer:
             return
-        if mutation.get("kind") == "peer_kill" and not self._dead:
-            self._dead = True
-            self._halt(EvidenceRef(at_ns, "", key))
+        if mutation.get("kind") == "peer_kill" and not self._is_killed:
+            self._is_killed = True
+            self._on_stop(EvidenceRef(at_ns, "", key))
         elif mutation.get("kind") == "peer_resurrect":
-            self._dead = False
+            self._is_killed = False
 
     def on_passed(self, at_ns: int) -> None:
         """Check whether the stage is up at the start of the window; decide the outcome at its end."""
         if at_ns == self._start_ns:
-            if self._down is not None:
-                self.conclude("Fail", self._down)
+            if self._down_since is not None:
+                self.conclude("Fail", self._down_since)
             elif self._start_ns < self._end_ns:
                 self.wake(self._end_ns)
         if at_ns == self._end_ns and self.outcome is None:
-            self.conclude("Pass" if self._ran else "Inconclusive")
+            self.conclude("Pass" if self._has_started else "Inconclusive")
 
-    def _halt(self, mark: EvidenceRef) -> None:
-        if self._start_ns <= mark.at_ns <= self._end_ns:
-            self.violated(mark)
-        elif self._ran and self._down is None:
-            self._down = mark
+    def _on_stop(self, ref: EvidenceRef) -> None:
+        """Fail if the stage stops inside the window. Otherwise keep the record for the check at the window's start."""
+        if self._start_ns <= ref.at_ns <= self._end_ns:
+            self.violated(ref)
+        elif self._has_started and self._down_since is None:
+            self._down_since = ref
 
 
 class _NameResolvesWithinChecker(Checker):
-    """Passes when every observer has shown the name in a snapshot of the window. Else decided at the end of the window.
+    """Passes as soon as every observer has shown the name in a snapshot, and otherwise fails at the deadline.
 
-    Snapshots from before and after a restart of an observer count (ruling V5). An observer without a snapshot has not resolved the
-    name. The outcome is Inconclusive only if no observer gave a snapshot.
+    A snapshot counts even if its observer restarts later. An observer without a snapshot has not
+    resolved the name, but the verdict is Inconclusive if no observer has a snapshot in the window.
     """
 
     def __init__(self, assertion: NameResolvesWithin) -> None:
         super().__init__()
-        self._name, self._observers = assertion.name, assertion.observers
-        self._from_ns, self._deadline_ns = assertion.from_ns, assertion.from_ns + assertion.within_ns
+        self._name = assertion.name
+        self._observers = assertion.observers
+        self._from_ns = assertion.from_ns
+        self._deadline_ns = assertion.from_ns + assertion.within_ns
+        # By observer, within the window: the first snapshot that has the name, and the latest snapshot.
         self._resolved: dict[str, EvidenceRef] = {}
-        self._asked: dict[str, EvidenceRef] = {}
+        self._last_snapshot: dict[str, EvidenceRef] = {}
         self.wake(self._deadline_ns)
 
     def snapshot_hosts(self) -> tuple[str, ...]:
         """Subscribe to the observers' snapshots."""
         return self._observers
 
-    def on_snapshot(self, at_ns: int, host: str, shown: SnapshotView, key: int) -> None:
-        """Look for the name."""
+    def on_snapshot(self, at_ns: int, host: str, snapshot: SnapshotView, key: int) -> None:
+        """Look for the name in the registry of `host`, and pass if this was the last observer without it."""
         if not self._from_ns <= at_ns <= self._deadline_ns or self.outcome is not None:
             return
-        mark = self._asked[host] = EvidenceRef(at_ns, host, key)
-        registry = shown.body.get("name_registry")
+        ref = EvidenceRef(at_ns, host, key)
+        self._last_snapshot[host] = ref
+        registry = snapshot.body.get("name_registry")
         if host not in self._resolved and isinstance(registry, dict) and self._name in registry:
-            self._resolved[host] = mark
+            self._resolved[host] = ref
             if len(self._resolved) == len(self._observers):
                 self.conclude("Pass", *sorted(self._resolved.values()))
 
     def on_passed(self, _at_ns: int) -> None:
-        """Decide the outcome: an observer did not resolve the name, or there was no snapshot."""
-        missing = [observer for observer in self._observers if observer not in self._resolved]
-        asked = [self._asked[observer] for observer in missing if observer in self._asked]
-        if not self._asked:
+        """Decide the verdict at the deadline, when some observer still has not shown the name."""
+        if not self._last_snapshot:
             self.conclude("Inconclusive")
-        else:
-            # An observer without a snapshot has no record to cite. The evidence is then a snapshot of another observer.
-            self.conclude("Fail", min(asked or self._asked.values()))
+            return
+        evidence = [ref for observer, ref in self._last_snapshot.items() if observer not in self._resolved]
+        if not evidence:
+            # The failing observers have no snapshot to cite, so cite another observer's.
+            evidence = list(self._last_snapshot.values())
+        self.conclude("Fail", min(evidence))

@@ -1,4 +1,8 @@
-"""Checks of how much SWIM sends."""
+"""A check that a join does not make the whole SWIM cluster gossip its registered names again.
+
+Gossip is piggybacked on Ping and Ack messages. The check infers from a message's size whether it
+carries a name. The property `JoinCost` builds scenarios that meet the check's preconditions.
+"""
 
 from typing import Final
 
@@ -13,12 +17,16 @@ _ONE_UPDATE_BYTES: Final = 800
 def join_sends_no_names_again(run: Trace) -> CheckResult:
     """After the last peer has joined, each Ping and Ack carries that one update at most, and no name.
 
-    Only for a cluster without faults whose gossip has ended before, and a last peer without names.
+    The cluster must have no faults, its gossip must have ended before the join, and the last peer
+    must have no names of its own.
     """
     joined_ns = max(peer.kind_config["join_at_ns"] for peer in swim_peers(run.scenario).values())
-    probes = [
-        line
-        for line in run.of_kind("MessageSent")
-        if 0 < joined_ns <= line.at_ns and line.event["message_kind"].endswith(("::Ping", "::Ack"))
+    if joined_ns == 0:  # All peers start together, so there is no late join to check.
+        return CheckResult(0, [])
+    probe_messages = [
+        sent
+        for sent in run.of_kind("MessageSent")
+        if sent.at_ns >= joined_ns and sent.event["message_kind"].endswith(("::Ping", "::Ack"))
     ]
-    return CheckResult(len(probes), [line for line in probes if line.event["size"] > _ONE_UPDATE_BYTES])
+    oversized = [sent for sent in probe_messages if sent.event["size"] > _ONE_UPDATE_BYTES]
+    return CheckResult(len(probe_messages), oversized)

@@ -1,4 +1,10 @@
-"""Compares the snapshots of nodes with the truth: who runs, and which names and metadata these peers have published."""
+"""The assertion `views_are_true`, which compares what SWIM nodes believe with the ground truth.
+
+Nodes can agree with each other and still be wrong. This checker therefore derives the truth from
+the scenario, the faults and the operator's commands: which peers are members, which service names
+they have registered, and whether they have metadata. It then compares the state snapshots of one
+instant with that truth.
+"""
 
 from typing import Any
 
@@ -12,37 +18,44 @@ from simharness.extension import (
     Subscription,
     recorded_mutation,
 )
-from simharness.systems.swim.assertions.cluster import ALIVE, DEAD
+from simharness.systems.swim.assertions.cluster import ALIVE, DEAD, UNKNOWN
 
 
 class ViewsAreTrue(SafetyAssertion, frozen=True, kw_only=True, tag="views_are_true"):
     """The snapshot of each of `observers` at `at_ns` shows the cluster as it is.
 
-    Each peer of `members` is Alive, and its latest metadata is known. Each other peer is Dead or unknown. Exactly the names of the
-    members resolve, each to a member that has registered it, and to the same one everywhere. Inconclusive without these snapshots.
+    Every member must be Alive with its latest metadata, and every other peer Dead or unknown. Exactly
+    the members' names must resolve, and all observers must resolve a name to the same member, which
+    must have registered it. The verdict is Inconclusive if an observer has no snapshot at `at_ns`.
     """
 
     at_ns: int
     observers: tuple[str, ...] | None = None
-    """None for all members."""
+    """The peers whose snapshots are checked. The default is all members."""
     members: tuple[str, ...] | None = None
-    """None for the peers that run, and whose process has not left."""
+    """The true members at `at_ns`. The default is the peers that are up and have not left the cluster."""
 
     def checker(self, scenario: Scenario) -> Checker:
         """Return a new checker for one run."""
-        return _Checker(self, scenario)
+        return _ViewsAreTrueChecker(self, scenario)
 
 
 class _Process:
-    """The data that a process has published through its settings and commands."""
+    """The truth about one run of a peer's process. A restart without state creates a new `_Process`."""
 
     def __init__(self, config: Any, start_ns: int) -> None:
-        self.names = dict.fromkeys(config["names"])
+        self.names = dict.fromkeys(config["names"])  # Used as an ordered set.
         self.has_metadata = "metadata" in config
-        leave_ns = config.get("leave_at_ns")
-        self.leave_ns = leave_ns if leave_ns is not None and leave_ns >= start_ns else None
+        self.leave_ns: int | None = config.get("leave_at_ns")
+        if self.leave_ns is not None and self.leave_ns < start_ns:
+            # A process that starts after the configured time does not leave again.
+            self.leave_ns = None
+
+    def has_left(self, at_ns: int) -> bool:
+        return self.leave_ns is not None and self.leave_ns <= at_ns
 
     def execute(self, command: Payload, at_ns: int) -> None:
+        """Apply an operator's command that the real process has completed."""
         match command["call"]:
             case "register":
                 self.names[command["argument"]["name"]] = None
@@ -54,15 +67,20 @@ class _Process:
                 self.leave_ns = at_ns
 
 
-class _Checker(Checker):
+class _ViewsAreTrueChecker(Checker):
+    """Tracks the truth until `at_ns`, collects the snapshots of that instant, and compares them in `on_passed`."""
+
     def __init__(self, assertion: ViewsAreTrue, scenario: Scenario) -> None:
         super().__init__()
         self._assertion = assertion
         self._configs = {peer.id: peer.kind_config for peer in scenario.peers if peer.kind == "swim"}
         self._processes = {peer: _Process(config, 0) for peer, config in self._configs.items()}
         self._is_up = dict.fromkeys(self._configs, True)
+        # The `invoke` event of each command, by operation id.
         self._commands: dict[str, Payload] = {}
-        self._shown: dict[str, tuple[SnapshotView, EvidenceRef]] = {}
+        # Each peer's snapshot at `at_ns`, and the reference that cites it. Both have the same keys.
+        self._snapshots: dict[str, SnapshotView] = {}
+        self._evidence: dict[str, EvidenceRef] = {}
         self.wake(assertion.at_ns)
 
     def subscriptions(self) -> tuple[Subscription, ...]:
@@ -70,14 +88,18 @@ class _Checker(Checker):
 
     def _on_fault(self, at_ns: int, _host: str | None, event: Payload, _key: int) -> None:
         fault = recorded_mutation(event)
-        if fault.get("kind") in ("peer_kill", "peer_resurrect") and (peer := fault["peer"]) in self._configs:
-            is_up = fault["kind"] == "peer_resurrect"
-            if is_up and not self._is_up[peer] and not fault.get("preserve_state"):
+        peer = fault.get("peer", "")
+        if peer not in self._configs:
+            return
+        if fault.get("kind") == "peer_kill":
+            self._is_up[peer] = False
+        elif fault.get("kind") == "peer_resurrect" and not self._is_up[peer]:
+            self._is_up[peer] = True
+            if not fault.get("preserve_state"):
                 self._processes[peer] = _Process(self._configs[peer], at_ns)
-            self._is_up[peer] = is_up
 
     def _on_operation(self, at_ns: int, host: str | None, event: Payload, _key: int) -> None:
-        """Count a command when it is answered: a paused peer executes it late, and one that is down loses it."""
+        """Apply a command only once it is answered: a paused peer executes it late, and a dead peer never does."""
         if event["type"] == "invoke":
             self._commands[event["id"]] = event
         elif event["type"] == "ok" and host in self._processes:
@@ -86,48 +108,70 @@ class _Checker(Checker):
     def snapshot_hosts(self) -> tuple[str, ...]:
         return tuple(self._configs)
 
-    def on_snapshot(self, at_ns: int, host: str, shown: SnapshotView, key: int) -> None:
+    def on_snapshot(self, at_ns: int, host: str, snapshot: SnapshotView, key: int) -> None:
         if at_ns == self._assertion.at_ns:
-            self._shown[host] = shown, EvidenceRef(at_ns, host, key)
+            self._snapshots[host] = snapshot
+            self._evidence[host] = EvidenceRef(at_ns, host, key)
 
     def on_passed(self, at_ns: int) -> None:
-        members = self._assertion.members or tuple(
-            peer
-            for peer, process in self._processes.items()
-            if self._is_up[peer] and (process.leave_ns is None or process.leave_ns > at_ns)
-        )
+        members = self._assertion.members or self._true_members(at_ns)
         observers = self._assertion.observers or members
-        shown = [peer for peer in observers if peer in self._shown]
-        for host in shown:
-            error = self._wrong_member(host, members) or self._wrong_name(host, members, shown[0])
-            if error:
-                self.note = f"{host} {error}"
-                self.violated(self._shown[host][1])
+        with_snapshot = [observer for observer in observers if observer in self._snapshots]
+        for observer in with_snapshot:
+            error = self._find_member_error(observer, members)
+            if error is None:
+                error = self._find_name_error(observer, members, reference=with_snapshot[0])
+            if error is not None:
+                self.note = f"{observer} {error}"
+                self.violated(self._evidence[observer])
                 return
-        is_complete = shown and len(shown) == len(observers)
-        self.conclude("Pass" if is_complete else "Inconclusive", *[self._shown[host][1] for host in shown])
 
-    def _wrong_member(self, host: str, members: tuple[str, ...]) -> str | None:
-        view = self._shown[host][0]
+        evidence = [self._evidence[observer] for observer in with_snapshot]
+        if observers and len(with_snapshot) == len(observers):
+            self.conclude("Pass", *evidence)
+        else:
+            self.conclude("Inconclusive", *evidence)
+
+    def _true_members(self, at_ns: int) -> tuple[str, ...]:
+        return tuple(
+            peer for peer, process in self._processes.items() if self._is_up[peer] and not process.has_left(at_ns)
+        )
+
+    def _find_member_error(self, observer: str, members: tuple[str, ...]) -> str | None:
+        """Describe the first wrong peer state or metadata version in the observer's snapshot, if any."""
+        view = self._snapshots[observer]
         versions = {entry["peer"]: entry.get("metadata_version_seen", 0) for entry in view.body.get("peers", ())}
-        for peer in (peer for peer in self._configs if peer != host):
-            if view.state(peer) not in ((ALIVE,) if peer in members else (DEAD, view.UNKNOWN)):
-                return f"holds {peer} {view.state(peer)}, which is {'a' if peer in members else 'no'} member"
-            if peer in members and peer in self._shown:
-                latest = self._shown[peer][0].body["metadata_local_version"]
-                if versions[peer] != latest or (self._processes[peer].has_metadata and not latest):
+        for peer in self._configs:
+            if peer == observer:
+                continue
+            state = view.state(peer)
+            if peer not in members:
+                if state not in (DEAD, UNKNOWN):
+                    return f"holds {peer} {state}, which is no member"
+            elif state != ALIVE:
+                return f"holds {peer} {state}, which is a member"
+            elif peer in self._snapshots:
+                latest = self._snapshots[peer].body["metadata_local_version"]
+                failed_to_publish = self._processes[peer].has_metadata and not latest
+                if versions[peer] != latest or failed_to_publish:
                     return f"has version {versions[peer]} of the metadata of {peer}, which itself has {latest}"
         return None
 
-    def _wrong_name(self, host: str, members: tuple[str, ...], first: str) -> str | None:
-        owners, expected = (self._shown[peer][0].body.get("name_registry", {}) for peer in (host, first))
-        claims = [(name, peer) for peer in members for name in self._processes[peer].names]
-        for name, peer in claims:
+    def _find_name_error(self, observer: str, members: tuple[str, ...], reference: str) -> str | None:
+        """Describe the first wrong entry in the observer's name registry, if any.
+
+        When several members register a name, any of them may own it, but the observer must agree
+        with the `reference` observer.
+        """
+        owners = self._snapshots[observer].body.get("name_registry", {})
+        reference_owners = self._snapshots[reference].body.get("name_registry", {})
+        registrations = [(name, peer) for peer in members for name in self._processes[peer].names]
+        for name, peer in registrations:
             if name not in owners:
                 return f"does not resolve the name {name}, which {peer} has registered"
         for name, owner in owners.items():
-            if (name, owner) not in claims:
+            if (name, owner) not in registrations:
                 return f"resolves the name {name} to {owner}, which is no member with that name"
-            if expected.get(name) != owner:
-                return f"resolves the name {name} to {owner}, and {first} to {expected.get(name)}"
+            if reference_owners.get(name) != owner:
+                return f"resolves the name {name} to {owner}, and {reference} to {reference_owners.get(name)}"
         return None
