@@ -1,4 +1,8 @@
-"""The host kind of the published parity scenario. Two implementations compare its events byte for byte (§7.6)."""
+"""The host kind `parity_stub`, a trivial host for comparing implementations of the simulator.
+
+Two implementations run the same published scenario and compare their events byte for byte
+(specification, §7.6). Do not change the messages, events or snapshots here, or the comparison breaks.
+"""
 
 from collections.abc import Mapping, Sequence
 from typing import Any, Final
@@ -23,14 +27,14 @@ class ParityCodec:
         """Return the bytes unchanged.
 
         Raises:
-            ValueError: If the tag is not that of this kind.
+            ValueError: If the wire tag is unknown.
         """
         if wire.tag != _TAG:
             raise ValueError(f"unknown tag {wire.tag}")
         return wire.payload
 
     def frame_overhead(self, tag: str) -> int:
-        """Return 0 (ruling N19)."""
+        """Return 0, because this transport adds no framing bytes to the payload."""
         del tag
         return 0
 
@@ -42,9 +46,10 @@ class ParityHost:
 
     def __init__(self, context: HostContext) -> None:
         self.id = context.host_id
-        listed = context.config.get("peers", [peer.id for peer in context.peers])
-        self._peers = [peer for peer in listed if peer != self.id]
-        self._ticks = self._received = 0
+        configured_peers = context.config.get("peers", [peer.id for peer in context.peers])
+        self._peers = [peer for peer in configured_peers if peer != self.id]
+        self._ticks = 0
+        self._received = 0
 
     def tick(self, now_ns: int) -> Sequence[Action]:
         """Record the tick, then send to the peers in listed order."""
@@ -54,7 +59,7 @@ class ParityHost:
         return [record, *(Send(peer, message) for peer in self._peers)]
 
     def recv(self, message: HostMessage, now_ns: int) -> Sequence[Action]:
-        """Record a message or a failed send. This kind never receives a worker exit."""
+        """Record a message, a timer or a failed send."""
         self._received += 1
         event: dict[str, Any]
         match message:
@@ -83,9 +88,10 @@ class ParityKind(Kind):
     event_kinds = ("app_recv", "send_failed_recv", "tick_record", "timer_recv")
 
     class Config(msgspec.Struct):
-        """`peers` are those that the host sends to, all unless given. The host itself is skipped."""
+        """The settings of one host."""
 
         peers: list[str] | None = None
+        """The peers to send to, by default all. A host never sends to itself."""
 
     def validate(self, config: Mapping[str, Any], facts: PeerFacts) -> Validated:
         """Check that the listed peers exist."""

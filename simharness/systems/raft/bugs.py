@@ -1,4 +1,9 @@
-"""Six classic bugs in Raft implementations. Each one replaces one method of `Raft`. `bugs` in a scenario switches them on."""
+"""Six classic Raft bugs, planted on purpose to show that a search finds them.
+
+Each bug is a subclass that overrides one step of `Raft`, so the correct algorithm needs no switches.
+A scenario names bugs in its `bugs` setting, and `with_bugs` combines their classes.
+`planted_bugs.py` lists the checks that must catch each bug.
+"""
 
 from collections.abc import Collection, Sequence
 from typing import Final, Literal
@@ -16,7 +21,7 @@ class VoteNotSaved(Raft):
 
 
 class OldTermCommitted(Raft):
-    """A leader counts the replicas of an entry from an earlier term."""
+    """A leader commits an entry from an earlier term as soon as a majority has it (figure 8 of the Raft paper)."""
 
     def _may_commit(self, index: int) -> bool:
         del index
@@ -24,36 +29,36 @@ class OldTermCommitted(Raft):
 
 
 class StaleAppendTruncates(Raft):
-    """A follower replaces its log by the content of a message, even if the message is older than the log."""
+    """A follower always truncates its log after a message's entries, so a delayed message deletes newer entries."""
 
     def _write_entries(self, previous_index: int, entries: Sequence[Entry]) -> None:
         self.log.write_after(previous_index, entries)
 
 
 class ElectionTimerNotReset(Raft):
-    """A message of the leader does not restart the election timer."""
+    """Messages from the leader do not restart a follower's election timer."""
 
     def _hear_leader(self, now_ns: int) -> None:
-        first = self._heard_leader_ns is None
+        is_startup = self._heard_leader_ns is None
         self._heard_leader_ns = now_ns
-        if first:
+        if is_startup:
             self._restart_election_timer(now_ns)
 
 
 class LeaseOutlivesPause(Raft):
     """A leader compares its lease with the time of its last tick. After a pause, that time is outdated."""
 
-    _ticked_ns = 0
+    _last_tick_ns = 0
 
     def tick(self, now_ns: int) -> None:
-        """Save the time."""
-        self._ticked_ns = now_ns
+        """Cache the time for `may_read`."""
+        self._last_tick_ns = now_ns
         super().tick(now_ns)
 
     def may_read(self, now_ns: int) -> bool:
-        """Ignore the time."""
+        """Check the lease against the cached time instead of `now_ns`."""
         del now_ns
-        return super().may_read(self._ticked_ns)
+        return super().may_read(self._last_tick_ns)
 
 
 class SnapshotWithoutTerm(Raft):
@@ -83,6 +88,6 @@ BUG_CLASSES: Final[dict[Bug, type[Raft]]] = {
 
 
 def with_bugs(bugs: Collection[str]) -> type[Raft]:
-    """Return the algorithm with these bugs in it."""
-    bases = tuple([faulty for bug, faulty in BUG_CLASSES.items() if bug in bugs])
+    """Return a class that inherits from all the named bugs, or `Raft` itself if there are none."""
+    bases = tuple([bug_class for bug, bug_class in BUG_CLASSES.items() if bug in bugs])
     return type("RaftWithBugs", bases, {}) if bases else Raft

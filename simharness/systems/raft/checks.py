@@ -1,6 +1,15 @@
-"""Checks of Raft: what its paper promises, judged from the events of a run."""
+"""Checks of Raft's guarantees, based on the events that the servers record during a run.
 
-from simharness import NS_PER_MS, CheckResult, Event, Trace, check, unique_per_key
+The first two are Election Safety and State Machine Safety from figure 3 of the Raft paper.
+The third is a liveness check. `properties/raft/test_raft.py` asserts all three.
+"""
+
+from typing import Final
+
+from simharness import NS_PER_MS, CheckResult, Trace, check, unique_per_key
+
+# How long the cluster may take to settle on a leader after the last fault.
+_RECOVERY_NS: Final = 2_000 * NS_PER_MS
 
 
 @check(safety=True)
@@ -21,6 +30,7 @@ def same_commands_applied(run: Trace) -> CheckResult:
 @check
 def leader_stays(run: Trace) -> CheckResult:
     """No server starts an election while nothing disturbs the cluster, from two seconds after the last disturbance."""
-    quiet_ns = run.faults_end_ns + 2_000 * NS_PER_MS
-    late: list[Event] = [line for line in run.events if line.at_ns >= quiet_ns]
-    return CheckResult(len(late), [line for line in late if line.kind == "ElectionStarted"])
+    stable_from_ns = run.faults_end_ns + _RECOVERY_NS
+    checked_events = [event for event in run.events if event.at_ns >= stable_from_ns]
+    elections = [event for event in checked_events if event.kind == "ElectionStarted"]
+    return CheckResult(len(checked_events), elections)

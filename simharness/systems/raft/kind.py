@@ -1,4 +1,9 @@
-"""The kinds `raft`, a server of the key-value store, and `raft_client`. All peers of a scenario form one cluster."""
+"""Connect the Raft key-value store to the simulator.
+
+A *kind* tells the simulator how to configure and build one type of host, and how to encode its
+messages. This module defines two: `raft` for servers and `raft_client` for clients. All such peers
+in a scenario form one cluster. The store itself (`store.py`) does not depend on the simulator.
+"""
 
 from collections.abc import Sequence
 from typing import Annotated, Any, Final
@@ -25,7 +30,7 @@ class RaftConfig(msgspec.Struct):
     """The table `[raft]` of a scenario. It configures all servers and clients."""
 
     election_timeout_ns: _Positive = 300 * NS_PER_MS
-    """A server waits one to two of these for its leader."""
+    """A follower starts an election after one to two times this long without hearing from a leader."""
     heartbeat_ns: _Positive = 100 * NS_PER_MS
     """How often a leader sends to its followers."""
     snapshot_every: _Positive = 10
@@ -41,7 +46,7 @@ class RaftConfig(msgspec.Struct):
 
 
 class RaftServer(Node):
-    """Passes time and messages to the store, and sends and records what the store puts out."""
+    """Feeds ticks and messages to a `Store`, then sends its messages and records its events."""
 
     def __init__(self, context: HostContext) -> None:
         super().__init__(context)
@@ -62,7 +67,7 @@ class RaftServer(Node):
         self._flush()
 
     def handle_message(self, sender: str, message: Message) -> None:
-        """Pass on a message. It names its sender itself."""
+        """Pass a message to the store, which reads the sender from the message itself."""
         del sender
         self.store.receive(message, self.now_ns)
         self._flush()
@@ -80,7 +85,10 @@ class RaftServer(Node):
 
 
 class RaftClient(Client):
-    """Reads and writes random keys, and takes the commands `get` and `put`. Keys are text, and values are integers."""
+    """Reads and writes random keys, and takes the commands `get` and `put`. Keys are strings, and values are integers.
+
+    The base class generates the operations and handles timeouts. This class translates the messages.
+    """
 
     server_kind = SERVER
     workload = ("get", "put")
@@ -89,26 +97,32 @@ class RaftClient(Client):
     def __init__(self, context: HostContext) -> None:
         super().__init__(context)
         self.keys = [f"k{number}" for number in range(context.config["keys"])]
-        self.timeout_ns, self.pause_ns = context.config["timeout_ns"], context.config["pause_ns"]
+        self.timeout_ns = context.config["timeout_ns"]
+        self.pause_ns = context.config["pause_ns"]
 
     def send_request(self, server: str, request: dict[str, Any]) -> None:
-        """Send a request as a message of the store."""
-        own = {"session": f"{self.id}.{self.context.instance}", "value": request["argument"]}
-        self.perform(Send(server, msgspec.convert(request | own, Request)))
+        """Convert the base class's request to a `Request` message, and send it."""
+        # Servers detect duplicates per session, and each restart of a client begins a new session.
+        session = f"{self.id}.{self.context.instance}"
+        fields = request | {"session": session, "value": request["argument"]}
+        self.perform(Send(server, msgspec.convert(fields, Request)))
 
     def handle_message(self, sender: str, message: Message) -> None:
-        """Handle the reply of a server."""
-        if isinstance(message, Reply) and message.refused:
+        """Handle a server's reply."""
+        if not isinstance(message, Reply):
+            return
+        if message.refused:
             self.on_redirect(sender, message.number, message.leader)
-        elif isinstance(message, Reply):
+        else:
             self.on_reply(sender, message.number, message.value)
 
 
 class RaftCodec:
-    """Messages as JSON. The type of the message is its wire tag, and also the field `type`."""
+    """Encodes messages as JSON. A message's class name is both its wire tag and its JSON field `type`."""
 
     def __init__(self) -> None:
-        self._encoder, self._decoder = msgspec.json.Encoder(), msgspec.json.Decoder(Message)
+        self._encoder = msgspec.json.Encoder()
+        self._decoder = msgspec.json.Decoder(Message)
 
     def encode(self, message: Message) -> Wire:
         """Encode a message."""
@@ -132,7 +146,7 @@ class RaftCodec:
 
 
 class RaftKind(Kind):
-    """One of the two kinds."""
+    """The server kind or the client kind, depending on `kind_tag`. They share their settings and codec."""
 
     Config = RaftConfig
     table = "raft"
@@ -140,7 +154,8 @@ class RaftKind(Kind):
     codec = RaftCodec()
 
     def __init__(self, kind_tag: str, event_kinds: tuple[str, ...]) -> None:
-        self.kind_tag, self.event_kinds = kind_tag, event_kinds
+        self.kind_tag = kind_tag
+        self.event_kinds = event_kinds
         self.accepts = (*Kind.accepts, fault.GiveCommand) if kind_tag == CLIENT else Kind.accepts
 
     def validate_group(self, peers: Sequence[PeerDecl], *, disturbed: bool) -> Sequence[tuple[str, ConfigError]]:

@@ -1,4 +1,8 @@
-"""The durable state of a server: its vote, its log, and the snapshot that replaces the beginning of the log."""
+"""A Raft server's durable state: its term and vote, its log, and its latest snapshot.
+
+The state lives in two JSON files, `ballot` and `log`, each of which is replaced atomically.
+A restarted server recovers by creating a new `Log` on the same disk.
+"""
 
 from collections.abc import Sequence
 from contextlib import suppress
@@ -58,6 +62,9 @@ class _LogFile(msgspec.Struct, frozen=True):
 class Log:
     """The log of one server. Indices start at 1. Every change is durable when the method returns.
 
+    The snapshot replaces all entries up to `snapshot.last_index`, so `_entries[0]` always has the
+    index `snapshot.last_index + 1`. Change `ballot` and `snapshot` through the `save_...` methods.
+
     Each change writes the whole file. That is simple, and fast enough while snapshots keep the log short.
     """
 
@@ -65,7 +72,8 @@ class Log:
         self._disk = disk
         self.ballot = self._load("ballot", Ballot())
         file = self._load("log", _LogFile())
-        self.snapshot, self._entries = file.snapshot, list(file.entries)
+        self.snapshot = file.snapshot
+        self._entries = list(file.entries)
 
     @property
     def last_index(self) -> int:
@@ -82,14 +90,16 @@ class Log:
         return len(self._entries)
 
     def entry(self, index: int) -> Entry:
-        """Return an entry that the snapshot does not contain."""
+        """Return the entry at `index`, which must be after the snapshot and at most `last_index`."""
         return self._entries[index - self.snapshot.last_index - 1]
 
     def term_at(self, index: int) -> int | None:
         """Return the term of an entry, or None if the log does not contain it."""
         if index == self.snapshot.last_index:
             return self.snapshot.last_term
-        return self.entry(index).term if self.snapshot.last_index < index <= self.last_index else None
+        if self.snapshot.last_index < index <= self.last_index:
+            return self.entry(index).term
+        return None
 
     def entries_after(self, index: int) -> tuple[Entry, ...]:
         """Return all entries after `index`. `index` must not be before the last index of the snapshot."""
@@ -107,7 +117,8 @@ class Log:
 
     def save_snapshot(self, snapshot: Snapshot, entries: Sequence[Entry]) -> None:
         """Replace the whole log by a snapshot and the entries after it."""
-        self.snapshot, self._entries = snapshot, list(entries)
+        self.snapshot = snapshot
+        self._entries = list(entries)
         self._save("log", _LogFile(snapshot, tuple(entries)))
 
     def _load(self, name: str, default: T) -> T:

@@ -1,4 +1,8 @@
-"""Messages of servers and clients. Fields with names from figures 2 and 13 of the Raft paper have the same meaning as there."""
+"""The messages between Raft servers, and between a client and a server.
+
+The server messages follow figures 2 and 13 of the Raft paper (Ongaro and Ousterhout 2014). The paper
+uses RPCs, whereas here a response is a separate message that names its sender.
+"""
 
 from typing import Literal
 
@@ -39,7 +43,7 @@ class AppendEntries(msgspec.Struct, frozen=True, kw_only=True, tag=True):
     entries: tuple[Entry, ...]
     commit_index: int
     sent_at_ns: int
-    """The leader's clock. The answer returns it, for the lease."""
+    """The time on the leader's clock. The follower echoes it, and the leader renews its read lease from that time."""
 
 
 class InstallSnapshot(msgspec.Struct, frozen=True, kw_only=True, tag=True):
@@ -65,7 +69,7 @@ class Appended(msgspec.Struct, frozen=True, kw_only=True, tag=True):
 
 
 class Request(msgspec.Struct, frozen=True, kw_only=True, tag=True):
-    """A client asks for one operation. `number` grows with each operation of the client."""
+    """A client asks for one operation. `number` increases within a `session`, which lets servers detect duplicates."""
 
     client: str
     session: str

@@ -1,4 +1,8 @@
-"""The planted bugs of Raft: what each one breaks, and the check that must find it. `bugs.py` has their code."""
+"""The catalogue of Raft's planted bugs, which are deliberate mistakes that a search must find.
+
+Each entry gives the bug's symptom and the checks that can catch it. `bugs.py` has the faulty code,
+under the same names.
+"""
 
 from functools import partial
 from typing import Final

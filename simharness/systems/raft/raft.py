@@ -5,6 +5,9 @@ lease is from Ongaro's dissertation, section 6.4.1, cited as "dissertation".
 
 The algorithm does no network input or output. Its caller passes messages and the time, and sends `outputs`. Only the log is written
 directly, because an answer must not leave the server before its data is on the disk.
+
+Some steps, such as `_save_ballot` and `_may_commit`, are separate methods so that `bugs.py` can
+override them with faulty versions.
 """
 
 from collections.abc import Sequence
@@ -50,8 +53,8 @@ class Outgoing(NamedTuple):
     message: Message
 
 
-class Happened(NamedTuple):
-    """An event of the server to record."""
+class ServerEvent(NamedTuple):
+    """An event for the caller to record, such as `BecameLeader`. The checks read these events."""
 
     kind: str
     details: dict[str, Any]
@@ -78,7 +81,11 @@ class Random(Protocol):
 
 
 class Raft:
-    """One server.
+    """One Raft server.
+
+    Call `tick` regularly and `receive` for each message. Any public method may append to `outputs`,
+    which the caller must drain in order. Only `log` survives a restart. Between calls,
+    `log.snapshot.last_index <= applied_index == commit_index <= log.last_index`.
 
     Args:
         server_id: The id of this server.
@@ -101,26 +108,33 @@ class Raft:
         timing: Timing,
         snapshot_every: int,
     ) -> None:
-        self.id, self.others = server_id, tuple(others)
-        self.log, self.machine = log, machine
-        self.outputs: list[Outgoing | Happened] = []
+        self.id = server_id
+        self.others = tuple(others)
+        self.log = log
+        self.machine = machine
+        self.outputs: list[Outgoing | ServerEvent] = []
         self.role: Literal["follower", "candidate", "leader"] = "follower"
         self.leader: str | None = None
         self.commit_index = self.applied_index = log.snapshot.last_index
         if log.snapshot.last_index:
             machine.load(log.snapshot.state)
-        self._random, self._timing, self._snapshot_every = random, timing, snapshot_every
-        # Used by followers. A server that has just started may have heard from a leader before its restart.
+        self._random = random
+        self._timing = timing
+        self._snapshot_every = snapshot_every
+
+        # When a leader was last heard. The first tick or message also counts, because this server
+        # may have confirmed a leader's lease just before it restarted. None until then.
         self._heard_leader_ns: int | None = None
-        self._election_ns = 0
-        # Used by candidates.
+        self._election_deadline_ns = 0
+
+        # Candidate state: the servers that have voted for this server in the current term.
         self._votes: list[str] = []
-        # Used by leaders, for each follower: the next index to send, the last index that it holds, and when it last confirmed the
-        # leader.
-        self._next_index: dict[str, int] = {}
-        self._match_index: dict[str, int] = {}
-        self._followed_ns: dict[str, int] = {}
-        self._heartbeat_ns = 0
+
+        # Leader state, keyed by follower and reset after each election victory.
+        self._next_index: dict[str, int] = {}  # The next entry to send.
+        self._match_index: dict[str, int] = {}  # The last entry known to be replicated.
+        self._confirmed_ns: dict[str, int] = {}  # When the latest answered message was sent.
+        self._next_heartbeat_ns = 0
 
     @property
     def term(self) -> int:
@@ -134,17 +148,18 @@ class Raft:
         if self._heard_leader_ns is None:
             self._hear_leader(now_ns)
         if self.role == "leader":
-            if now_ns >= self._heartbeat_ns:
+            if now_ns >= self._next_heartbeat_ns:
                 self._send_entries(now_ns)
                 self._commit_what_a_majority_has()  # Without other servers, no answer would trigger the commit.
-        elif now_ns >= self._election_ns:
+        elif now_ns >= self._election_deadline_ns:
             self._start_election(now_ns)
 
     def receive(self, message: ServerMessage, now_ns: int) -> None:
-        """Handle a message of another server."""
+        """Handle a message from another server."""
         if self._heard_leader_ns is None:
             self._hear_leader(now_ns)
-        if isinstance(message, RequestVote) and self._follows_a_leader(now_ns):
+        if isinstance(message, RequestVote) and self._heard_leader_recently(now_ns):
+            # The leader's lease relies on its followers not voting for a new leader yet.
             return
         if message.term > self.term:
             self._enter_term(message.term)
@@ -156,7 +171,7 @@ class Raft:
             case AppendEntries() | InstallSnapshot():
                 self._answer_leader(message, now_ns)
             case Appended():
-                self._hear_follower(message, now_ns)
+                self._handle_appended(message, now_ns)
 
     def propose(self, command: str, now_ns: int) -> int | None:
         """Append a command to the log of a leader.
@@ -171,7 +186,10 @@ class Raft:
         return self.log.last_index
 
     def may_read(self, now_ns: int) -> bool:
-        """Return whether the state machine contains every write that a client may know of."""
+        """Return whether a read from the local state machine would be linearizable.
+
+        A leader with no entry from its own term also proposes a no-op, so that a later read can succeed.
+        """
         if self.role != "leader" or now_ns >= self._lease_end_ns(now_ns):
             return False
         if self.log.last_term != self.term:
@@ -184,24 +202,26 @@ class Raft:
     def _enter_term(self, term: int, vote: str | None = None) -> None:
         """Begin a term in which no leader is known yet."""
         self._save_ballot(Ballot(term, vote))
-        self.role, self.leader = "follower", None
+        self.role = "follower"
+        self.leader = None
 
     def _hear_leader(self, now_ns: int) -> None:
         """Restart the election timer after a message of the leader."""
         self._heard_leader_ns = now_ns
         self._restart_election_timer(now_ns)
 
-    def _follows_a_leader(self, now_ns: int) -> bool:
-        """Return whether there may be a leader. Such a server does not vote, because the lease of the leader relies on it."""
+    def _heard_leader_recently(self, now_ns: int) -> bool:
+        """Return whether a leader may have been heard within the minimum election timeout."""
         return self._heard_leader_ns is None or now_ns < self._heard_leader_ns + self._timing.election_timeout_ns
 
     def _restart_election_timer(self, now_ns: int) -> None:
         timeout_ns = self._timing.election_timeout_ns
-        self._election_ns = now_ns + timeout_ns + self._random.below(timeout_ns)
+        self._election_deadline_ns = now_ns + timeout_ns + self._random.below(timeout_ns)
 
     def _start_election(self, now_ns: int) -> None:
         self._enter_term(self.term + 1, vote=self.id)
-        self.role, self._votes = "candidate", [self.id]
+        self.role = "candidate"
+        self._votes = [self.id]
         self._restart_election_timer(now_ns)
         self._record("ElectionStarted", term=self.term)
         request = RequestVote(
@@ -212,9 +232,9 @@ class Raft:
 
     def _answer_candidate(self, request: RequestVote, now_ns: int) -> None:
         """Vote once per term, and only for a candidate whose log is at least as recent as this one (paper, section 5.4.1)."""
-        complete = (request.last_term, request.last_index) >= (self.log.last_term, self.log.last_index)
-        free = self.log.ballot.voted_for in (None, request.candidate)
-        granted = request.term == self.term and free and complete
+        is_up_to_date = (request.last_term, request.last_index) >= (self.log.last_term, self.log.last_index)
+        can_vote = self.log.ballot.voted_for in (None, request.candidate)
+        granted = request.term == self.term and can_vote and is_up_to_date
         if granted:
             self._save_ballot(Ballot(self.term, request.candidate))
             self._restart_election_timer(now_ns)
@@ -231,12 +251,14 @@ class Raft:
             self._become_leader_with_majority(now_ns)
 
     def _become_leader_with_majority(self, now_ns: int) -> None:
-        if 2 * len(self._votes) <= len(self.others) + 1:
+        cluster_size = len(self.others) + 1
+        if len(self._votes) <= cluster_size // 2:
             return
-        self.role, self.leader = "leader", self.id
+        self.role = "leader"
+        self.leader = self.id
         self._next_index = dict.fromkeys(self.others, self.log.last_index + 1)
         self._match_index = dict.fromkeys(self.others, 0)
-        self._followed_ns = {}
+        self._confirmed_ns = {}
         self._record("BecameLeader", term=self.term)
         self._send_entries(now_ns)
 
@@ -244,7 +266,7 @@ class Raft:
 
     def _send_entries(self, now_ns: int) -> None:
         """Send the missing entries to every follower, or a heartbeat if none are missing."""
-        self._heartbeat_ns = now_ns + self._timing.heartbeat_ns
+        self._next_heartbeat_ns = now_ns + self._timing.heartbeat_ns
         for follower in self.others:
             self._send_entries_to(follower, now_ns)
 
@@ -252,6 +274,7 @@ class Raft:
         previous_index = self._next_index[follower] - 1
         previous_term = self.log.term_at(previous_index)
         if previous_term is None:
+            # The entries that the follower needs have been compacted into the snapshot.
             snapshot = self.log.snapshot
             message: ServerMessage = InstallSnapshot(
                 term=self.term,
@@ -273,50 +296,56 @@ class Raft:
             )
         self._send(follower, message)
 
-    def _hear_follower(self, answer: Appended, now_ns: int) -> None:
+    def _handle_appended(self, answer: Appended, now_ns: int) -> None:
         if self.role != "leader" or answer.term != self.term:
             return
         follower = answer.follower
         # The lease counts from the time of sending, because the follower started its own wait for this leader later.
-        self._followed_ns[follower] = max(self._followed_ns.get(follower, 0), answer.sent_at_ns)
+        self._confirmed_ns[follower] = max(self._confirmed_ns.get(follower, 0), answer.sent_at_ns)
         if answer.success:
             self._match_index[follower] = max(self._match_index[follower], answer.match_index)
             self._next_index[follower] = self._match_index[follower] + 1
             self._commit_what_a_majority_has()
             return
         next_index = max(self._match_index[follower], answer.match_index) + 1
-        if (
-            next_index < self._next_index[follower]
-        ):  # otherwise the answer is outdated, and there is nothing new to send
+        # The logs differ, so back up and retry. A rejection that would not move us back is outdated.
+        if next_index < self._next_index[follower]:
             self._next_index[follower] = next_index
             self._send_entries_to(follower, now_ns)
 
     def _commit_what_a_majority_has(self) -> None:
-        held = sorted([self.log.last_index, *self._match_index.values()])
-        index = held[(len(held) - 1) // 2]
+        # The lower median is the highest index that a majority of the servers has reached.
+        last_indices = sorted([self.log.last_index, *self._match_index.values()])
+        index = last_indices[(len(last_indices) - 1) // 2]
         if index > self.commit_index and self._may_commit(index):
             self.commit_index = index
             self._apply_committed()
 
     def _may_commit(self, index: int) -> bool:
-        """Return whether an entry is committed. Only entries of the current term are counted; earlier ones are committed with them.
+        """Return whether an entry that a majority holds may be committed.
 
-        Source: paper, section 5.4.2.
+        An entry from an earlier term could still be overwritten, so it is committed only together
+        with a later entry from the current term (paper, section 5.4.2).
         """
         return self.log.term_at(index) == self.term
 
     # --- replication, as follower (paper, section 5.3) ----------------------------------------------------------------
 
     def _answer_leader(self, message: AppendEntries | InstallSnapshot, now_ns: int) -> None:
-        success, match_index = False, self.log.last_index
-        if message.term == self.term:
-            self.role, self.leader = "follower", message.leader
+        if message.term != self.term:
+            # The sender has been deposed, and will step down when it sees our term.
+            success = False
+            match_index = self.log.last_index
+        else:
+            self.role = "follower"
+            self.leader = message.leader
             self._hear_leader(now_ns)
             if isinstance(message, InstallSnapshot):
-                success, match_index = True, message.last_index
-                self._install(message)
+                success = True
+                match_index = message.last_index
+                self._install_snapshot(message)
             else:
-                success, match_index = self._append(message)
+                success, match_index = self._append_entries(message)
         answer = Appended(
             term=self.term,
             follower=self.id,
@@ -326,12 +355,15 @@ class Raft:
         )
         self._send(message.leader, answer)
 
-    def _append(self, message: AppendEntries) -> tuple[bool, int]:
-        """Append the leader's entries if the log contains the entry before them. Return the fields of the answer."""
-        previous_index, entries = message.previous_index, message.entries
-        covered = self.log.snapshot.last_index - previous_index
-        if covered > 0:  # A snapshot contains only committed entries, and every leader has these.
-            previous_index, entries = previous_index + covered, entries[covered:]
+    def _append_entries(self, message: AppendEntries) -> tuple[bool, int]:
+        """Append the leader's entries if the log contains the entry before them. Return (success, match_index)."""
+        previous_index = message.previous_index
+        entries = message.entries
+        already_in_snapshot = self.log.snapshot.last_index - previous_index
+        if already_in_snapshot > 0:
+            # No need to compare terms: a snapshot has only committed entries, which every leader has too.
+            previous_index += already_in_snapshot
+            entries = entries[already_in_snapshot:]
         elif self.log.term_at(previous_index) != message.previous_term:
             return False, min(previous_index - 1, self.log.last_index)
         self._write_entries(previous_index, entries)
@@ -375,13 +407,13 @@ class Raft:
         assert term is not None
         return term
 
-    def _install(self, message: InstallSnapshot) -> None:
-        """Replace the state by that of the leader, unless this server has already applied as many entries."""
+    def _install_snapshot(self, message: InstallSnapshot) -> None:
+        """Load the leader's snapshot, unless this server has already applied all the entries that it covers."""
         if message.last_index <= self.applied_index:
             return
-        continues = self.log.term_at(message.last_index) == message.last_term
-        rest = self.log.entries_after(message.last_index) if continues else ()
-        self.log.save_snapshot(Snapshot(message.last_index, message.last_term, message.state), rest)
+        log_matches = self.log.term_at(message.last_index) == message.last_term
+        kept_entries = self.log.entries_after(message.last_index) if log_matches else ()
+        self.log.save_snapshot(Snapshot(message.last_index, message.last_term, message.state), kept_entries)
         self.machine.load(message.state)
         self.applied_index = message.last_index
         self.commit_index = max(self.commit_index, message.last_index)
@@ -389,8 +421,9 @@ class Raft:
 
     def _lease_end_ns(self, now_ns: int) -> int:
         """Return the time until which a majority of servers refuses to vote for another leader (dissertation, section 6.4.1)."""
-        followed = sorted([now_ns, *(self._followed_ns.get(follower, 0) for follower in self.others)])
-        return followed[(len(followed) - 1) // 2] + self._timing.lease_ns
+        # The lower median is the latest time that a majority has confirmed, counting the leader itself.
+        times_ns = sorted([now_ns, *(self._confirmed_ns.get(follower, 0) for follower in self.others)])
+        return times_ns[(len(times_ns) - 1) // 2] + self._timing.lease_ns
 
     # --- outputs ------------------------------------------------------------------------------------------------------
 
@@ -402,4 +435,4 @@ class Raft:
             self._send(server, message)
 
     def _record(self, kind: str, **details: Any) -> None:
-        self.outputs.append(Happened(kind, details))
+        self.outputs.append(ServerEvent(kind, details))

@@ -1,4 +1,9 @@
-"""A key-value store on Raft: how one server handles the requests of clients."""
+"""A replicated key-value store on top of `Raft`.
+
+`Store` handles client requests, and is also the state machine to which Raft applies committed
+entries. It does no network I/O: `RaftServer` in `kind.py` calls `tick` or `receive`, and then sends
+what `take_outputs` returns.
+"""
 
 from collections.abc import Sequence
 from typing import Any
@@ -7,7 +12,7 @@ import msgspec
 
 from simharness.systems.raft.log import Log, LogDisk
 from simharness.systems.raft.messages import Entry, Message, Reply, Request
-from simharness.systems.raft.raft import NO_COMMAND, Happened, Outgoing, Raft, Random, Timing
+from simharness.systems.raft.raft import NO_COMMAND, Outgoing, Raft, Random, ServerEvent, Timing
 
 
 class Write(msgspec.Struct, frozen=True, array_like=True):
@@ -30,7 +35,7 @@ class Store:
     """One server of the store. Writes go through the log. The leader answers reads from its own state.
 
     Args:
-        raft: The class of the algorithm.
+        raft: `Raft`, or a subclass with planted bugs.
         server_id: The id of this server.
         others: The ids of the other servers.
         disk: The disk of this server.
@@ -51,8 +56,8 @@ class Store:
         snapshot_every: int,
     ) -> None:
         self._state = _State()
-        self._waiting: dict[int, tuple[int, Request]] = {}
-        """By index: the term and the request of an entry that this server appended as the leader."""
+        self._pending_writes: dict[int, tuple[int, Request]] = {}
+        """The writes that await a reply, by log index: the term in which each was proposed, and its request."""
         self.raft = raft(
             server_id=server_id,
             others=others,
@@ -68,7 +73,7 @@ class Store:
         self.raft.tick(now_ns)
 
     def receive(self, message: Message, now_ns: int) -> None:
-        """Handle a message of a client or of another server."""
+        """Handle a message from a client or another server."""
         if isinstance(message, Reply):
             return  # This message is for a client.
         if not isinstance(message, Request):
@@ -80,13 +85,14 @@ class Store:
         else:
             self._refuse(message)
 
-    def take_outputs(self) -> list[Outgoing | Happened]:
+    def take_outputs(self) -> list[Outgoing | ServerEvent]:
         """Return the messages and events since the last call, in order."""
-        outputs, self.raft.outputs = self.raft.outputs, []
+        outputs = self.raft.outputs
+        self.raft.outputs = []
         return outputs
 
     def view(self) -> dict[str, Any]:
-        """Return the state of the server, for snapshots."""
+        """Return a summary for the simulator's state snapshots. Raft's own snapshots use `save`."""
         raft = self.raft
         return {
             "role": raft.role,
@@ -102,7 +108,7 @@ class Store:
         if index is None:
             self._refuse(request)
         else:
-            self._waiting[index] = self.raft.term, request
+            self._pending_writes[index] = self.raft.term, request
 
     def _refuse(self, request: Request) -> None:
         self._reply(request.client, Reply(number=request.number, refused=True, leader=self.raft.leader))
@@ -113,15 +119,18 @@ class Store:
     # --- the state machine --------------------------------------------------------------------------------------------
 
     def apply(self, index: int, entry: Entry) -> None:
-        """Execute a committed command only once, even if the network delivered its request twice. Answer the client if it waits."""
+        """Execute a committed entry, and reply to the client if this server proposed it."""
         if entry.command != NO_COMMAND:
             write = msgspec.json.decode(entry.command, type=Write)
+            # A request that was delivered twice is in the log twice, but must take effect only once.
             if write.number > self._state.executed.get(write.session, 0):
                 self._state.executed[write.session] = write.number
                 self._state.values[write.key] = write.value
-        term, waiting = self._waiting.pop(index, (0, None))
-        if waiting is not None and term == entry.term:
-            self._reply(waiting.client, Reply(number=waiting.number))
+        if index in self._pending_writes:
+            proposed_term, request = self._pending_writes.pop(index)
+            # A different term means that another leader has replaced our entry.
+            if proposed_term == entry.term:
+                self._reply(request.client, Reply(number=request.number))
 
     def save(self) -> str:
         """Return the whole state."""

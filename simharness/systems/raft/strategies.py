@@ -1,4 +1,4 @@
-"""Generated clusters of Raft servers and clients."""
+"""Hypothesis strategies for fault-free Raft scenarios. A property such as `RaftUnderFaults` adds the faults."""
 
 from collections.abc import Sequence
 
@@ -15,11 +15,11 @@ TICK_NS = 50 * NS_PER_MS
 
 @st.composite
 def clusters(draw: st.DrawFn, link: st.SearchStrategy[LinkPolicy], bugs: Sequence[str] = ()) -> Scenario:
-    """Three servers and two clients."""
+    """Draw a full mesh of three servers and two clients, with the planted `bugs` switched on."""
     config = {
         "bugs": list(map(str, bugs)),
         "snapshot_every": draw(st.sampled_from((10, 3))),
-        # Impatient clients: while one waits for a server that was cut off, it notices nothing.
+        # Keep the timeout short: a client that is waiting for an isolated server observes nothing.
         "timeout_ns": 300 * NS_PER_MS,
         "pause_ns": 100 * NS_PER_MS,
     }
@@ -35,4 +35,5 @@ def clusters(draw: st.DrawFn, link: st.SearchStrategy[LinkPolicy], bugs: Sequenc
     )
 
 
+# Fast links with jitter, which reorder up to 20% of the messages.
 LINK = links(latency_ms=ints(5, 20), jitter_ms=ints(0, 10), reorder_ppm=ints(0, 200_000, step=50_000), occupancy="wire")

@@ -1,4 +1,7 @@
-"""The entry point of Raft."""
+"""Register Raft's host kinds, checks, property and planted bugs with the simulator.
+
+The values are `module:name` references, so each module is imported only when it is needed.
+"""
 
 from typing import Final
 
