@@ -1,4 +1,4 @@
-"""The order of SWIM's properties: the broadest runs first, then the cheap ones. So `-x` stops early."""
+"""Run SWIM's properties in the order that finds bugs soonest, so that `pytest -x` stops early."""
 
 from pathlib import Path
 from typing import Final
@@ -6,30 +6,53 @@ from typing import Final
 import pytest
 
 _ORDER: Final = (
-    *("ClusterOperation", "LargeClusterOperation"),
-    *("JoinCost", "SlowNetwork", "ReturningPeer", "SlowHost", "MessageSize", "SmallRelayQueue"),
-    *(
-        "HealthyCluster",
-        "RelayHol",
-        "ConfirmedDeath",
-        "MeshUnderShortFaults",
-        "NamesByGossip",
-        "OutageAfterLoss",
-        "StageDeath",
-    ),
-    *("GossipEnds", "GossipFlap", "GossipFlapHealthy", "DemandServed", "OutageSettles", "PauseExcused"),
-    *("DeathDuringPauses", "AsymmetricLoss", "NamesInOperation", "RelayConnDrop", "RestartRejoin", "OutageOfOne"),
-    *("PartitionHeal", "ShortFaults", "KillDetect", "LastingFault", "MeshUnderFaults", "RollingUpgrade"),
-    *("DeathDuringRestarts", "DetectionTime", "Joins"),
+    # These two state machines find most bugs within their first few examples.
+    "ClusterOperation",
+    "LargeClusterOperation",
+    # The rest are sorted by CPU time, cheapest first. Unlisted tests run last.
+    "JoinCost",
+    "SlowNetwork",
+    "ReturningPeer",
+    "SlowHost",
+    "MessageSize",
+    "SmallRelayQueue",
+    "HealthyCluster",
+    "RelayHol",
+    "ConfirmedDeath",
+    "MeshUnderShortFaults",
+    "NamesByGossip",
+    "OutageAfterLoss",
+    "StageDeath",
+    "GossipEnds",
+    "GossipFlap",
+    "GossipFlapHealthy",
+    "DemandServed",
+    "OutageSettles",
+    "PauseExcused",
+    "DeathDuringPauses",
+    "AsymmetricLoss",
+    "NamesInOperation",
+    "RelayConnDrop",
+    "RestartRejoin",
+    "OutageOfOne",
+    "PartitionHeal",
+    "ShortFaults",
+    "KillDetect",
+    "LastingFault",
+    "MeshUnderFaults",
+    "RollingUpgrade",
+    "DeathDuringRestarts",
+    "DetectionTime",
+    "Joins",
 )
-"""The state machine finds most bugs within its first examples. The others are sorted by processor time. Unlisted tests are last."""
 
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     """Sort the tests of this folder, and leave all others in their places."""
-    places = [place for place, item in enumerate(items) if item.path.parent == Path(__file__).parent]
-    for place, item in zip(places, sorted([items[place] for place in places], key=_rank), strict=True):
-        items[place] = item
+    positions = [position for position, item in enumerate(items) if item.path.parent == Path(__file__).parent]
+    sorted_items = sorted([items[position] for position in positions], key=_rank)
+    for position, item in zip(positions, sorted_items, strict=True):
+        items[position] = item
 
 
 def _rank(item: pytest.Item) -> int:

@@ -1,4 +1,11 @@
-"""The families of the battery that are properties: A, D and F. The others are scenario files."""
+"""SWIM behind a relay, under connection drops, one-sided loss and pairs of faults.
+
+These are families A, D and F of the *battery*, a lettered collection of fault scenarios. The other
+families are fixed scenario files. A *relay* forwards all traffic between the peers.
+
+`sim.space` draws one value per keyword and passes them, as `numbers`, to a `_build_...` function.
+An `_expect_...` function derives the assertions from the `Facts` (peers, faults, end time) of a run.
+"""
 
 from collections.abc import Iterator, Mapping
 from typing import Final
@@ -29,17 +36,24 @@ from simharness.systems.swim.assertions import (
 from simharness.systems.swim.properties import SwimProperty
 from simharness.systems.swim.strategies import OWN_RELAY, RELAY, behind, swim_cluster, with_model
 
-# --- battery A ----------------------------------------------------------------------------------------------------------
+# --- Family A: a connection through the relay drops ---
 
-_CUT_END_MS: Final = 60_000
+_RECOVERY_MS: Final = 20_000
 _SETTLED_MS: Final = 5_000
 """After this time every probe that began during the fault is over, including its indirect phase."""
 
-_DIRECTIONS: Final = (("a", "c"),), (("c", "a"),), (("a", "c"), ("c", "a"))
+# The (source, target) pairs that lose their connection. The drawn `direction` is an index.
+_DIRECTIONS: Final = (
+    [("a", "c")],
+    [("c", "a")],
+    [("a", "c"), ("c", "a")],
+)
 
 
-def _cut_off(numbers: Numbers) -> sim.Scenario:
-    start_ms, length_ms = numbers["cut_ms"], numbers["length_ms"]
+def _build_connection_drop(numbers: Numbers) -> sim.Scenario:
+    """Drop the connection between `a` and `c`. With `in_heal`, a partition between them heals at that very instant."""
+    start_ms = numbers["cut_ms"]
+    length_ms = numbers["length_ms"]
     script: list[Mutation] = []
     if numbers["in_heal"]:
         script += [
@@ -52,7 +66,7 @@ def _cut_off(numbers: Numbers) -> sim.Scenario:
         )
         for source, target in _DIRECTIONS[numbers["direction"]]
     ]
-    end_ms = start_ms + length_ms + 20_000
+    end_ms = start_ms + length_ms + _RECOVERY_MS
     cluster = swim_cluster(
         numbers,
         duration_ms=end_ms,
@@ -61,12 +75,12 @@ def _cut_off(numbers: Numbers) -> sim.Scenario:
         suspicion_ms=3_750,
         occupancy="wire",
         script=tuple(script),
-        snapshots_ms=tuple(range(end_ms - 20_000, end_ms + 1, 1_000)),
+        snapshots_ms=tuple(range(end_ms - _RECOVERY_MS, end_ms + 1, 1_000)),
     )
     return behind(OWN_RELAY, cluster)
 
 
-def _calm_outside_the_cut(facts: Facts) -> Iterator[Assertion]:
+def _expect_stability_outside_the_cut(facts: Facts) -> Iterator[Assertion]:
     """Require no flap and no death before the first fault and after the last, and agreement at the end."""
     cuts = [mutation for mutation in facts.mutations if isinstance(mutation, RelayPeerConnDown)]
     if not cuts:
@@ -80,18 +94,19 @@ def _calm_outside_the_cut(facts: Facts) -> Iterator[Assertion]:
         for start_ns, end_ns in windows:
             yield NoFlapWhileProbesOk(peer=peer, window_start_ns=start_ns, window_end_ns=end_ns)
             yield NoDeadWhenProbesOk(peer=peer, window_start_ns=start_ns, window_end_ns=end_ns)
-    yield ConvergenceAfter(after_ns=last_ns, within_ns=20_000 * NS_PER_MS, peers=facts.peers("swim"))
+    yield ConvergenceAfter(after_ns=last_ns, within_ns=_RECOVERY_MS * NS_PER_MS, peers=facts.peers("swim"))
 
 
 class RelayConnDrop(SwimProperty):
     """When a connection through the relay fails and returns, no peer flaps or dies, however long it was down.
 
-    Battery, family A: the fault hits one ordered pair or both directions, for 100 ms to 30 s, alone or at the instant in which a
-    partition heals. An indirect probe always remains possible, so no peer even changes state.
+    Battery, family A: the fault hits one ordered pair or both directions, for 100 ms to 30 s, alone
+    or at the instant in which a partition heals. An indirect probe always remains possible, so no
+    peer even changes state.
     """
 
     scenarios = sim.space(
-        _cut_off,
+        _build_connection_drop,
         peers=(3,),
         latency_ms=(60,),
         jitter_ms=(15,),
@@ -100,22 +115,25 @@ class RelayConnDrop(SwimProperty):
         direction=(0, 1, 2),
         in_heal=(0, 1),
     )
-    assertions = (AssertionTemplate(_calm_outside_the_cut), sim.EventCount(event_kind="SwimTransition", max=0))
+    assertions = (
+        AssertionTemplate(_expect_stability_outside_the_cut),
+        sim.EventCount(event_kind="SwimTransition", max=0),
+    )
     max_examples = 10
 
 
-# --- battery D ----------------------------------------------------------------------------------------------------------
+# --- Family D: one host has a lossy uplink ---
 
 
 _LOSS_PPM_MS: Final = 14_400_000_000
 """Loss times duration of a burst. It is constant, so that low loss lasts longer: 8 % for three minutes, 40 % for 36 seconds."""
 
 
-def _flaky(numbers: Numbers) -> sim.Scenario:
-    leg = LinkRef(source="c", target=RELAY)
+def _build_lossy_uplink(numbers: Numbers) -> sim.Scenario:
+    uplink = LinkRef(source="c", target=RELAY)
     length_ms = _LOSS_PPM_MS // numbers["prob_ppm"]
     burst = LossBurst(
-        at_ns=2_000 * NS_PER_MS, links=(leg,), prob_ppm=numbers["prob_ppm"], duration_ns=length_ms * NS_PER_MS
+        at_ns=2_000 * NS_PER_MS, links=(uplink,), prob_ppm=numbers["prob_ppm"], duration_ns=length_ms * NS_PER_MS
     )
     cluster = swim_cluster(
         numbers,
@@ -132,13 +150,17 @@ def _flaky(numbers: Numbers) -> sim.Scenario:
 class AsymmetricLoss(SwimProperty):
     """If one host has a lossy uplink, only its own messages are lost, and only its own probes time out.
 
-    Battery, family D: the leg from one host to the relay loses between 8 % for three minutes and 40 % for 36 seconds. With two
-    probes a second, the host sends 360 to 72 probes in that time. The chance that none of them is lost is 1 in 10^13. Messages of
-    other hosts are never lost.
+    Battery, family D: the leg from one host to the relay loses between 8 % for three minutes and 40
+    % for 36 seconds. With two probes a second, the host sends 360 to 72 probes in that time. The
+    chance that none of them is lost is 1 in 10^13. Messages of other hosts are never lost.
     """
 
     scenarios = sim.space(
-        _flaky, peers=(3, 4), latency_ms=range(20, 61, 20), jitter_ms=(0, 15), prob_ppm=range(80_000, 400_001, 40_000)
+        _build_lossy_uplink,
+        peers=(3, 4),
+        latency_ms=range(20, 61, 20),
+        jitter_ms=(0, 15),
+        prob_ppm=range(80_000, 400_001, 40_000),
     )
     assertions = (
         sim.EventCount(event_kind="DropOnSend", peer="c", min=1),
@@ -149,13 +171,13 @@ class AsymmetricLoss(SwimProperty):
     max_examples = 5
 
 
-# --- F: compound faults -------------------------------------------------------------------------------------------------
+# --- Family F: two faults combine ---
 
 QUIET_S: Final = 25
 PEERS: Final = ("a", "b", "c")
 
 Times = Mapping[str, int]
-"""The start and the duration of each fault, in seconds."""
+"""The start and length, in seconds, of the partition (`cut`) and of the connection drop (`down`)."""
 
 TIMES = st.fixed_dictionaries(
     {
@@ -169,30 +191,35 @@ TIMES = st.fixed_dictionaries(
 
 def partition(times: Times) -> tuple[Mutation, ...]:
     """Return the first fault: b and c cannot reach each other."""
-    start_ns, end_ns = times["cut_s"] * NS_PER_S, (times["cut_s"] + times["cut_length_s"]) * NS_PER_S
+    start_ns = times["cut_s"] * NS_PER_S
+    end_ns = start_ns + times["cut_length_s"] * NS_PER_S
     return Partition(at_ns=start_ns, peers_a=("b",), peers_b=("c",)), Heal(at_ns=end_ns)
 
 
 def conn_down(times: Times) -> tuple[Mutation, ...]:
     """Return the second fault: nothing goes from a to c."""
-    start_ns, length_ns = times["down_s"] * NS_PER_S, times["down_length_s"] * NS_PER_S
+    start_ns = times["down_s"] * NS_PER_S
+    length_ns = times["down_length_s"] * NS_PER_S
     return (RelayPeerConnDown(at_ns=start_ns, relay=OWN_RELAY.id, source="a", target="c", duration_ns=length_ns),)
 
 
-def claims(last_ns: int) -> tuple[Assertion, ...]:
-    """Return the assertions: no flap and no death while probes succeed, and recovery after the faults."""
+def compound_assertions(last_ns: int) -> tuple[Assertion, ...]:
+    """Require no flap and no death while probes succeed, and full recovery after the faults end at `last_ns`."""
     end_ns = last_ns + QUIET_S * NS_PER_S
-    guarded: list[Assertion] = []
+    per_peer: list[Assertion] = []
     for peer in PEERS:
-        guarded.append(NoFlapWhileProbesOk(peer=peer, window_start_ns=0, window_end_ns=end_ns))
-        guarded.append(NoDeadWhenProbesOk(peer=peer, window_start_ns=0, window_end_ns=end_ns))
+        per_peer.append(NoFlapWhileProbesOk(peer=peer, window_start_ns=0, window_end_ns=end_ns))
+        per_peer.append(NoDeadWhenProbesOk(peer=peer, window_start_ns=0, window_end_ns=end_ns))
     names = NameResolvesWithin(name="pp-c", observers=("a", "b"), from_ns=end_ns - NS_PER_S, within_ns=NS_PER_S)
     agreement = ConvergenceAfter(after_ns=last_ns, within_ns=QUIET_S * NS_PER_S, peers=PEERS)
-    return (*guarded, agreement, AllAliveAt(at_ns=end_ns, peers=PEERS), names)
+    return (*per_peer, agreement, AllAliveAt(at_ns=end_ns, peers=PEERS), names)
 
 
-def scenario_of(times: Times, script: tuple[Mutation, ...], seed: int) -> sim.Scenario:
-    """Return a scenario of three peers behind one relay, with the given faults and the claims as assertions."""
+def build_scenario(times: Times, script: tuple[Mutation, ...], seed: int) -> sim.Scenario:
+    """Return three peers behind a relay, with the faults in `script`.
+
+    The duration and assertions depend only on `times`, so runs with different scripts are comparable.
+    """
     last_s = max(times["cut_s"] + times["cut_length_s"], times["down_s"] + times["down_length_s"])
     cluster = swim_cluster(
         {"peers": 3, "latency_ms": 60, "jitter_ms": 15},
@@ -206,27 +233,30 @@ def scenario_of(times: Times, script: tuple[Mutation, ...], seed: int) -> sim.Sc
         snapshots_ms=tuple(range(1_000, (last_s + QUIET_S) * 1_000 + 1, 1_000)),
     )
     scenario = behind(OWN_RELAY, cluster)
-    return msgspec.structs.replace(scenario, name="compound", seed=seed, assertions=claims(last_s * NS_PER_S))
+    return msgspec.structs.replace(
+        scenario, name="compound", seed=seed, assertions=compound_assertions(last_s * NS_PER_S)
+    )
 
 
-def violated(scenario: sim.Scenario) -> set[str]:
-    """Return which claims a run violates, as `a<index>`; Inconclusive ones do not count."""
+def failed_assertions(scenario: sim.Scenario) -> set[str]:
+    """Run the scenario, and return the names of the assertions that fail."""
     return {verdict.name for verdict in simulate(scenario, KINDS).verdicts if verdict.outcome == "Fail"}
 
 
-def excess(times: Times, seed: int) -> set[str]:
-    """Return the claims that both faults together violate and neither violates alone: a compound bug, if any."""
-    one, other = partition(times), conn_down(times)
-    alone = violated(scenario_of(times, one, seed)) | violated(scenario_of(times, other, seed))
-    return violated(scenario_of(times, (*one, *other), seed)) - alone
+def compound_only_failures(times: Times, seed: int) -> set[str]:
+    """Return the assertions that fail under both faults together, but under neither fault alone."""
+    with_partition = failed_assertions(build_scenario(times, partition(times), seed))
+    with_conn_down = failed_assertions(build_scenario(times, conn_down(times), seed))
+    with_both = failed_assertions(build_scenario(times, (*partition(times), *conn_down(times)), seed))
+    return with_both - with_partition - with_conn_down
 
 
 @settings(max_examples=4)
 @given(times=TIMES, seed=seeds())
 def test_two_faults_violate_no_more_than_each_alone(times: Times, seed: int) -> None:
-    """Family F over overlap, order and length: what the compound violates is within the union of its parts."""
-    both = scenario_of(times, (*partition(times), *conn_down(times)), seed)
-    assert excess(times, seed) == set(), emit(both)
+    """Combining two faults causes no new failure and breaks no protocol rule, however the faults overlap."""
+    both = build_scenario(times, (*partition(times), *conn_down(times)), seed)
+    assert compound_only_failures(times, seed) == set(), emit(both)
     checked = msgspec.structs.replace(with_model(both), assertions=(SwimRulesHold(),))
     (verdict,) = simulate(checked, KINDS).verdicts
     assert verdict.outcome == "Pass", f"{verdict.note}\n{emit(checked)}"

@@ -1,4 +1,10 @@
-"""One state machine for operating a cluster. Its rules are what an operator does, and the faults that happen meanwhile."""
+"""A Hypothesis state machine that operates a SWIM cluster while faults strike.
+
+Each example draws a cluster from `_SETTINGS`. Hypothesis then interleaves the operator's actions
+(the `@rule` methods) with random faults. A fault-free *quiet phase* follows, after which every node
+must know the true members, service names and metadata. Gossip spreads this state, and
+*anti-entropy*, a periodic comparison between two nodes, repairs what gossip has missed.
+"""
 
 from collections.abc import Iterator
 from itertools import permutations
@@ -28,23 +34,27 @@ from simharness.systems.swim.properties import SwimProperty
 from simharness.systems.swim.strategies import OWN_RELAY, RELAY, behind, swim_cluster
 from simharness.systems.swim.stray_messages import STRAY_MESSAGES
 
-_TICK_MS, _INTERVAL_MS = 20, 240
-_RULES_MS: Final = 8_000
+_TICK_MS: Final = 20
+_INTERVAL_MS: Final = 240
+_OPERATIONS_MS: Final = 8_000
 _QUIET_MS: Final = 20_000
 """Enough for one round of anti-entropy with each peer. It is also the time between two collections of tombstones."""
-_SEED: Final = "a"
-"""The seed of all other peers."""
+_SEED_PEER: Final = "a"
+"""The peer that all others contact in order to join."""
 
 
-def _script(numbers: Numbers, ids: tuple[str, ...]) -> tuple[Mutation, ...]:
-    """Switch the newcomers off. While the rules run, all links may lose messages, or the queue of the relay may be short."""
-    script: list[Mutation] = [PeerKill(at_ns=0, peer=peer) for peer in ids[max(2, len(ids) - numbers["newcomers"]) :]]
-    end_ns = _RULES_MS * NS_PER_MS
+def _scripted_faults(numbers: Numbers, ids: tuple[str, ...]) -> tuple[Mutation, ...]:
+    """Keep the newcomers down at first, and optionally degrade the network for as long as the operations last."""
+    founder_count = max(2, len(ids) - numbers["newcomers"])
+    script: list[Mutation] = [PeerKill(at_ns=0, peer=peer) for peer in ids[founder_count:]]
+    end_ns = _OPERATIONS_MS * NS_PER_MS
     if numbers["relayed"]:
-        # The queue must grow again: anti-entropy sends a whole state at once, and never repairs what does not fit.
+        # Restore the queue afterwards: anti-entropy sends a whole state at once, and never repairs what does not fit.
         script += [
-            RelayCapacityChange(at_ns=at_ns, relay=RELAY, egress_capacity_bps_per_link=bps, queue_depth_bytes=size)
-            for at_ns, bps, size in ((0, 30_000, 3_000), (end_ns, 100_000_000, 1_000_000))
+            RelayCapacityChange(at_ns=0, relay=RELAY, egress_capacity_bps_per_link=30_000, queue_depth_bytes=3_000),
+            RelayCapacityChange(
+                at_ns=end_ns, relay=RELAY, egress_capacity_bps_per_link=100_000_000, queue_depth_bytes=1_000_000
+            ),
         ]
     elif numbers["burst_ppm"]:
         links = tuple(sim.scenario.LinkRef(source=source, target=target) for source, target in permutations(ids, 2))
@@ -52,7 +62,7 @@ def _script(numbers: Numbers, ids: tuple[str, ...]) -> tuple[Mutation, ...]:
     return tuple(script)
 
 
-def _cluster(numbers: Numbers) -> sim.Scenario:
+def _build_cluster(numbers: Numbers) -> sim.Scenario:
     """Return a cluster with drawn settings. Its last `newcomers` peers are switched off until they join."""
     ids = peer_ids(numbers["peers"])
     config: dict[str, Any] = {
@@ -65,51 +75,60 @@ def _cluster(numbers: Numbers) -> sim.Scenario:
     if numbers["lifeguard"]:
         confirmations = numbers["confirmations"]
         config["lifeguard"] = {"max_suspicion_factor": 3, "max_health_score": 3, "confirmations": confirmations}
-        config["max_message_bytes"] = numbers["message_bytes"] and max(numbers["message_bytes"], MIN_LIFEGUARD_BYTES)
+        if numbers["message_bytes"]:  # 0 means no limit.
+            config["max_message_bytes"] = max(numbers["message_bytes"], MIN_LIFEGUARD_BYTES)
 
-    def own(peer: str) -> dict[str, Any]:
-        settings: dict[str, Any] = {"seeds": [ids[1] if peer == _SEED else _SEED]} if numbers["joining"] else {}
+    def peer_config(peer: str) -> dict[str, Any]:
+        settings: dict[str, Any] = {}
+        if numbers["joining"]:
+            settings["seeds"] = [ids[1] if peer == _SEED_PEER else _SEED_PEER]
         if numbers["names"] and peer != ids[1]:
-            # Long texts, many names and a low limit make messages with several parts.
-            count = numbers["names"] if peer == _SEED else 1
-            names = [f"{peer}-{place}-".ljust(numbers["text_bytes"], "x") for place in range(count)]
+            # Many long names and a low size limit force nodes to split their messages.
+            count = numbers["names"] if peer == _SEED_PEER else 1
+            names = [f"{peer}-{index}-".ljust(numbers["text_bytes"], "x") for index in range(count)]
             settings |= {"names": names, "metadata": {"node_name": names[0], "relay_url": "relay-{instance}"}}
         return settings
 
     cluster = swim_cluster(
         numbers,
-        duration_ms=_RULES_MS,
+        duration_ms=_OPERATIONS_MS,
         occupancy="wire",
         tick_ms=_TICK_MS,
         interval_ms=_INTERVAL_MS,
         timeout_ms=numbers["timeout_ms"],
         suspicion_ms=numbers["suspicion_ms"],
         config=config,
-        own=own,
+        own=peer_config,
         joining=bool(numbers["joining"]),
-        script=_script(numbers, ids),
+        script=_scripted_faults(numbers, ids),
     )
     return behind(OWN_RELAY, cluster) if numbers["relayed"] else cluster
 
 
-def _true_in_the_end(facts: Facts) -> Iterator[Assertion]:
-    """Require true views at the end of the quiet phase. At its start, each peer that is down starts again."""
+def _expect_true_views(facts: Facts) -> Iterator[Assertion]:
+    """Require true views at the end of the quiet phase, which begins by restarting every peer that is down."""
     if facts.quiet_from_ns is not None:
         end_ns = facts.quiet_from_ns + _QUIET_MS * NS_PER_MS
         yield ViewsAreTrue(at_ns=end_ns)
         yield AllAliveAt(at_ns=end_ns, peers=facts.peers("swim"))
 
 
-def _peers(*, is_up: bool, but: str = "") -> st.SearchStrategy[str]:
-    return st.runner().flatmap(lambda machine: pick([peer for peer in machine.those(is_up=is_up) if peer != but]))
+def _pick_peer(*, is_up: bool, excluding: str = "") -> st.SearchStrategy[str]:
+    """Return a strategy for a peer that is up (or down) at the moment when a rule draws it."""
+
+    def pick_from(machine: "ClusterOperation") -> st.SearchStrategy[str]:
+        return pick([peer for peer in machine.peers_by_status(is_up=is_up) if peer != excluding])
+
+    return st.runner().flatmap(pick_from)
 
 
-_RUNNING: Final = _peers(is_up=True)
+_RUNNING_PEERS: Final = _pick_peer(is_up=True)
 _NAMES: Final = st.sampled_from(("db", "cache", "long".ljust(250, "x")))
-_TEXTS: Final = st.sampled_from(("one", "two", None, "long".ljust(250, "x")))
-_PAUSE_MS: Final = st.sampled_from((100, 20, 40, 300, 700))
-"""The time after an operation. After a short one, the next operation overtakes its gossip."""
+_METADATA_VALUES: Final = st.sampled_from(("one", "two", None, "long".ljust(250, "x")))
+_WAITS_MS: Final = st.sampled_from((100, 20, 40, 300, 700))
+"""How long to wait after an operation. A short wait lets the next operation race with the gossip about this one."""
 
+# The values that `_build_cluster` can receive. Flags are 0 or 1, and a repeated value is more likely.
 _SETTINGS: Final = {
     "peers": (4, 3, 5, 6),
     "latency_ms": (10, 5, 20, 30),
@@ -133,111 +152,116 @@ _SETTINGS: Final = {
 
 
 class ClusterOperation(SwimProperty):
-    """Whatever the operator does and whatever fails, each node keeps the rules of the protocol. Afterwards each view is true.
+    """Every node follows the protocol under any mix of operations and faults, and ends up with a true view.
 
-    Peers join, leave and restart. They register, take over and withdraw names, and change their metadata. Faults hit links and
-    processes meanwhile, for less or more than a suspicion timeout. Each example draws the settings too. The invariants are the
-    model of the protocol and the assertions below.
+    Peers join, leave and restart. They register, take over and withdraw names, and change their
+    metadata. Faults hit links and processes meanwhile, for less or more than a suspicion timeout.
+    Each example draws the settings too. The invariants are the model of the protocol and the
+    assertions below.
     """
 
-    scenarios = sim.space(_cluster, **_SETTINGS)
+    scenarios = sim.space(_build_cluster, **_SETTINGS)
     faults = sim.faults(
-        *(
-            sim.fault.Partition,
-            sim.fault.OneWayCut,
-            sim.fault.Heal,
-            sim.fault.LossBurst,
-            sim.fault.LatencySpike,
-            sim.fault.DuplicateBurst,
-        ),
-        *(
-            sim.fault.MessageLoss,
-            sim.fault.MessageDelay,
-            sim.fault.PeerKill,
-            sim.fault.PeerResurrect,
-            sim.fault.PeerPause,
-            sim.fault.PeerSlow,
-        ),
+        sim.fault.Partition,
+        sim.fault.OneWayCut,
+        sim.fault.Heal,
+        sim.fault.LossBurst,
+        sim.fault.LatencySpike,
+        sim.fault.DuplicateBurst,
+        sim.fault.MessageLoss,
+        sim.fault.MessageDelay,
+        sim.fault.PeerKill,
+        sim.fault.PeerResurrect,
+        sim.fault.PeerPause,
+        sim.fault.PeerSlow,
         duration_ms=st.sampled_from((2_000, 100, 300, 600, 1_000, 4_000)),
         factor_x100=st.sampled_from((1_000, 300, 2_000)),
-        preserve_state=st.just(value=False),  # else the process of a peer that has left could go on for ever
+        # A peer that has left must restart afresh, or it would never rejoin.
+        preserve_state=st.just(value=False),
         events=None,
     )
     assertions: ClassVar[tuple[AssertionTemplate, ...]] = (
         NoFlapWhileProbesOk.each_peer(),
-        AssertionTemplate(_true_in_the_end),
+        AssertionTemplate(_expect_true_views),
     )
     step_ms = st.sampled_from((1_000, 100, 300))
-    max_duration_ms = _RULES_MS
+    max_duration_ms = _OPERATIONS_MS
     quiet_ms = _QUIET_MS
     max_steps = 40
     max_examples = 40
 
-    def those(self, *, is_up: bool) -> list[str]:
-        """Return the peers whose process runs, or the others."""
+    def peers_by_status(self, *, is_up: bool) -> list[str]:
+        """Return the peers that are currently up, or those that are down."""
         return [peer for peer in self.peers() if self.run.fault_state.is_up(peer) == is_up]
 
-    def _has(self, *, is_up: bool, but: str = "") -> bool:
-        """Tell whether there is time for an operation, and a peer for it."""
-        return self.now_ns < _RULES_MS * NS_PER_MS and any(peer != but for peer in self.those(is_up=is_up))
+    def _can_operate(self, *, is_up: bool, excluding: str = "") -> bool:
+        """Return whether there is still time for an operation, and a suitable peer to perform it on."""
+        return self.now_ns < _OPERATIONS_MS * NS_PER_MS and any(
+            peer != excluding for peer in self.peers_by_status(is_up=is_up)
+        )
 
     def _operate(self, peer: str, call: str, then_ms: int, **fields: str | None) -> None:
+        """Give `peer` the command `call`, then let `then_ms` of simulated time pass."""
         self.submit(peer, call, argument=fields or None)
         self.advance(then_ms)
 
-    @precondition(lambda self: self._has(is_up=False))
-    @rule(peer=_peers(is_up=False), then_ms=_PAUSE_MS)
+    @precondition(lambda self: self._can_operate(is_up=False))
+    @rule(peer=_pick_peer(is_up=False), then_ms=_WAITS_MS)
     def join(self, peer: str, then_ms: int) -> None:
         """Start a newcomer, or a peer that was killed."""
         self.inject(PeerResurrect(at_ns=self.now_ns, peer=peer))
         self.advance(then_ms)
 
-    @precondition(lambda self: self._has(is_up=True))
-    @rule(peer=_RUNNING, then_ms=st.sampled_from((1_000, 20, 300)))
+    @precondition(lambda self: self._can_operate(is_up=True))
+    @rule(peer=_RUNNING_PEERS, then_ms=st.sampled_from((1_000, 20, 300)))
     def leave(self, peer: str, then_ms: int) -> None:
-        """Let a peer announce its own death, and end its process later. Else a peer that missed the news would hold it Alive."""
+        """Make a peer leave, then kill it. If it kept running, a node that missed the news would hold it Alive."""
         self._operate(peer, "leave", then_ms)
         if self.run.fault_state.is_up(peer):
             self.inject(PeerKill(at_ns=self.now_ns, peer=peer))
 
-    @precondition(lambda self: self._has(is_up=True))
-    @rule(peer=_RUNNING, down_ms=_PAUSE_MS)
+    @precondition(lambda self: self._can_operate(is_up=True))
+    @rule(peer=_RUNNING_PEERS, down_ms=_WAITS_MS)
     def restart_peer(self, peer: str, down_ms: int) -> None:
-        """Replace a process by one without memory. Messages in flight may reach the new one."""
+        """Restart a peer without its state. Messages in flight may reach the new process."""
         self.inject(PeerKill(at_ns=self.now_ns, peer=peer, keep_in_flight=True))
         self.advance(down_ms)
         if not self.run.fault_state.is_up(peer):
             self.join(peer, _TICK_MS)
 
-    @precondition(lambda self: self._has(is_up=True))
-    @rule(peer=_RUNNING, name=_NAMES, then_ms=_PAUSE_MS)
+    @precondition(lambda self: self._can_operate(is_up=True))
+    @rule(peer=_RUNNING_PEERS, name=_NAMES, then_ms=_WAITS_MS)
     def register(self, peer: str, name: str, then_ms: int) -> None:
         """Register one of a few names, so that peers compete for them."""
         self._operate(peer, "register", then_ms, name=name)
 
-    @precondition(lambda self: self._has(is_up=True))
-    @rule(peer=_RUNNING, which=st.integers(0, 5), then_ms=_PAUSE_MS)
+    @precondition(lambda self: self._can_operate(is_up=True))
+    @rule(peer=_RUNNING_PEERS, which=st.integers(0, 5), then_ms=_WAITS_MS)
     def take_over(self, peer: str, which: int, then_ms: int) -> None:
         """Register a name that another peer has registered."""
         names = [name for owner, name in self._registrations() if owner != peer] or ["db"]
         self._operate(peer, "register", then_ms, name=names[which % len(names)])
 
-    @precondition(lambda self: self._has(is_up=True))
-    @rule(which=st.integers(0, 5), then_ms=_PAUSE_MS)
+    @precondition(lambda self: self._can_operate(is_up=True))
+    @rule(which=st.integers(0, 5), then_ms=_WAITS_MS)
     def withdraw(self, which: int, then_ms: int) -> None:
         """Withdraw a registration. The peer may have lost it in a restart."""
-        known = self._registrations() or [(_SEED, "db")]
-        peer, name = known[which % len(known)]
+        registrations = self._registrations() or [(_SEED_PEER, "db")]
+        peer, name = registrations[which % len(registrations)]
         self._operate(peer, "unregister", then_ms, name=name)
 
-    @precondition(lambda self: self._has(is_up=True))
-    @rule(peer=_RUNNING, relay_url=_TEXTS, node_name=_TEXTS, then_ms=_PAUSE_MS)
+    @precondition(lambda self: self._can_operate(is_up=True))
+    @rule(peer=_RUNNING_PEERS, relay_url=_METADATA_VALUES, node_name=_METADATA_VALUES, then_ms=_WAITS_MS)
     def change_metadata(self, peer: str, relay_url: str | None, node_name: str | None, then_ms: int) -> None:
-        """Publish other metadata."""
+        """Replace a peer's metadata."""
         self._operate(peer, "set_metadata", then_ms, relay_url=relay_url, node_name=node_name)
 
-    @precondition(lambda self: self._has(is_up=True, but=_SEED))
-    @rule(peer=_peers(is_up=True, but=_SEED), which=st.sampled_from(tuple(STRAY_MESSAGES)), then_ms=_PAUSE_MS)
+    @precondition(lambda self: self._can_operate(is_up=True, excluding=_SEED_PEER))
+    @rule(
+        peer=_pick_peer(is_up=True, excluding=_SEED_PEER),
+        which=st.sampled_from(tuple(STRAY_MESSAGES)),
+        then_ms=_WAITS_MS,
+    )
     def receive_stray(self, peer: str, which: str, then_ms: int) -> None:
         """Hand a peer a message that no node of this cluster would send."""
         self.submit(peer, "receive", *STRAY_MESSAGES[which])
@@ -245,19 +269,22 @@ class ClusterOperation(SwimProperty):
 
     def _registrations(self) -> list[tuple[str, str]]:
         """Return the owner and the name of each registration so far, the latest first."""
-        orders = [order for order in self.run.mutations if isinstance(order, GiveCommand) and order.call == "register"]
+        commands = [
+            command for command in self.run.mutations if isinstance(command, GiveCommand) and command.call == "register"
+        ]
         declared = [(peer.id, name) for peer in self.run.base.peers for name in peer.kind_config["names"][:1]]
-        return [(order.peer, order.argument["name"]) for order in reversed(orders)] + declared
+        return [(command.peer, command.argument["name"]) for command in reversed(commands)] + declared
 
 
 class LargeClusterOperation(ClusterOperation):
-    """Each node keeps the rules of the protocol in a cluster whose member list needs three messages or more.
+    """Every node follows the protocol in a cluster so large that its member list spans three messages or more.
 
-    The runs are short and have neither network faults nor a quiet phase, because a large cluster takes long to settle.
+    The runs are short and have neither network faults nor a quiet phase, because a large cluster
+    takes long to settle.
     """
 
     scenarios = sim.space(
-        _cluster, **{**_SETTINGS, "peers": (16, 20), "message_bytes": (MIN_MESSAGE_BYTES,), "joining": (1, 0)}
+        _build_cluster, **{**_SETTINGS, "peers": (16, 20), "message_bytes": (MIN_MESSAGE_BYTES,), "joining": (1, 0)}
     )
     faults = sim.SimulationMachine.faults
     assertions = ()

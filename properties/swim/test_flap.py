@@ -1,4 +1,9 @@
-"""The gossip flap: with a short probe timeout, healthy peers change between Alive and Suspect without end."""
+"""Properties against the gossip flap, in which healthy SWIM peers alternate between Alive and Suspect forever.
+
+The flap appears when the *probe budget* (the direct plus the indirect timeout) is close to the round
+trip time. A suspected peer refutes the suspicion by raising its incarnation number, so a bound on
+that number also detects the flap. docs/tutorials/gossip_flap.md walks through this example.
+"""
 
 from collections.abc import Iterator
 from functools import partial
@@ -14,14 +19,16 @@ from simharness.systems.swim.strategies import swim_cluster
 class GossipFlap(SwimProperty):
     """No peer flaps while probes succeed both ways, and no incarnation number exceeds 15 in 20 seconds.
 
-    Four to six peers have links of 120 to 150 ms, with a direct timeout of 200 ms. This is below the round trip, and the whole
-    probe budget of 400 ms is only slightly above it. So jitter, cold dials and loss make many probes fail while every process is
-    alive.
+    Four to six peers have links of 120 to 150 ms, with a direct timeout of 200 ms. This is below
+    the round trip, and the whole probe budget of 400 ms is only slightly above it. So jitter, cold
+    dials and loss make many probes fail while every process is alive.
 
-    Each failed probe causes one genuine suspicion and one new incarnation number. In measured runs, these alone gave
-    numbers up to 7. If stale suspicions were refuted too, three runs of four exceeded the bound of 15. It is
-    valid only for this space, which has no faults and lasts 20 seconds. Exists for REFUTE_STALE_CLAIM (the bound) and
-    HEARSAY_OVER_EVIDENCE (the flap).
+    Each failed probe causes one genuine suspicion and one new incarnation number. In measured runs,
+    these alone gave numbers up to 7. If stale suspicions were refuted too, three runs of four
+    exceeded the bound of 15. It is valid only for this space, which has no faults and lasts 20
+    seconds.
+
+    Catches the planted bugs REFUTE_STALE_CLAIM (the bound) and HEARSAY_OVER_EVIDENCE (the flap).
     """
 
     scenarios = sim.space(
@@ -35,14 +42,16 @@ class GossipFlap(SwimProperty):
     max_examples = 8
 
 
-def _few_incarnations(facts: Facts) -> Iterator[Assertion]:
+def _expect_few_incarnations(facts: Facts) -> Iterator[Assertion]:
     """Bound the incarnations by what loss alone can cause. A probe fails if its direct path and each indirect one lose a message.
 
     At 3 % loss a peer expects 0.25 failed probes in a run with one indirect path, and 0.004 with three. Chance exceeds each bound
     in about one run of 100 million.
     """
     peers = facts.scenario.peers
-    return (SelfIncarnationBounded(peer=peer.id, max_value=6 if len(peers) == 3 else 2) for peer in peers)
+    max_incarnation = 6 if len(peers) == 3 else 2
+    for peer in peers:
+        yield SelfIncarnationBounded(peer=peer.id, max_value=max_incarnation)
 
 
 class GossipFlapHealthy(SwimProperty):
@@ -58,5 +67,5 @@ class GossipFlapHealthy(SwimProperty):
         jitter_ms=range(15, 41),
         loss_ppm=range(5_000, 30_001, 500),
     )
-    assertions = (NoFlapWhileProbesOk.each_peer(), AssertionTemplate(_few_incarnations))
+    assertions = (NoFlapWhileProbesOk.each_peer(), AssertionTemplate(_expect_few_incarnations))
     max_examples = 12

@@ -1,11 +1,13 @@
-"""The probe cycle, with and without loss."""
+"""Properties of SWIM's probe cycle, with and without message loss.
+
+`sim.space` draws one value from each range and passes them to `swim_cluster`. Every `SwimProperty`
+also checks each node against a model of the protocol, so `DemandServed` needs no assertion of its own.
+"""
 
 from functools import partial
 
 import simharness as sim
-from simharness.systems.swim.checks import (
-    healthy_cluster,
-)
+from simharness.systems.swim.checks import healthy_cluster
 from simharness.systems.swim.properties import SwimProperty
 from simharness.systems.swim.strategies import swim_cluster
 
@@ -13,9 +15,11 @@ from simharness.systems.swim.strategies import swim_cluster
 class HealthyCluster(SwimProperty):
     """In a cluster without faults, every probe is acknowledged (acked == sent), no peer changes state, and none refutes.
 
-    Round trips take 10 to 150 ms, plus two cold dials for the first one. The probe budget is 600 ms, and a link is free again when
-    the last byte has left. Exists for ACK_DISPATCHED_AS_PING: the original simulator handled every Ack as a Ping. None of its
-    probes was ever acknowledged, and no assertion noticed.
+    Round trips take 10 to 150 ms, plus two cold dials for the first one. The probe budget is 600
+    ms, and a link is free again when the last byte has left.
+
+    Catches the planted bug ACK_DISPATCHED_AS_PING: the original simulator handled every Ack as a
+    Ping. None of its probes was ever acknowledged, and no assertion noticed.
     """
 
     scenarios = sim.space(
@@ -30,8 +34,11 @@ class HealthyCluster(SwimProperty):
 class DemandServed(SwimProperty):
     """After a failed send to a live peer, the sender probes that peer as soon as its current probe is over.
 
-    Loss makes sends fail during other probes. No peer can die in the run of fifteen seconds, because the suspicion timeout is
-    twenty. Exists for DEMAND_QUEUE_STUCK: requested probes never leave their queue, and no assertion of the catalogue would notice.
+    Loss makes sends fail during other probes. No peer can die in the run of fifteen seconds,
+    because the suspicion timeout is twenty.
+
+    Catches the planted bug DEMAND_QUEUE_STUCK: requested probes never leave their queue, and no
+    assertion of the catalogue would notice.
     """
 
     scenarios = sim.space(

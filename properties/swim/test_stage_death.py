@@ -1,4 +1,11 @@
-"""Stages whose worker process exits."""
+"""A property of pipelines: when one stage's worker exits, the cluster notices and the other stages carry on.
+
+A *stage* runs one worker of a pipeline, plus a SWIM node that publishes the stage's name. The
+orchestrator is a plain SWIM node.
+
+`sim.space` draws one value per keyword and passes them, as `numbers`, to a `_build_...` function.
+An `_expect_...` function derives the assertions from the `Facts` (peers, faults, end time) of a run.
+"""
 
 from collections.abc import Iterator, Mapping
 from typing import Any, Final
@@ -20,12 +27,15 @@ from simharness.systems.swim.assertions import (
 from simharness.systems.swim.properties import SwimProperty
 from simharness.systems.swim.strategies import OWN_RELAY, behind
 
-_TICK_MS, _INTERVAL_MS, _TIMEOUT_MS, _SUSPICION_MS = 100, 1_000, 1_200, 4_000
+_TICK_MS: Final = 100
+_INTERVAL_MS: Final = 1_000
+_TIMEOUT_MS: Final = 1_200
+_SUSPICION_MS: Final = 4_000
 _ORCHESTRATOR: Final = "orchestrator"
-_NAMED_MS: Final = 10_000
+_NAMES_KNOWN_MS: Final = 10_000
 """After this time every peer knows every name."""
 
-_SWIM: Final = {
+_SWIM_CONFIG: Final = {
     "probe_interval_ns": _INTERVAL_MS * NS_PER_MS,
     "probe_timeout_ns": _TIMEOUT_MS * NS_PER_MS,
     "suspicion_timeout_ns": _SUSPICION_MS * NS_PER_MS,
@@ -37,11 +47,11 @@ def dead_everywhere_ms(peers: int) -> int:
     return peers * max(_INTERVAL_MS, 2 * _TIMEOUT_MS) + 2 * _SUSPICION_MS
 
 
-def _dying(numbers: Numbers) -> sim.Scenario:
-    stages = tuple(f"stage-{place}" for place in range(numbers["peers"] - 1))
+def _build_worker_exit(numbers: Numbers) -> sim.Scenario:
+    stages = tuple(f"stage-{index}" for index in range(numbers["peers"] - 1))
     ids = (_ORCHESTRATOR, *stages)
     exit_ms = numbers["exit_ms"]
-    end_ms = max(exit_ms, _NAMED_MS) + dead_everywhere_ms(len(ids))
+    end_ms = max(exit_ms, _NAMES_KNOWN_MS) + dead_everywhere_ms(len(ids))
     policy = LinkPolicy(
         latency_ns=numbers["latency_ms"] * NS_PER_MS,
         jitter_stddev_ns=numbers["jitter_ms"] * NS_PER_MS,
@@ -53,9 +63,9 @@ def _dying(numbers: Numbers) -> sim.Scenario:
         cache_invalidate_after_idle_ns=30_000 * NS_PER_MS,
         occupancy="wire",
     )
-    peers: dict[str, tuple[str, Mapping[str, Any]]] = {_ORCHESTRATOR: ("swim", _SWIM)}
+    peers: dict[str, tuple[str, Mapping[str, Any]]] = {_ORCHESTRATOR: ("swim", _SWIM_CONFIG)}
     for stage in stages:
-        peers[stage] = "stage", {"name": f"pp-{stage}", "address": f"{stage}:7700", "node": _SWIM}
+        peers[stage] = "stage", {"name": f"pp-{stage}", "address": f"{stage}:7700", "node": _SWIM_CONFIG}
     victim = stages[numbers["victim"] % len(stages)]
     fault = WorkerExit(
         at_ns=exit_ms * NS_PER_MS, peer=victim, reason="worker process exited", status_code=numbers["code"]
@@ -74,7 +84,7 @@ def _dying(numbers: Numbers) -> sim.Scenario:
     return behind(OWN_RELAY, cluster)
 
 
-def _observed(facts: Facts) -> Iterator[Assertion]:
+def _expect_isolated_death(facts: Facts) -> Iterator[Assertion]:
     """Require that the exit is recorded, that all others detect it, and that no other stage dies."""
     for fault in facts.mutations:
         if not isinstance(fault, WorkerExit):
@@ -93,19 +103,20 @@ def _observed(facts: Facts) -> Iterator[Assertion]:
                     peer=stage, window_start_ns=_TICK_MS * NS_PER_MS, window_end_ns=facts.end_ns
                 )
                 yield NameResolvesWithin(
-                    name=f"pp-{stage}", observers=others, from_ns=0, within_ns=_NAMED_MS * NS_PER_MS
+                    name=f"pp-{stage}", observers=others, from_ns=0, within_ns=_NAMES_KNOWN_MS * NS_PER_MS
                 )
 
 
 class StageDeath(SwimProperty):
     """A stage whose worker exits records this once and halts. All others declare it Dead in time; they and their names stay alive.
 
-    Two to four stages and their orchestrator use one relay. The exit comes at any time after the first second, before or
-    after convergence. The time limit is that of a killed peer: a round for each peer and two suspicion timeouts.
+    Two to four stages and their orchestrator use one relay. The exit comes at any time after the
+    first second, before or after convergence. The time limit is that of a killed peer: a round for
+    each peer and two suspicion timeouts.
     """
 
     scenarios = sim.space(
-        _dying,
+        _build_worker_exit,
         peers=range(3, 6),
         latency_ms=range(20, 101, 20),
         jitter_ms=range(0, 16, 5),
@@ -113,5 +124,5 @@ class StageDeath(SwimProperty):
         victim=range(4),
         code=range(3),
     )
-    assertions = (AssertionTemplate(_observed),)
+    assertions = (AssertionTemplate(_expect_isolated_death),)
     max_examples = 12

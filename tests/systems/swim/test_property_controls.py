@@ -4,9 +4,9 @@ import msgspec
 import pytest
 
 import simharness as sim
-from properties.swim.test_battery import claims, excess
-from properties.swim.test_failure_detection import _noticed
-from properties.swim.test_relay_hol import RelayHol, _talkative
+from properties.swim.test_battery import compound_assertions, compound_only_failures
+from properties.swim.test_failure_detection import _build_lossless_kill
+from properties.swim.test_relay_hol import RelayHol, _build_relayed_cluster
 from properties.swim.test_stage_death import StageDeath
 from simharness.search import session_options
 from simharness.search.session_options import Options
@@ -25,9 +25,9 @@ def test_a_compound_bug_is_found() -> None:
     with session_options.using(
         Options(seed=0, overrides=Overrides.parse(("FALSE_DEATH_ERASES_NAMES", "DEAD_WITHOUT_ASKING")))
     ):
-        names = f"a{len(claims(0)) - 1}"
-        assert excess(times, 0) == {names}
-    assert excess(times, 0) == set()
+        names = f"a{len(compound_assertions(0)) - 1}"
+        assert compound_only_failures(times, 0) == {names}
+    assert compound_only_failures(times, 0) == set()
 
 
 PERIOD_MS = 500
@@ -52,7 +52,9 @@ def periods_to_first_detection(scenario: sim.Scenario) -> int:
 def test_a_death_is_noticed_in_the_first_period(peers: int) -> None:
     """In each period every member is probed by another. Random targets, as in SWIM's paper, need 1.58 periods on average."""
     found = [
-        periods_to_first_detection(_noticed({"peers": peers, "latency_ms": 20, "kill_ms": kill_ms, "victim": victim}))
+        periods_to_first_detection(
+            _build_lossless_kill({"peers": peers, "latency_ms": 20, "kill_ms": kill_ms, "victim": victim})
+        )
         for victim in range(3)
         for kill_ms in range(2_000, 3_000, 230)
     ]
@@ -85,9 +87,9 @@ def widened(scenario: sim.Scenario) -> sim.Scenario:
 def test_late_probes_go_with_either_remedy(peers: int, latency_ms: int, egress_each_bps: int) -> None:
     """Deployed messages make probes late behind the relay; a wide egress or bounded messages, each alone, do not (§1)."""
     numbers = {"peers": peers, "latency_ms": latency_ms, "jitter_ms": 0, "egress_each_bps": egress_each_bps}
-    bounded = msgspec.structs.replace(_talkative(numbers), assertions=RelayHol.assertions)
+    bounded = msgspec.structs.replace(_build_relayed_cluster(numbers), assertions=RelayHol.assertions)
     with session_options.using(DEPLOYED):
-        deployed = msgspec.structs.replace(_talkative(numbers), assertions=RelayHol.assertions)
+        deployed = msgspec.structs.replace(_build_relayed_cluster(numbers), assertions=RelayHol.assertions)
     found = [failed(simulate(scenario, KINDS).verdicts) for scenario in (deployed, widened(deployed), bounded)]
     assert {"Ping", "Ack", "relay_queue_depth_bounded", "SwimProbeTimedOut"} <= found[0]
     assert found[1:] == [{"Ping", "Ack"}, set()]
