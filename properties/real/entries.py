@@ -1,4 +1,9 @@
-"""The entries of the collection. Each folder here is a project, and `[tool.collection]` in its `pyproject.toml` describes it."""
+"""Read the catalogue of the third-party systems that are tested in this directory (the *collection*).
+
+Each subfolder is a project whose `pyproject.toml` has one or more `[tool.collection]` tables. A table
+becomes an `Entry`: one version of a system, with its tests and their findings. The command
+`python -m properties.real` runs the entries, and `tables.py` summarises them for the documentation.
+"""
 
 import ast
 import tomllib
@@ -23,7 +28,7 @@ class Finding(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=T
     """A failure of a test, or a public bug that a test looks for."""
 
     name: str
-    """Its folder in `findings/`, if it has one."""
+    """Also the name of the finding's folder under `findings/`, if it has files."""
     summary: str
     status: Status
     found_by: FoundBy | None = None
@@ -35,11 +40,14 @@ class Finding(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=T
     fixed_in: tuple[str, ...] = ()
     """Dependencies with which the tests of the entry pass."""
     symptom: str = ""
-    """A regular expression for the report of a search. The marker `public_bug` of `libraries/` reads it."""
+    """A regular expression that the failure report must match. The `public_bug` marker in `libraries/` uses it."""
 
 
 class BlindAnalysis(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """The figures of a consistency check that was written from an application's user documentation alone."""
+    """The results of a consistency check that was written "blind", from the application's user documentation alone.
+
+    An *alarm* is a failure that the check reported. The last four fields classify the alarms.
+    """
 
     framework: str
     worker: str = ""
@@ -68,7 +76,7 @@ class Entry(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
 
     folder: Path
     name: str
-    """The name of the folder, unless that has several entries."""
+    """Unique in the collection. The default is the folder's name."""
     system: str
     dependencies: tuple[str, ...]
     """Arguments of `pip install`. The default is the dependencies of the project."""
@@ -79,8 +87,9 @@ class Entry(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
     tests: tuple[str, ...]
     """Arguments of pytest. The default is each `test_*.py` of the folder."""
     faults_tried: int | None = None
-    """Single faults, summed over the tests. None if no search is recorded."""
+    """How many single faults the recorded search tried, summed over the tests. None if no search is recorded."""
     faults_listed: int | None = None
+    """How many single faults that search could have tried."""
     processor_seconds: float | None = None
     blind: BlindAnalysis | None = None
     findings: tuple[Finding, ...] = ()
@@ -99,11 +108,11 @@ class Entry(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
         return [self.folder.joinpath(file).read_text("utf-8") for file in files]
 
     def count_test_lines(self) -> int:
-        """Return the non-blank lines of the test files, including imports, comments and helpers."""
+        """Count the non-blank lines of the test files, including imports, comments and helpers."""
         return sum(bool(line.strip()) for source in self.test_sources() for line in source.splitlines())
 
     def test_functions(self) -> list[ast.FunctionDef | ast.AsyncFunctionDef]:
-        """Return the test functions of the files in `tests`. A property is a class, and is not among them."""
+        """Return the test functions in the test files. Properties are classes, so they are not included."""
         return [
             node
             for source in self.test_sources()
@@ -113,12 +122,12 @@ class Entry(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
 
 
 def count_lines(function: ast.FunctionDef | ast.AsyncFunctionDef) -> int:
-    """Return the lines from `def` to the end, with the docstring and empty lines."""
+    """Count a function's lines from `def` to its end, including the docstring and blank lines."""
     return function.end_lineno - function.lineno + 1
 
 
 def read_folder(folder: Path) -> dict[str, Entry]:
-    """Return the entries of a folder by name. It has one `[tool.collection]`, or several `[[tool.collection]]`.
+    """Return a folder's entries by name, from one `[tool.collection]` table or several `[[tool.collection]]` tables.
 
     Raises:
         InputError: If the table is missing, or has a wrong value or an unknown key.
@@ -132,23 +141,28 @@ def read_folder(folder: Path) -> dict[str, Entry]:
             "dependencies": settings.get("project", {}).get("dependencies", []),
             "tests": sorted(test.name for test in folder.glob("test_*.py")),
         }
-        tables = tables if isinstance(tables, list) else [tables]
+        if not isinstance(tables, list):
+            tables = [tables]
         entries = [msgspec.convert(defaults | table | {"folder": folder}, Entry) for table in tables]
     except (tomllib.TOMLDecodeError, msgspec.ValidationError) as error:
         raise InputError(file=str(file), field="tool.collection", rule=str(error)) from None
-    return _by_name(entries)
+    return _index_by_name(entries)
 
 
 def read_entries(collection: Path = COLLECTION) -> dict[str, Entry]:
-    """Return the entries of all folders by name. It raises what `read_folder` raises."""
+    """Return the entries of all folders by name. An invalid or duplicate entry raises `InputError`."""
     files = sorted(collection.glob("*/pyproject.toml"))
-    return _by_name([entry for file in files for entry in read_folder(file.parent).values()])
+    return _index_by_name([entry for file in files for entry in read_folder(file.parent).values()])
 
 
-def _by_name(entries: list[Entry]) -> dict[str, Entry]:
-    named: dict[str, Entry] = {}
+def _index_by_name(entries: list[Entry]) -> dict[str, Entry]:
+    entries_by_name: dict[str, Entry] = {}
     for entry in entries:
-        if named.setdefault(entry.name, entry) is not entry:
-            file, rule = entry.folder / "pyproject.toml", f"another entry has the name {entry.name}"
-            raise InputError(file=str(file), field="tool.collection.name", rule=rule)
-    return named
+        if entry.name in entries_by_name:
+            raise InputError(
+                file=str(entry.folder / "pyproject.toml"),
+                field="tool.collection.name",
+                rule=f"another entry has the name {entry.name}",
+            )
+        entries_by_name[entry.name] = entry
+    return entries_by_name

@@ -1,4 +1,8 @@
-"""Virtual environments with the packages of an entry, in a directory that git ignores."""
+"""Create and cache a virtual environment for each third-party system under test.
+
+Each system pins its own dependencies, so each gets an environment under `.venv-real/`. An
+environment stores the *recipe* that it was built from, and is rebuilt when the recipe changes.
+"""
 
 import os
 import shutil
@@ -15,7 +19,7 @@ ENVIRONMENTS: Final = ROOT / ".venv-real"
 
 
 class CommandFailedError(Exception):
-    """A command has not given the expected result. The text says where its output is."""
+    """A command could not start or gave an unexpected result."""
 
 
 class Environment(NamedTuple):
@@ -25,36 +29,39 @@ class Environment(NamedTuple):
 
     @property
     def packages(self) -> Path:
-        """Its `site-packages`."""
+        """The environment's `site-packages` directory."""
         return max(self.directory.glob("lib/python*/site-packages"))
 
-    def run(self, what: str, *command: str | Path, cwd: Path = ROOT) -> None:
-        """Run a command with this environment first on PATH. Its output goes to `WHAT.log` in the environment.
+    def run(self, step: str, *command: str | Path, cwd: Path = ROOT) -> None:
+        """Run a command with this environment first on PATH, and log its output to `<step>.log` in the environment.
 
         Raises:
-            CommandFailedError: If its exit code is not 0.
+            CommandFailedError: If the command is missing or its exit code is not 0.
         """
         variables = os.environ | {"PATH": f"{self.directory / 'bin'}{os.pathsep}{os.environ['PATH']}"}
-        log = self.directory / f"{what}.log"
+        log = self.directory / f"{step}.log"
         with log.open("w") as output:
             try:
-                code = subprocess.call(command, cwd=cwd, env=variables, stdout=output, stderr=output)  # noqa: S603  # our own commands
+                exit_code = subprocess.call(command, cwd=cwd, env=variables, stdout=output, stderr=output)  # noqa: S603  # our own commands
             except FileNotFoundError:
-                raise CommandFailedError(f"{what}: install {command[0]}") from None
-        if code:
-            raise CommandFailedError(f"{what}: exit code {code}, see {log}")
+                raise CommandFailedError(f"{step}: install {command[0]}") from None
+        if exit_code:
+            raise CommandFailedError(f"{step}: exit code {exit_code}, see {log}")
 
 
 def environment(name: str, dependencies: Sequence[str], patch: Path | None = None, *, python: str = "") -> Environment:
-    """Return an environment with this checkout and the dependencies, to which the patch is applied. An equal one is reused.
+    """Return an environment with this checkout of simharness and `dependencies`, building it if necessary.
 
-    The environments of one `python` share one installation of pip and of the dependencies of simharness. That saves 70 MB in each.
+    `patch` is applied to the installed packages. `python` defaults to the running interpreter. All
+    environments of an interpreter share one copy of pip and of simharness's dependencies, which
+    saves 70 MB each.
 
     Raises:
         CommandFailedError: If a package cannot be installed, or the patch does not apply.
     """
-    needed = tomllib.loads(ROOT.joinpath("pyproject.toml").read_text("utf-8"))["project"]["dependencies"]
-    shared = _build(f"simharness-{python}".rstrip("-"), [*needed, "--editable", str(ROOT)], python=python)
+    harness_dependencies = tomllib.loads(ROOT.joinpath("pyproject.toml").read_text("utf-8"))["project"]["dependencies"]
+    shared_name = f"simharness-{python}" if python else "simharness"
+    shared = _build(shared_name, [*harness_dependencies, "--editable", str(ROOT)], python=python)
     return _build(name, dependencies, patch, shared, python)
 
 
@@ -65,20 +72,23 @@ def _build(
     shared: Environment | None = None,
     python: str = "",
 ) -> Environment:
-    built = Environment(ENVIRONMENTS / name)
-    recipe = repr((str(built.directory), python or sys.version, list(dependencies), patch and patch.read_bytes()))
-    stamp = built.directory / "recipe"
-    if stamp.exists() and stamp.read_text("utf-8") == recipe:
-        return built
+    """Build an environment unless it is up to date. It can also import the packages of `shared`, via a .pth file."""
+    venv = Environment(ENVIRONMENTS / name)
+    patch_content = patch.read_bytes() if patch else None
+    recipe = repr((str(venv.directory), python or sys.version, list(dependencies), patch_content))
+    recipe_file = venv.directory / "recipe"
+    if recipe_file.exists() and recipe_file.read_text("utf-8") == recipe:
+        return venv
     sys.stderr.write(f"installing the packages of {name}\n")
-    shutil.rmtree(built.directory, ignore_errors=True)
-    built.directory.mkdir(parents=True)
-    built.run("venv", python or sys.executable, "-m", "venv", *(["--without-pip"] if shared else []), built.directory)
+    shutil.rmtree(venv.directory, ignore_errors=True)
+    venv.directory.mkdir(parents=True)
+    venv_options = ["--without-pip"] if shared else []
+    venv.run("venv", python or sys.executable, "-m", "venv", *venv_options, venv.directory)
     if shared:
-        built.packages.joinpath("simharness.pth").write_text(f"{shared.packages}\n{ROOT}\n", "utf-8")
+        venv.packages.joinpath("simharness.pth").write_text(f"{shared.packages}\n{ROOT}\n", "utf-8")
     if dependencies:
-        built.run("pip", "python", "-m", "pip", "install", *dependencies)
+        venv.run("pip", "python", "-m", "pip", "install", *dependencies)
     if patch:
-        built.run("patch", "patch", "--force", "--strip=1", f"--input={patch}", cwd=built.packages)
-    stamp.write_text(recipe, "utf-8")  # last, so that an interrupted installation is not reused
-    return built
+        venv.run("patch", "patch", "--force", "--strip=1", f"--input={patch}", cwd=venv.packages)
+    recipe_file.write_text(recipe, "utf-8")  # last, so that an interrupted installation is not reused
+    return venv

@@ -1,4 +1,7 @@
-"""Real servers on loopback, for the `confirm.py` scripts. This module uses only the standard library.
+"""Start real servers on the loopback interface, and clean them up afterwards.
+
+The `confirm.py` scripts use these helpers to reproduce a finding without the simulator. This module
+uses only the standard library.
 
 Example:
     port = free_port()
@@ -34,7 +37,11 @@ def free_port() -> int:
 
 @contextmanager
 def _exit_on_signals() -> Iterator[None]:
-    """Turn SIGTERM and SIGHUP into `SystemExit`, so that cleanup runs. Servers have their own sessions, and get neither."""
+    """Turn SIGTERM and SIGHUP into `SystemExit`, so that the cleanup code stops the servers.
+
+    The servers run in their own sessions, so these signals would not reach them.
+    """
+    # Only the main thread may install signal handlers.
     numbers = (signal.SIGTERM, signal.SIGHUP) if current_thread() is main_thread() else ()
     unhandled = [number for number in numbers if signal.getsignal(number) is signal.SIG_DFL]
 
@@ -70,7 +77,8 @@ def serve(
     """
     if port and _is_listening(port):
         raise RuntimeError(f"port {port} is in use; get one from free_port()")
-    variables, deadline = {**os.environ, **(env or {})}, time.monotonic() + timeout_s
+    variables = {**os.environ, **(env or {})}
+    deadline = time.monotonic() + timeout_s
     with (
         _exit_on_signals(),
         TemporaryFile() as log,
@@ -109,12 +117,13 @@ def postgres() -> Iterator[int]:
     initdb = shutil.which("initdb") or max(Path("/usr/lib/postgresql").glob("*/bin/initdb"), default=None)
     if not initdb:
         raise RuntimeError("initdb is missing; install PostgreSQL")
-    programs, port = Path(initdb).resolve().parent, free_port()
+    bin_directory = Path(initdb).resolve().parent
+    port = free_port()
     user = "nobody" if os.getuid() == 0 else None  # PostgreSQL refuses to run as root
     with _exit_on_signals(), TemporaryDirectory() as directory:
 
         def run(program: str, *arguments: str) -> None:
-            command = programs / program, "-D", "data", *arguments
+            command = bin_directory / program, "-D", "data", *arguments
             subprocess.run(command, cwd=directory, user=user, stdout=subprocess.DEVNULL, check=True)
 
         if user:

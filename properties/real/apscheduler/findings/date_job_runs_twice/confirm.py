@@ -30,5 +30,6 @@ def run(system, name, during_read):
 
 with deployment() as system:
     system.start_app("background.py")
-    control, fault = run(system, "control", during_read=False), run(system, "fault", during_read=True)
+    control = run(system, "control", during_read=False)
+    fault = run(system, "fault", during_read=True)
 sys.exit(not (control == 1 and fault == 2))

@@ -19,7 +19,8 @@ def run(system, name, interrupt_after):
     assert wait_for(lambda: system.count(interrupt_after))
     time.sleep(0.3)
     system.app.send_signal(signal.SIGINT)
-    exits, jobs = system.exits(), system.sql("select id from apscheduler_jobs")
+    exits = system.exits()
+    jobs = system.sql("select id from apscheduler_jobs")
     print(f"{name}: exits: {exits}, stored jobs: {jobs}")
     return exits, jobs
 
@@ -31,5 +32,6 @@ with deployment() as system:
     scheduler.start(paused=True)
     scheduler.add_job("reports:send", "interval", seconds=2, id="report")
     scheduler.shutdown()
-    control, fault = run(system, "control", "ran report"), run(system, "fault", "importing reports")
+    control = run(system, "control", "ran report")
+    fault = run(system, "fault", "importing reports")
 sys.exit(not (control == (True, ["report"]) and fault == (False, [])))

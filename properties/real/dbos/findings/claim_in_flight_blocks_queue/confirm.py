@@ -33,5 +33,6 @@ def run(system, name, reset):
 
 
 with deployment() as system:
-    control, fault = run(system, "control", reset=False), run(system, "fault", reset=True)
+    control = run(system, "control", reset=False)
+    fault = run(system, "fault", reset=True)
 sys.exit(not (control == ["SUCCESS", "SUCCESS"] and fault == ["PENDING", "ENQUEUED"]))

@@ -34,5 +34,6 @@ def run(system, name, lose_reply):
 
 
 with deployment() as system:
-    control, fault = run(system, "control", lose_reply=False), run(system, "fault", lose_reply=True)
+    control = run(system, "control", lose_reply=False)
+    fault = run(system, "fault", lose_reply=True)
 sys.exit(not (fault and not control))

@@ -32,5 +32,6 @@ def run(system, name, reset):
 
 
 with deployment() as system:
-    fault, control = run(system, "fault", reset=True), run(system, "control", reset=False)
+    fault = run(system, "fault", reset=True)
+    control = run(system, "control", reset=False)
 sys.exit(not (control["output"] == ["a", "b", "c"] and "Nondeterminism" in fault["error"]))

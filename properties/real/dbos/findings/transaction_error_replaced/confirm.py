@@ -22,12 +22,14 @@ def run(system, name, nth):
     system.sql("delete from ledger")
     system.hook = hook
     system.post(f"order/{name}")
-    result, ledger = system.result(name), system.sql("select entry from ledger")
+    result = system.result(name)
+    ledger = system.sql("select entry from ledger")
     assert len(seen) >= nth, "no connection was reset"
     print(f"{name}: {result['status']}, ledger {ledger}, error {result['error'][:100]}")
     return result["status"], ledger
 
 
 with deployment() as system:
-    control, fault = run(system, "control", 1), run(system, "fault", 2)
+    control = run(system, "control", 1)
+    fault = run(system, "fault", 2)
 sys.exit(not (control == ("SUCCESS", ["charge", "refund"]) and fault == ("ERROR", ["charge"])))

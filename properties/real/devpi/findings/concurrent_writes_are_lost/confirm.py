@@ -9,12 +9,14 @@ import httpx
 
 from properties.real.real_servers import HOST, concurrently, free_port, postgres, serve
 
-ROUNDS, PORT = 10, free_port()
+ROUNDS = 10
+PORT = free_port()
 client = httpx.Client(base_url=f"http://{HOST}:{PORT}", timeout=60, trust_env=False)
 
 
 def upload(name, version):
-    form, file = {":action": "file_upload", "name": name, "version": version}, (f"{name}-{version}.tar.gz", b"code")
+    form = {":action": "file_upload", "name": name, "version": version}
+    file = (f"{name}-{version}.tar.gz", b"code")
     client.post("root/dev/", data=form, files={"content": file}).raise_for_status()
 
 

@@ -14,7 +14,8 @@ def overlaps(run):
     def annotate():
         return client.post(path, json={"label": person, "start_offset": 0, "end_offset": 3}).status_code
 
-    statuses, spans = run(annotate, annotate), client.get(path).json()
+    statuses = run(annotate, annotate)
+    spans = client.get(path).json()
     edit = client.patch(f"{path}/{spans[0]['id']}", json={"label": place}).status_code
     print(f"  {statuses=}, spans={len(spans)}; changing the label answers {edit}")
     return len(spans) > 1

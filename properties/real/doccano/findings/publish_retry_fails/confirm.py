@@ -25,7 +25,8 @@ def start_import(*, interrupt):
 
 
 with doccano() as client:
-    broker, project = Redis.from_url(os.environ["CELERY_BROKER_URL"]), create_project(client)
+    broker = Redis.from_url(os.environ["CELERY_BROKER_URL"])
+    project = create_project(client)
     # Only the first task of a connection declares the queue.
     declaring, control, publishing = (start_import(interrupt=interrupt) for interrupt in (True, False, True))
 print(f"status and queued tasks: no fault {control}, lost at the declaration {declaring}, at the publish {publishing}")

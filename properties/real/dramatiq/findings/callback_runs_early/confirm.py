@@ -46,6 +46,7 @@ def trial(fault):
 
 
 if __name__ == "__main__":
-    control, fault = trial(False), trial(True)
+    control = trial(False)
+    fault = trial(True)
     print(f"Completed, in order:\ncontrol: {control}\na worker freezes: {fault}")
     sys.exit(0 if control == ["fast", "slow", "callback"] and "slow" not in fault else 1)

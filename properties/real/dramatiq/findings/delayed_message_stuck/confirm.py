@@ -38,6 +38,7 @@ def trial(fault):
 
 
 if __name__ == "__main__":
-    control, fault = trial(False), trial(True)
+    control = trial(False)
+    fault = trial(True)
     print(f"control: the message runs: {control}\nRedis restarts: the message runs: {fault}")
     sys.exit(0 if control and not fault else 1)

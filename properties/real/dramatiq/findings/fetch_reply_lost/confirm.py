@@ -44,6 +44,7 @@ def trial(lost_reply):
 
 
 if __name__ == "__main__":
-    control, fault = trial(b"*0\r\n"), trial(b"first")
+    control = trial(b"*0\r\n")
+    fault = trial(b"first")
     print(f"Completed before the worker is replaced:\ncontrol: {control}\nthe reply with a message is lost: {fault}")
     sys.exit(0 if control == ["first", "second"] and fault == ["second"] else 1)

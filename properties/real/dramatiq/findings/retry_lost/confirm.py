@@ -40,6 +40,7 @@ def trial(fault):
 
 
 if __name__ == "__main__":
-    control, fault = trial(False), trial(True)
+    control = trial(False)
+    fault = trial(True)
     print(f"Until Redis has no message left:\ncontrol: {control}\nRedis restarts: {fault}")
     sys.exit(0 if "success" in control and fault == ["attempt"] else 1)

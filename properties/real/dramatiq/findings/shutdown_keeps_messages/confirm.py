@@ -45,6 +45,7 @@ def trial(fault):
 
 
 if __name__ == "__main__":
-    control, fault = trial(False), trial(True)
+    control = trial(False)
+    fault = trial(True)
     print(f"Four messages, after the worker has exited with 0:\ncontrol: {control}\na slow reply: {fault}")
     sys.exit(0 if control["kept"] == 0 and fault["kept"] > 0 else 1)

@@ -33,6 +33,7 @@ def trial(fault):
 
 
 if __name__ == "__main__":
-    control, fault = trial(False), trial(True)
+    control = trial(False)
+    fault = trial(True)
     print(f"Holders at once, with limit=2:\ncontrol: {control}\none lost reply: {fault}")
     sys.exit(0 if control == 2 and fault > 2 else 1)

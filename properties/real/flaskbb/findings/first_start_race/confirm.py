@@ -15,7 +15,8 @@ with install() as (start, database), database.cursor() as cursor, NamedTemporary
                 break
             time.sleep(0.2)
         database.commit()
-        status, is_duplicate = server.wait(120), "uq_plugin_registry_name" in log.read()
+        status = server.wait(120)
+        is_duplicate = "uq_plugin_registry_name" in log.read()
     cursor.execute("DELETE FROM plugin_registry")
     database.commit()
     with start("--workers=1") as (url, _):

@@ -10,7 +10,8 @@ from properties.real.helpdesk.servers import helpdesk, open_ticket
 
 
 def merge_twice(client, db, *, interrupt):
-    duplicate, main = open_ticket(client, "bob@example.com"), open_ticket(client, "eve@example.com")
+    duplicate = open_ticket(client, "bob@example.com")
+    main = open_ticket(client, "eve@example.com")
 
     def merge():
         query = {"tickets": [duplicate, main]}
@@ -31,5 +32,6 @@ def merge_twice(client, db, *, interrupt):
 
 
 with helpdesk() as client, psycopg.connect(autocommit=True) as db:
-    control, faulted = merge_twice(client, db, interrupt=False), merge_twice(client, db, interrupt=True)
+    control = merge_twice(client, db, interrupt=False)
+    faulted = merge_twice(client, db, interrupt=True)
 sys.exit(0 if control == (True, ["bob@example.com"]) and faulted == (True, []) else 1)

@@ -46,7 +46,8 @@ def trial(command):
 if __name__ == "__main__":
     from confirm import report  # the name of a task includes its module
 
-    control, fault = trial(b"HEXPIRE"), trial(b"HSETNX")
+    control = trial(b"HEXPIRE")
+    fault = trial(b"HSETNX")
     print("(is_locked, HTTL) 9 s after kill -9, with ttl=3. An HTTL of -1 means no expiry.")
     print(f"control, killed after HEXPIRE: {control}\nkilled after HSETNX: {fault}")
     sys.exit(0 if control == (False, -2) and fault == (True, -1) else 1)

@@ -35,6 +35,7 @@ def trial(workers):
 if __name__ == "__main__":
     from confirm import limited  # the name of a task includes its module
 
-    control, race = trial(1), trial(8)
+    control = trial(1)
+    race = trial(8)
     print(f"Calls in each window, with limit=2:\ncontrol, 1 worker: {control}\n8 workers: {race}")
     sys.exit(0 if max(control) == 2 and max(race) > 2 else 1)

@@ -42,6 +42,7 @@ def trial(fault):
 if __name__ == "__main__":
     from confirm import export  # the name of a task includes its module
 
-    control, fault = trial(False), trial(True)
+    control = trial(False)
+    fault = trial(True)
     print(f"control: {control}\nRedis is down for 2 s: {fault}")
     sys.exit(0 if control[1] == "long ends" and fault[1] == "short starts" else 1)

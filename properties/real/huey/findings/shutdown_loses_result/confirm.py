@@ -46,7 +46,8 @@ def trial(stop_at):
     with ExitStack() as stack:
         start_redis(stack)
         reset()
-        options, url = ("-k", "thread", "-g", "TERM", "-t", "1"), start_proxy(stack, delay)
+        options = ("-k", "thread", "-g", "TERM", "-t", "1")
+        url = start_proxy(stack, delay)
         consumer = start_consumer(stack, *options, PROXY_URL=url)
         huey.enqueue(chord([member := work.s()], collect.s()))
         assert wait_for(lambda: stop_at in recorded())
@@ -62,5 +63,6 @@ def trial(stop_at):
 if __name__ == "__main__":
     from confirm import collect, huey, work  # the name of a task includes its module
 
-    control, fault = trial("starts"), trial("returns")
+    control = trial("starts")
+    fault = trial("returns")
     sys.exit(0 if control == ("callback", 1) and fault == ("returns", None) else 1)

@@ -22,9 +22,11 @@ def sum_of_balances(client, database, order):
         return client.delete(f"/members/{guest}").status_code
 
     if order == "edit first":
-        edited, removed = edit(), remove()
+        edited = edit()
+        removed = remove()
     elif order == "remove first":
-        removed, edited = remove(), edit()
+        removed = remove()
+        edited = edit()
     else:
         with ThreadPoolExecutor(1) as pool, closing(psycopg2.connect(database)) as connection:
             # The row lock only delays the edit.

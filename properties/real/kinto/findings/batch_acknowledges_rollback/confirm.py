@@ -18,7 +18,8 @@ def loses_a_record(call, run, prefix):
         return reply.status_code, [(response["path"].removeprefix("/v1"), response["status"]) for response in responses]
 
     for batch_status, responses in list(run(send, "ab")):
-        statuses, later = [status for _, status in responses], [call("GET", path).status_code for path, _ in responses]
+        statuses = [status for _, status in responses]
+        later = [call("GET", path).status_code for path, _ in responses]
         if any(status < 300 and found == 404 for status, found in zip(statuses, later, strict=True)):
             print(f"  the batch answers {batch_status} with {statuses}; GET then answers {later}")
             return True

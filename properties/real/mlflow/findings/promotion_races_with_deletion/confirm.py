@@ -8,7 +8,8 @@ import httpx
 
 from properties.real.real_servers import concurrently, free_port, postgres, serve
 
-ROUNDS, PORT = 30, free_port()
+ROUNDS = 30
+PORT = free_port()
 ENV = {"MLFLOW_SERVER_ENABLE_JOB_EXECUTION": "false", "MLFLOW_DISABLE_TELEMETRY": "true"}
 PROMOTIONS = {
     "latest_versions": ("/model-versions/transition-stage", {"stage": "Production", "archive_existing_versions": True}),
@@ -23,7 +24,8 @@ api = httpx.Client(base_url=f"http://127.0.0.1:{PORT}/api/2.0/mlflow", timeout=1
 
 
 def leftover(field, order, number):
-    name, (path, arguments) = f"{field} {order} {number}", PROMOTIONS[field]
+    name = f"{field} {order} {number}"
+    path, arguments = PROMOTIONS[field]
     version = {"name": name, "version": "1"}
 
     def promote():

@@ -10,7 +10,8 @@ from contextlib import contextmanager, suppress
 
 import pymongo
 
-WRITERS, TRIALS = 8, 5
+WRITERS = 8
+TRIALS = 5
 
 
 @contextmanager
@@ -35,7 +36,9 @@ def write_until_killed(client, process, name, concern):
     """Return the ids that the server has acknowledged. The writer of the 200th kills it."""
     # The collection itself is durable, so that only the inserts are in question.
     client.shop.create_collection(name, write_concern=pymongo.WriteConcern(w=1, j=True))
-    orders, numbers, acknowledged = client.shop.get_collection(name, write_concern=concern), itertools.count(), set()
+    orders = client.shop.get_collection(name, write_concern=concern)
+    numbers = itertools.count()
+    acknowledged = set()
 
     def write(_):
         with suppress(pymongo.errors.ConnectionFailure):

@@ -14,7 +14,8 @@ import pymongo
 
 from properties.real.real_servers import HOST, free_port, serve
 
-PORT, armed = free_port(), Event()
+PORT = free_port()
+armed = Event()
 
 
 def forward(source, target):

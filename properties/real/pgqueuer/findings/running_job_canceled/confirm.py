@@ -91,7 +91,8 @@ async def trial(db, blocker, tables):
 
 
 async def main():
-    db, blocker = await asyncpg.connect(), await asyncpg.connect()
+    db = await asyncpg.connect()
+    blocker = await asyncpg.connect()
     await Queries(AsyncpgDriver(db)).install()
     control = await trial(db, blocker, ["pgqueuer"])
     print("control, one connection is lost: the job has left the queue after", control)

@@ -67,7 +67,8 @@ def wait_for(db, query, seconds=60):
 
 def trial(db, kill_worker):
     db.execute("truncate procrastinate_jobs cascade")
-    first, second = work.defer(), work.defer()
+    first = work.defer()
+    second = work.defer()
     worker = start_worker()
     try:
         assert wait_for(db, f"select 1 from procrastinate_jobs where id = {first} and status = 'doing'")

@@ -26,7 +26,8 @@ def kill_after_outcome(function):
 def delay_dependents(function):
     """Delay one worker's WATCH of the dependents until the other parent has finished on another worker."""
     with Deployment() as deployment:
-        first, second = Queue("first", deployment.redis), Queue("second", deployment.redis)
+        first = Queue("first", deployment.redis)
+        second = Queue("second", deployment.redis)
         parents = [first.enqueue(function), second.enqueue(jobs.work)]
         child = first.enqueue(jobs.work, depends_on=Dependency(parents, allow_failure=True))
         port = deployment.proxy(rb"WATCH.*:dependents", lambda: deployment.work(deployment.port, "second"))

@@ -24,7 +24,8 @@ def run(lose):
         return deployment.status(), deployment.redis.ttl("saq:job:default:a") > 0
 
 
-control, fault = run("request"), run("client")
+control = run("request")
+fault = run("client")
 print("the update is lost: status, and whether the job expires:", control)
 print("it arrives after the retry has completed:", fault)
 sys.exit(0 if control == ("complete", True) and fault == ("active", False) else 1)

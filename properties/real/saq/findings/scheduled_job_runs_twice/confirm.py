@@ -28,7 +28,8 @@ def run(is_scheduled, is_redeployed):
 
 
 with ThreadPoolExecutor() as pool:
-    controls, faults = pool.map(run, [False] * 2, [False, True]), pool.map(run, [True] * 2, [False, True])
+    controls = pool.map(run, [False] * 2, [False, True])
+    faults = pool.map(run, [True] * 2, [False, True])
 controls, faults = list(controls), list(faults)
 print("not scheduled: complete runs after an exception, and after SIGTERM:", controls)
 print("scheduled:", faults)

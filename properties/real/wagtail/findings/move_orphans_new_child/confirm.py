@@ -12,7 +12,8 @@ ROUNDS = 10
 
 
 def leaves_orphan(site, run, name, delay=0):
-    parent, target = site.add_section(name), site.add_section(f"{name}-target")
+    parent = site.add_section(name)
+    target = site.add_section(f"{name}-target")
 
     def move():
         time.sleep(delay)

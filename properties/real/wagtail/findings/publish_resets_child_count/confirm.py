@@ -15,13 +15,15 @@ def breaks_tree(site, run, name):
     statuses = run(lambda: site.add_child(parent, "story"), lambda: site.publish(f"pages/{parent}/edit/", name))
     if statuses != [302, 302] or site.read("numchild", name) == 1:
         return False
-    visit, second = site.client.get(f"/{name}/story/").status_code, site.add_child(parent, "second")
+    visit = site.client.get(f"/{name}/story/").status_code
+    second = site.add_child(parent, "second")
     print(f"  both succeed, but numchild is 0. The child answers {visit}, and adding another answers {second}")
     return True
 
 
 def undoes_move(site, run, name):
-    page, target = site.add_section(name), site.add_section(f"{name}-target")
+    page = site.add_section(name)
+    target = site.add_section(f"{name}-target")
     assert site.add_child(page, "story") == 302
     statuses = run(
         lambda: site.submit(f"pages/{page}/move/{target}/confirm/"), lambda: site.publish(f"pages/{page}/edit/", name)
