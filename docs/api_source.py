@@ -1,6 +1,8 @@
-"""Reads the public names from the source, for the API reference and its test.
+"""Find the definitions of the public names, for the API reference (`api_pages.py`) and its test.
 
-At run time, attributes and compiled code have no docstrings, and an alias such as `Mutation` is a union of 33 classes.
+The *overview*, `reference/api.md`, lists these names. We parse the source instead of inspecting the
+objects, because at run time attributes and compiled code have no docstrings, and an alias such as
+`Mutation` has become a union of dozens of classes.
 """
 
 import ast
@@ -17,13 +19,14 @@ from simharness.support.public_names import origins, public_modules
 
 ROOT = Path(__file__).parent.parent
 ITEM = re.compile(r"^- ([^:]+): (.*(?:\n  .*)*)", re.MULTILINE)
-"""A line of the overview: a heading, and its names."""
+"""Matches a list item of the overview, with its continuation lines. The groups are its heading and its names."""
 NAME = re.compile(r"`([\w.]+)`")
 LISTED = [
     name
     for _, names in ITEM.findall(ROOT.joinpath("docs/reference/api.md").read_text("utf-8"))
     for name in NAME.findall(names)
 ]
+"""Every name in the overview, relative to the package, such as `fault.PeerKill`."""
 
 
 class Definition(NamedTuple):
@@ -45,53 +48,56 @@ class Definition(NamedTuple):
         if not isinstance(self.node, ast.ClassDef):
             return []
         body = definitions(self.node.body, self.module)
-        of_instance = [
-            item
-            for item in definitions(getattr(body.get("__init__"), "node", _EMPTY).body, self.module).values()
-            if item.docstring
-        ]
-        return [item for item in (*of_instance, *body.values()) if item.is_public]
+        attributes = []
+        if "__init__" in body:
+            in_constructor = definitions(body["__init__"].node.body, self.module)
+            attributes = [item for item in in_constructor.values() if item.docstring]
+        return [item for item in (*attributes, *body.values()) if item.is_public]
 
     @property
     def is_public(self) -> bool:
-        """Whether the reference shows it. `:meta private:` is Sphinx' mark for a name that only the harness uses."""
+        """Whether the reference shows this definition. A docstring can opt out with Sphinx's `:meta private:`."""
         return not self.name.startswith(("_", "law_", "test_")) and ":meta private:" not in self.docstring
 
 
-_EMPTY = ast.Module([], [])
-
-
-def _read(body: list[ast.stmt], module: str) -> Iterator[Definition]:
+def _read_definitions(body: list[ast.stmt], module: str) -> Iterator[Definition]:
     for node, following in pairwise([*body, None]):
         if isinstance(node, ast.ClassDef | ast.FunctionDef):
             yield Definition(node.name, node, ast.get_docstring(node) or "", module)
         elif isinstance(node, ast.Assign | ast.AnnAssign):
-            name = ast.unparse(node.targets[0] if isinstance(node, ast.Assign) else node.target).removeprefix("self.")
-            is_text = isinstance(following, ast.Expr) and isinstance(following.value, ast.Constant)
-            yield Definition(name, node, inspect.cleandoc(following.value.value) if is_text else "", module)
+            target = node.targets[0] if isinstance(node, ast.Assign) else node.target
+            name = ast.unparse(target).removeprefix("self.")
+            # By convention, a string right after an assignment is its docstring.
+            docstring = ""
+            if isinstance(following, ast.Expr) and isinstance(following.value, ast.Constant):
+                docstring = inspect.cleandoc(following.value.value)
+            yield Definition(name, node, docstring, module)
 
 
 def definitions(body: list[ast.stmt], module: str) -> dict[str, Definition]:
-    """Return the definitions in a module, a class or a constructor. Of overloads, the last one is the implementation."""
-    return {item.name: item for item in _read(body, module) if "setter" not in item.decorators}
+    """Return the definitions in a block by name. The last definition wins, which skips `@overload` stubs."""
+    return {item.name: item for item in _read_definitions(body, module) if "setter" not in item.decorators}
 
 
 @cache
-def _tree(module: str) -> ast.Module:
+def _parse_module(module: str) -> ast.Module:
     return ast.parse(ROOT.joinpath(module.replace(".", "/") + ".py").read_bytes())
 
 
 @cache
 def top_level(module: str) -> dict[str, Definition]:
     """Return the definitions in a module."""
-    return definitions(_tree(module).body, module)
+    return definitions(_parse_module(module).body, module)
 
 
 def find(listed: str) -> Definition:
     """Return the definition of a name in the overview."""
     module = f"simharness.{listed}"
     if module in public_modules():
-        return Definition(listed, _tree(module), ast.get_docstring(_tree(module)), module)
+        return Definition(listed, _parse_module(module), ast.get_docstring(_parse_module(module)), module)
     public_module, _, name = module.rpartition(".")
     module = origins(public_module)[name]
-    return top_level(module).get(name) or top_level(getattr(import_module(module), name).__module__)[name]
+    if name not in top_level(module):
+        # That module only re-exports the name, so ask the object where it was defined.
+        module = getattr(import_module(module), name).__module__
+    return top_level(module)[name]

@@ -1,4 +1,4 @@
-"""Settings of the site. Build it with `.ci/docs`."""
+"""The Sphinx configuration of the documentation site. Build the site with `.ci/docs`."""
 
 import re
 import sys
@@ -29,7 +29,7 @@ toc_object_entries_show_parents = "hide"
 
 
 def add_navigation(app: Sphinx, page: str, source: list[str]) -> None:
-    """Make each section of the first page a part of the sidebar. So that page stays plain Markdown."""
+    """Build the sidebar from the index page's link lists, so that the page itself can stay plain Markdown."""
     if page == app.config.root_doc:
         for section in source[0].split("\n## ")[1:]:
             entries = "\n".join(re.findall(r"^- \[[^]]+\]\((\S+)\.md\)", section, re.MULTILINE))
