@@ -1,4 +1,8 @@
-"""Makes the pytest plugin known in a checkout that is not installed, and sets what every test of the project runs under."""
+"""The pytest setup shared by all of this repository's tests.
+
+It registers the simharness plugin if the package is not installed, selects a fast Hypothesis
+profile, and keeps the tests of third-party software out of ordinary runs.
+"""
 
 import os
 from pathlib import Path
@@ -9,23 +13,23 @@ from hypothesis import settings
 from simharness.pytest_plugin import plugin, session_state
 from simharness.search import session_options
 
-_REAL = Path(__file__).resolve().parent / "properties" / "real"
-"""The tests of other people's software. Each folder is a project of its own, which needs other packages."""
+_REAL_SYSTEMS = Path(__file__).resolve().parent / "properties" / "real"
+"""The tests of third-party software. Each subfolder is a separate project with its own dependencies."""
 
 session_options.register_profiles()
+# CI always draws the same examples, so that an unlucky new example cannot fail an unrelated change.
 _SAME_EXAMPLES = {"derandomize": True, "database": None} if os.environ.get("CI") else {}
-"""A change is judged by what it changes, not by new examples."""
-# In CI, Hypothesis prints blobs by default. A test that asks for one would then not differ from its profile, and get none.
+# Hypothesis turns `print_blob` on in CI. Turn it off, because a test gets a blob only if its own
+# setting differs from the profile's.
 settings.register_profile(
     "sim-fast", settings.get_profile("sim-dev"), max_examples=30, print_blob=False, **_SAME_EXAMPLES
 )
-settings.load_profile(
-    "sim-fast"
-)  # the fast lane; `--sim-profile` gives tests with `@given` their full number of examples
+# Use few examples by default. `--sim-profile` overrides this in `pytest_configure`.
+settings.load_profile("sim-fast")
 
 
 def pytest_addoption(parser: pytest.Parser, pluginmanager: pytest.PytestPluginManager) -> None:
-    """Add our own options; register the plugin under its installed name, unless the installation has done so."""
+    """Add the repository's options, and register the plugin unless its entry point has already done so."""
     parser.addoption(
         "--require-browser", action="store_true", help="fail, not skip, where there is no Chromium to test with"
     )
@@ -34,21 +38,24 @@ def pytest_addoption(parser: pytest.Parser, pluginmanager: pytest.PytestPluginMa
         session_state.add_options(parser, ["--bug"])  # no other conftest.py here wants that name
 
 
-@pytest.hookimpl(trylast=True)  # after the plugin has checked the name
+@pytest.hookimpl(trylast=True)  # Run after the plugin has validated the profile name.
 def pytest_configure(config: pytest.Config) -> None:
-    """Let `--sim-profile` also hold for tests with `@given`."""
+    """Apply `--sim-profile` to plain `@given` tests too."""
     profile = session_state.option(config, "--sim-profile")
     if profile is not None:
         settings.load_profile(f"sim-{profile}")
 
 
 def pytest_ignore_collect(collection_path: Path) -> bool | None:
-    """Leave out the folders of real systems. pytest does not ask about a path that the command line names."""
-    return True if collection_path.resolve().parent == _REAL else None
+    """Skip the real systems. Naming one on the command line still works, because pytest then bypasses this hook."""
+    if collection_path.resolve().parent == _REAL_SYSTEMS:
+        return True
+    return None  # False would overrule the other plugins.
 
 
 def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter, config: pytest.Config) -> None:
-    """Say how to run them. The arguments decide, because the controller of pytest-xdist collects nothing."""
-    named = [config.invocation_params.dir.joinpath(word).resolve() for word in config.args]
-    if _REAL.is_dir() and any(_REAL.is_relative_to(path) for path in named):
+    """Say how to run the real systems' tests, if they were left out."""
+    # Look at the arguments rather than the collection, because pytest-xdist's controller collects nothing.
+    requested_paths = [config.invocation_params.dir.joinpath(argument).resolve() for argument in config.args]
+    if _REAL_SYSTEMS.is_dir() and any(_REAL_SYSTEMS.is_relative_to(path) for path in requested_paths):
         terminalreporter.line("The tests of real systems did not run. To run them: python -m properties.real")

@@ -1,4 +1,8 @@
-"""Makes each example one test of `pytest examples`. An example is a project, so its tests run in its own directory."""
+"""Make `pytest examples` run each example as a single test.
+
+Every example is a standalone project with its own `pyproject.toml`, so its tests run in a separate
+pytest process, in the example's directory.
+"""
 
 import subprocess
 import sys
@@ -10,6 +14,8 @@ from simharness.simulator.scenario_files.requirements import unmet_requirements
 
 
 class Example(pytest.Directory):
+    """Collects an example's directory as one test, which is skipped if a dependency is missing."""
+
     def collect(self):
         item = pytest.Function.from_parent(self, name="pytest", callobj=self.run_tests)
         project = tomllib.loads(self.path.joinpath("pyproject.toml").read_text("utf-8")).get("project", {})
@@ -19,10 +25,10 @@ class Example(pytest.Directory):
 
     def run_tests(self):
         command = [sys.executable, "-P", "-m", "pytest", "-q", "-rs", "--color=no"]
-        done = subprocess.run(command, cwd=self.path, capture_output=True, text=True, check=False)  # noqa: S603
-        if done.returncode:
-            pytest.fail(done.stdout + done.stderr, pytrace=False)
-        if skips := [line for line in done.stdout.splitlines() if line.startswith("SKIPPED")]:
+        result = subprocess.run(command, cwd=self.path, capture_output=True, text=True, check=False)  # noqa: S603
+        if result.returncode:
+            pytest.fail(result.stdout + result.stderr, pytrace=False)
+        if skips := [line for line in result.stdout.splitlines() if line.startswith("SKIPPED")]:
             pytest.skip(f"examples/{self.name}: {skips[0]}")
 
 
