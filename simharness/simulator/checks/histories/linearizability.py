@@ -1,4 +1,11 @@
-"""Linearizability and sequential consistency of a history."""
+"""Check whether a history of operations is linearizable or sequentially consistent.
+
+Tests call the two public functions directly, and `run_checks.py` calls them with the operations that
+a run recorded. The history is split by key, and a `Search` looks for an order of each key's operations
+that the `Model` accepts. If there is no such order, the history is minimised for the report.
+
+As in `search.py`, a set of operations is a bit mask, and a step is one call of the model.
+"""
 
 from collections.abc import Iterable, Sequence
 from operator import attrgetter
@@ -14,8 +21,9 @@ from simharness.simulator.scenario.assertions import Outcome
 from simharness.support.run_context.checker_results import current_results, mark_read, must_be_read
 
 MAX_STEPS: Final = 300_000
-"""Steps of the search for each key: about a second."""
+"""The default step budget for each key, which takes about a second."""
 _FIRST_ROUND_STEPS: Final = 2_000
+_GROWTH_PER_ROUND: Final = 4
 _MAX_SHOWN: Final = 20
 
 
@@ -123,10 +131,10 @@ def is_sequentially_consistent(
     """
     operations = normalize_history(history)
     searches = _searches_by_key(operations, resolve_model(model), by_client=True)
-    alone = _judge(searches, max_steps, by_client=True)
-    if alone.is_vacuous or not alone or len(searches) == 1:
-        return must_be_read(alone)
-    together = Search(operations, by_client=True, model=_together(searches))
+    per_key = _judge(searches, max_steps, by_client=True)
+    if per_key.is_vacuous or not per_key or len(searches) == 1:
+        return must_be_read(per_key)
+    together = Search(operations, by_client=True, model=_combined_model(searches))
     return must_be_read(_judge([together], max_steps, by_client=True))
 
 
@@ -137,7 +145,7 @@ def _searches_by_key(operations: Sequence[Operation], model: Model, *, by_client
     return [Search(part, by_client=by_client, model=specialize_model(model, part)) for part in parts.values()]
 
 
-def _together(searches: Sequence[Search]) -> Model:
+def _combined_model(searches: Sequence[Search]) -> Model:
     """Return the model of one object that holds the objects of all keys."""
     indices = {search.operations[0].key: index for index, search in enumerate(searches)}
 
@@ -150,74 +158,118 @@ def _together(searches: Sequence[Search]) -> Model:
 
 
 def _judge(searches: Sequence[Search], max_steps: int, *, by_client: bool) -> Judgement:
-    """Search all keys in rounds, with four times the steps in each. So a hard key does not delay one that fails at once.
+    """Search all keys in rounds with a growing budget, so that a hard key cannot delay an easy failure.
 
-    Porcupine gets this effect from a thread for each key. Here each round starts again, so only one search holds memory.
+    The Porcupine checker gets this effect from one thread per key. Here each round starts from
+    scratch, so only one search holds memory at a time.
     """
-    undecided, steps = list(searches), 0
-    while undecided and steps < max_steps:
-        steps = max_steps if len(undecided) == 1 else min(max_steps, 4 * steps or _FIRST_ROUND_STEPS)
-        this_round, undecided = undecided, []
+    undecided = list(searches)
+    budget = 0
+    while undecided and budget < max_steps:
+        budget = max(_FIRST_ROUND_STEPS, _GROWTH_PER_ROUND * budget)
+        if budget > max_steps or len(undecided) == 1:
+            budget = max_steps
+        this_round = undecided
+        undecided = []
         for search in this_round:
-            search.steps_left = steps
+            search.steps_left = budget
             try:
-                if not search.finds_order((1 << search.ended) - 1, [search.model.initial]):
-                    smallest = _smallest(search, steps - search.steps_left, max_steps, by_client=by_client)
-                    shown = [search.operations[number] for number in bits(smallest)]
-                    note = "no valid order explains these operations"
-                    return Judgement("Fail", note, tuple(sorted(shown, key=attrgetter("start"))))
+                has_order = search.finds_order(_range_mask(0, search.completed_count), [search.model.initial])
             except GaveUpError:
                 undecided.append(search)
+                continue
+            if not has_order:
+                minimiser = _Minimiser(search, steps_to_fail=budget - search.steps_left, max_steps=max_steps)
+                operations = minimiser.minimise(by_client=by_client)
+                return Judgement("Fail", "no valid order explains these operations", operations)
     if undecided:
         note = f"{max_steps} steps neither found nor ruled out an order of {len(undecided[0].operations)} operations"
         return Judgement("Inconclusive", f"{note}. Raise max_steps, or use more keys or fewer clients")
     if not any(_could_fail(search) for search in searches):
-        return Judgement(
-            "Inconclusive", "no read was answered, so nothing was tested. Read each key at the end", is_vacuous=True
-        )
+        note = "no read was answered, so nothing was tested. Read each key at the end"
+        return Judgement("Inconclusive", note, is_vacuous=True)
     return Judgement("Pass", "a valid order explains all operations")
 
 
 def _could_fail(search: Search) -> bool:
-    """Tell whether the model would reject some answered call with a wrong result. Writes alone fit any order."""
-    wrong = {one.call: replace(one, result=object()) for one in search.operations[: search.ended]}
+    """Tell whether the model would have noticed a wrong result. A history of writes fits any order."""
+    completed = search.operations[: search.completed_count]
+    wrong_by_call = {operation.call: replace(operation, result=object()) for operation in completed}
     try:
-        return not all(search.model.step(state, operation) for operation in wrong.values() for state in search.states)
-    except Exception:  # noqa: BLE001  # the model has used the result, which has the wrong type
+        return not all(search.model.step(state, wrong) for wrong in wrong_by_call.values() for state in search.states)
+    except Exception:  # noqa: BLE001  # the model tripped over the dummy result, so it does read results
         return True
 
 
-def _smallest(search: Search, steps_to_fail: int, max_steps: int, *, by_client: bool) -> int:
-    """Return a small set of operations that have no valid order, even with any of the others. More steps give a smaller set."""
-    shown, reached, steps_left = (1 << search.ended) - 1, tuple(search.states), max_steps
+class _Minimiser:
+    """Reduces a failed history to a few operations that have no valid order.
 
-    def fails(required: int, *, from_any_state: bool) -> bool:
-        # Fewer required operations can make the search much harder. Such a set must not use up the steps of all others.
-        nonlocal steps_left
-        search.steps_left = allowed = min(steps_left, max(_FIRST_ROUND_STEPS, 2 * steps_to_fail))
+    Removed operations become optional instead of disappearing. Otherwise a correct read would look
+    wrong as soon as its write was removed.
+
+    Args:
+        search: A search that has just failed to find an order.
+        steps_to_fail: The number of steps that this took.
+        max_steps: The budget for all attempts together.
+    """
+
+    def __init__(self, search: Search, *, steps_to_fail: int, max_steps: int) -> None:
+        self._search = search
+        self._reached_states = tuple(search.states)
+        self._steps_left = max_steps
+        # Requiring fewer operations can make the search much harder, and one such attempt must not
+        # use up the whole budget.
+        self._steps_per_attempt = max(_FIRST_ROUND_STEPS, 2 * steps_to_fail)
+
+    def minimise(self, *, by_client: bool) -> tuple[Operation, ...]:
+        """Return the operations to report, sorted by start time."""
+        if by_client:
+            failing = self._remove_chunks(_range_mask(0, self._search.completed_count), from_any_state=False)
+        else:
+            failing = self._minimise_first_violation()
+        operations = [self._search.operations[number] for number in bits(failing)]
+        return tuple(sorted(operations, key=attrgetter("start")))
+
+    def _minimise_first_violation(self) -> int:
+        # The history is already contradictory when the operation `stuck_at` ends. Try windows of
+        # 1, 2, 4, ... operations that end there. The reached states stand in for what came before.
+        end = self._search.stuck_at + 1
+        size = 1
+        while size <= end:
+            window = _range_mask(end - size, end)
+            if self._still_fails(window, from_any_state=True):
+                return self._remove_chunks(window, from_any_state=True)
+            size *= 2
+        return self._remove_chunks(_range_mask(0, end), from_any_state=False)
+
+    def _remove_chunks(self, failing: int, *, from_any_state: bool) -> int:
+        """Try to remove halves, then quarters and so on, as in delta debugging."""
+        count = self._search.completed_count
+        size = count // 2
+        while size:
+            for start in range(0, count, size):
+                candidate = failing & ~_range_mask(start, start + size)
+                if not self._steps_left or candidate in (0, failing):
+                    continue
+                if self._still_fails(candidate, from_any_state=from_any_state):
+                    failing = candidate
+            size //= 2
+        return failing
+
+    def _still_fails(self, required: int, *, from_any_state: bool) -> bool:
+        search = self._search
+        budget = min(self._steps_left, self._steps_per_attempt)
+        search.steps_left = budget
         try:
             if from_any_state:
-                return not search.finds_order(required, reached, search.before(required))
+                return not search.finds_order(required, self._reached_states, search.ended_before(required))
             return not search.finds_order(required, [search.model.initial])
         except GaveUpError:
             return False
         finally:
-            steps_left -= allowed - search.steps_left
+            self._steps_left -= budget - search.steps_left
 
-    is_window = False
-    if not by_client:
-        # The first contradiction is complete when `stuck_at` ends. A reached state replaces the operations long before it.
-        count = search.stuck_at + 1
-        shown = (1 << count) - 1
-        for size in [1 << power for power in range(count.bit_length())]:
-            window = shown & -(1 << max(0, count - size))
-            if fails(window, from_any_state=True):
-                shown, is_window = window, True
-                break
-    size = search.ended
-    while size := size // 2:
-        for start in range(0, search.ended, size):
-            fewer = shown & ~((1 << size) - 1 << start)
-            if steps_left and fewer not in (0, shown) and fails(fewer, from_any_state=is_window):
-                shown = fewer
-    return shown
+
+def _range_mask(start: int, stop: int) -> int:
+    """Return the set of operations whose numbers are in `range(start, stop)`."""
+    return (1 << stop) - (1 << start)

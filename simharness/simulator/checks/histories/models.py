@@ -1,4 +1,6 @@
-"""Models: what an object does if operations come one after the other.
+"""Sequential models: how a register, string, list, queue or lock behaves without concurrency.
+
+The linearizability search asks a model whether an order of operations is valid.
 
 A model is an initial state and a function `step(state, operation)`. The function returns every state that may follow, and none
 if the operation cannot have its result in this state. An operation without an end may have any result. States must be hashable.
@@ -55,7 +57,7 @@ def _register(value: ModelState, operation: Operation) -> Sequence[ModelState]:
                 raise ValueError(f"{operation}: the argument of cas must be [expected, new]")
             expected, new = operation.argument
             return _if_result(operation, value == expected, then=new if value == expected else value)
-    raise _unknown(operation, "read, get, write, put, delete, cas")
+    raise _unknown_call_error(operation, "read, get, write, put, delete, cas")
 
 
 _UNREAD: Final = object()
@@ -76,11 +78,14 @@ def _appendable(value: ModelState, operation: Operation) -> Sequence[ModelState]
             return (value + operation.argument,)
         case "append":
             raise ValueError(f"{operation}: cannot append to {shown(value)}; use the model string for strings, or list")
-    raise _unknown(operation, "read, get, write, put, append")
+    raise _unknown_call_error(operation, "read, get, write, put, append")
 
 
 def _merge_unread(operations: Sequence[Operation]) -> Callable[[ModelState], ModelState]:
-    """Merge all values that are no prefix of a result. Otherwise each of the n! orders of n concurrent appends is a state."""
+    """Return a function that maps a value to `_UNREAD` unless it is a prefix of some result.
+
+    Without this, each of the n! orders of n concurrent appends would be a separate state.
+    """
     trie: dict[Any, Any] = {}
     for result in dict.fromkeys(operation.result for operation in operations):
         node = trie
@@ -107,7 +112,7 @@ def _queue(items: ModelState, operation: Operation) -> Sequence[ModelState]:
             return ((*items, operation.argument),)
         case "dequeue":
             return _if_result(operation, items[0] if items else None, then=items[1:])
-    raise _unknown(operation, "enqueue, dequeue")
+    raise _unknown_call_error(operation, "enqueue, dequeue")
 
 
 def _lock(holder: ModelState, operation: Operation) -> Sequence[ModelState]:
@@ -116,7 +121,7 @@ def _lock(holder: ModelState, operation: Operation) -> Sequence[ModelState]:
             return (operation.client,) if holder is None else ()
         case "release":
             return (None,) if holder == operation.client else ()
-    raise _unknown(operation, "acquire, release")
+    raise _unknown_call_error(operation, "acquire, release")
 
 
 def _if_result(operation: Operation, result: Any, *, then: ModelState) -> Sequence[ModelState]:
@@ -124,7 +129,7 @@ def _if_result(operation: Operation, result: Any, *, then: ModelState) -> Sequen
     return (then,) if operation.end is None or operation.result == result else ()
 
 
-def _unknown(operation: Operation, known: str) -> ValueError:
+def _unknown_call_error(operation: Operation, known: str) -> ValueError:
     return ValueError(f"{operation.client}: the model does not know the call {operation.call!r}; it knows {known}")
 
 
@@ -151,15 +156,20 @@ def resolve_model(model: str | Model) -> Model:
     Raises:
         ValueError: If it is neither.
     """
-    found = (load_reference(model) if ":" in model else MODELS.get(model)) if isinstance(model, str) else model
-    if not isinstance(found, Model):
+    resolved: object = model
+    if isinstance(model, str):
+        if model in MODELS:
+            return MODELS[model]
+        if ":" in model:
+            resolved = load_reference(model)
+    if not isinstance(resolved, Model):
         message = f"model: {shown(model)} is unknown; choose from {', '.join(MODELS)}, or give a sim.checks.Model"
-        raise ValueError(message)  # noqa: TRY004  # mostly a misspelt name
-    return found if isinstance(model, str) and model in MODELS else _validated(found)
+        raise ValueError(message)  # noqa: TRY004  # usually a misspelt name
+    return _validated(resolved)
 
 
 def _validated(model: Model) -> Model:
-    """Return a user's model with a clear `TypeError` for a wrong state. The search would fail far from the mistake."""
+    """Wrap a user's model so that an unhashable state raises a clear error, and not one deep in the search."""
 
     def check(given: Sequence[ModelState], where: Operation | str) -> Sequence[ModelState]:
         try:
@@ -178,5 +188,6 @@ def specialize_model(model: Model, operations: Sequence[Operation]) -> Model:
     """Return the model for the history of one key, with equivalent states merged."""
     if model.merge_states is None:
         return model
-    merge, step = model.merge_states(operations), model.step
+    merge = model.merge_states(operations)
+    step = model.step
     return Model(model.initial, lambda state, operation: [merge(after) for after in step(state, operation)])

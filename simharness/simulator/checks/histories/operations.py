@@ -57,10 +57,10 @@ class Operation(Struct, frozen=True, kw_only=True):
 
 
 def normalize_history(history: Iterable[Operation]) -> list[Operation]:
-    """Return the operations of a user with values that can be hashed.
+    """Validate a user's history, and return a copy in which all values are hashable.
 
     Raises:
-        TypeError: If an item is no `Operation`, a time is no number, or a value cannot be hashed.
+        TypeError: If an item is not an `Operation`, a time is not a number, or a value is unhashable.
         ValueError: If an operation ends before it starts.
     """
     operations = []
@@ -74,7 +74,9 @@ def normalize_history(history: Iterable[Operation]) -> list[Operation]:
         if not item.start <= end:  # NaN too
             raise ValueError(f"history[{index}] starts at {item.start} and ends at {item.end}; use one monotonic clock")
         try:
-            key, argument, result = frozen(item.key), frozen(item.argument), frozen(item.result)
+            key = frozen(item.key)
+            argument = frozen(item.argument)
+            result = frozen(item.result)
             require_hashable((item.client, key, argument, result))
         except TypeError as error:
             rule = "use hashable values, or lists, sets and dictionaries of them; the keys of a dictionary must be sortable"
@@ -99,28 +101,31 @@ def read_operations(events: Iterable[tuple[str | None, Mapping[str, Any]]]) -> l
         ValueError: If an event has an unknown type, or ends an operation that has not started.
     """
     operations: dict[int, Operation] = {}
-    open_at: dict[tuple[str, Any], int] = {}
+    pending_starts: dict[tuple[str, Any], int] = {}
     for position, (host, event) in enumerate(events):
         if event["kind"] != EVENT:
             continue
-        client, how = host or "", event.get("type")
+        client = host or ""
+        event_type = event.get("type")
         identity = (client, frozen(event.get("id")))
-        if how == INVOKE:
+        if event_type == INVOKE:
             # A client that was restarted may use an id again. The outcome of the earlier operation stays unknown.
-            open_at[identity] = position
-            key, argument = frozen(event.get("key")), frozen(event.get("argument"))
+            pending_starts[identity] = position
+            key = frozen(event.get("key"))
+            argument = frozen(event.get("argument"))
             operations[position] = Operation(
                 client=client, call=event["call"], key=key, argument=argument, start=position, end=None
             )
-        elif how not in ENDS:
-            raise ValueError(f"{host}: an operation has the type {how!r}; choose from {INVOKE}, {', '.join(ENDS)}")
-        elif identity not in open_at:
+        elif event_type not in ENDS:
+            choices = ", ".join([INVOKE, *ENDS])
+            raise ValueError(f"{host}: an operation has the type {event_type!r}; choose from {choices}")
+        elif identity not in pending_starts:
             raise ValueError(f"{host}: operation {event.get('id')!r} ends, but it has not started, or has ended before")
         else:
-            start = open_at.pop(identity)
-            if how == "ok":
+            start = pending_starts.pop(identity)
+            if event_type == "ok":
                 operations[start] = replace(operations[start], result=frozen(event.get("result")), end=position)
-            elif how == "fail":
+            elif event_type == "fail":
                 del operations[start]
     return list(operations.values())
 
@@ -140,7 +145,7 @@ class _Object(tuple[tuple[str, Any], ...]):
 
 def frozen(value: Any) -> Any:
     """Return a value in a form that can be hashed: lists as tuples, dictionaries as sorted pairs, sets as frozensets."""
-    if value is None or isinstance(value, (str, int)):  # most are, and the test for a `Mapping` is slow
+    if value is None or isinstance(value, (str, int)):  # fast path: the `Mapping` test is slow
         return value
     if isinstance(value, list | tuple):
         return tuple([frozen(item) for item in value])

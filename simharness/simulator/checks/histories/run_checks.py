@@ -1,4 +1,8 @@
-"""Consistency checks of the operations that clients record in a run. `checks.histories` has the algorithms."""
+"""The built-in checks `linearizable` and `sequentially_consistent`.
+
+Both turn a run's `Operation` events into a history, pass it to `linearizability.py`, and map the
+offending operations back to events. An operation's `start` and `end` are indices into those events.
+"""
 
 from collections.abc import Callable
 
@@ -48,10 +52,20 @@ def _judge_run(run: Trace, judge: Callable[..., Judgement], model: str, max_step
     judgement = judge(operations, model, max_steps=max_steps)
     if judgement.outcome == "Inconclusive":
         return tracked_result(0, ())
-    indices = sorted(index for cited in judgement.operations for index in (cited.start, cited.end) if index is not None)
-    # The last answer shows the violation, so it is the time of the failure. Its call comes next: a terminal shows few lines.
-    first = indices[-1:] + [cited.start for cited in judgement.operations if cited.end == indices[-1]]
-    return tracked_result(
-        sum(operation.end is not None for operation in operations),
-        [events[index] for index in dict.fromkeys(first + indices)],
-    )
+    completed_count = sum(operation.end is not None for operation in operations)
+    return tracked_result(completed_count, [events[index] for index in _evidence_indices(judgement)])
+
+
+def _evidence_indices(judgement: Judgement) -> list[int]:
+    """Return the indices of the events to cite, with the most important first."""
+    operations = judgement.operations
+    if not operations:
+        return []
+    starts = [operation.start for operation in operations]
+    ends = [operation.end for operation in operations if operation.end is not None]
+    in_run_order = sorted(starts + ends)
+    # The last reply reveals the violation, and the first cited event gives the time of the failure.
+    # The matching invocation comes second, because the terminal report shows only a few events.
+    last_reply = in_run_order[-1]
+    invocations = [operation.start for operation in operations if operation.end == last_reply]
+    return list(dict.fromkeys([last_reply, *invocations, *in_run_order]))

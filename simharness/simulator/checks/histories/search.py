@@ -1,13 +1,22 @@
-"""Search for an order of operations that explains all results.
+"""Search for a sequential order of concurrent operations that explains all their results.
 
-The search is that of Wing and Gong ("Testing and Verifying Concurrent Objects", 1993) with the memory of Lowe ("Testing for
-Linearizability", 2017): no set of executed operations is tried twice in the same state. Two savings are added. An operation that
-is possible now and changes nothing is executed at once. Of two ways to the same state, the one that has used fewer operations
-without a known outcome is enough.
+`linearizability.py` uses this. It is the depth-first search of Wing and Gong ("Testing and Verifying
+Concurrent Objects", 1993), with Lowe's cache of visited nodes ("Testing for Linearizability", 2017).
+A node is a set of executed ("done") operations together with a state of the model.
 
-The first saving is wrong for a write of the present value, which may be needed later. So before the search reports that there is no
-order, it checks that no such operation could have changed a later state. If one could, it searches again without the saving for
-that call.
+Operations are numbered in the order in which they ended, and those that never ended come last. A set
+of operations is a bit mask, so its lowest bit, `mask & -mask`, is the operation that ended first.
+An order must contain all *required* operations. The rest are *optional*, such as those that timed out.
+
+Two optimisations prune the search:
+
+1. A node is skipped if an otherwise equal node was reached with a subset of its optional operations.
+2. A required operation that leaves the state unchanged, such as a read, is executed *eagerly*,
+   without trying any alternative.
+
+The second is unsound for a write of the current value, which may be needed later. So before giving
+a negative answer, the search checks whether an eager operation could have changed a later state. If
+so, it starts again, and no longer executes that kind of call eagerly.
 """
 
 from bisect import bisect_right
@@ -18,65 +27,75 @@ from operator import or_
 from simharness.simulator.checks.histories.models import Model, ModelState
 from simharness.simulator.checks.histories.operations import Operation, Time
 
-_Visited = dict[tuple[int, ModelState], list[int]]
-"""For the required operations that are done, and a state: the sets of other operations with which the search got there."""
+_Node = tuple[int, ModelState]
+"""The executed operations and the resulting state. A plain tuple, because the search makes very many."""
+_Visited = dict[_Node, list[int]]
+"""Maps the executed required operations and the state to each set of optional operations that led there."""
 
 
 class GaveUpError(Exception):
-    """The search took more steps than it may."""
+    """The search has used up its step budget."""
 
 
 class Search:
-    """A search over one history.
+    """A search over one history. Set `steps_left`, then call `finds_order`; both may be repeated.
 
     Args:
         operations: The history.
-        by_client: Keep the order of time among the operations of each client only, not among all.
+        by_client: Respect real-time order only within each client, as sequential consistency does.
         model: The sequential object.
     """
 
     def __init__(self, operations: Sequence[Operation], *, by_client: bool, model: Model) -> None:
-        # The first operation to end comes first. A set of operations is an integer with a bit for each of them.
         by_start = sorted(operations, key=lambda operation: (operation.start, _last_time(operation)))
-        by_end = sorted(enumerate(by_start), key=lambda item: (item[1].end is None, _last_time(item[1])))
-        self.operations = [operation for _, operation in by_end]
-        self.ended = sum(operation.end is not None for operation in operations)
-        """The number of operations with an end."""
+        end_keys = [(operation.end is None, _last_time(operation)) for operation in by_start]
+        start_ranks = sorted(range(len(by_start)), key=end_keys.__getitem__)
+        self.operations = [by_start[rank] for rank in start_ranks]
+        """The history, indexed by operation number."""
+        self.completed_count = sum(operation.end is not None for operation in operations)
         self.model = model
         self.steps_left = 0
-        """How often the model may still be asked. The caller sets it."""
+        """How many more times the search may try to execute an operation."""
         self.states: dict[ModelState, None] = {}
-        """Every state that was reached, in the order of the search."""
+        """Every state that any call of `finds_order` has expanded, as an ordered set."""
         self.stuck_at = 0
-        """The number of the operation that no order has got past."""
-        self._early = 0
-        """The operations that were executed at once, because they changed nothing."""
-        self._changing_calls: set[str] = set()
-        """The calls that are never executed at once."""
-        groups: dict[Hashable, int] = {}
-        ends: dict[tuple[Hashable, Time], int] = {}
-        self._tied = [0] * len(operations)
-        """For each operation, the earlier ones of its client that ended at the time of its start."""
-        for number, (_, operation) in sorted(enumerate(by_end), key=lambda item: item[1][0]):
-            group = operation.client if by_client else None
-            groups[group] = groups.get(group, 0) | 1 << number
-            self._tied[number] = ends.get((operation.client, operation.start), 0)
-            ends[operation.client, operation.end] = ends.get((operation.client, operation.end), 0) | 1 << number
-        self._groups = list(groups.values())
-        self._before = {number: started for group in self._groups for number, started in self._started_before(group)}
+        """After a failed search, the number of the first operation that no order got past."""
+        self._eager = 0
+        """The operations that the current exploration has executed eagerly."""
+        self._mutating_calls: set[str] = set()
+        """Call names, such as `write`, that have proved unsafe to execute eagerly."""
+        self._tied_predecessors = [0] * len(operations)
+        """For each operation, the same client's operations that ended just as it started. They must precede it."""
 
-    def _started_before(self, group: int) -> Iterator[tuple[int, int]]:
-        """Yield, for each operation with an end, those of its group that did not start after that end."""
+        groups: dict[Hashable, int] = {}
+        by_client_and_end: dict[tuple[Hashable, Time], int] = {}
+        numbers_by_start = sorted(range(len(by_start)), key=start_ranks.__getitem__)
+        for number in numbers_by_start:
+            operation = self.operations[number]
+            group_key = operation.client if by_client else None
+            groups[group_key] = groups.get(group_key, 0) | (1 << number)
+            self._tied_predecessors[number] = by_client_and_end.get((operation.client, operation.start), 0)
+            end_key = (operation.client, operation.end)
+            by_client_and_end[end_key] = by_client_and_end.get(end_key, 0) | (1 << number)
+        self._groups = list(groups.values())
+        """The sets within which real-time order applies: one per client, or one for the whole history."""
+        self._started_by_end: dict[int, int] = {}
+        """For each completed operation, the members of its group that had started by its end, and so may precede it."""
+        for group in self._groups:
+            self._started_by_end.update(self._started_by_each_end(group))
+
+    def _started_by_each_end(self, group: int) -> Iterator[tuple[int, int]]:
+        """Yield the entries of `_started_by_end` for one group."""
         by_start = sorted(bits(group), key=lambda number: self.operations[number].start)
         starts = [self.operations[number].start for number in by_start]
-        first = list(accumulate((1 << number for number in by_start), or_, initial=0))
+        prefix_masks = list(accumulate((1 << number for number in by_start), or_, initial=0))
         for number in by_start:
             end = self.operations[number].end
             if end is not None:
-                yield number, first[bisect_right(starts, end)]
+                yield number, prefix_masks[bisect_right(starts, end)]
 
-    def before(self, numbers: int) -> int:
-        """Return the operations that ended before the first of these started."""
+    def ended_before(self, numbers: int) -> int:
+        """Return the operations that ended before any operation in `numbers` started."""
         start = min(self.operations[number].start for number in bits(numbers))
         return sum(
             1 << number
@@ -85,38 +104,44 @@ class Search:
         )
 
     def finds_order(self, required: int, states: Collection[ModelState], done: int = 0) -> bool:
-        """Tell whether all `required` operations have an order from one of the states, with any others that are not `done`.
+        """Tell whether some valid order contains all `required` operations.
+
+        The order may start from any of `states`, and may use any optional operation not in `done`.
 
         Raises:
             GaveUpError: If the steps are used up.
         """
         while True:
             visited: _Visited = {}
-            self._early = 0
+            self._eager = 0
             if self._explore(required, states, done, visited):
                 return True
-            changing = self._changing_call(visited)
-            if changing is None:
+            mutating_call = self._find_mutating_call(visited)
+            if mutating_call is None:
                 return False
-            self._changing_calls.add(changing)
+            self._mutating_calls.add(mutating_call)
 
-    def _changing_call(self, visited: _Visited) -> str | None:
-        """Return the call of an operation that was executed at once, and that changes a state in which it could still come."""
+    def _find_mutating_call(self, visited: _Visited) -> str | None:
+        """Return the call name of an eager operation that would have changed a state if postponed."""
         checked: dict[ModelState, int] = {}
         for done, state in visited:
-            for number in self._could_wait(done & self._early & ~checked.get(state, 0), done & ~self._early):
-                checked[state] = checked.get(state, 0) | 1 << number
+            unchecked = done & self._eager & ~checked.get(state, 0)
+            for number in self._postponable(unchecked, done & ~self._eager):
+                checked[state] = checked.get(state, 0) | (1 << number)
                 if any(after != state for after in self._step(state, number)):
                     return self.operations[number].call
         return None
 
-    def _could_wait(self, numbers: int, done: int) -> Iterator[int]:
-        """Yield those of some operations that need not come before any that is `done`. The last to end comes first."""
+    def _postponable(self, candidates: int, done: int) -> Iterator[int]:
+        """Yield the candidates that real-time order allows to come after everything in `done`."""
         for group in self._groups:
-            left = numbers & group
-            while left and not done & group & ~self._before[last := left.bit_length() - 1]:
-                yield last
-                left ^= 1 << last
+            remaining = candidates & group
+            while remaining:
+                last_to_end = remaining.bit_length() - 1
+                if done & group & ~self._started_by_end[last_to_end]:
+                    break  # the other candidates ended even earlier
+                yield last_to_end
+                remaining ^= 1 << last_to_end
 
     def _step(self, state: ModelState, number: int) -> Sequence[ModelState]:
         if self.steps_left <= 0:
@@ -125,19 +150,22 @@ class Search:
         return self.model.step(state, self.operations[number])
 
     def _explore(self, required: int, states: Collection[ModelState], done: int, visited: _Visited) -> bool:
-        stack: list[tuple[int, ModelState]] = []
+        """Run one depth-first search, fill in `visited`, and tell whether an order was found."""
+        stack: list[_Node] = []
 
-        def add(ways: Iterable[tuple[int, ModelState]]) -> None:
-            """Add those that no earlier one replaces. The first is tried next."""
-            new = []
-            for done, state in ways:
-                before, others = visited.setdefault((done & required, state), []), done & ~required
-                if not any(fewer & others == fewer for fewer in before):
-                    before.append(others)
-                    new.append((done, state))
-            stack.extend(reversed(new))
+        def push(nodes: Iterable[_Node]) -> None:
+            """Push the nodes that no visited node subsumes, with the first on top."""
+            new_nodes = []
+            for done, state in nodes:
+                optional = done & ~required
+                earlier_sets = visited.setdefault((done & required, state), [])
+                is_subsumed = any(earlier & optional == earlier for earlier in earlier_sets)
+                if not is_subsumed:
+                    earlier_sets.append(optional)
+                    new_nodes.append((done, state))
+            stack.extend(reversed(new_nodes))
 
-        add((done, state) for state in states)
+        push((done, state) for state in states)
         while stack:
             done, state = stack.pop()
             waiting = required & ~done
@@ -146,35 +174,49 @@ class Search:
             self.states[state] = None
             next_to_end = waiting & -waiting
             self.stuck_at = max(self.stuck_at, next_to_end.bit_length() - 1)
-            add(self._next(done, state, required, next_to_end))
+            push(self._successors(done, state, required, next_to_end))
         return False
 
-    def _next(self, done: int, state: ModelState, required: int, next_to_end: int) -> list[tuple[int, ModelState]]:
-        """Return every way to execute one more operation: first those that make the next one to end possible."""
+    def _successors(self, done: int, state: ModelState, required: int, next_to_end: int) -> list[_Node]:
+        """Return the nodes that one more operation leads to.
+
+        `next_to_end` is the bit of the most urgent required operation. Nodes that execute or enable
+        that operation come first.
+        """
         candidates = []
         next_operation = self.operations[next_to_end.bit_length() - 1]
-        for number in bits(self._possible(done, required)):
-            if self._tied[number] & required & ~done:
+        for number in bits(self._ready_operations(done, required)):
+            if self._tied_predecessors[number] & required & ~done:
                 continue
-            after = self._step(state, number)
-            if len(after) == 1 and after[0] == state:
-                if not required >> number & 1:
+            bit = 1 << number
+            next_states = self._step(state, number)
+            changes_nothing = len(next_states) == 1 and next_states[0] == state
+            if changes_nothing:
+                if not required & bit:
                     continue
-                if self.operations[number].call not in self._changing_calls:
-                    self._early |= 1 << number
-                    return [(done | 1 << number, state)]
-            candidates += [(done | 1 << number, successor) for successor in after]
+                if self.operations[number].call not in self._mutating_calls:
+                    self._eager |= bit
+                    return [(done | bit, state)]
+            candidates += [(done | bit, next_state) for next_state in next_states]
         if len(candidates) > 1:
-            candidates.sort(key=lambda way: not (way[0] & next_to_end or self.model.step(way[1], next_operation)))
+
+            def makes_no_progress(node: _Node) -> bool:
+                executed, next_state = node
+                return not (executed & next_to_end or self.model.step(next_state, next_operation))
+
+            candidates.sort(key=makes_no_progress)
         return candidates
 
-    def _possible(self, done: int, required: int) -> int:
-        """Return the operations that may come next: no required one has ended before they started."""
+    def _ready_operations(self, done: int, required: int) -> int:
+        """Return the operations that may come next, because no waiting operation ended before they started."""
         possible = 0
         for group in self._groups:
             waiting = group & required & ~done
-            first = (waiting & -waiting).bit_length() - 1
-            possible |= self._before[first] if waiting else group
+            if waiting:
+                first_to_end = (waiting & -waiting).bit_length() - 1
+                possible |= self._started_by_end[first_to_end]
+            else:
+                possible |= group
         return possible & ~done
 
 
@@ -183,7 +225,7 @@ def _last_time(operation: Operation) -> Time:
 
 
 def bits(numbers: int) -> Iterator[int]:
-    """Yield the numbers in a set, in ascending order."""
+    """Yield the positions of the set bits in a mask, in ascending order."""
     while numbers:
         lowest = numbers & -numbers
         yield lowest.bit_length() - 1

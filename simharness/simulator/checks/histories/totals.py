@@ -39,7 +39,8 @@ def total_queue(
         >>> print(sim.total_queue([1, 2], [1, 1, 5], exactly_once=True))
         Fail: lost: 2; unexpected: 5; duplicated: 1
     """
-    required, seen = _count(acknowledged), _count(dequeued)
+    required = _count(acknowledged)
+    seen = _count(dequeued)
     allowed = required | _count(attempted)
     wrong = {
         "lost": list(required - seen),
