@@ -1,1 +1,1 @@
-"""The assertion evaluator (§10): the protocol of checkers and the generic assertions, for bundles and running simulations."""
+"""Evaluates assertions, during a run or from its bundle (§10). Start with `checker.py`."""

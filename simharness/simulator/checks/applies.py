@@ -1,4 +1,9 @@
-"""`test_applies`: a saved failure does not pass unless its run has tested what the file describes (rulings SV8, K17)."""
+"""The `test_applies` assertion, which keeps an outdated scenario from passing without testing anything.
+
+A saved scenario can inject a fault after a trigger (`After`), such as the third request from some
+line of code. Once that code changes, the trigger may never fire. The test function may also reject
+the example, for instance by skipping. In both cases this assertion makes the run Inconclusive.
+"""
 
 from collections.abc import Mapping
 from functools import partial
@@ -11,7 +16,7 @@ from simharness.simulator.scenario.assertions import SafetyAssertion
 from simharness.simulator.scenario.mutations import After, Triggered
 from simharness.simulator.scenario.scenario import Scenario
 
-_NOTES: Final[Mapping[str, str]] = {
+_REJECTION_NOTES: Final[Mapping[str, str]] = {
     Rejection.ASSUME: "`assume` rejects this example",
     Rejection.NOTHING_TO_JUDGE: "a checker has nothing to judge: {}",
     Rejection.SKIP: "the test function skips: {}",
@@ -37,14 +42,17 @@ class Applies(SafetyAssertion, frozen=True, kw_only=True, tag="test_applies"):
 
 
 def faults_after_events(scenario: Scenario) -> list[Triggered]:
-    """Return the faults that follow an event, without their ends. A run may fail before a fault ends."""
+    """Return the triggered mutations that start a fault.
+
+    Mutations that end a fault are left out, because a run may fail before it gets that far.
+    """
     return [fault for fault in scenario.triggered if not fault.mutation.is_end(scenario)]
 
 
 class _AppliesChecker(Checker):
     def __init__(self, scenario: Scenario) -> None:
         super().__init__()
-        self._missing = {fault.after: fault.after.nth for fault in faults_after_events(scenario)}
+        self._events_needed = {fault.after: fault.after.nth for fault in faults_after_events(scenario)}
         """How many more events each trigger needs."""
         self._advice = (
             "If that code has changed, run the test again"
@@ -54,29 +62,33 @@ class _AppliesChecker(Checker):
 
     def subscriptions(self) -> tuple[Subscription, ...]:
         """Subscribe to the rejection, and to the events that faults follow."""
-        triggers = [Subscription(after.event, "", "", partial(self.on_trigger, after)) for after in self._missing]
+        triggers = [Subscription(after.event, "", "", partial(self.on_trigger, after)) for after in self._events_needed]
         return Subscription(TEST_REJECTED, "host_id", TEST_PEER, self.on_rejected), *triggers
 
     def on_trigger(self, after: After, at_ns: int, host: str | None, event: Payload, _key: int) -> None:
-        """Count one event."""
-        if after.site is not None and ((visit := interaction_of(event)) is None or visit.site != after.site):
-            return
-        if (after.peers is None or host in after.peers) and (after.until_ns is None or at_ns <= after.until_ns):
-            self._missing[after] -= 1
+        """Count an event if it matches the trigger's site, peers and deadline."""
+        if after.site is not None:
+            interaction = interaction_of(event)
+            if interaction is None or interaction.site != after.site:
+                return
+        matches_peer = after.peers is None or host in after.peers
+        is_in_time = after.until_ns is None or at_ns <= after.until_ns
+        if matches_peer and is_in_time:
+            self._events_needed[after] -= 1
 
     def on_rejected(self, _at_ns: int, _host: str | None, event: Payload, _key: int) -> None:
         """Give up: the function has stopped before its `assert` statements."""
         # The event may come from a bundle of another version, or from a log record of the test itself.
-        note = _NOTES.get(str(event.get("cause")), "the test function has stopped: {}")
+        note = _REJECTION_NOTES.get(str(event.get("cause")), "the test function has stopped: {}")
         self.note = note.format(event.get("reason"))
         self.conclude("Inconclusive")
 
     def on_end(self, _end_ns: int, *, cut: bool) -> None:
-        """Name the first event that did not occur."""
+        """Pass if every trigger fired. Otherwise name the first trigger that did not."""
         del cut
-        missing = [after for after, count in self._missing.items() if count > 0]
-        if missing:
-            self.note = (
-                f"the fault after `{missing[0].counted}` (number {missing[0].nth}) did not occur. {self._advice}"
-            )
-        self.conclude("Inconclusive" if missing else "Pass")
+        for after, count in self._events_needed.items():
+            if count > 0:
+                self.note = f"the fault after `{after.counted}` (number {after.nth}) did not occur. {self._advice}"
+                self.conclude("Inconclusive")
+                return
+        self.conclude("Pass")

@@ -1,4 +1,8 @@
-"""`message_size_bounded` and `relay_queue_depth_bounded`: a number that stays below a bound."""
+"""Assertions that limit the size of messages and the depth of a relay's queue.
+
+A relay forwards messages between peers, and queues them while it is busy. Each assertion class holds
+the parameters from the scenario, and creates a `Checker` (see `checker.py`) that follows one run.
+"""
 
 from collections.abc import Iterator
 from typing import ClassVar
@@ -19,7 +23,7 @@ from simharness.simulator.scenario.scenario import Scenario
 class MessageSizeBounded(SafetyAssertion, frozen=True, kw_only=True, tag="message_size_bounded"):
     """No sent `message_kind` has a payload above `max_bytes` bytes.
 
-    The message kind is a type tag or its last part (ruling B11).
+    The message kind is a full type tag, or the part after its last `::`.
 
     Example:
         >>> small = sim.checks.MessageSizeBounded(message_kind="put", max_bytes=50)
@@ -59,7 +63,7 @@ class RelayQueueDepthBounded(SafetyAssertion, frozen=True, kw_only=True, tag="re
 
     @staticmethod
     def each_relay(*, max_bytes: int) -> AssertionTemplate:
-        """Return a `AssertionTemplate` for a property, with one such assertion for each relay, over the whole run."""
+        """Return an `AssertionTemplate` for a property, with one such assertion for each relay, over the whole run."""
 
         def bind(facts: Facts) -> Iterator[Assertion]:
             for relay in facts.scenario.relays:
@@ -81,40 +85,43 @@ class _MessageSizeBoundedChecker(Checker):
 
     def __init__(self, assertion: MessageSizeBounded) -> None:
         super().__init__()
-        self._kind, self._max = assertion.message_kind, assertion.max_bytes
-        self._sent = False
+        self._kind = assertion.message_kind
+        self._max_bytes = assertion.max_bytes
+        self._saw_message = False
 
     def subscriptions(self) -> tuple[Subscription, ...]:
         """Subscribe to sent messages."""
         return (Subscription("MessageSent", "", "", self.on_sent),)
 
     def on_sent(self, at_ns: int, _host: str | None, event: Payload, key: int) -> None:
-        """Compare one message with the bound; its kind is a type tag or the tag's last part (ruling B11)."""
+        """Compare one message with the bound; its kind is a type tag or the tag's last part."""
         tag = str(event.get("message_kind"))
         if self._kind in (tag, tag.rpartition("::")[2]):
-            self._sent = True
-            if int_field(event, "size") > self._max:
+            self._saw_message = True
+            if int_field(event, "size") > self._max_bytes:
                 self.violated(EvidenceRef(at_ns, "", key))
 
     def on_end(self, _end_ns: int, *, cut: bool) -> None:
-        """No message was too long."""
-        self.conclude("Pass" if self._sent and not cut else "Inconclusive")
+        """Pass if the run was complete and sent at least one such message."""
+        self.conclude("Pass" if self._saw_message and not cut else "Inconclusive")
 
 
 class _RelayQueueDepthBoundedChecker(Checker):
     """Fails at the first enqueue in the window that takes the queue above the bound, or if the queue is above it at the start.
 
-    The checker adds up `byte_len` itself and does not trust the relay's `enqueued_bytes`, which could be wrong (ruling K7). A
+    The checker adds up `byte_len` itself and does not trust the relay's `enqueued_bytes`, which could be wrong. A
     `relay_kill` empties the queue. Inconclusive if no message ever reached the relay.
     """
 
     def __init__(self, assertion: RelayQueueDepthBounded) -> None:
         super().__init__()
-        self._relay, self._max = assertion.relay, assertion.max_bytes
-        self._start_ns, self._end_ns = assertion.window_start_ns or 0, assertion.window_end_ns
-        self._depth = 0
-        self._reached = False
-        self._lifted: EvidenceRef | None = None
+        self._relay = assertion.relay
+        self._max_bytes = assertion.max_bytes
+        self._start_ns = assertion.window_start_ns or 0
+        self._end_ns = assertion.window_end_ns
+        self._depth_bytes = 0
+        self._saw_traffic = False
+        self._overflow_cause: EvidenceRef | None = None
         """The enqueue that took the queue above the bound; None while it is below."""
         self.wake(self._start_ns)
 
@@ -129,48 +136,48 @@ class _RelayQueueDepthBoundedChecker(Checker):
 
     def on_queue(self, at_ns: int, _host: str | None, event: Payload, key: int) -> None:
         """Add or take away one message."""
-        self._reached = True
+        self._saw_traffic = True
         if event.get("kind") == "RelayDequeue":
-            self._set(self._depth - int_field(event, "byte_len"))
+            self._set_depth(self._depth_bytes - int_field(event, "byte_len"))
             return
-        self._set(self._depth + int_field(event, "byte_len"), EvidenceRef(at_ns, "", key))
-        inside = self._start_ns <= at_ns and (self._end_ns is None or at_ns <= self._end_ns)
-        if inside and self._depth > self._max:
+        self._set_depth(self._depth_bytes + int_field(event, "byte_len"), EvidenceRef(at_ns, "", key))
+        is_in_window = self._start_ns <= at_ns and (self._end_ns is None or at_ns <= self._end_ns)
+        if is_in_window and self._depth_bytes > self._max_bytes:
             self.violated(EvidenceRef(at_ns, "", key))
 
     def on_drop(self, _at_ns: int, _host: str | None, _event: Payload, _key: int) -> None:
         """Note that something reached the relay."""
-        self._reached = True
+        self._saw_traffic = True
 
     def on_mutation(self, _at_ns: int, _host: str | None, event: Payload, _key: int) -> None:
         """Empty the relay when it is killed."""
         mutation = recorded_mutation(event)
         if mutation.get("kind") == "relay_kill" and mutation.get("relay") == self._relay:
-            self._set(0)
+            self._set_depth(0)
 
     def on_passed(self, at_ns: int) -> None:
-        """Check the queue at the start of the window; decide the outcome at its end."""
+        """Check the queue at the start of the window, and decide the outcome at its end."""
         if at_ns == self._start_ns:
-            if self._lifted is not None:
-                self.conclude("Fail", self._lifted)
+            if self._overflow_cause is not None:
+                self.conclude("Fail", self._overflow_cause)
             elif self._end_ns is not None and self._start_ns < self._end_ns:
                 self.wake(self._end_ns)
         if at_ns == self._end_ns and self.outcome is None:
-            self._conclude_clean()
+            self._conclude_without_violation()
 
     def on_end(self, end_ns: int, *, cut: bool) -> None:
-        """Decide the outcome for the whole run. A window that ends after the run is Inconclusive."""
+        """Decide an assertion without a window end. If it has one, the run stopped before reaching it."""
         if cut or self._end_ns is not None or end_ns < self._start_ns:
             self.conclude("Inconclusive")
         else:
-            self._conclude_clean()
+            self._conclude_without_violation()
 
-    def _conclude_clean(self) -> None:
-        self.conclude("Pass" if self._reached else "Inconclusive")
+    def _conclude_without_violation(self) -> None:
+        self.conclude("Pass" if self._saw_traffic else "Inconclusive")
 
-    def _set(self, depth: int, cause: EvidenceRef | None = None) -> None:
-        self._depth = depth
-        if depth <= self._max:
-            self._lifted = None
-        elif self._lifted is None:
-            self._lifted = cause
+    def _set_depth(self, depth: int, cause: EvidenceRef | None = None) -> None:
+        self._depth_bytes = depth
+        if depth <= self._max_bytes:
+            self._overflow_cause = None
+        elif self._overflow_cause is None:
+            self._overflow_cause = cause

@@ -1,8 +1,20 @@
-"""The base class of all checkers. A checker is a state machine that reads records until its outcome is final (ruling V1).
+"""`Checker`, the base class for evaluating one assertion against one run.
 
-During a run, records arrive in the order of emission; afterwards, in file order. A checker must give the same outcome for both. The
-orders differ in two cases. A `CacheStateChange` may carry an earlier time (ruling V6). And a bundle keeps no order between a
-snapshot and an event of one instant. A checker therefore judges an instant only when it is over.
+A run produces *records*: events, and snapshots of a host's state. Each record has a virtual time and
+a *key*, a number by which a verdict can cite it. An *instant* is one value of virtual time.
+
+`EventRouter` drives a checker in this order:
+
+1. It asks which records the checker wants: `subscriptions`, `snapshot_hosts` and `awaited`.
+2. It passes those records to the handlers, and calls `on_passed` for each time given to `wake`.
+3. It calls `on_end`, unless the checker has already called `conclude`.
+
+After `conclude`, handlers still receive the remaining records of the current instant.
+
+Records arrive in emission order during a run, and in file order afterwards. A checker must reach the
+same outcome either way. The orders differ in two cases: a `CacheStateChange` event may be back-dated,
+and a bundle does not order a snapshot relative to the events of its instant. A checker therefore
+judges an instant only once it is over.
 """
 
 from collections.abc import Callable
@@ -78,12 +90,13 @@ class SnapshotView:
     def states(self) -> dict[str, str]:
         """The states of the peers that the host has an entry for."""
         peers = self.body.get("peers")
-        entries = peers if isinstance(peers, list) else []
-        return {
-            entry["peer"]: str(entry.get("state", self.UNKNOWN))
-            for entry in entries
-            if isinstance(entry, dict) and type(entry.get("peer")) is str
-        }
+        if not isinstance(peers, list):
+            return {}
+        states = {}
+        for entry in peers:
+            if isinstance(entry, dict) and type(entry.get("peer")) is str:
+                states[entry["peer"]] = str(entry.get("state", self.UNKNOWN))
+        return states
 
     def state(self, peer: str) -> str:
         """Return the state of one peer."""
@@ -120,9 +133,9 @@ class SharedState:
     """Shared by the checkers of one evaluation: they report final outcomes here and request calls at given times."""
 
     def __init__(self) -> None:
-        self.finals: list[int] = []
+        self.decided: list[int] = []
         """Indices of decided assertions, in the order in which they were decided."""
-        self.wakes: list[tuple[int, int]] = []
+        self.wake_requests: list[tuple[int, int]] = []
         """Requests `(time, index)` that the event router has not read yet."""
         self.has_new_subscriptions = False
         """Whether a checker has changed its subscriptions."""
@@ -156,7 +169,9 @@ class Checker:
     """Whether the checker still needs records after its verdict is final, to improve the evidence."""
 
     def __init__(self) -> None:
-        self._shared, self._index = SharedState(), 0
+        # Placeholders until `attach`, so that a constructor can already call `wake` or `conclude`.
+        self._shared = SharedState()
+        self._index = 0
         self.outcome: Outcome | None = None
         self.evidence: tuple[EvidenceRef, ...] = ()
         self.note = ""
@@ -171,12 +186,13 @@ class Checker:
 
         :meta private:
         """
-        shared.wakes += [(at_ns, index) for at_ns, _ in self._shared.wakes]
+        shared.wake_requests += [(at_ns, index) for at_ns, _ in self._shared.wake_requests]
         if self.outcome is not None:
-            shared.finals.append(index)
+            shared.decided.append(index)
         if shared.events is None:
             shared.events = self._shared.events
-        self._shared, self._index = shared, index
+        self._shared = shared
+        self._index = index
 
     def subscriptions(self) -> tuple[Subscription, ...]:
         """Return the events that this checker reads. Later calls must not add event kinds, which the run may no longer build."""
@@ -205,7 +221,7 @@ class Checker:
     def on_end(self, _end_ns: int, *, cut: bool) -> None:
         """Decide the verdict at the end of the run. Every instant up to `end_ns` is over.
 
-        A window that ends after the run is Inconclusive (ruling V2). So is a rule about the whole run if the run was `cut` short.
+        A window that ends after the run is Inconclusive. So is a rule about the whole run if the run was `cut` short.
         Checkers of whole runs override this method.
         """
         del cut
@@ -213,7 +229,7 @@ class Checker:
 
     def wake(self, at_ns: int) -> None:
         """Schedule a call to `on_passed(at_ns)`."""
-        self._shared.wakes.append((at_ns, self._index))
+        self._shared.wake_requests.append((at_ns, self._index))
 
     def resubscribe(self) -> None:
         """Make the router read the subscriptions again, from the next instant on."""
@@ -232,8 +248,9 @@ class Checker:
         if outcome == "Fail" and not evidence:
             rule = "concluded Fail without evidence; pass the EvidenceRef of the record that is responsible"
             raise CheckerError(self, rule)
-        self.outcome, self.evidence = outcome, evidence
-        self._shared.finals.append(self._index)
+        self.outcome = outcome
+        self.evidence = evidence
+        self._shared.decided.append(self._index)
         self.resubscribe()
 
     def violated(self, ref: EvidenceRef) -> None:

@@ -1,4 +1,8 @@
-"""The claim of a verdict in words."""
+"""Describe verdicts in words, for reports.
+
+A verdict's *claim* is the sentence that its assertion makes about a run, such as "The relay R never
+holds more than 1000 bytes". It comes from the assertion's docstring.
+"""
 
 import inspect
 import re
@@ -13,36 +17,59 @@ from simharness.simulator.scenario_files.named_check import import_check
 from simharness.support.units import NS_PER_MS
 
 RULES_HOLD: Final = "rules_hold"
-_STEP: Final = re.compile(r"(\d{1,20}): (.*?)(?:  # [\w+/=]+)?")
+"""The assertion that replays the steps of a property, which are calls of its Hypothesis rules."""
+_STEP: Final = re.compile(r"(?P<at_ns>\d{1,20}): (?P<code>.*?)(?:  # [\w+/=]+)?")
+"""A saved step. Its optional base64 comment is not meant for readers."""
 
 
 def steps_of(verdict: Verdict) -> list[tuple[int, str]]:
-    """Return the time and the code of each step of `rules_hold`, up to its failure; nothing for another verdict."""
-    lines = verdict.parameters["steps"] if verdict.kind == RULES_HOLD else ()
-    steps = [(int(match[1]), match[2]) for match in map(_STEP.fullmatch, lines) if match]
-    return [step for step in steps if verdict.failing is None or step[0] <= verdict.failed_at_ns]
+    """Return `(time in ns, code)` for each step of a `rules_hold` verdict, up to the failure."""
+    if verdict.kind != RULES_HOLD:
+        return []
+    steps = []
+    for line in verdict.parameters["steps"]:
+        match = _STEP.fullmatch(line)
+        if match is None:
+            continue
+        at_ns = int(match["at_ns"])
+        if verdict.failing is None or at_ns <= verdict.failed_at_ns:
+            steps.append((at_ns, match["code"]))
+    return steps
 
 
 def explanation_of(verdict: Verdict) -> list[str]:
-    """Return the lines of the note of a Fail whose assertion explains itself; nothing for another verdict."""
-    explains = verdict.outcome == "Fail" and getattr(assertion_class(verdict.kind), "explains_itself", False)
-    return verdict.note.split("\n") if explains and verdict.note else []
+    """Return the lines of a failed verdict's note, if its assertion sets `explains_itself`."""
+    if verdict.outcome != "Fail":
+        return []
+    explains_itself = getattr(assertion_class(verdict.kind), "explains_itself", False)
+    if explains_itself and verdict.note:
+        return verdict.note.split("\n")
+    return []
 
 
 def forbids_program_failures(parameters: Mapping[str, object]) -> bool:
     """Tell whether a verdict's parameters assert that no program fails, as each scenario with programs does."""
-    return (parameters.get("event_kind"), parameters.get("max")) == (PROGRAM_FAILED, 0)
+    return parameters.get("event_kind") == PROGRAM_FAILED and parameters.get("max") == 0
 
 
 def default_claim(parameters: Mapping[str, object]) -> str | None:
-    """Return the name of the default assertion, whose `event_count` users have not written; None for another assertion."""
-    return "no program fails" if forbids_program_failures(parameters) and not parameters.get("peer") else None
+    """Return a readable name for the default assertion, or None for any other assertion.
+
+    The loader adds that assertion as an `event_count`, which users would not recognise.
+    """
+    if forbids_program_failures(parameters) and not parameters.get("peer"):
+        return "no program fails"
+    return None
 
 
 def suggests_hang(verdict: Verdict) -> bool:
-    """Tell whether a verdict is no Pass because something never happened: it needs more events, or cites none."""
+    """Tell whether a verdict may have missed Pass because something never happened."""
+    if verdict.outcome == "Pass":
+        return False
+    has_minimum_count = bool(verdict.parameters.get("min"))
+    # Only references to single events contain a colon, as in `events.ndjson:12`.
     cites_event = any(":" in item.event_or_snapshot_ref for item in verdict.evidence)
-    return verdict.outcome != "Pass" and (bool(verdict.parameters.get("min")) or not cites_event)
+    return has_minimum_count or not cites_event
 
 
 def claim_of(verdict: Verdict) -> str:
@@ -54,17 +81,19 @@ def claim_of(verdict: Verdict) -> str:
     if assertion is NamedCheck:
         assertion = import_check(verdict.kind)
     paragraph = (inspect.getdoc(assertion) or "").partition("\n\n")[0]
-    values = {name: _plain(name, value) for name, value in verdict.parameters.items() if name != "kind"}
+    values = {name: _format_parameter(name, value) for name, value in verdict.parameters.items() if name != "kind"}
     claim = re.sub(r"`(\w+)`", lambda match: values.get(match[1], match[0]), " ".join(paragraph.split()))
-    others = [
-        f"{name.removesuffix('_ns')}: {value}"
-        for name, value in values.items()
-        if f"`{name}`" not in paragraph and not isinstance(verdict.parameters[name], list | tuple)
-    ]
-    return f"{claim} ({', '.join(others)})" if claim and others else claim
+    unmentioned = []
+    for name, value in values.items():
+        is_list = isinstance(verdict.parameters[name], list | tuple)
+        if f"`{name}`" not in paragraph and not is_list:
+            unmentioned.append(f"{name.removesuffix('_ns')}: {value}")
+    if claim and unmentioned:
+        return f"{claim} ({', '.join(unmentioned)})"
+    return claim
 
 
-def _plain(name: str, value: Any) -> str:
+def _format_parameter(name: str, value: Any) -> str:
     """Return the value of a parameter as people read it."""
     if name.endswith("_ns") and isinstance(value, int):
         return milliseconds(value)

@@ -1,4 +1,12 @@
-"""`event_count` and `event_rate`. `CacheStateChange` is special: it may carry an earlier time (ruling V6)."""
+"""The `event_count` and `event_rate` assertions, which limit how often an event occurs.
+
+Each assertion class holds the parameters from the scenario, and creates a `Checker` (see `checker.py`)
+that follows one run.
+
+Events arrive in time order, with one exception: during a run, a `CacheStateChange` may be *back-dated*
+to an earlier time. The checkers sort such events themselves, so that they reach the same verdict
+during the run as they do later from its sorted event file.
+"""
 
 from bisect import insort
 from collections import deque
@@ -10,7 +18,7 @@ from simharness.simulator.checks.checker import Checker, EvidenceRef, Payload, S
 from simharness.simulator.scenario.assertions import SafetyAssertion
 from simharness.simulator.scenario.scenario import Scenario
 
-_BACK_DATED: Final = "CacheStateChange"
+_BACK_DATED_KIND: Final = "CacheStateChange"
 
 
 class EventCount(SafetyAssertion, frozen=True, kw_only=True, tag="event_count"):
@@ -31,11 +39,12 @@ class EventCount(SafetyAssertion, frozen=True, kw_only=True, tag="event_count"):
 
     @classmethod
     def parameter_errors(cls, values: Mapping[str, Any], *, complete: bool) -> Iterator[tuple[str, str]]:
-        """Refuse a count without a bound, or with `min` above `max` (ruling L13).
+        """Refuse a count without a bound, or with `min` above `max`.
 
         :meta private:
         """
-        low, high = values.get("min"), values.get("max")
+        low = values.get("min")
+        high = values.get("max")
         if complete and low is None and high is None:
             yield "max", "missing; event_count needs min, max or both"
         elif complete and low is not None and high is not None and low > high:
@@ -73,18 +82,21 @@ class EventRate(SafetyAssertion, frozen=True, kw_only=True, tag="event_rate"):
 
 
 class _EventCountChecker(Checker):
-    """Fails at event number `max + 1`. Passes at event number `min` if there is no `max`. Else decided at the end of the run.
+    """Fails at event number `max + 1`, passes at event number `min` if there is no `max`, or else decides at the end.
 
     Events are counted in file order. A back-dated event can therefore change the evidence, but never the outcome.
     """
 
     def __init__(self, assertion: EventCount) -> None:
         super().__init__()
-        self._kind, self._peer = assertion.event_kind, assertion.peer
-        self._min, self._max = assertion.min or 0, assertion.max
+        self._kind = assertion.event_kind
+        self._peer = assertion.peer
+        self._min = assertion.min or 0
+        self._max = assertion.max
         self._count = 0
-        self.keeps_listening = self._max is not None and self._kind == _BACK_DATED
-        self._first: list[EvidenceRef] = []
+        self.keeps_listening = self._max is not None and self._kind == _BACK_DATED_KIND
+        self._earliest: list[EvidenceRef] = []
+        """The earliest `max + 1` events, sorted. With `keeps_listening`, this list replaces `_count`."""
         if self._max is None and self._min == 0:
             self.conclude("Pass")
 
@@ -97,35 +109,36 @@ class _EventCountChecker(Checker):
         """Count one event."""
         ref = EvidenceRef(at_ns, "", key)
         if self.keeps_listening:
-            self._keep(ref)
+            self._count_back_dated(ref)
         elif self.outcome is None:
             self._count += 1
             if self._max is None:
                 if self._count == self._min:
-                    self.conclude("Pass")  # back-dated events may change which event this is
+                    self.conclude("Pass")  # without evidence, which a back-dated event could change
             elif self._count > self._max:
                 self.conclude("Fail", ref)
 
     def on_end(self, end_ns: int, *, cut: bool) -> None:
-        """Decide the outcome: the maximum holds. Too few events are a Fail unless the run was cut short."""
+        """Check the minimum, unless the run was cut short. The maximum has held, or we would have failed."""
+        count = len(self._earliest) if self.keeps_listening else self._count
         if cut:
             self.conclude("Inconclusive")
-        elif max(self._count, len(self._first)) < self._min:
-            self.note = f"the run has {max(self._count, len(self._first))} such events"
+        elif count < self._min:
+            self.note = f"the run has {count} such events"
             self.conclude("Fail", whole_stream(end_ns))
         else:
             self.conclude("Pass")
 
-    def _keep(self, ref: EvidenceRef) -> None:
-        """Keep the first `max + 1` marks in file order; with that many, the last of them is the evidence."""
+    def _count_back_dated(self, ref: EvidenceRef) -> None:
+        """Insert an event in time order, and cite whichever event is now the first to exceed the maximum."""
         assert self._max is not None
-        insort(self._first, ref)
-        del self._first[self._max + 1 :]
-        if len(self._first) > self._max:
+        insort(self._earliest, ref)
+        del self._earliest[self._max + 1 :]
+        if len(self._earliest) > self._max:
             if self.outcome is None:
-                self.conclude("Fail", self._first[-1])
+                self.conclude("Fail", self._earliest[-1])
             else:
-                self.evidence = (self._first[-1],)
+                self.evidence = (self._earliest[-1],)
 
 
 class _EventRateChecker(Checker):
@@ -133,29 +146,33 @@ class _EventRateChecker(Checker):
 
     def __init__(self, assertion: EventRate) -> None:
         super().__init__()
-        self._kind, self._window_ns, self._max = assertion.event_kind, assertion.window_ns, assertion.max_per_window
-        self._recent: deque[EvidenceRef] = deque(maxlen=None if self._kind == _BACK_DATED else self._max + 1)
+        self._kind = assertion.event_kind
+        self._window_ns = assertion.window_ns
+        self._max = assertion.max_per_window
+        self._recent: deque[EvidenceRef] = deque(maxlen=None if self._kind == _BACK_DATED_KIND else self._max + 1)
+        """The last `max_per_window + 1` events, or all events if they may be back-dated."""
 
     def subscriptions(self) -> tuple[Subscription, ...]:
         """Subscribe to the events of the kind."""
         return (Subscription(self._kind, "", "", self.on_event),)
 
     def on_event(self, at_ns: int, _host: str | None, _event: Payload, key: int) -> None:
-        """Compare the time with that of the event `max_per_window` places earlier."""
+        """Check whether the last `max_per_window + 1` events fall within one window."""
         self._recent.append(EvidenceRef(at_ns, "", key))
-        if self._kind != _BACK_DATED and self.outcome is None and len(self._recent) > self._max:
-            self._judge(self._recent[0], self._recent[-1])
+        if self._kind != _BACK_DATED_KIND and self.outcome is None and len(self._recent) > self._max:
+            self._fail_if_within_window(self._recent[0], self._recent[-1])
 
     def on_end(self, _end_ns: int, *, cut: bool) -> None:
         """Judge the back-dated events. Without a violation this is a Pass, unless the run was cut short."""
-        if self._kind == _BACK_DATED:
-            marks = sorted(self._recent)
-            for first, last in zip(marks, islice(marks, self._max, None), strict=False):
+        if self._kind == _BACK_DATED_KIND:
+            refs = sorted(self._recent)
+            for first, last in zip(refs, islice(refs, self._max, None), strict=False):
                 if self.outcome is None:
-                    self._judge(first, last)
+                    self._fail_if_within_window(first, last)
         if self.outcome is None:
             self.conclude("Inconclusive" if cut else "Pass")
 
-    def _judge(self, first: EvidenceRef, last: EvidenceRef) -> None:
+    def _fail_if_within_window(self, first: EvidenceRef, last: EvidenceRef) -> None:
         if last.at_ns - first.at_ns < self._window_ns:
-            self.conclude("Fail", *dict.fromkeys((first, last)))
+            evidence = [first] if first == last else [first, last]  # the same event if the maximum is 0
+            self.conclude("Fail", *evidence)

@@ -1,4 +1,9 @@
-"""Passes records to the checkers of a scenario and returns their verdicts (§10.2), during a run (§10.4) or after it."""
+"""Evaluate a scenario's assertions against the records (events and state snapshots) of a run.
+
+`Evaluation` creates one checker per assertion, and turns their outcomes into verdicts (§10.2).
+`StreamingEvaluator` wraps it for the engine, which supplies records while the run is in progress, so
+that the run can stop early (§10.4). An assertion is *open* until its checker has reached an outcome.
+"""
 
 from collections.abc import Callable, Iterable, Sequence
 from typing import Any, Final, TypeVar
@@ -23,7 +28,8 @@ class StreamingEvaluator:
     def __init__(self, scenario: Scenario) -> None:
         self._evaluation = Evaluation(scenario, _cite)
         self._router = self._evaluation.router
-        self._reported = 0
+        self._reported_count = 0
+        """How many decided assertions `newly_final` has already returned."""
 
     def observe(self, record: Record) -> None:
         """Process one record, in order of emission.
@@ -36,7 +42,7 @@ class StreamingEvaluator:
                 record.virtual_time_ns,
                 record.host_id,
                 record.kind_tag,
-                record.event,  # type: ignore[union-attr]  # no snapshot
+                record.event,  # type: ignore[union-attr]  # mypy does not narrow on `type(...) is not`
                 record.sequence,
             )
         elif self._router.wants_snapshot(record.host_id):
@@ -51,16 +57,16 @@ class StreamingEvaluator:
         return self._router.wants_snapshot(host)
 
     def all_final(self, now_ns: int) -> bool:
-        """Tell whether every assertion has its final verdict. All dispatches before `now_ns` must be done (ruling V1)."""
+        """Tell whether every assertion has its final verdict. All dispatches before `now_ns` must be done."""
         self._router.advance(now_ns)
         return self._router.all_final
 
     def newly_final(self) -> tuple[int, ...]:
         """Return the indices of the assertions that were decided since the last call, in the order of decision."""
-        finals = self._evaluation.shared.finals
-        fresh = tuple(finals[self._reported :])
-        self._reported = len(finals)
-        return fresh
+        decided = self._evaluation.shared.decided
+        newly_decided = tuple(decided[self._reported_count :])
+        self._reported_count = len(decided)
+        return newly_decided
 
     def verdict(self, index: int) -> Verdict | None:
         """Return the verdict of one assertion, or None while it is open."""
@@ -75,7 +81,7 @@ class StreamingEvaluator:
 
         Args:
             end_ns: When the run ended.
-            cut: Whether the run ended early or was aborted. Assertions about the whole run are then Inconclusive (ruling V2).
+            cut: Whether the run ended early or was aborted. Assertions about the whole run are then Inconclusive.
         """
         self._router.close(end_ns, cut=cut)
         return tuple(verdict for verdict in self.verdicts() if verdict is not None)
@@ -94,7 +100,7 @@ def in_bundle(ref: EvidenceRef) -> str:
 
 
 class Evaluation:
-    """The checkers of all declared assertions.
+    """The checkers of all declared assertions. For a finished run, call `feed`, `router.close`, then `verdicts`.
 
     Args:
         scenario: Its peers and assertions.
@@ -102,7 +108,8 @@ class Evaluation:
     """
 
     def __init__(self, scenario: Scenario, cite: Callable[[EvidenceRef], str] = in_bundle) -> None:
-        self._assertions, self._cite = scenario.assertions, cite
+        self._assertions = scenario.assertions
+        self._cite = cite
         self.shared = SharedState()
         self._checkers: list[Checker] = []
         for index, assertion in enumerate(scenario.assertions):
@@ -129,22 +136,23 @@ class Evaluation:
             snapshots: Time, host, number and stored form of each snapshot, in the order of a bundle.
             read: Returns the content of a stored snapshot. It is called only for those that a checker reads.
         """
-        router, waiting = self.router, iter(snapshots)
+        router = self.router
+        remaining_snapshots = iter(snapshots)
 
         def feed_snapshot(at_ns: int, host: str, number: int, stored: _Stored) -> None:
             if router.wants_snapshot(host):
                 router.snapshot(at_ns, host, read(stored), number)
 
-        due = next(waiting, None)
+        next_snapshot = next(remaining_snapshots, None)
         for line, at_ns, host, kind_tag, event in events:
             self.line = line
-            while due is not None and due[0] < at_ns:
-                feed_snapshot(*due)
-                due = next(waiting, None)
+            while next_snapshot is not None and next_snapshot[0] < at_ns:
+                feed_snapshot(*next_snapshot)
+                next_snapshot = next(remaining_snapshots, None)
             router.event(at_ns, host, kind_tag, event, line)
-        while due is not None:
-            feed_snapshot(*due)
-            due = next(waiting, None)
+        while next_snapshot is not None:
+            feed_snapshot(*next_snapshot)
+            next_snapshot = next(remaining_snapshots, None)
 
     @property
     def checkers(self) -> Sequence[Checker]:
@@ -157,11 +165,12 @@ class Evaluation:
         Raises:
             InputError: If its checker cites a record that the run does not have.
         """
-        checker, assertion = self._checkers[index], self._assertions[index]
+        checker = self._checkers[index]
+        assertion = self._assertions[index]
         if checker.outcome is None:
             return None
         for ref in checker.evidence:
-            if not self.router.has_passed_on(ref):
+            if not self.router.is_known_record(ref):
                 rule = f"cites {shown(ref)}, which is not a record of this run; use the time and the key that a handler receives"
                 raise CheckerError(checker, rule)
         evidence = tuple(Evidence(ref.at_ns, self._reference(ref)) for ref in checker.evidence)

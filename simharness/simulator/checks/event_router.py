@@ -1,6 +1,8 @@
-"""Passes each record to the checkers that subscribe to it, and calls checkers at the end of requested instants.
+"""Deliver the records of a run (events and state snapshots) to the checkers that subscribe to them.
 
-Each record costs one lookup of its kind, plus the calls of its subscribers.
+The router also keeps the checkers' clock. An instant of virtual time is over once a later record
+arrives, and the router then calls the checkers that asked to be woken. See `checker.py` for the
+protocol. `EventRouter.event` is a hot path, so subscriptions are indexed by event kind.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
@@ -40,38 +42,57 @@ def checker_errors(caller: object) -> Iterator[None]:
 
 
 class EventRouter:
-    """Routes records to all checkers of one evaluation."""
+    """Routes records to all checkers of one evaluation.
+
+    Call `event` or `snapshot` for each record, and `close` once at the end. The routing tables are
+    rebuilt only when time advances, so all records of one instant see the same subscriptions.
+    """
 
     def __init__(self, checkers: Sequence[Checker], shared: SharedState, kinds: Mapping[str | None, str]) -> None:
-        self._checkers, self._shared, self._kinds = checkers, shared, kinds
+        self._checkers = checkers
+        self._shared = shared
+        self._kind_by_host = kinds
         self._now_ns = -1
+        """The current instant. It never decreases, and all earlier instants are over."""
         self._wakes: list[tuple[int, int]] = []
+        """A heap of `(time, checker index)` for the pending calls of `on_passed`."""
         self._last_keys: dict[str, int] = {}
-        """The key of the latest snapshot of each host, and under "" that of the latest event."""
+        """The key of each host's latest snapshot. As in `EvidenceRef`, the host "" stands for events."""
+        self._routes: _Routes = {}
+        self._snapshot_readers: dict[str, list[Checker]] = {}
+        """For each host, the checkers that read its snapshots."""
+        self._waiting_for_host: dict[str | None, list[Checker]] = {}
+        """For each host, the checkers that wait for its first record."""
         with checker_errors(self):
-            self._route()
+            self._rebuild_routes()
 
     @property
     def all_final(self) -> bool:
         """Whether every checker has its final outcome."""
-        return len(self._shared.finals) == len(self._checkers)
+        return len(self._shared.decided) == len(self._checkers)
 
-    def event(self, at_ns: int, host: str | None, kind_tag: str, event: Payload, key: int) -> None:
+    def event(self, at_ns: int, host: str | None, kind_tag: str, event: Payload, key: int) -> None:  # noqa: C901  # a hot path
         """Pass an event to its subscribers."""
         if at_ns > self._now_ns:
             self.advance(at_ns)
         self._last_keys[""] = key
-        if host in self._awaited and kind_tag == self._kinds.get(host):
-            self._present(host, EvidenceRef(at_ns, "", key))
+        # The kind tag tells the host's own events from events that the simulator records about it.
+        if host in self._waiting_for_host and kind_tag == self._kind_by_host.get(host):
+            self._notify_presence(host, EvidenceRef(at_ns, "", key))
         kind = event.get("kind")
         if self._shared.events is not None:
             self._shared.events.append(Event(key, at_ns, host, str(kind), as_logged(kind_tag, event)))
         if type(kind) is not str or kind not in self._routes:
             return
         for field, by_value in self._routes[kind].items():
-            value = host if field == "host_id" else event.get(field) if field else ""
+            if field == "host_id":
+                value = host
+            elif field:
+                value = event.get(field)
+            else:
+                value = ""  # a subscription without a filter
             if type(value) is str and value in by_value:
-                try:  # as `checker_errors`, which would cost more than most handlers
+                try:  # `checker_errors` inlined, because it would cost more than most handlers
                     for handler in by_value[value]:
                         handler(at_ns, host, event, key)
                 except (Exception, SystemExit) as error:
@@ -79,41 +100,48 @@ class EventRouter:
                         raise
                     raise checker_raised(error, handler) from error
 
-    def has_passed_on(self, ref: Any) -> bool:
-        """Tell whether `ref` is an `EvidenceRef` of a record so far, or of the whole stream up to now."""
-        if not (isinstance(ref, EvidenceRef) and (type(ref.at_ns), type(ref.host), type(ref.key)) == (int, str, int)):
+    def is_known_record(self, ref: Any) -> bool:
+        """Tell whether a checker's evidence is well-formed, and within the keys and times seen so far."""
+        if not isinstance(ref, EvidenceRef):
             return False
-        is_known = 0 <= ref.key <= self._last_keys.get(ref.host, -1) or (ref.host, ref.key) == ("", WHOLE_STREAM)
-        return is_known and 0 <= ref.at_ns <= self._now_ns
+        if (type(ref.at_ns), type(ref.host), type(ref.key)) != (int, str, int):
+            return False
+        is_whole_stream = ref.host == "" and ref.key == WHOLE_STREAM
+        has_known_key = 0 <= ref.key <= self._last_keys.get(ref.host, -1)
+        return (is_whole_stream or has_known_key) and 0 <= ref.at_ns <= self._now_ns
 
     def wanted_events(self) -> frozenset[str] | None:
         """Return the kinds of events that checkers read from now on; None if one of them reads events of any kind."""
-        return None if self._shared.events is not None or self._awaited else frozenset(self._routes)
+        if self._shared.events is not None or self._waiting_for_host:
+            return None
+        return frozenset(self._routes)
 
     def wants_snapshot(self, host: str) -> bool:
         """Tell whether any checker reads the snapshots of `host`."""
-        return host in self._snapshots or host in self._awaited
+        return host in self._snapshot_readers or host in self._waiting_for_host
 
     def snapshot(self, at_ns: int, host: str, snapshot: Payload, key: int) -> None:
         """Pass a snapshot to its subscribers."""
         if at_ns > self._now_ns:
             self.advance(at_ns)
         self._last_keys[host] = key
-        if host in self._awaited:
-            self._present(host, EvidenceRef(at_ns, host, key))
+        if host in self._waiting_for_host:
+            self._notify_presence(host, EvidenceRef(at_ns, host, key))
         view = SnapshotView(snapshot)
         with checker_errors(self):
-            for checker in self._snapshots.get(host, ()):
+            for checker in self._snapshot_readers.get(host, ()):
                 checker.on_snapshot(at_ns, host, view, key)
 
     def advance(self, now_ns: int) -> None:
-        """End every instant before `now_ns` (ruling V1)."""
-        shared, wakes = self._shared, self._wakes
+        """End every instant before `now_ns`: wake the checkers that are due, then update the routes."""
+        shared = self._shared
+        wakes = self._wakes
         while True:
-            if shared.wakes:
-                for wake in shared.wakes:
+            # Collect requests on every pass, because `on_passed` may ask for another wake-up.
+            if shared.wake_requests:
+                for wake in shared.wake_requests:
                     heappush(wakes, wake)
-                shared.wakes.clear()
+                shared.wake_requests.clear()
             if not wakes or wakes[0][0] >= now_ns:
                 break
             at_ns, index = heappop(wakes)
@@ -125,7 +153,7 @@ class EventRouter:
             self._now_ns = now_ns
             if shared.has_new_subscriptions:
                 with checker_errors(self):
-                    self._route()
+                    self._rebuild_routes()
 
     def close(self, end_ns: int, *, cut: bool) -> None:
         """End the run at `end_ns`: end every instant up to it, then decide the open assertions."""
@@ -137,24 +165,26 @@ class EventRouter:
             if checker.outcome is None:  # without a verdict, the run would look like a Pass
                 raise CheckerError(checker, "has no outcome at the end of the run; call `conclude` in `on_end`")
 
-    def _present(self, host: str | None, ref: EvidenceRef) -> None:
-        for checker in self._awaited[host]:
+    def _notify_presence(self, host: str | None, ref: EvidenceRef) -> None:
+        for checker in self._waiting_for_host[host]:
             with checker_errors(checker):
                 checker.on_presence(ref)
 
-    def _route(self) -> None:
+    def _rebuild_routes(self) -> None:
         """Rebuild the tables without the checkers that need no more records."""
         self._shared.has_new_subscriptions = False
-        self._routes: _Routes = {}
-        self._snapshots: dict[str, list[Checker]] = {}
-        self._awaited: dict[str | None, list[Checker]] = {}
+        self._routes = {}
+        self._snapshot_readers = {}
+        self._waiting_for_host = {}
         for checker in self._checkers:
             if checker.outcome is not None and not checker.keeps_listening:
                 continue
             for kind, field, value, handler in checker.subscriptions():
-                self._routes.setdefault(kind, {}).setdefault(field, {}).setdefault(value, []).append(handler)
+                by_field = self._routes.setdefault(kind, {})
+                by_value = by_field.setdefault(field, {})
+                by_value.setdefault(value, []).append(handler)
             for host in checker.snapshot_hosts():
-                self._snapshots.setdefault(host, []).append(checker)
+                self._snapshot_readers.setdefault(host, []).append(checker)
             awaited = checker.awaited()
             if awaited is not None:
-                self._awaited.setdefault(awaited, []).append(checker)
+                self._waiting_for_host.setdefault(awaited, []).append(checker)

@@ -1,4 +1,10 @@
-"""Judges a run with a check that a scenario file names, by its registered name or as `module:name`."""
+"""Run a check that a scenario refers to by name.
+
+The name is either registered, such as `linearizable`, or has the form `module:name`. It stands for a
+subclass of `Assertion`, or for a function with `@check` that takes the `Trace` of a whole run.
+`NamedCheck` adapts both to the `Checker` protocol, and turns mistakes in such a function into errors
+for the user. A *safety* check is one whose violations count even in a run that was cut short.
+"""
 
 from collections.abc import Callable, Container, Sequence
 from functools import cache
@@ -30,7 +36,7 @@ class NamedCheck(Assertion, frozen=True, kw_only=True, tag=False, tag_field=None
 
     @property
     def is_function(self) -> bool:
-        """Whether the code is a function, and no subclass of `Assertion`."""
+        """Whether the name refers to a function rather than a subclass of `Assertion`."""
         return not isinstance(import_check(self.kind), type)
 
     @property
@@ -44,12 +50,12 @@ class NamedCheck(Assertion, frozen=True, kw_only=True, tag=False, tag_field=None
         return (self.kind,) if ":" in self.kind else ()
 
     def identifying_parameters(self, host_ids: Container[str]) -> dict[str, Any]:
-        """Return all parameters: those of a function do not change with the scenario."""
+        """Return all parameters, because a function's parameters do not change with the scenario."""
         del host_ids
         return self.parameters
 
     def checker(self, scenario: Scenario) -> Checker:
-        """Return the checker of a function, or that of the subclass of `Assertion` that the reference names.
+        """Import the named code, and return a new checker for one run.
 
         Raises:
             InputError: If the code cannot be imported, or is neither of the two.
@@ -76,11 +82,12 @@ class NamedCheck(Assertion, frozen=True, kw_only=True, tag=False, tag_field=None
             if isinstance(error, InputError) or is_interrupt(error):
                 raise
             raise ArgumentError(self.kind, f"raised {describe_exception(error)}") from error
-        if not _is_valid(result, trace.events):
+        if not _is_valid_result(result, trace.events):
             rule = f"returned {shown(result)}; a check returns CheckResult(checked, violations), with a list of the run's events"
             if isinstance(getattr(result, "violations", None), CheckResult):
                 rule = "returned a CheckResult inside a CheckResult; write `return sim.unique_per_key(...)`"
             raise ArgumentError(self.kind, rule)
+        # The function ignored the result of a helper such as `sim.total_set`, so a Pass could be false.
         if results.problem and result.checked and not result.violations:
             raise ArgumentError(self.kind, results.problem)
         return CheckResult(*result)
@@ -115,9 +122,10 @@ class _FunctionChecker(Checker):
 
     def __init__(self, assertion: NamedCheck, scenario: Scenario) -> None:
         super().__init__()
-        self._named, self._scenario = assertion, scenario
+        self._assertion = assertion
+        self._scenario = scenario
         self.failing_index = 0
-        self._shared.events = []
+        self._shared.events = []  # asks the router to keep every event
 
     def on_end(self, end_ns: int, *, cut: bool) -> None:
         """Judge the run. Correct code may fail a check in a run that was cut short, unless it is a safety check.
@@ -126,9 +134,10 @@ class _FunctionChecker(Checker):
             InputError: If the function raises or returns no `CheckResult`.
         """
         del end_ns
-        checked, violations = CheckResult(0, ())
-        if not cut or self._named.is_safety:
-            checked, violations = self._named.result(Trace(self._scenario, self._shared.events or []))
+        if cut and not self._assertion.is_safety:
+            self.conclude("Inconclusive")
+            return
+        checked, violations = self._assertion.result(Trace(self._scenario, self._shared.events or []))
         if violations:
             evidence = [EvidenceRef(event.at_ns, "", event.number) for event in violations[:_MAX_EVIDENCE]]
             self.conclude("Fail", *evidence)
@@ -136,7 +145,7 @@ class _FunctionChecker(Checker):
             self.conclude("Pass" if checked and not cut else "Inconclusive")
 
 
-def _is_valid(result: Any, events: Sequence[Event]) -> bool:
+def _is_valid_result(result: Any, events: Sequence[Event]) -> bool:
     """Tell whether a check returned a `CheckResult` whose violations are events of this run."""
     if not isinstance(result, CheckResult) or isinstance(result.violations, CheckResult):
         return False

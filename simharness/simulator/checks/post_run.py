@@ -1,4 +1,8 @@
-"""Judges a finished bundle. These verdicts are the authoritative ones (§10.2, §10.4)."""
+"""Evaluate the assertions of a bundle, the directory that holds the records of a finished run.
+
+These verdicts are authoritative, unlike those computed during the run (§10.2, §10.4). A bundle may
+come from an untrusted source, so evaluating it must not run any code that the bundle supplies.
+"""
 
 from typing import Final
 
@@ -14,29 +18,30 @@ from simharness.support.canonical_json import pretty
 from simharness.support.code_reference import may_run_code_in
 from simharness.support.safe_repr import describe_exception
 
-_UNREADABLE: Final = (ArithmeticError, AttributeError, LookupError, RecursionError, TypeError, ValueError)
+_MALFORMED_RECORD_ERRORS: Final = (ArithmeticError, AttributeError, LookupError, RecursionError, TypeError, ValueError)
 """The errors of a check that reads a field of an unexpected type."""
 
 
 def evaluate(bundle: Bundle, *, is_own: bool = False) -> tuple[Verdict, ...]:
     """Judge every assertion that the bundle's scenario declares, in declared order.
 
-    `is_own` says that this process has just run the scenario, so that judging may run it again.
+    Pass `is_own` if this process has just run the scenario. Assertions may then run its hosts again.
 
     Raises:
         InputError: If the bundle is malformed.
     """
-    scenario, termination = _scenario(bundle, is_own=is_own), bundle.manifest["termination"]
+    scenario = _read_scenario(bundle, is_own=is_own)
+    termination = bundle.manifest["termination"]
     snapshots = ((file.virtual_time_ns, file.host_id, file.number, file) for file in bundle.snapshots())
     evaluation = None
     try:
         evaluation = Evaluation(scenario)
         evaluation.feed(bundle.events(), snapshots, lambda file: file.snapshot)
         evaluation.router.close(termination["at_ns"], cut=termination["reason"] != "duration")
-    except (CheckerError, *_UNREADABLE) as error:
+    except (CheckerError, *_MALFORMED_RECORD_ERRORS) as error:
         if not isinstance(error, CheckerError):
             reason = describe_exception(error)
-        elif isinstance(error.__cause__, _UNREADABLE):
+        elif isinstance(error.__cause__, _MALFORMED_RECORD_ERRORS):
             reason = f"{error.problem.field} {error.problem.rule}"
         else:
             raise
@@ -56,20 +61,23 @@ def write_verdicts(bundle: Bundle, *, is_own: bool = False) -> tuple[Verdict, ..
     return verdicts
 
 
-def _scenario(bundle: Bundle, *, is_own: bool) -> Scenario:
+def _read_scenario(bundle: Bundle, *, is_own: bool) -> Scenario:
+    """Read the bundle's scenario, and refuse it if an assertion would run untrusted code."""
     try:
         scenario = read_resolved(bundle.scenario_text)
         for index, assertion in enumerate(scenario.assertions):
-            # Such an assertion builds the hosts. A program may be any code, with any arguments.
-            builds_hosts = isinstance(assertion, ReplayingAssertion) and not is_own
-            kinds = dict.fromkeys(peer.kind for peer in scenario.peers if builds_hosts)
-            if any(kind in PROCESS_KINDS for kind in kinds):
-                rule = "would run the programs of this bundle; read its scenario, then use `simharness replay`"
-                raise bundle.malformed(SCENARIO, f"assertions[{index}].kind", rule)
-            references = (*assertion.code_references(), *[kind for kind in kinds if ":" in kind])
+            field = f"assertions[{index}].kind"
+            references = list(assertion.code_references())
+            if isinstance(assertion, ReplayingAssertion) and not is_own:
+                # This assertion runs the hosts again, and a program can be any code with any arguments.
+                kinds = dict.fromkeys(peer.kind for peer in scenario.peers)
+                if any(kind in PROCESS_KINDS for kind in kinds):
+                    rule = "would run the programs of this bundle; read its scenario, then use `simharness replay`"
+                    raise bundle.malformed(SCENARIO, field, rule)
+                references += [kind for kind in kinds if ":" in kind]  # kinds named as `module:name`
             if any(may_run_code_in(str(bundle.root), reference) for reference in references):
                 rule = "names code in this bundle, or the working directory lies in it; a bundle brings no code"
-                raise bundle.malformed(SCENARIO, f"assertions[{index}].kind", rule)
+                raise bundle.malformed(SCENARIO, field, rule)
     except ValueError as error:
         raise bundle.malformed(SCENARIO, "(root)", str(error).splitlines()[0]) from None
     return scenario

@@ -1,4 +1,9 @@
-"""`stalls_occur`: a file that names its stalls does not pass without them (ruling V25)."""
+"""The `stalls_occur` assertion, which keeps an outdated scenario from passing without testing its race.
+
+A stall is a fault that delays a program at a line of its source, to provoke a race. If that line is
+edited later, the saved stall no longer happens. `with_default_assertions` therefore adds this
+assertion to each scenario that stalls at a named line.
+"""
 
 from collections import Counter
 
@@ -25,6 +30,7 @@ class _StallsOccurChecker(Checker):
         super().__init__()
         stalls = [fault for fault in scenario.mutations if isinstance(fault, Stall) and fault.line is not None]
         self._missing = Counter([(stall.peer, stall.line) for stall in stalls])
+        """How many stalls are still expected for each peer and line. Extra stalls make a count negative."""
 
     def subscriptions(self) -> tuple[Subscription, ...]:
         """Subscribe to the stalls."""
@@ -37,7 +43,7 @@ class _StallsOccurChecker(Checker):
     def on_end(self, _end_ns: int, *, cut: bool) -> None:
         """Name the first stall that did not occur."""
         del cut
-        missing = [*+self._missing]
+        missing = [place for place, count in self._missing.items() if count > 0]
         if missing:
             peer, line = missing[0]
             self.note = f"{peer} did not stall at `{line}`. If that code has changed, run the property again"

@@ -19,7 +19,7 @@ FOREVER_NS: Final = U63_MAX
 
 
 class Facts(msgspec.Struct, frozen=True, kw_only=True):
-    """The facts about a run from which a `AssertionTemplate` creates assertions.
+    """The facts about a run from which an `AssertionTemplate` creates assertions.
 
     Example:
         >>> facts = sim.extension.Facts(scenario=scenario, end_ns=scenario.duration_ns)

@@ -1,4 +1,8 @@
-"""Warns about a Pass that may come from a misspelt event name, since no host is known to record such an event (ruling C10)."""
+"""Warn about a Pass that may be due to a misspelt event name.
+
+An assertion such as "at most 0 `Eror` events" always passes. Reports use `bounded_kind` to find such
+upper bounds, and print a `remark` if the event kind never occurred and is not `recordable`.
+"""
 
 from collections.abc import Iterable, Sequence
 from typing import Final
@@ -7,12 +11,12 @@ from simharness.simulator.engine.records import ENGINE_EVENTS, OPERATION
 from simharness.simulator.hosts.kind import Kind
 from simharness.simulator.scenario.assertions import Verdict
 
-_COUNTING: Final = ("event_count", "event_rate")
+_COUNTING_ASSERTIONS: Final = ("event_count", "event_rate")
 
 
 def bounded_kind(verdict: Verdict) -> str | None:
     """Return the event kind if the verdict is a Pass that only limits the number of events; else None."""
-    upper_only = verdict.kind in _COUNTING and not verdict.parameters.get("min")
+    upper_only = verdict.kind in _COUNTING_ASSERTIONS and not verdict.parameters.get("min")
     return str(verdict.parameters["event_kind"]) if upper_only and verdict.outcome == "Pass" else None
 
 
@@ -21,7 +25,8 @@ def recordable(kinds: Iterable[Kind | None]) -> tuple[tuple[str, ...], bool]:
 
     The list is incomplete if a host kind does not declare its events, or could not be loaded (None).
     """
-    known, complete = [*ENGINE_EVENTS, OPERATION], True
+    known = [*ENGINE_EVENTS, OPERATION]
+    complete = True
     for kind in kinds:
         if kind is None or kind.event_kinds is None:
             complete = False
@@ -45,8 +50,6 @@ def remark(name: str, near: Sequence[str], *, complete: bool) -> str:
     close = get_close_matches(name, sorted(near), n=1)
     if close:
         return f"{fact}: was {close[0]} meant?"
-    return (
-        f"{fact}, and no host of this scenario records such a thing"
-        if complete
-        else f"{fact}: is that how it is spelt?"
-    )
+    if complete:
+        return f"{fact}, and no host of this scenario records such a thing"
+    return f"{fact}: is that how it is spelt?"
