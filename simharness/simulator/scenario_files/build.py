@@ -1,4 +1,14 @@
-"""Builds a validated `Scenario` from a merged document. Checks every rule of §8.2 and reports all mistakes together."""
+"""Validate the merged TOML tables of a scenario, and build a `Scenario` from them (§8.2).
+
+`loader.py` calls `build`. Users should see all their mistakes at once, so the readers here do not
+raise. They report each mistake to the `Document`, usually through a `complain(field, rule)` callback,
+and carry on with whatever is valid. `schema.read` checks single fields and omits the invalid ones
+from `values`, so the rules that relate several fields must tolerate missing keys.
+
+A *mutation* is a change to the running system, usually a fault. It happens at a fixed time (`at_ns`)
+or is *triggered* by an event (`after`). A triggered mutation can name its targets with placeholders,
+such as `@recorder` for the peer that recorded the event.
+"""
 
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from functools import cache, partial
@@ -21,8 +31,6 @@ from simharness.simulator.scenario.mutations import (
     After,
     ClockOffset,
     Mutation,
-    OneWayCut,
-    Partition,
     RelayCapacityChange,
     RelayPeerConnDown,
     Stall,
@@ -61,9 +69,9 @@ Reconfigure = Callable[[str, Mapping[str, Any]], Mapping[str, Any]]
 """A function that takes a peer's kind and raw `kind_config`, with the kind's table merged, and returns a replacement."""
 
 _LIMITS: Final = {"peers": 10_000, "links": 1_000_000, "mutations": 1_000_000}
-"""The most entries of each list. They bound the time and memory of loading (ruling L18)."""
+"""The maximum length of each list, which bounds the time and memory that loading takes."""
 
-_TICK_NS: Final = 100_000_000
+_DEFAULT_TICK_NS: Final = 100_000_000
 """The tick period of a scenario that gives none."""
 
 _Entry = TypeVar("_Entry", bound=msgspec.Struct)
@@ -86,28 +94,28 @@ class _Head(NamedTuple):
 
 
 def build(document: Document, kinds: KindRegistry, reconfigure: Reconfigure | None) -> Scenario:
-    """Check and build.
+    """Validate a document, and return its scenario with the default assertions added.
 
     Raises:
         ScenarioError: With every mistake found.
     """
     _check_limits(document)
-    head = _head(document)
+    head = _read_head(document)
     names = DeclaredIds(document)
-    peers, peer_kinds = _peers(document, kinds, names, head.tick_ns, reconfigure)
-    relays = tuple(_relays(document))
-    routes = _routes(document, names, head.link)
-    faults = tuple(_mutations(document, names, routes, peer_kinds, head.duration_ns))
-    snapshots = tuple(_snapshots(document, head.duration_ns))
-    assertions = tuple(_assertions(document, names, head.duration_ns))
-    shrink, _ = _named_table(document, "shrink", SHRINK, {})
+    peers, peer_kinds = _read_peers(document, kinds, names, head.tick_ns, reconfigure)
+    relays = tuple(_read_relays(document))
+    routes = _read_routes(document, names, head.link)
+    faults = tuple(_read_mutations(document, names, routes, peer_kinds, head.duration_ns))
+    snapshots = tuple(_read_snapshots(document, head.duration_ns))
+    assertions = tuple(_read_assertions(document, names, head.duration_ns))
+    shrink, _ = _read_optional_table(document, "shrink", SHRINK, {})
     test = read_test(document, peers)
     document.refuse_if_wrong()
     assert head.tick_ns is not None
     assert head.link is not None
     scenario = Scenario(
         **head.values,
-        default_tick_period_ns=head.tick_ns or _missing_tick_ns(peers, peer_kinds),
+        default_tick_period_ns=head.tick_ns or _implicit_tick_ns(peers, peer_kinds),
         default_link=head.link,
         peers=peers,
         relays=relays,
@@ -127,12 +135,12 @@ def build(document: Document, kinds: KindRegistry, reconfigure: Reconfigure | No
 
 
 def _check_limits(document: Document) -> None:
-    """Refuse documents that are too large, before building anything from them (ruling L18)."""
-    before = len(document.problems)
+    """Refuse documents that are too large, before building anything from them."""
+    problems_before = len(document.problems)
     for key, limit in _LIMITS.items():
         count = len(document.entries(key))
         if count > limit:
-            document.at_entry(key, limit, "", f"a scenario has at most {limit} {key}; this one has {count}")
+            document.report_entry(key, limit, "", f"a scenario has at most {limit} {key}; this one has {count}")
     count = len(document.entries("links"))
     for index, entry in enumerate(document.entries("meshes")):
         if isinstance(entry, dict):
@@ -140,40 +148,48 @@ def _check_limits(document: Document) -> None:
             count += mesh_size(entry.get("shape", "full"), len(members) if isinstance(members, list) else 0)
         if count > _LIMITS["links"]:
             rule = f"a scenario has at most {_LIMITS['links']} links, including mesh links"
-            document.at_entry("meshes", index, "", rule)
+            document.report_entry("meshes", index, "", rule)
             break
-    if len(document.problems) > before:
+    if len(document.problems) > problems_before:
         document.refuse_if_wrong()
 
 
 # --- head ----------------------------------------------------------------------------------------------------------
 
 
-def _head(document: Document) -> _Head:
+def _read_head(document: Document) -> _Head:
     scalars: dict[str, Any] = {key: document.values[key] for key in SCALARS if key in document.values}
-    values, _ = _table(document, "", scalars, HEAD)
-    tick, tick_valid = _named_table(document, "default_tick", TICK, {"period_ns": 0})
-    # A file without the table has no reason to know of `occupancy`; one with the table keeps the rule of §5.4.
-    link, link_valid = _named_table(document, "default_link", spec_of(LinkPolicy), {"occupancy": "wire"})
+    values, _ = _read_table(document, "", scalars, HEAD)
+    tick, tick_valid = _read_optional_table(document, "default_tick", TICK, {"period_ns": 0})
+    # Users who omit the table should not need to know about `occupancy`, so they get "wire".
+    # An explicit table keeps the default of the specification (§5.4).
+    link, link_valid = _read_optional_table(document, "default_link", spec_of(LinkPolicy), {"occupancy": "wire"})
     early = "early_terminate_on_all_assertions_resolved"
-    if values.get(early) and not document.entries("assertions") and "assertions" not in document.doubtful:
-        document.at_leaf(early, "needs at least one assertion to resolve")  # else the run ends at once (ruling L19)
-    if not document.entries("peers") and "peers" not in document.doubtful:
-        document.at_leaf("peers", "missing; a scenario has at least one peer")
-    return _Head(values, tick["period_ns"] if tick_valid else None, LinkPolicy(**link) if link_valid else None)
+    if values.get(early) and not document.entries("assertions") and "assertions" not in document.rejected_keys:
+        document.report_field(early, "needs at least one assertion to resolve")  # else the run ends at once
+    if not document.entries("peers") and "peers" not in document.rejected_keys:
+        document.report_field("peers", "missing; a scenario has at least one peer")
+    return _Head(
+        values=values,
+        tick_ns=tick["period_ns"] if tick_valid else None,
+        link=LinkPolicy(**link) if link_valid else None,
+    )
 
 
-def _named_table(document: Document, key: str, spec: Spec, absent: dict[str, Any]) -> tuple[dict[str, Any], bool]:
+def _read_optional_table(
+    document: Document, key: str, spec: Spec, absent: dict[str, Any]
+) -> tuple[dict[str, Any], bool]:
     """Return the values of a top-level table, `absent` if there is none, and whether they are valid."""
     if key in document.values:
-        return _table(document, f"{key}.", document.values[key], spec)
-    return absent, key not in document.doubtful
+        return _read_table(document, f"{key}.", document.values[key], spec)
+    return absent, key not in document.rejected_keys
 
 
-def _table(document: Document, prefix: str, table: dict[str, Any], spec: Spec) -> tuple[dict[str, Any], bool]:
+def _read_table(document: Document, prefix: str, table: dict[str, Any], spec: Spec) -> tuple[dict[str, Any], bool]:
     def complain(field: str, rule: str) -> None:
-        if field in table or prefix or field not in document.doubtful:
-            document.at_leaf(prefix + field, rule)
+        is_already_reported = not prefix and field not in table and field in document.rejected_keys
+        if not is_already_reported:
+            document.report_field(prefix + field, rule)
 
     return read(spec, table, complain)
 
@@ -181,7 +197,7 @@ def _table(document: Document, prefix: str, table: dict[str, Any], spec: Spec) -
 # --- entries -------------------------------------------------------------------------------------------------------
 
 
-def _rows(document: Document, key: str) -> Iterator[tuple[int, dict[str, Any], Complain]]:
+def _table_entries(document: Document, key: str) -> Iterator[tuple[int, dict[str, Any], Complain]]:
     """Yield the tables of an array, each with its index and a function that reports its mistakes."""
     for index, entry in enumerate(document.entries(key)):
         complain = document.entry_complaints(key, index)
@@ -191,48 +207,53 @@ def _rows(document: Document, key: str) -> Iterator[tuple[int, dict[str, Any], C
             complain("", f"must be a table, not {type_word(entry)}")
 
 
-def _peers(
+def _read_peers(
     document: Document, kinds: KindRegistry, names: DeclaredIds, tick_ns: int | None, reconfigure: Reconfigure | None
 ) -> tuple[tuple[PeerDecl, ...], dict[str, Kind]]:
     """Return the valid peers, and the kind of every peer whose kind is known."""
-    spec, peer_ids = spec_of(PeerDecl), PeerIds(names.peers)
+    spec = spec_of(PeerDecl)
+    peer_ids = PeerIds(names.peers)
     peers: list[PeerDecl] = []
-    kind_of: dict[str, Kind] = {}
+    kind_by_peer: dict[str, Kind] = {}
     lookup = cache(partial(find_kind, kinds))
-    broken: dict[str, None] = {}
-    groups, before = Groups(document), len(document.problems)
-    for _, entry, complain in _rows(document, "peers"):
+    unloadable_kinds: set[str] = set()
+    groups = Groups(document)
+    problems_before = len(document.problems)
+    for _, entry, complain in _table_entries(document, "peers"):
         values, valid = read(spec, _with_initial_state(entry, lookup), complain)
-        kind = None
-        if "kind" in values and (kind := lookup(values["kind"])) is None:
-            name = values["kind"]
-            complain("kind", unknown(f"host kind {quote_text(name)}", name, kinds.names()))
+        kind_name = values.get("kind")
+        kind = None if kind_name is None else lookup(kind_name)
+        if kind_name is not None and kind is None:
+            complain("kind", unknown(f"host kind {quote_text(kind_name)}", kind_name, kinds.names()))
         elif isinstance(kind, InputError):
-            if values["kind"] not in broken:  # report a broken kind once, not for each of its peers
+            if kind_name not in unloadable_kinds:  # report each kind once, not for every peer
                 complain("kind", f"{kind.problem.field} ({kind.problem.file}) {kind.problem.rule}")
-            broken[values["kind"]] = None
+            unloadable_kinds.add(values["kind"])
             continue
         if kind is None or "id" not in values:
             continue
-        kind_of.setdefault(values["id"], kind)
-        period_ns = values.get("tick_period_ns_override", _TICK_NS if tick_ns == 0 and kind.ticks else tick_ns)
+        kind_by_peer.setdefault(values["id"], kind)
+        default_period_ns = _DEFAULT_TICK_NS if tick_ns == 0 and kind.ticks else tick_ns
+        period_ns = values.get("tick_period_ns_override", default_period_ns)
         if not valid or period_ns is None or not groups.readable(kind):
             continue
-        own = values.get("kind_config", {})
-        config = complete_test_peer(document, values["id"], values["kind"], groups.config(kind, own), complain)
+        own_config = values.get("kind_config", {})
+        config = complete_test_peer(document, values["id"], values["kind"], groups.config(kind, own_config), complain)
         if reconfigure is not None:
             config = reconfigure(values["kind"], config)
         facts = PeerFacts(
             id=values["id"], initial_state=values["initial_state"], tick_period_ns=period_ns, peer_ids=peer_ids
         )
         config, errors = validate_peer(kind, config, facts)
-        peers.append(PeerDecl(**{**values, "kind_config": config}))
-        groups.add(peers[-1], kind, own, complain)
+        peer = PeerDecl(**{**values, "kind_config": config})
+        peers.append(peer)
+        groups.add(peer, kind, own_config, complain)
         for error in errors:
-            groups.complain(peers[-1].id, *error)
-    if len(peers) == len(document.entries("peers")) and len(document.problems) == before:
+            groups.complain(peer.id, *error)
+    all_peers_valid = len(peers) == len(document.entries("peers")) and len(document.problems) == problems_before
+    if all_peers_valid:
         groups.check()
-    return tuple(peers), kind_of
+    return tuple(peers), kind_by_peer
 
 
 def _with_initial_state(entry: dict[str, Any], lookup: Callable[[str], Kind | InputError | None]) -> dict[str, Any]:
@@ -240,32 +261,33 @@ def _with_initial_state(entry: dict[str, Any], lookup: Callable[[str], Kind | In
     if "initial_state" in entry:
         return entry
     kind = lookup(entry["kind"]) if type(entry.get("kind")) is str else None
-    return entry | {"initial_state": (kind if isinstance(kind, Kind) else Kind).initial_state}
+    initial_state = kind.initial_state if isinstance(kind, Kind) else Kind.initial_state
+    return entry | {"initial_state": initial_state}
 
 
-def _missing_tick_ns(peers: tuple[PeerDecl, ...], kind_of: Mapping[str, Kind]) -> int:
+def _implicit_tick_ns(peers: tuple[PeerDecl, ...], kind_by_peer: Mapping[str, Kind]) -> int:
     """Return the default tick period of a scenario that gives none: 0 if no peer needs it."""
-    needed = any(peer.tick_period_ns_override is None and kind_of[peer.id].ticks for peer in peers)
-    return _TICK_NS if needed else 0
+    needed = any(peer.tick_period_ns_override is None and kind_by_peer[peer.id].ticks for peer in peers)
+    return _DEFAULT_TICK_NS if needed else 0
 
 
-def _relays(document: Document) -> Iterator[RelayDecl]:
+def _read_relays(document: Document) -> Iterator[RelayDecl]:
     spec = spec_of(RelayDecl)
-    for _, entry, complain in _rows(document, "relays"):
+    for _, entry, complain in _table_entries(document, "relays"):
         values, valid = read(spec, entry, complain)
         if valid:
             yield RelayDecl(**values)
 
 
-def _routes(document: Document, names: DeclaredIds, default_link: LinkPolicy | None) -> Routes:
+def _read_routes(document: Document, names: DeclaredIds, default_link: LinkPolicy | None) -> Routes:
     routes = Routes(document, names, default_link)
     spec = spec_of(MeshDecl)
-    for index, entry, complain in _rows(document, "meshes"):
+    for index, entry, complain in _table_entries(document, "meshes"):
         values, valid = read(spec, entry, complain)
         if names.check_references(values, complain) and valid:
             routes.add_mesh(split_overrides(MeshDecl, values), index)
     spec = spec_of(LinkDecl)
-    for index, entry, complain in _rows(document, "links"):
+    for index, entry, complain in _table_entries(document, "links"):
         values, valid = read(spec, entry, complain)
         if routes.check_ends(values, index) and valid:
             routes.links.append(split_overrides(LinkDecl, values))
@@ -273,7 +295,7 @@ def _routes(document: Document, names: DeclaredIds, default_link: LinkPolicy | N
     return routes
 
 
-def _type_of(
+def _find_entry_type(
     entry: dict[str, Any],
     complain: Complain,
     what: str,
@@ -282,8 +304,11 @@ def _type_of(
 ) -> type[_Entry] | None:
     """Return the type that the `kind` of an entry names; None after reporting that there is none."""
     kind = entry.get("kind")
+    if kind is None:
+        complain("kind", "missing; this field is required")
+        return None
     if type(kind) is not str:
-        complain("kind", "missing; this field is required" if kind is None else _not_text(kind))
+        complain("kind", f"must be a string, not {type_word(kind)}")
         return None
     try:
         cls = find_type(kind)
@@ -295,9 +320,13 @@ def _type_of(
     return cls
 
 
-def _after(entry: dict[str, Any], names: DeclaredIds, complain: Complain) -> tuple[After, bool]:
-    """Read the event that a mutation waits for. Tell whether it is valid."""
-    table, unknown_event = entry["after"], After(event="")
+def _read_trigger(entry: dict[str, Any], names: DeclaredIds, complain: Complain) -> tuple[After, bool]:
+    """Return a mutation's trigger, and whether it is valid.
+
+    An invalid trigger is replaced with a dummy, so that the rest of the mutation can still be checked.
+    """
+    table = entry["after"]
+    unknown_event = After(event="")
     if not isinstance(table, dict):
         complain("after", f"must be a table {{ event, nth, delay_ns, peers, until_ns }}, not {type_word(table)}")
         return unknown_event, False
@@ -318,126 +347,142 @@ def _after(entry: dict[str, Any], names: DeclaredIds, complain: Complain) -> tup
     return (After(**values), True) if valid else (unknown_event, False)
 
 
-def _not_text(value: Any) -> str:
-    return f"must be a string, not {type_word(value)}"
-
-
-def _mutations(
-    document: Document, names: DeclaredIds, routes: Routes, kind_of: dict[str, Kind], duration_ns: int | None
+def _read_mutations(
+    document: Document, names: DeclaredIds, routes: Routes, kind_by_peer: dict[str, Kind], duration_ns: int | None
 ) -> Iterator[Mutation | Triggered]:
-    peers_by_kind = _by_tag(kind_of)
-    for _, entry, complain in _rows(document, "mutations"):
-        after, after_valid = _after(entry, names, complain) if "after" in entry else (None, True)
-        timed = (
-            {**{key: value for key, value in entry.items() if key != "after"}, "at_ns": 0}
-            if "after" in entry
-            else entry
-        )
-        cls: type[Mutation] | None = _type_of(timed, complain, "mutation", _MUTATIONS.get, _MUTATIONS.keys)
+    peers_by_kind = _group_peers_by_kind(kind_by_peer)
+    for _, entry, complain in _table_entries(document, "mutations"):
+        fields = entry
+        after: After | None = None
+        after_valid = True
+        if "after" in entry:
+            after, after_valid = _read_trigger(entry, names, complain)
+            fields = {key: value for key, value in entry.items() if key != "after"}
+            fields["at_ns"] = 0  # a required field, which gets its real value when the trigger fires
+        cls: type[Mutation] | None = _find_entry_type(fields, complain, "mutation", _MUTATIONS.get, _MUTATIONS.keys)
         if cls is None:
             continue
-        values, valid = read(spec_of(cls), timed, complain)
+        values, valid = read(spec_of(cls), fields, complain)
         del values["kind"]
-        valid, written = valid and after_valid, dict(values)
-        if cls in (Partition, OneWayCut):
-            _check_partition(values, complain)
+        valid &= after_valid
+        _check_partition(values, complain)
         _check_lost_request(values, after, complain)
+
+        # The next checks need real peer ids, but the scenario keeps the placeholders.
+        resolved = values
         if after is not None:
-            named = {peer: kind_of[peer].kind_tag for peer in after.peers or () if peer in kind_of}
-            values = _with_peers(cls, values, _sample(values, kind_of, peers_by_kind) | named, named, complain)
-        _check_instant(values, duration_ns, complain)
-        declared = names.check_references(values, complain)
-        _check_aim(cls.kind, values, kind_of, complain)
+            recorders = {peer: kind_by_peer[peer].kind_tag for peer in after.peers or () if peer in kind_by_peer}
+            candidates = _representative_peers(values, kind_by_peer, peers_by_kind) | recorders
+            resolved = _resolve_placeholders(cls, values, candidates, recorders, complain)
+        _check_instant(resolved, duration_ns, complain)
+        ids_are_declared = names.check_references(resolved, complain)
+        _check_peers_accept(cls.kind, resolved, kind_by_peer, complain)
+
+        if cls is RelayPeerConnDown and valid and ids_are_declared:
+            routes.check_through(resolved["relay"], resolved["source"], resolved["target"], complain)
+        elif ids_are_declared and "links" in resolved:
+            routes.check_named(values["links"], complain)
         if cls is ClockOffset and after is None:
             _check_clock(values, complain)
-        elif cls in (Stall, RelayCapacityChange) and valid:
-            (_check_stall if cls is Stall else _check_change)(written, complain)
-        elif cls is RelayPeerConnDown and valid and declared:
-            routes.check_through(values["relay"], values["source"], values["target"], complain)
-        elif declared and "links" in values:
-            routes.check_named(written["links"], complain)
         if valid:
-            yield cls(**values) if after is None else Triggered(after=after, mutation=cls(**written))
+            _check_optional_fields(cls, values, complain)
+            mutation = cls(**values)
+            yield mutation if after is None else Triggered(after=after, mutation=mutation)
 
 
-def _by_tag(kind_of: dict[str, Kind]) -> dict[str, list[str]]:
+def _group_peers_by_kind(kind_by_peer: dict[str, Kind]) -> dict[str, list[str]]:
     """Return the peers of each kind."""
     peers_by_kind: dict[str, list[str]] = {}
-    for peer, kind in kind_of.items():
+    for peer, kind in kind_by_peer.items():
         peers_by_kind.setdefault(kind.kind_tag, []).append(peer)
     return peers_by_kind
 
 
-def _sample(values: dict[str, Any], kind_of: dict[str, Kind], peers_by_kind: dict[str, list[str]]) -> dict[str, str]:
-    """Return a few peers with their kinds: enough to tell whether a triggered mutation can hit any peer or link.
+def _representative_peers(
+    values: dict[str, Any], kind_by_peer: dict[str, Kind], peers_by_kind: dict[str, list[str]]
+) -> dict[str, str]:
+    """Return a few peers with their kind tags, enough to tell whether a triggered mutation has any target.
 
-    These are the peers that it names, and three others of each kind: the recorder, and both ends of a link between other peers.
+    These are the peers that the mutation names, plus three more of each kind: one to record the
+    event, and two for the ends of a link between other peers.
     """
-    listed = [item for value in values.values() if isinstance(value, tuple) for item in value]
-    ends = [end for item in listed if isinstance(item, LinkRef) for end in (item.source, item.target)]
-    named = dict.fromkeys((values.get("peer"), *ends, *[item for item in listed if isinstance(item, str)]))
-    others = [islice((peer for peer in peers if peer not in named), 3) for peers in peers_by_kind.values()]
-    return {peer: kind_of[peer].kind_tag for peer in chain(*others, named) if peer in kind_of}
+    list_items = [item for value in values.values() if isinstance(value, tuple) for item in value]
+    link_ends = [end for item in list_items if isinstance(item, LinkRef) for end in (item.source, item.target)]
+    listed_peers = [item for item in list_items if isinstance(item, str)]
+    named_peers = dict.fromkeys((values.get("peer"), *link_ends, *listed_peers))
+    other_peers: list[str] = []
+    for peers in peers_by_kind.values():
+        other_peers += islice((peer for peer in peers if peer not in named_peers), 3)
+    return {peer: kind_by_peer[peer].kind_tag for peer in chain(other_peers, named_peers) if peer in kind_by_peer}
 
 
-def _with_peers(
+def _resolve_placeholders(
     cls: type[Mutation],
     values: dict[str, Any],
     kinds: Mapping[str, str],
     recorders: Collection[str],
     complain: Complain,
 ) -> dict[str, Any]:
-    """Return the values of a triggered mutation with ids in place of `@recorder`, to check them.
+    """Return the fields of a triggered mutation with its placeholders replaced by peer ids.
 
-    They are those of the first peer that can record the event and has a target. Without `recorders`, any peer can.
+    This tries each of `recorders` as the peer that records the event, or each peer in `kinds` if
+    there are none. If the mutation never has a target, that is reported and the result is empty.
     """
+    if not kinds:  # the lack of valid peers is already reported
+        return values
     try:
-        concrete = next(
-            filter(None, (resolve_targets(cls(**values), 0, peer, kinds) for peer in recorders or kinds)), ()
-        )
-    except TypeError:  # a field is missing: already reported
+        for recorder in recorders or kinds:
+            mutations = resolve_targets(cls(**values), 0, recorder, kinds)
+            if mutations:
+                return msgspec.structs.asdict(mutations[0])
+    except TypeError:  # the missing field is already reported
         return values
-    if not kinds:  # already reported
-        return values
-    if concrete:
-        return msgspec.structs.asdict(concrete[0])
-    if not set(values.get("peers_a", ())) & set(values.get("peers_b", ())):  # else already reported
+    sides_overlap = not set(values.get("peers_a", ())).isdisjoint(values.get("peers_b", ()))
+    if not sides_overlap:  # `_check_partition` reports an overlap
         others = f"{OTHERS} are all other peers, {SAME_KIND} those of its kind"
         complain("", f"hits nothing: {RECORDER} is the peer that records the event, {others}")
     return {}
 
 
-def _check_aim(mutation: str, values: dict[str, Any], kind_of: dict[str, Kind], complain: Complain) -> None:
-    """Report a mutation that the kind of its peer does not accept (§6A.3, ruling M1)."""
+def _check_peers_accept(
+    mutation: str, values: dict[str, Any], kind_by_peer: dict[str, Kind], complain: Complain
+) -> None:
+    """Report a mutation that the kind of its peer does not accept (§6A.3)."""
     fields = {"peer": values["peer"]} if "peer" in values else {}
     fields |= {f"peers[{index}]": peer for index, peer in enumerate(values.get("peers", ()))}
     for field, peer in fields.items():
-        kind = kind_of.get(peer)
-        if kind is not None and mutation not in accepted_mutations(kind):
+        kind = kind_by_peer.get(peer)
+        if kind is None:
+            continue
+        if mutation not in accepted_mutations(kind):
             complain(field, f"host kind {kind.kind_tag} of {quote_text(peer)} accepts no {mutation}")
-        elif kind is not None and values.get("only_child") and kind.kind_tag != EXECUTABLE_KIND:
+        elif values.get("only_child") and kind.kind_tag != EXECUTABLE_KIND:
             complain("only_child", f"{quote_text(peer)} is not an executable, so it has no child processes")
 
 
-def _snapshots(document: Document, duration_ns: int | None) -> Iterator[SnapshotDecl]:
+def _read_snapshots(document: Document, duration_ns: int | None) -> Iterator[SnapshotDecl]:
     spec = spec_of(SnapshotDecl)
-    for _, entry, complain in _rows(document, "snapshots"):
+    for _, entry, complain in _table_entries(document, "snapshots"):
         values, valid = read(spec, entry, complain)
         _check_instant(values, duration_ns, complain)
         if valid:
             yield SnapshotDecl(**values)
 
 
-def _assertions(document: Document, names: DeclaredIds, duration_ns: int | None) -> Iterator[Assertion]:
-    for _, entry, complain in _rows(document, "assertions"):
-        cls = _type_of(entry, complain, "assertion", assertion_class, lambda: [*assertion_table(), *check_names()])
+def _read_assertions(document: Document, names: DeclaredIds, duration_ns: int | None) -> Iterator[Assertion]:
+    for _, entry, complain in _table_entries(document, "assertions"):
+        cls = _find_entry_type(
+            entry, complain, "assertion", assertion_class, lambda: [*assertion_table(), *check_names()]
+        )
         if cls is not None and cls.__struct_config__.tag is None:  # a reference to a user's code
             from simharness.simulator.scenario_files.named_check import resolve_check_table  # noqa: PLC0415  # slow to import, and few files name checks
 
             code = resolve_check_table(entry, complain)
-            if code is not None and not isinstance(code, type):
+            is_function = code is not None and not isinstance(code, type)
+            if is_function:
                 yield by_reference(cls, entry)
-            cls = code if isinstance(code, type) else None
+                continue
+            cls = code
         if cls is None:
             continue
         try:
@@ -458,19 +503,20 @@ def _assertions(document: Document, names: DeclaredIds, duration_ns: int | None)
 
 # --- rules between the fields of one mutation or assertion -------------------------------------------------------------
 
-_CHANGES: Final = ("ingress_capacity_bps", "egress_capacity_bps_per_link", "queue_depth_bytes")
+_CAPACITY_FIELDS: Final = ("ingress_capacity_bps", "egress_capacity_bps_per_link", "queue_depth_bytes")
 
 
 def _check_instant(values: dict[str, Any], duration_ns: int | None, complain: Complain) -> None:
     """Report an `at_ns` after the end of the run."""
     at_ns = values.get("at_ns")
     if duration_ns is not None and at_ns is not None and at_ns > duration_ns:
-        complain("at_ns", _late("at_ns", at_ns, duration_ns))
+        complain("at_ns", _too_late_message("at_ns", at_ns, duration_ns))
 
 
 def _check_window(values: dict[str, Any], duration_ns: int | None, complain: Complain) -> None:
     """Report a window or a deadline that is reversed or ends after the run, once for each window."""
-    start, end = values.get("window_start_ns"), values.get("window_end_ns")
+    start = values.get("window_start_ns")
+    end = values.get("window_end_ns")
     if start is not None and end is not None and start > end:
         complain("window_start_ns", f"window_start_ns {start} is after window_end_ns {end}")
         return
@@ -478,17 +524,17 @@ def _check_window(values: dict[str, Any], duration_ns: int | None, complain: Com
         return
     for field, at_ns in (("window_end_ns", end), ("window_start_ns", start)):
         if at_ns is not None and at_ns > duration_ns:
-            complain(field, _late(field, at_ns, duration_ns))
+            complain(field, _too_late_message(field, at_ns, duration_ns))
             return
     within_ns = values.get("within_ns")
     for field in ("after_ns", "from_ns"):
         since_ns = values.get(field)
         if since_ns is not None and within_ns is not None and since_ns + within_ns > duration_ns:
-            complain("within_ns", _late(f"{field} + within_ns", since_ns + within_ns, duration_ns))
+            complain("within_ns", _too_late_message(f"{field} + within_ns", since_ns + within_ns, duration_ns))
 
 
 def _check_partition(values: dict[str, Any], complain: Complain) -> None:
-    """Report a peer on both sides of a partition (ruling N13)."""
+    """Report a peer on both sides of a partition or a one-way cut. Other mutations have no sides."""
     side = dict.fromkeys(values.get("peers_a", ()))
     for index, name in enumerate(values.get("peers_b", ())):
         if name in side:
@@ -498,10 +544,18 @@ def _check_partition(values: dict[str, Any], complain: Complain) -> None:
 def _check_lost_request(values: dict[str, Any], after: After | None, complain: Complain) -> None:
     """Report `loses_request` on a crash that does not hit the sender of a request."""
     follows_request = after is not None and after.site is not None and after.site.type == "request"
-    if values.get("loses_request") and not (
-        follows_request and values.get("peers", (values.get("peer"),)) == (RECORDER,)
-    ):
+    targets = values.get("peers", (values.get("peer"),))
+    hits_sender = follows_request and targets == (RECORDER,)
+    if values.get("loses_request") and not hits_sender:
         complain("loses_request", f"needs a request as `after.site`, and {RECORDER} as the only peer")
+
+
+def _check_optional_fields(cls: type[Mutation], values: dict[str, Any], complain: Complain) -> None:
+    """Report a wrong combination of optional fields. All fields must be valid, or they would look absent."""
+    if cls is Stall:
+        _check_stall(values, complain)
+    elif cls is RelayCapacityChange:
+        _check_capacity_change(values, complain)
 
 
 def _check_stall(values: dict[str, Any], complain: Complain) -> None:
@@ -516,19 +570,20 @@ def _check_stall(values: dict[str, Any], complain: Complain) -> None:
 
 
 def _check_clock(values: dict[str, Any], complain: Complain) -> None:
-    """Report a clock that is set to a time before 0 (ruling M3)."""
-    at_ns, offset_ns = values.get("at_ns"), values.get("offset_ns")
+    """Report a clock that is set to a time before 0."""
+    at_ns = values.get("at_ns")
+    offset_ns = values.get("offset_ns")
     if at_ns is not None and offset_ns is not None and at_ns + offset_ns < 0:
         complain(
             "offset_ns", f"{offset_ns} sets the clock to a time before 0; at at_ns {at_ns} it is at least {-at_ns}"
         )
 
 
-def _check_change(values: dict[str, Any], complain: Complain) -> None:
+def _check_capacity_change(values: dict[str, Any], complain: Complain) -> None:
     """Report a capacity change that changes nothing. The values must be valid."""
-    if not any(name in values for name in _CHANGES):
-        complain("", f"changes nothing; give at least one of {', '.join(_CHANGES)}")
+    if not any(name in values for name in _CAPACITY_FIELDS):
+        complain("", f"changes nothing; give at least one of {', '.join(_CAPACITY_FIELDS)}")
 
 
-def _late(what: str, at_ns: int, duration_ns: int) -> str:
+def _too_late_message(what: str, at_ns: int, duration_ns: int) -> str:
     return f"{what} {at_ns} is after duration_ns {duration_ns}"

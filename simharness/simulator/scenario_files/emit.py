@@ -1,7 +1,10 @@
-"""Writes a `Scenario` as TOML, with all defaults of host kinds filled in (ruling B5).
+"""Write a `Scenario` as TOML, for bundles and saved failures. Loading the text gives an equal scenario.
 
-Parsing the text gives an equal scenario. Fields with their default value are left out, except `preserve_state` (ruling E8),
-`queue_discipline` (ruling R15) and those of `[default_link]` other than `dial_*`; meshes and `via` links are not expanded.
+The file is self-contained: it extends no base file, and each `kind_config` has its defaults filled
+in. Meshes and `via` links stay unexpanded. Other fields are omitted if they have their default value,
+except for `_ALWAYS_WRITTEN` and most of `[default_link]`.
+
+`resolved.py` reads this format without the loader, so a new top-level field must be added there too.
 """
 
 from functools import cache
@@ -19,18 +22,18 @@ from simharness.simulator.scenario_files.runner_settings import (
     without_runner,
 )
 
-_EXPLICIT: Final = ("preserve_state", "queue_discipline")
+_ALWAYS_WRITTEN: Final = ("preserve_state", "queue_discipline")
 
 
 def emit(scenario: Scenario, *, brief: bool = False) -> str:
     """Return the scenario as TOML text; equal scenarios give equal text.
 
-    With `brief`, which is for people, `[default_link]` has only the fields that differ from their default.
-    If all peers run the same program in the same way, `[program]` says so once.
+    `brief` shortens the text for human readers. It omits the defaults in `[default_link]`, and
+    writes a single `[program]` table if all peers run the same program with the same settings.
     """
     document = _as_document(scenario)
     if brief:
-        link = _given(scenario.default_link)
+        link = _without_defaults(scenario.default_link)
         document["default_link"] = link
         if link == {"occupancy": "wire"}:  # the default without the table
             del document["default_link"]
@@ -39,11 +42,20 @@ def emit(scenario: Scenario, *, brief: bool = False) -> str:
 
 
 def _share_program(document: dict[str, Any]) -> None:
-    configs = [peer.get("kind_config") if peer["kind"] == PROGRAM_KIND else None for peer in document.get("peers", ())]
-    if configs and configs[0] and configs.count(configs[0]) == len(configs):
-        document[PROGRAM_KIND] = {key: value for key, value in configs[0].items() if value}  # empty is the default
-        for peer in document["peers"]:
+    """Move the peers' `kind_config` to the `[program]` table, if all peers are identical programs."""
+    peers = document.get("peers", ())
+    if not peers or any(peer["kind"] != PROGRAM_KIND for peer in peers):
+        return
+    config = peers[0].get("kind_config")
+    if config and all(peer.get("kind_config") == config for peer in peers):
+        document[PROGRAM_KIND] = _without_empty(config)
+        for peer in peers:
             del peer["kind_config"]
+
+
+def _without_empty(table: dict[str, Any]) -> dict[str, Any]:
+    """Drop the empty, zero and false values, for a table in which those are the defaults."""
+    return {key: value for key, value in table.items() if value}
 
 
 def _as_document(scenario: Scenario) -> dict[str, Any]:
@@ -52,78 +64,78 @@ def _as_document(scenario: Scenario) -> dict[str, Any]:
     if scenario.early_terminate_on_all_assertions_resolved:
         head["early_terminate_on_all_assertions_resolved"] = True
     if scenario.test is not None:
-        head["test"] = {key: value for key, value in msgspec.to_builtins(scenario.test).items() if value}
+        head["test"] = _without_empty(msgspec.to_builtins(scenario.test))
         for name, service in scenario.test.services.items():
-            head["test"]["services"][name] = {key: value for key, value in as_table(service).items() if value}
+            head["test"]["services"][name] = _without_empty(as_table(service))
     if scenario.default_tick_period_ns:
         head["default_tick"] = {"period_ns": scenario.default_tick_period_ns}
     head["default_link"] = {
         key: item for key, item in as_table(scenario.default_link).items() if item or not key.startswith("dial_")
     }
     arrays = {
-        "peers": [_peer(peer, scenario.test) for peer in scenario.peers],
-        "relays": [_given(relay) for relay in scenario.relays],
-        "meshes": [_mesh(mesh) for mesh in scenario.meshes],
-        "links": [_link(link) for link in scenario.links],
+        "peers": [_peer_table(peer, scenario.test) for peer in scenario.peers],
+        "relays": [_without_defaults(relay) for relay in scenario.relays],
+        "meshes": [_mesh_table(mesh) for mesh in scenario.meshes],
+        "links": [_link_table(link) for link in scenario.links],
         "mutations": [
-            *[_given(mutation) for mutation in scenario.mutations],
-            *[_triggered(triggered) for triggered in scenario.triggered],
+            *[_without_defaults(mutation) for mutation in scenario.mutations],
+            *[_triggered_table(triggered) for triggered in scenario.triggered],
         ],
-        "snapshots": [_given(snapshot) for snapshot in scenario.snapshots],
-        "assertions": [_given(assertion) for assertion in scenario.assertions],
-        "shrink": _given(scenario.shrink),
+        "snapshots": [_without_defaults(snapshot) for snapshot in scenario.snapshots],
+        "assertions": [_without_defaults(assertion) for assertion in scenario.assertions],
+        "shrink": _without_defaults(scenario.shrink),
     }
     return head | {key: entries for key, entries in arrays.items() if entries}
 
 
 @cache
-def _defaults(cls: type[msgspec.Struct]) -> dict[str, Any]:
+def _omitted_defaults(cls: type[msgspec.Struct]) -> dict[str, Any]:
     return {
         field.encode_name: field.default
         for field in msgspec.structs.fields(cls)
-        if field.default is not msgspec.NODEFAULT and field.name not in _EXPLICIT
+        if field.default is not msgspec.NODEFAULT and field.name not in _ALWAYS_WRITTEN
     }
 
 
-def _given(value: msgspec.Struct) -> dict[str, Any]:
+def _without_defaults(value: msgspec.Struct) -> dict[str, Any]:
     """Return the table of a value without the fields that have their default."""
-    defaults = _defaults(type(value))
+    defaults = _omitted_defaults(type(value))
     return {key: item for key, item in as_table(value).items() if key not in defaults or item != defaults[key]}
 
 
-def _triggered(triggered: Triggered) -> dict[str, Any]:
+def _triggered_table(triggered: Triggered) -> dict[str, Any]:
     """Return a mutation with the event that it waits for in place of its time."""
-    table = _given(triggered.mutation)
+    table = _without_defaults(triggered.mutation)
     del table["at_ns"]
-    return {"after": _given(triggered.after)} | table
+    return {"after": _without_defaults(triggered.after)} | table
 
 
-def _peer(peer: PeerDecl, test: ServiceTestDecl | None) -> dict[str, Any]:
+def _peer_table(peer: PeerDecl, test: ServiceTestDecl | None) -> dict[str, Any]:
     table: dict[str, Any] = {"id": peer.id, "kind": peer.kind, "initial_state": peer.initial_state}
     if peer.tick_period_ns_override is not None:
         table["tick_period_ns_override"] = peer.tick_period_ns_override
     if test is not None and is_test_peer(peer.id, peer.kind):
-        table["kind_config"] = _sorted(without_runner(peer.kind_config, test.module))
+        table["kind_config"] = _sort_keys(without_runner(peer.kind_config, test.module))
     elif peer.kind_config:
-        table["kind_config"] = _sorted(peer.kind_config)
+        table["kind_config"] = _sort_keys(peer.kind_config)
     return table
 
 
-def _sorted(value: Any) -> Any:
+def _sort_keys(value: Any) -> Any:
     """Return plain data with sorted keys in every table, so that equal values give equal text."""
     if isinstance(value, dict):
-        return {key: _sorted(value[key]) for key in sorted(value)}
-    return [_sorted(item) for item in value] if isinstance(value, list | tuple) else value
+        return {key: _sort_keys(value[key]) for key in sorted(value)}
+    return [_sort_keys(item) for item in value] if isinstance(value, list | tuple) else value
 
 
-def _mesh(mesh: MeshDecl) -> dict[str, Any]:
+def _mesh_table(mesh: MeshDecl) -> dict[str, Any]:
     table: dict[str, Any] = {} if mesh.peers is None else {"peers": mesh.peers}
     if mesh.shape != "full":
         table["shape"] = mesh.shape
     return table | mesh.overrides.given()
 
 
-def _link(link: LinkDecl) -> dict[str, Any]:
+def _link_table(link: LinkDecl) -> dict[str, Any]:
     table: dict[str, Any] = {"from": link.source, "to": link.target}
     if link.via is not None:
         table["via"] = link.via

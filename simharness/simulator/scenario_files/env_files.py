@@ -41,17 +41,25 @@ def read_variables(path: str) -> dict[str, str]:
             continue
         if (pair := _parse_line(line)) is None:
             raise _refusal(path, f"line {number} has another form")
-        variables[pair[0]] = pair[1]
+        name, value = pair
+        variables[name] = value
     return variables
 
 
 def _parse_line(line: str) -> tuple[str, str] | None:
+    """Return the name and value of a `NAME=value` line, or None if the line is malformed."""
     name, equals, value = line.removeprefix("export ").partition("=")
+    name = name.strip()
+    if not equals or not name or "\0" in line:
+        return None
+    is_quoted = value.lstrip().startswith(("'", '"'))
+    if not is_quoted:
+        without_comment, _, _ = value.partition(" #")
+        return name, without_comment.strip()
     try:
-        value = shlex.split(value)[0] if value.lstrip().startswith(("'", '"')) else value.split(" #")[0].strip()
+        return name, shlex.split(value)[0]
     except ValueError:
         return None
-    return (name.strip(), value) if equals and name.strip() and "\0" not in line else None
 
 
 def _read(path: str) -> str:

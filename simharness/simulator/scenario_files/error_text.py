@@ -8,10 +8,10 @@ from simharness.support.safe_repr import printable
 
 _MAX_CHARS: Final = 60
 _MIN_SIMILARITY: Final = 0.75
-"""The least similarity of a name with a typing error, from 0 to 1."""
+"""How similar a known name must be, from 0 to 1, to be suggested as the fix for a typo."""
 _BARE_KEY: Final = re.compile(r"[A-Za-z0-9_-]{1,60}")
 _CAMEL_CASE_BOUNDARY: Final = r"(?<=[a-z0-9])(?=[A-Z])"
-_UNIT: Final = r"_(?:ms|us|s|secs?|seconds|millis|micros)$"
+_TIME_UNIT_SUFFIX: Final = r"_(?:ms|us|s|secs?|seconds|millis|micros)$"
 _TYPE_WORDS: Final = {
     "bool": "a boolean",
     "int": "an integer",
@@ -25,7 +25,9 @@ _TYPE_WORDS: Final = {
 def type_word(value: Any) -> str:
     """Return the TOML name of the value's type, with an article. A table that Python code builds may have other types."""
     name = type(value).__name__
-    return _TYPE_WORDS.get(name, "a date or time" if name in ("date", "time", "datetime") else f"a {name}")
+    if name in ("date", "time", "datetime"):
+        return "a date or time"
+    return _TYPE_WORDS.get(name, f"a {name}")
 
 
 def quote_text(text: str) -> str:
@@ -48,7 +50,7 @@ def suggestion(name: str, known: Sequence[str]) -> str | None:
     if len(name) > _MAX_CHARS:
         return None
     snake = re.sub(_CAMEL_CASE_BOUNDARY, "_", name).replace("-", "_").lower()
-    bare = re.sub(_UNIT, "", snake)
+    bare = re.sub(_TIME_UNIT_SUFFIX, "", snake)
     for guess in (snake, f"{bare}_ns", f"{snake}s", snake.removesuffix("s")):
         if guess in known:
             return guess
@@ -61,7 +63,7 @@ def suggestion(name: str, known: Sequence[str]) -> str | None:
 
 
 def unknown(what: str, name: str, known: Sequence[str]) -> str:
-    """Return the rule for a name that is not one of `known`, with the best suggestion or all choices."""
+    """Return the error message for a name that is not in `known`, with the best suggestion or all choices."""
     guess = suggestion(name, known)
     if guess is not None:
         return f"unknown {what}; write {guess}"

@@ -1,4 +1,8 @@
-"""The ids of a scenario: one namespace for peers and relays (§5A, §8.2, ruling L9)."""
+"""Check the ids that a scenario declares, and every reference to them (§5A, §8.2).
+
+Peers and relays share one namespace. A peer's id becomes a directory name in the run's output, so
+ids must differ by more than case. `build.py` creates `DeclaredIds` before it reads the entries.
+"""
 
 from collections.abc import Iterable
 from typing import Any, Final, Literal
@@ -9,8 +13,12 @@ from simharness.simulator.scenario_files.error_text import quote_text
 from simharness.simulator.scenario_files.merged_tables import Document
 from simharness.simulator.scenario_files.schema import Complain
 
-_PEER_LISTS: Final = ("peers", "peers_a", "peers_b", "observers")
-_PEER_NAMES: Final = {"peer": "peer", "other": "other", "source": "from", "target": "to"}
+_PEER_LIST_FIELDS: Final = ("peers", "peers_a", "peers_b", "observers")
+_PEER_FIELDS: Final = {"peer": "peer", "other": "other", "source": "from", "target": "to"}
+"""The attributes that hold one peer id, each with its key in TOML."""
+
+_EntryPosition = tuple[str, int]
+"""The name of a top-level array and an index into it, such as `("peers", 2)`."""
 
 
 class PeerIds(tuple[str, ...]):  # noqa: SLOT001  # a tuple cannot have slots
@@ -25,15 +33,19 @@ class PeerIds(tuple[str, ...]):  # noqa: SLOT001  # a tuple cannot have slots
 
 
 class DeclaredIds:
-    """Every declared id, including malformed ones. So a malformed id is reported once and not at each use."""
+    """Every declared id. Malformed ids are included, so that they are not reported again at each use.
+
+    The constructor reports malformed and duplicate ids. Each `check` method reports its mistakes
+    through `complain`, and returns whether the references are valid.
+    """
 
     def __init__(self, document: Document) -> None:
         self.peers: dict[str, int] = {}
         """Peer id to its index. The first peer with an id wins."""
         self.relays: dict[str, int] = {}
-        self.complete = not {"peers", "relays"} & document.doubtful.keys()
+        self.complete = "peers" not in document.rejected_keys and "relays" not in document.rejected_keys
         """Whether every entry has an id. If not, unknown names are not reported, because they may belong to such an entry."""
-        folded: dict[str, tuple[str, int]] = {}
+        first_by_lower_id: dict[str, _EntryPosition] = {}
         for key, indices in (("peers", self.peers), ("relays", self.relays)):
             for index, entry in enumerate(document.entries(key)):
                 name = entry.get("id") if isinstance(entry, dict) else None
@@ -42,11 +54,11 @@ class DeclaredIds:
                     continue
                 indices.setdefault(name, index)
                 if not is_valid_id(name):
-                    document.at_entry(key, index, "id", ID_RULE)
+                    document.report_entry(key, index, "id", ID_RULE)
                     continue
-                first = folded.setdefault(name.lower(), (key, index))
+                first = first_by_lower_id.setdefault(name.lower(), (key, index))
                 if first != (key, index):
-                    _complain_twice(document, name, first, (key, index))
+                    _report_duplicate(document, name, first, (key, index))
 
     def check(self, name: str, field: str, complain: Complain, kind: Literal["peer", "relay"] = "peer") -> bool:
         """Report a name that is not declared as a peer, or as a relay."""
@@ -70,10 +82,10 @@ class DeclaredIds:
     def check_references(self, values: dict[str, Any], complain: Complain) -> bool:
         """Check every id that a mutation, an assertion or a mesh names."""
         valid = True
-        for attr, field in _PEER_NAMES.items():
+        for attr, field in _PEER_FIELDS.items():
             if attr in values and values[attr] is not None:
                 valid &= self.check(values[attr], field, complain)
-        for attr in _PEER_LISTS:
+        for attr in _PEER_LIST_FIELDS:
             for index, name in enumerate(values.get(attr) or ()):
                 valid &= self.check(name, f"{attr}[{index}]", complain)
         if "relay" in values:
@@ -88,11 +100,12 @@ class DeclaredIds:
         return valid
 
 
-def _complain_twice(document: Document, name: str, first: tuple[str, int], second: tuple[str, int]) -> None:
-    earlier = document.entries(first[0])[first[1]]["id"]
-    where = document.describe_entry(*first, reader=second)
+def _report_duplicate(document: Document, name: str, first: _EntryPosition, second: _EntryPosition) -> None:
+    key, index = first
+    earlier = document.entries(key)[index]["id"]
+    where = document.describe_entry(*first, reported_at=second)
     if earlier == name:
         rule = f"duplicate id {quote_text(name)}; first declared at {where}"
     else:
         rule = f"id {quote_text(name)} differs only in case from {quote_text(earlier)} at {where}"
-    document.at_entry(*second, "id", rule)
+    document.report_entry(*second, "id", rule)

@@ -1,11 +1,21 @@
-"""Resolves the `kind_config` of a peer: the validator of scenario files reads the kind's `Config`, then the kind adds its rules."""
+"""Validate a peer's `kind_config`, and fill in its defaults.
+
+A host kind may describe its settings with a msgspec struct, `Kind.Config`. Validation then has three
+stages:
+
+1. Validators derived from the struct's annotations check each field. Unlike msgspec, they report
+   every mistake, in the same words as for the rest of a scenario file (see `schema.py`).
+2. msgspec fills in the defaults, and checks the types and constraints that stage 1 does not know.
+3. `Kind.validate` applies the kind's own rules. If possible it runs even after mistakes in stage 1,
+   with defaults in place of the invalid values, so that the user sees all mistakes at once.
+"""
 
 import re
 from collections.abc import Mapping, Sequence
 from enum import StrEnum
 from functools import cache
 from types import NoneType, UnionType
-from typing import Annotated, Any, Final, Literal, TypeGuard, Union, get_args, get_origin
+from typing import Annotated, Any, Final, Literal, NamedTuple, TypeGuard, Union, get_args, get_origin
 
 import msgspec
 
@@ -14,8 +24,16 @@ from simharness.simulator.scenario_files.error_text import key_shown, type_word
 from simharness.simulator.scenario_files.schema import Field, Spec, Validator, array, choice, integer, of_type, read
 from simharness.support.units import U63_MAX
 
-_table: Final = of_type(dict)
+_check_is_table: Final = of_type(dict)
 _NO_META: Final = msgspec.Meta()
+
+
+class _TypeRule(NamedTuple):
+    """How to validate the TOML values of one annotation."""
+
+    value_type: type | None
+    """The Python type of such values, or None if there is no single known type."""
+    validate: Validator
 
 
 def resolve_config(kind: Kind, raw: Mapping[str, Any], facts: PeerFacts) -> Validated:
@@ -29,7 +47,9 @@ def resolve_config(kind: Kind, raw: Mapping[str, Any], facts: PeerFacts) -> Vali
         >>> sim.extension.resolve_config(KIND, {"targets": ["z"]}, facts).errors[0].rule
         "'z' is not a declared peer"
     """
-    validated = kind.validate(raw, facts) if kind.Config is None else _resolve(kind, kind.Config, raw, facts)
+    validated = (
+        kind.validate(raw, facts) if kind.Config is None else _resolve_with_schema(kind, kind.Config, raw, facts)
+    )
     if kind.initial_states is None or facts.initial_state in kind.initial_states:
         return validated
     states = " or ".join([f'"{state}"' for state in kind.initial_states])
@@ -37,9 +57,13 @@ def resolve_config(kind: Kind, raw: Mapping[str, Any], facts: PeerFacts) -> Vali
     return Validated(validated.config, (error, *validated.errors))
 
 
-def _resolve(kind: Kind, struct: type[msgspec.Struct], raw: Mapping[str, Any], facts: PeerFacts) -> Validated:
+def _resolve_with_schema(
+    kind: Kind, struct: type[msgspec.Struct], raw: Mapping[str, Any], facts: PeerFacts
+) -> Validated:
     errors: list[ConfigError] = []
-    values, _ = read(_spec(struct), raw, lambda field, rule: errors.append(ConfigError(f"kind_config.{field}", rule)))
+    values, _ = read(
+        _config_spec(struct), raw, lambda field, rule: errors.append(ConfigError(f"kind_config.{field}", rule))
+    )
     valid = _valid_part(struct, raw) if errors else values
     if valid is None:
         return Validated({}, tuple(errors))
@@ -51,8 +75,8 @@ def _resolve(kind: Kind, struct: type[msgspec.Struct], raw: Mapping[str, Any], f
     if not errors:
         return validated
     # The kind saw the default in place of a wrong value. Its errors about that default would mislead.
-    wrong = [error.field.partition("[")[0] for error in errors if not error.rule.startswith("unknown field")]
-    independent = [error for error in validated.errors if not any(_is_about(error, field) for field in wrong)]
+    wrong_fields = [error.field.partition("[")[0] for error in errors if not error.rule.startswith("unknown field")]
+    independent = [error for error in validated.errors if not any(_is_about(error, field) for field in wrong_fields)]
     return Validated(validated.config, (*errors, *independent))
 
 
@@ -63,14 +87,17 @@ def _is_about(error: ConfigError, field: str) -> bool:
 
 
 def _valid_part(struct: type[msgspec.Struct], table: Mapping[str, Any]) -> dict[str, Any] | None:
-    """Return a table without its wrong values, also those of inner tables. None if a required value is missing then."""
-    spec = _spec(struct)
+    """Return a table with its invalid values removed recursively, or None if it then lacks a required value."""
+    spec = _config_spec(struct)
     values, _ = read(spec, table, lambda _field, _rule: None)
     for field in msgspec.structs.fields(struct):
         key = field.encode_name
-        inner = next(filter(_is_struct, _alternatives(field.type)), None)
-        if inner and type(table.get(key)) is dict and (part := _valid_part(inner, table[key])) is not None:
-            values[key] = part
+        nested_struct = next(filter(_is_struct, _alternatives(field.type)), None)
+        if nested_struct is None or type(table.get(key)) is not dict:
+            continue
+        nested_values = _valid_part(nested_struct, table[key])
+        if nested_values is not None:
+            values[key] = nested_values
     return values if all(key in values for key in spec.required) else None
 
 
@@ -82,13 +109,12 @@ def _without_none(value: Any) -> Any:
 
 
 @cache
-def _spec(struct: type[msgspec.Struct]) -> Spec:
+def _config_spec(struct: type[msgspec.Struct]) -> Spec:
     # Not `schema.spec_of`: it derives bounds and keys from the names of our fields, and a kind's fields may have any name.
     fields = msgspec.structs.fields(struct)
-    return Spec(
-        {field.encode_name: Field(field.encode_name, _check(field.type)[1]) for field in fields},
-        tuple([field.encode_name for field in fields if field.required]),
-    )
+    by_key = {field.encode_name: Field(field.encode_name, _type_rule(field.type).validate) for field in fields}
+    required = tuple([field.encode_name for field in fields if field.required])
+    return Spec(by_key, required)
 
 
 def _is_struct(annotation: Any) -> TypeGuard[type[msgspec.Struct]]:
@@ -101,40 +127,49 @@ def _alternatives(annotation: Any) -> list[Any]:
     return [member for member in get_args(annotation) if member is not NoneType] if is_union else [annotation]
 
 
-def _check(annotation: Any, meta: msgspec.Meta = _NO_META) -> tuple[type | None, Validator]:
-    """Return the Python type that a TOML value of this annotation has, if there is just one, and the check of the value."""
-    origin, arguments = get_origin(annotation), get_args(annotation)
+def _type_rule(annotation: Any, meta: msgspec.Meta = _NO_META) -> _TypeRule:
+    """Return the rule for an annotation. `meta` holds the constraints of an enclosing `Annotated`."""
+    origin = get_origin(annotation)
+    arguments = get_args(annotation)
     if origin is Annotated:
         meta = next((extra for extra in arguments[1:] if isinstance(extra, msgspec.Meta)), meta)
-        value_type, check = _check(arguments[0], meta)
-        return value_type, _with_hint(check, meta.description) if meta.description else check
+        value_type, check = _type_rule(arguments[0], meta)
+        return _TypeRule(value_type, _with_hint(check, meta.description) if meta.description else check)
     if origin in (Union, UnionType):
-        return None, _any_of([_check(member) for member in _alternatives(annotation)])
+        return _TypeRule(None, _union_validator([_type_rule(member) for member in _alternatives(annotation)]))
     if annotation is int:
-        low, high = -U63_MAX - 1 if meta.ge is None else meta.ge, U63_MAX if meta.le is None else meta.le
-        return int, integer(int(low), int(high))
+        low = -U63_MAX - 1 if meta.ge is None else meta.ge
+        high = U63_MAX if meta.le is None else meta.le
+        return _TypeRule(int, integer(int(low), int(high)))
     if annotation in (str, bool):
-        return annotation, of_type(annotation)
+        return _TypeRule(annotation, of_type(annotation))
     if origin is Literal and all(isinstance(option, str) for option in arguments):
-        return str, choice(arguments, {})
+        return _TypeRule(str, choice(arguments, {}))
     if isinstance(annotation, type) and issubclass(annotation, StrEnum):
-        return str, choice([member.value for member in annotation], {})
+        return _TypeRule(str, choice([member.value for member in annotation], {}))
     if origin is list or (origin is tuple and arguments[1:] == (...,)):
-        return list, array(_check(arguments[0])[1], may_be_empty=not meta.min_length)
+        item_rule = _type_rule(arguments[0])
+        return _TypeRule(list, array(item_rule.validate, may_be_empty=not meta.min_length))
     if origin is dict:
-        return dict, _table_of(_check(arguments[1])[1])
+        value_rule = _type_rule(arguments[1])
+        return _TypeRule(dict, _mapping_validator(value_rule.validate))
     if _is_struct(annotation):
-        return dict, lambda value: _table(value) or _errors_in(_spec(annotation), value)
-    return None, lambda _: None  # `msgspec.convert` checks the other types
+        return _TypeRule(dict, lambda value: _check_is_table(value) or _errors_in(_config_spec(annotation), value))
+    return _TypeRule(None, _leave_to_msgspec)
 
 
-def _any_of(members: Sequence[tuple[type | None, Validator]]) -> Validator:
-    """Check a union. The type of the value selects the member."""
-    checks = dict(members)
+def _leave_to_msgspec(_value: object) -> None:
+    """Accept any value for now. `msgspec.convert` checks it in stage 2."""
+
+
+def _union_validator(members: Sequence[_TypeRule]) -> Validator:
+    """Return a validator that picks the member of a union by the type of the value."""
     if len(members) == 1:
-        return members[0][1]
-    if None in checks or len(checks) < len(members):
-        return lambda _: None  # the type does not tell the members apart; `msgspec.convert` does
+        return members[0].validate
+    checks = {member.value_type: member.validate for member in members}
+    is_ambiguous = None in checks or len(checks) < len(members)
+    if is_ambiguous:
+        return _leave_to_msgspec
     expected = " or ".join([type_word(value_type()) for value_type in checks if value_type is not None])
 
     def check(value: Any) -> Sequence[tuple[str, str]] | None:
@@ -146,17 +181,29 @@ def _any_of(members: Sequence[tuple[type | None, Validator]]) -> Validator:
 
 def _with_hint(check: Validator, description: str) -> Validator:
     """Add the description of a field to each of its mistakes."""
-    return lambda value: [(suffix, f"{rule}; write {description}") for suffix, rule in check(value) or ()] or None
+
+    def check_with_hint(value: Any) -> list[tuple[str, str]] | None:
+        errors = check(value)
+        if not errors:
+            return None
+        return [(suffix, f"{rule}; write {description}") for suffix, rule in errors]
+
+    return check_with_hint
 
 
-def _table_of(check: Validator) -> Validator:
-    """Check a table with any keys."""
+def _mapping_validator(check_value: Validator) -> Validator:
+    """Return a validator for a table with arbitrary keys."""
 
-    def errors(table: dict[str, Any]) -> list[tuple[str, str]] | None:
-        wrong = [(key, error) for key, value in table.items() for error in check(value) or ()]
-        return [(f".{key_shown(key)}{suffix}", rule) for key, (suffix, rule) in wrong] or None
+    def check(table: Any) -> Sequence[tuple[str, str]] | None:
+        if type_errors := _check_is_table(table):
+            return type_errors
+        errors = []
+        for key, value in table.items():
+            for suffix, rule in check_value(value) or ():
+                errors.append((f".{key_shown(key)}{suffix}", rule))
+        return errors or None
 
-    return lambda value: _table(value) or errors(value)
+    return check
 
 
 def _errors_in(spec: Spec, table: Mapping[str, Any]) -> list[tuple[str, str]] | None:

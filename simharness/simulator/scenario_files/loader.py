@@ -1,4 +1,9 @@
-"""Loads a scenario: reads the chain of files, merges them, checks everything and builds the scenario (§8)."""
+"""Load a scenario from a TOML file or string (§8).
+
+A file may extend a base file, which may extend another. `source_files.py` reads this *chain*,
+`merged_tables.py` merges it into one document, and `build.py` validates the document and builds
+the `Scenario`.
+"""
 
 import os
 import re
@@ -23,7 +28,7 @@ from simharness.simulator.scenario_files.source_files import (
 from simharness.support.errors import Problem, ScenarioError
 from simharness.support.process_state import side_effects_limited
 
-_MISSING: Final = r"(?:No module named|there is no module) '(?P<package>\w+)"
+_MISSING_MODULE: Final = r"(?:No module named|there is no module) '(?P<package>\w+)"
 
 
 class Source(NamedTuple):
@@ -42,7 +47,7 @@ class Source(NamedTuple):
 
 
 class Loaded(NamedTuple):
-    """A scenario and its source files (ruling B5)."""
+    """A scenario and its source files."""
 
     scenario: Scenario
     sources: tuple[Source, ...]
@@ -65,18 +70,17 @@ def load(
 
     Args:
         path: The file. Its scenario tree, which no base may leave, is the nearest ancestor directory named `scenarios`,
-            else its own directory (ruling L16).
+            else its own directory.
         kinds: The host kinds, which validate their own `kind_config`.
         seed: Replaces the seed of the file.
-        reconfigure: Pure function of a peer's kind and raw `kind_config` (its kind's table merged in) to the one to use instead,
-            before validation.
+        reconfigure: Rewrites each peer's `kind_config` before validation, as `--bug` does. It must be a pure function.
 
     Raises:
-        ScenarioError: With every independent mistake (ruling L17).
+        ScenarioError: With every independent mistake.
     """
     chain = read_chain(os.fspath(path))
     try:
-        scenario = _validated(chain, kinds, seed, reconfigure)
+        scenario = _merge_and_build(chain, kinds, seed, reconfigure)
     except ScenarioError as error:
         raise ScenarioError([_with_module_folder(problem, chain[0].real) for problem in error.problems]) from None
     tree = tree_of(chain[0].real)
@@ -99,14 +103,14 @@ def loads(
     file = SourceFile(name=name, real="", content=b"", table=parse(text, name))
     if extends_of(file) is not None:
         raise refuse(name, EXTENDS, "a scenario that is not a file cannot extend one")
-    return _validated((file,), kinds, seed, reconfigure)
+    return _merge_and_build((file,), kinds, seed, reconfigure)
 
 
-def _validated(
+def _merge_and_build(
     chain: Sequence[SourceFile], kinds: KindRegistry, seed: int | None, reconfigure: Reconfigure | None
 ) -> Scenario:
     try:
-        with side_effects_limited():  # host kinds are code of users
+        with side_effects_limited():  # validation calls host kinds, which are user code
             document = merge(chain, tables_in(chain, kinds))
             if seed is not None:
                 document.override("seed", seed, "(option)")
@@ -116,17 +120,16 @@ def _validated(
 
 
 def _with_module_folder(problem: Problem, file: str) -> Problem:
-    """Return a problem with a missing module with the folder above the scenario file that has it; others unchanged."""
-    missing = re.search(_MISSING, problem.rule)
+    """If a problem is about a missing module, add a hint about the folder in which to run the command."""
+    missing = re.search(_MISSING_MODULE, problem.rule)
     if missing is None:
         return problem
     from pathlib import Path  # noqa: PLC0415  # slow to import
 
     package = missing["package"]
-    has_it = (
-        str(folder)
-        for folder in Path(file).parents
-        if folder.joinpath(package).is_dir() or folder.joinpath(f"{package}.py").is_file()
-    )
-    where = next(has_it, f"the folder that has {package}")
+    where = f"the folder that has {package}"
+    for folder in Path(file).parents:
+        if folder.joinpath(package).is_dir() or folder.joinpath(f"{package}.py").is_file():
+            where = str(folder)
+            break
     return Problem(problem.file, problem.field, f"{problem.rule}; run the command in {where}")

@@ -1,13 +1,14 @@
-"""The merged tables of an `extends` chain. Stores the file of each value, and collects mistakes.
+"""Merge a scenario file with the base files that it extends, and collect the mistakes found in the result.
 
-Merge (§8.4): tables merge key by key, the child's leaf wins; lists append, base first. Errors name a list entry by its index in its
-own file.
+Tables merge key by key, a child's scalar replaces its base's, and lists are concatenated with the
+base's entries first (§8.4). The `Document` remembers where each value came from, so that an error
+names the right file, and gives a list entry the index that it has in that file.
 """
 
 from bisect import bisect_right
 from collections.abc import Sequence
 from functools import partial
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 from simharness.simulator.scenario_files.error_text import key_shown, suggestion, type_word, unknown
 from simharness.simulator.scenario_files.schema import Complain
@@ -19,23 +20,38 @@ ARRAYS: Final = ("peers", "relays", "meshes", "links", "mutations", "snapshots",
 TABLES: Final = ("default_tick", "default_link", "shrink", "test", "base")
 SCALARS: Final = ("name", "seed", "duration_ns", "early_terminate_on_all_assertions_resolved")
 _MAX_PROBLEMS: Final = 1_000
-"""The most mistakes that are reported. The text of one may be much longer than the mistake."""
+"""Stop after this many mistakes, because the messages can be far larger than the file that causes them."""
 _KNOWN: Final = SCALARS + TABLES + ARRAYS
 
 
-class Document:
-    """The merged scenario, still untyped, and every `Problem` found in it so far."""
+class _Span(NamedTuple):
+    """The part of a merged list that one file contributed. It ends where the next span starts."""
 
-    def __init__(self, entry: str, kind_tables: Sequence[str] = ()) -> None:
-        self.entry = entry
+    start: int
+    file: str
+
+
+class Document:
+    """The merged scenario, still untyped, and every `Problem` found in it so far.
+
+    `merge` fills it through `add_file`. Validators then read `values` and call the `report_*` methods.
+    Finally, `refuse_if_wrong` raises all the problems together.
+    """
+
+    def __init__(self, main_file: str, kind_tables: Sequence[str] = ()) -> None:
+        self._main_file = main_file
         self.kind_tables = tuple(kind_tables)
-        self._known = (*_KNOWN, *self.kind_tables)
+        """Extra top-level tables, such as `[program]`, with settings for all peers of a host kind."""
+        self._known_keys = (*_KNOWN, *self.kind_tables)
         self.values: dict[str, Any] = {}
         self.problems: dict[Problem, None] = {}
-        self.doubtful: dict[str, bool] = {}
-        """Top-level keys with a reported mistake. Errors that only follow from it are not reported."""
-        self._leaf_file: dict[str, str] = {}
-        self._spans: dict[str, list[tuple[int, str]]] = {}
+        """An ordered set, so that each problem is reported once."""
+        self.rejected_keys: set[str] = set()
+        """Top-level keys that were misspelt or had the wrong type. Validators suppress follow-up errors for them."""
+        self._file_by_path: dict[str, str] = {}
+        """By dotted path, the file that last set a scalar or first declared a table."""
+        self._spans: dict[str, list[_Span]] = {}
+        """By dotted path, the spans of each list in ascending order."""
 
     # --- merging ---------------------------------------------------------------------------------------------------
 
@@ -43,25 +59,25 @@ class Document:
         """Merge one file over the earlier ones. Call it for the base first, and for the child last."""
         accepted: dict[str, Any] = {}
         for key, value in file.table.items():
-            if key not in self._known:
-                self._unknown_key(file, key)
-            elif rule := self._wrong_shape(key, value):
+            if key not in self._known_keys:
+                self._report_unknown_key(file, key)
+            elif rule := self._shape_error(key, value):
                 self.complain(file.name, key, rule)
-                self.doubtful[key] = True
+                self.rejected_keys.add(key)
             elif key != "base":
                 accepted[key] = value
         self._merge(self.values, accepted, "", file.name)
 
-    def _unknown_key(self, file: SourceFile, key: str) -> None:
-        self.complain(file.name, key_shown(key), unknown("field", key, self._known))
-        if (intended := suggestion(key, self._known)) is not None:
-            self.doubtful[intended] = True
+    def _report_unknown_key(self, file: SourceFile, key: str) -> None:
+        self.complain(file.name, key_shown(key), unknown("field", key, self._known_keys))
+        if (intended := suggestion(key, self._known_keys)) is not None:
+            self.rejected_keys.add(intended)
 
-    def _wrong_shape(self, key: str, value: Any) -> str | None:
-        if key in ARRAYS:
-            return None if isinstance(value, list) else f"must be an array of tables, not {type_word(value)}"
-        if key in TABLES or key in self.kind_tables:
-            return None if isinstance(value, dict) else f"must be a table, not {type_word(value)}"
+    def _shape_error(self, key: str, value: Any) -> str | None:
+        if key in ARRAYS and not isinstance(value, list):
+            return f"must be an array of tables, not {type_word(value)}"
+        if (key in TABLES or key in self.kind_tables) and not isinstance(value, dict):
+            return f"must be a table, not {type_word(value)}"
         return None
 
     def _merge(self, merged: dict[str, Any], table: dict[str, Any], path: str, file: str) -> None:
@@ -69,23 +85,23 @@ class Document:
             name = f"{path}{key}"
             old = merged.get(key)
             if old is not None and _shape(old) != _shape(value):
-                old_file = self._leaf_file.get(name, "its base")
+                old_file = self._file_by_path.get(name, "its base")
                 self.complain(file, name, f"is {type_word(value)} here and {type_word(old)} in {old_file}")
             elif isinstance(value, dict):
-                self._leaf_file.setdefault(name, file)
+                self._file_by_path.setdefault(name, file)
                 self._merge(merged.setdefault(key, {}), value, f"{name}.", file)
             elif isinstance(value, list):
                 entries = merged.setdefault(key, [])
-                self._spans.setdefault(name, []).append((len(entries), file))
+                self._spans.setdefault(name, []).append(_Span(len(entries), file))
                 entries.extend(value)
             else:
-                self._leaf_file[name] = file
+                self._file_by_path[name] = file
                 merged[key] = value
 
     def override(self, key: str, value: Any, origin: str) -> None:
         """Replace a top-level scalar with a value from the caller, such as a command-line option."""
         self.values[key] = value
-        self._leaf_file[key] = origin
+        self._file_by_path[key] = origin
 
     # --- looking up ------------------------------------------------------------------------------------------------
 
@@ -97,60 +113,58 @@ class Document:
     def locate(self, key: str, index: int) -> tuple[str, str]:
         """Return the file of a merged list entry and its name there, such as `links[2]`."""
         spans = self._spans[key]
-        start, file = spans[bisect_right(spans, index, key=lambda span: span[0]) - 1]
+        start, file = spans[bisect_right(spans, index, key=lambda span: span.start) - 1]
         return file, f"{key}[{index - start}]"
 
-    def describe_entry(self, key: str, index: int, reader: tuple[str, int]) -> str:
-        """Return the name of an entry for a message about another entry, with its file if the files differ."""
+    def describe_entry(self, key: str, index: int, reported_at: tuple[str, int]) -> str:
+        """Name an entry in a message about the entry `reported_at`, adding its file if the files differ."""
         file, name = self.locate(key, index)
-        return name if file == self.locate(*reader)[0] else f"{name} of {file}"
+        reported_file, _ = self.locate(*reported_at)
+        return name if file == reported_file else f"{name} of {file}"
 
     # --- reporting -------------------------------------------------------------------------------------------------
 
     def complain(self, file: str, field: str, rule: str) -> None:
-        """Report a mistake at a given file and field."""
-        self._add(Problem(file, field, printable(rule)))
-
-    def _add(self, problem: Problem) -> None:
-        """Store a mistake, once.
+        """Report a mistake at a given file and field. Duplicates are dropped.
 
         Raises:
             ScenarioError: If there are too many.
         """
-        self.problems[problem] = None
+        self.problems[Problem(file, field, printable(rule))] = None
         if len(self.problems) > _MAX_PROBLEMS:
-            rest = Problem(self.entry, "(root)", f"more than {_MAX_PROBLEMS} mistakes; these are the first")
+            rest = Problem(self._main_file, "(root)", f"more than {_MAX_PROBLEMS} mistakes; these are the first")
             raise ScenarioError([rest, *self.problems])
 
-    def at_leaf(self, field: str, rule: str) -> None:
+    def report_field(self, field: str, rule: str) -> None:
         """Report a mistake in a top-level scalar or a leaf of a table; a missing one is reported for the main file."""
-        self.complain(self._leaf_file.get(field, self.entry), field, rule)
+        self.complain(self._file_by_path.get(field, self._main_file), field, rule)
 
-    def at_table(self, field: str, rule: str) -> None:
+    def report_kind_table(self, field: str, rule: str) -> None:
         """Report a mistake in the table of a host kind, once, even if several peers use the table."""
-        path, bracket, rest = field.partition("[")
+        # For example, `data.rows[2].size` has the path `data.rows`, the index 2 and the suffix `.size`.
+        path, _, after_bracket = field.partition("[")
+        index, _, suffix = after_bracket.partition("]")
         spans = self._spans.get(path)
-        if spans and bracket and rest.partition("]")[0].isdecimal():
-            number, _, rest = rest.partition("]")
-            file, name = self.locate(path, int(number))
-            problem = Problem(file, name + rest, printable(rule))
+        if spans and index.isdecimal():
+            file, name = self.locate(path, int(index))
+            field = name + suffix
+        elif spans:
+            file = spans[-1].file
+        elif path in self._file_by_path:
+            file = self._file_by_path[path]
         else:
-            origin = (
-                spans[-1][1]
-                if spans
-                else self._leaf_file.get(path, self._leaf_file.get(path.partition(".")[0], self.entry))
-            )
-            problem = Problem(origin, field, printable(rule))
-        self._add(problem)
+            table, _, _ = path.partition(".")
+            file = self._file_by_path.get(table, self._main_file)
+        self.complain(file, field, rule)
 
-    def at_entry(self, key: str, index: int, field: str, rule: str) -> None:
+    def report_entry(self, key: str, index: int, field: str, rule: str) -> None:
         """Report a mistake in a list entry; `field` may be empty for the entry itself."""
         file, name = self.locate(key, index)
         self.complain(file, f"{name}.{field}" if field else name, rule)
 
     def entry_complaints(self, key: str, index: int) -> Complain:
-        """Return `at_entry` for one entry."""
-        return partial(self.at_entry, key, index)
+        """Return a callback that reports mistakes in one list entry."""
+        return partial(self.report_entry, key, index)
 
     def refuse_if_wrong(self) -> None:
         """Raise all reported mistakes.
@@ -171,4 +185,8 @@ def merge(chain: Sequence[SourceFile], kind_tables: Sequence[str] = ()) -> Docum
 
 
 def _shape(value: Any) -> str:
-    return "table" if isinstance(value, dict) else "array" if isinstance(value, list) else "scalar"
+    if isinstance(value, dict):
+        return "table"
+    if isinstance(value, list):
+        return "array"
+    return "scalar"

@@ -1,4 +1,8 @@
-"""Reads an assertion that names a user's code as `module:name`: a function with `@check`, or a subclass of `Assertion`."""
+"""Import the code that an `[[assertions]]` entry names, and check the entry's parameters against it.
+
+The code must be a function with `@check` or a subclass of `Assertion`, so that a scenario file cannot
+call an arbitrary function with arguments of its choice. `checks/named_check.py` runs the code.
+"""
 
 import inspect
 from typing import Any
@@ -32,12 +36,13 @@ def import_check(reference: str) -> Any:
 
 
 def resolve_check_table(entry: dict[str, Any], complain: Complain) -> Any:
-    """Return the function or the class that a table names; None after reporting what is wrong."""
-    kind, parameters = entry["kind"], {key: value for key, value in entry.items() if key != "kind"}
+    """Return the function or class that an entry names. On a mistake, report it and return None."""
+    kind = entry["kind"]
+    parameters = {key: value for key, value in entry.items() if key != "kind"}
     try:
         code = import_check(kind)
         if not isinstance(code, type):  # the loader checks the fields of a class
-            inspect.signature(code).bind(None, **parameters)
+            inspect.signature(code).bind(None, **parameters)  # None stands in for the run's trace
     except InputError as error:
         complain("kind", error.problems[0].rule)
     except TypeError as error:

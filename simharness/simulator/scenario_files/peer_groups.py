@@ -1,8 +1,15 @@
-"""Peers of one system: the table that they share, and the rules across them (`Kind.table`, `Kind.validate_group`)."""
+"""Let host kinds validate their peers, first one at a time and then as a group.
+
+A host kind can name a top-level table (`Kind.table`), such as `[program]`, whose values are defaults
+for the `kind_config` of its peers. Peers that share such a table form a *group*. A kind without a
+table has a group of its own. `Kind.validate_group` checks the rules that span a group's peers.
+
+Kinds may be third-party code, so their exceptions are reported as mistakes instead of propagating.
+"""
 
 import re
 from collections.abc import Mapping, Sequence
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 from simharness.simulator.hosts.kind import ConfigError, Kind, KindRegistry, PeerFacts, Validated
 from simharness.simulator.scenario.scenario import PeerDecl
@@ -15,9 +22,9 @@ from simharness.support.errors import InputError
 from simharness.support.interrupts import is_interrupt
 from simharness.support.safe_repr import describe_exception, shown
 
-_LEAVES: Final = (str, int, bool)
-_OWN: Final = "kind_config."
-_SEPARATOR: Final = r"[.\[]"
+_TOML_SCALARS: Final = (str, int, bool)
+_CONFIG_PREFIX: Final = "kind_config."
+_PATH_SEPARATOR: Final = r"[.\[]"
 
 
 def table_of(kind: Kind) -> str | None:
@@ -44,31 +51,36 @@ def validate_peer(kind: Kind, config: Mapping[str, Any], facts: PeerFacts) -> Va
     except BaseException as error:  # `sys.exit()` included: kinds are third-party code
         if is_interrupt(error):
             raise
-        return _failed(f"cannot be checked: {kind.kind_tag}'s validate raised {describe_exception(error)}")
+        return _failed_validation(f"cannot be checked: {kind.kind_tag}'s validate raised {describe_exception(error)}")
     if not (isinstance(answer, tuple) and len(answer) == len(Validated._fields) and isinstance(answer[0], dict)):
-        return _failed(
+        return _failed_validation(
             f"cannot be checked: {kind.kind_tag}'s validate returned {shown(answer)}, not Validated(table, errors)"
         )
-    invalid = None if answer[1] else _not_toml(answer[0])
+    validated = Validated(*answer)
+    invalid = None if validated.errors else _describe_non_toml(validated.config)
     if invalid is not None:
-        return _failed(
+        return _failed_validation(
             f"cannot be saved: {kind.kind_tag}'s validate added {invalid}, which a scenario file cannot hold"
         )
-    return Validated(*answer)
+    return validated
 
 
-def _not_toml(value: Any) -> str | None:
+def _describe_non_toml(value: Any) -> str | None:
     """Return the part of a resolved `kind_config` that TOML cannot express, or None."""
-    if type(value) in _LEAVES:
+    if type(value) in _TOML_SCALARS:
         return None
     if isinstance(value, dict) and all(type(key) is str for key in value):
-        return next((invalid for item in value.values() if (invalid := _not_toml(item)) is not None), None)
-    if isinstance(value, list | tuple):
-        return next((invalid for item in value if (invalid := _not_toml(item)) is not None), None)
-    return shown(value)
+        value = list(value.values())
+    if not isinstance(value, list | tuple):
+        return shown(value)
+    for item in value:
+        invalid = _describe_non_toml(item)
+        if invalid is not None:
+            return invalid
+    return None
 
 
-def _failed(rule: str) -> Validated:
+def _failed_validation(rule: str) -> Validated:
     return Validated({}, (ConfigError("kind_config", rule),))
 
 
@@ -85,45 +97,67 @@ def tables_in(chain: Sequence[SourceFile], kinds: KindRegistry) -> tuple[str, ..
     return tuple(sorted({table for kind in known if (table := table_of(kind)) is not None}))
 
 
-def merge_config(table: Mapping[str, Any], own: Mapping[str, Any]) -> dict[str, Any]:
+def merge_config(table: Mapping[str, Any], own_config: Mapping[str, Any]) -> dict[str, Any]:
     """Merge a table under a peer's own `kind_config`: the peer's own values win, including lists."""
-    merged = {**table, **own}
+    merged = {**table, **own_config}
     for key in table:
         if isinstance(table[key], dict) and isinstance(merged[key], dict):
             merged[key] = merge_config(table[key], merged[key])
     return merged
 
 
+class _PeerSource(NamedTuple):
+    """What is needed to trace a mistake in a peer's settings back to its place in the file."""
+
+    kind: Kind
+    own_config: Mapping[str, Any]
+    """The peer's `kind_config` as written, without the shared table."""
+    complain: Complain
+
+
 class Groups:
-    """Collects the peers of a scenario by group."""
+    """Collects the peers of a scenario by group.
+
+    For each peer, `build.py` validates the result of `config`, calls `add`, and passes any mistakes
+    to `complain`. If all peers are valid, it then calls `check`.
+    """
 
     def __init__(self, document: Document) -> None:
         self._document = document
         self._members: dict[str, list[tuple[Kind, PeerDecl]]] = {}
-        self._sources: dict[str, tuple[Kind, Mapping[str, Any], Complain]] = {}
+        """The peers of each group."""
+        self._sources: dict[str, _PeerSource] = {}
+        """Keyed by peer id."""
 
     def readable(self, kind: Kind) -> bool:
-        """Tell whether the value under the kind's table name is a table, if the kind has one."""
-        return table_of(kind) not in self._document.doubtful
+        """Return False if the kind's shared table is misspelt or is not a table."""
+        return table_of(kind) not in self._document.rejected_keys
 
-    def config(self, kind: Kind, own: Mapping[str, Any]) -> Mapping[str, Any]:
+    def config(self, kind: Kind, own_config: Mapping[str, Any]) -> Mapping[str, Any]:
         """Return the configuration of a peer: its own `kind_config`, merged over its kind's table."""
-        return merge_config(self._document.values.get(table_of(kind) or "", {}), own)
+        table = table_of(kind)
+        shared = {} if table is None else self._document.values.get(table, {})
+        return merge_config(shared, own_config)
 
-    def add(self, peer: PeerDecl, kind: Kind, own: Mapping[str, Any], complain: Complain) -> None:
+    def add(self, peer: PeerDecl, kind: Kind, own_config: Mapping[str, Any], complain: Complain) -> None:
         """Add a peer that its kind has validated, with its own raw `kind_config`."""
         table = table_of(kind)
-        self._members.setdefault(f"kind {peer.kind}" if table is None else f"table {table}", []).append((kind, peer))
-        self._sources[peer.id] = kind, own, complain
+        group = f"kind {peer.kind}" if table is None else f"table {table}"
+        self._members.setdefault(group, []).append((kind, peer))
+        self._sources[peer.id] = _PeerSource(kind, own_config, complain)
 
     def complain(self, peer_id: str, field: str, rule: str) -> None:
         """Report a mistake where it was made: in the peer's entry, or in the kind's table if the value comes from there."""
-        kind, own, complain = self._sources[peer_id]
-        field, rule, table = first_line(field), first_line(rule), table_of(kind)
-        if table in self._document.values and field.startswith(_OWN) and not _contains(own, field.removeprefix(_OWN)):
-            self._document.at_table(f"{table}.{field.removeprefix(_OWN)}", rule)
+        source = self._sources[peer_id]
+        field = first_line(field)
+        rule = first_line(rule)
+        table = table_of(source.kind)
+        path = field.removeprefix(_CONFIG_PREFIX)
+        is_inherited = field.startswith(_CONFIG_PREFIX) and not _sets_path(source.own_config, path)
+        if is_inherited and table in self._document.values:
+            self._document.report_kind_table(f"{table}.{path}", rule)
         else:
-            complain(field, rule)
+            source.complain(field, rule)
 
     def check(self) -> None:
         """Let the kinds check their rules across peers."""
@@ -145,10 +179,10 @@ def _validate_group(members: Sequence[tuple[Kind, PeerDecl]], *, disturbed: bool
         return [(first.id, ConfigError("kind_config", rule))]
 
 
-def _contains(own: Mapping[str, Any], path: str) -> bool:
-    """Tell whether a `kind_config` itself contains a path such as `data.rows[2]`, or the list of that path."""
-    value: Any = own
-    for part in re.split(_SEPARATOR, path):
+def _sets_path(own_config: Mapping[str, Any], path: str) -> bool:
+    """Tell whether a peer's own config sets a path such as `data.rows[2]`. A list counts as set in full."""
+    value: Any = own_config
+    for part in re.split(_PATH_SEPARATOR, path):
         if not isinstance(value, dict):
             return True
         if part not in value:

@@ -1,4 +1,7 @@
-"""Reads the line `# requires:` of a scenario file, and compares requirements with the installed packages (ruling S25)."""
+"""Check whether the Python packages that a scenario needs are installed.
+
+A scenario file can list them in its opening comment, as in `# requires: redis==4.5.1 rq`.
+"""
 
 from collections.abc import Iterable
 from importlib.metadata import PackageNotFoundError, version
@@ -29,7 +32,7 @@ def requirements_of(text: str, *, file: str) -> tuple[str, ...]:
 
 
 def unmet_requirements(requirements: Iterable[str], *, any_version: bool = False) -> str:
-    """Return which of some requirements for pip are not installed, as the reason for a skip; empty if all are."""
+    """Return a reason to skip, such as "needs rq", or an empty string if all requirements are met."""
     unmet = []
     for requirement in map(Requirement, requirements):
         try:

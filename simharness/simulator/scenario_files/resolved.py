@@ -1,4 +1,9 @@
-"""Reads the resolved scenario of a bundle without loading any host kind. It is the inverse of `emit`."""
+"""Read the `scenario.toml` of a bundle. This is the inverse of `emit`.
+
+That file is *resolved*: base files are merged into it, and each `kind_config` has its defaults. So
+unlike `loader.py`, this module needs no host kinds, and can read a bundle whose code is missing or
+untrusted. It checks types, but not the rules between fields.
+"""
 
 import tomllib
 from typing import Any
@@ -64,10 +69,10 @@ def read_resolved(text: str) -> Scenario:
         default_link=document.default_link,
         peers=tuple([_complete_peer(peer, document.test) for peer in document.peers]),
         relays=document.relays,
-        meshes=tuple([_with_overrides(MeshDecl, mesh) for mesh in document.meshes]),
-        links=tuple([_with_overrides(LinkDecl, link) for link in document.links]),
+        meshes=tuple([_read_link_or_mesh(MeshDecl, mesh) for mesh in document.meshes]),
+        links=tuple([_read_link_or_mesh(LinkDecl, link) for link in document.links]),
         mutations=tuple([msgspec.convert(table, Mutation) for table in document.mutations if "after" not in table]),
-        triggered=tuple([_triggered(table) for table in document.mutations if "after" in table]),
+        triggered=tuple([_read_triggered(table) for table in document.mutations if "after" in table]),
         snapshots=document.snapshots,
         assertions=tuple(map(read_assertion, document.assertions)),
         test=document.test,
@@ -79,7 +84,7 @@ def read_assertion(table: dict[str, Any]) -> Assertion:
     """Return the assertion of one table. Code that it names as `module:name` is not imported.
 
     Raises:
-        ValueError: If it is none, or has a value that a verdict cannot hold, such as a larger integer than 64 bits.
+        ValueError: If the table is not a valid assertion, or has a value that a verdict cannot hold, such as a float.
     """
     kind = table.get("kind")
     try:
@@ -88,6 +93,7 @@ def read_assertion(table: dict[str, Any]) -> Assertion:
         raise ValueError(f"assertions: {error.problem.rule}") from None
     if cls is None:
         raise ValueError(f"assertions: unknown kind {shown(kind)}; install the package that defines it")
+    # Only `NamedCheck`, which refers to a check by name, has no tag.
     assertion = msgspec.convert(table, cls) if cls.__struct_config__.tag else by_reference(cls, table)
     if (reason := unwritable(table)) is not None:
         raise ValueError(f"assertions: {reason}")
@@ -100,15 +106,15 @@ def _complete_peer(peer: PeerDecl, test: ServiceTestDecl | None) -> PeerDecl:
     return msgspec.structs.replace(peer, kind_config=with_runner(peer.kind_config, peer.kind, test.module))
 
 
-def _triggered(table: dict[str, Any]) -> Triggered:
-    """Read a mutation that waits for an event."""
+def _read_triggered(table: dict[str, Any]) -> Triggered:
+    """Read a mutation that waits for an event. Its `at_ns` is a placeholder until that event occurs."""
     rest = {key: value for key, value in table.items() if key != "after"} | {"at_ns": 0}
     return Triggered(after=msgspec.convert(table["after"], After), mutation=msgspec.convert(rest, Mutation))
 
 
-def _with_overrides(cls: type[MeshDecl | LinkDecl], table: dict[str, Any]) -> Any:
+def _read_link_or_mesh(cls: type[MeshDecl | LinkDecl], table: dict[str, Any]) -> Any:
     """Read a link or a mesh, whose table also contains its overrides."""
     names = {"from": "source", "to": "target", "via": "via", "peers": "peers", "shape": "shape"}
-    own = {names[key]: value for key, value in table.items() if key in names}
+    fields = {names[key]: value for key, value in table.items() if key in names}
     overrides = {key: value for key, value in table.items() if key not in names}
-    return msgspec.convert(own | {"overrides": msgspec.convert(overrides, LinkOverrides)}, cls)
+    return msgspec.convert(fields | {"overrides": msgspec.convert(overrides, LinkOverrides)}, cls)

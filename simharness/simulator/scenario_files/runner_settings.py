@@ -1,4 +1,4 @@
-"""The settings that make the test peer run the test runner.
+"""Add and remove the settings that start the test runner in the *test peer*, which runs a service test's function.
 
 They name internal modules, so a scenario file leaves them out and stays valid when a module moves. A `Scenario` in memory has
 them: reading a file adds them, and writing a file removes them.
@@ -18,7 +18,10 @@ _RUNNER_IMPORTS: Final = (
     "simharness.search.draws._hypothesis",
     "simharness.services.guest.world",
 )
-"""A template does not look into the imports of an installed program, so `preload` has to list them."""
+"""Modules for the *template*, the process that imports code once so that peers can be forked from it.
+
+A template does not follow the imports of an installed program, so `preload` has to list them.
+"""
 _CONSISTENCY_BLOCK: Final = "simharness.services.guest.consistency.block"
 
 

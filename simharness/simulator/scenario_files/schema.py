@@ -1,7 +1,11 @@
-"""The allowed keys and values of each table, derived from the types in `model`.
+"""Check the keys and values of a single TOML table.
 
-A new mutation or assertion kind needs no change here. The suffix of a field name (`_ppm`, `_bps`, `_ns`) determines its bounds
-(ruling L7).
+`spec_of` derives a `Spec` from the annotations of a msgspec struct, and `read` checks a table against
+that spec. Unlike `msgspec.convert`, `read` reports every mistake and suggests fixes for misspelt keys.
+Rules that relate several fields are in `build.py`.
+
+A new fault or assertion usually needs no change here. The range of an integer field follows from the
+field's name (see `_bounds`), and is 0 to 2**64-1 by default.
 """
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
@@ -27,9 +31,12 @@ Complain = Callable[[str, str], None]
 
 _Mistakes = Sequence[tuple[str, str]]
 Validator = Callable[[Any], _Mistakes | None]
-"""Returns None for a valid value, else its mistakes: (suffix of the field, rule)."""
+"""Returns None for a valid value, or else `(suffix, message)` for each mistake.
 
-_POSITIVE: Final = (
+The suffix locates the mistake inside the value, as in `[2].from`. It is empty for the value itself.
+"""
+
+_POSITIVE_FIELDS: Final = (
     "bandwidth_bps",
     "ingress_capacity_bps",
     "egress_capacity_bps_per_link",
@@ -40,21 +47,22 @@ _POSITIVE: Final = (
     "nth",
     "replicas",
 )
-_I32: Final = ("status_code", "signal")
-_SIGNED: Final = {"offset_ns": (-(2**63), 2**63 - 1), "drift_ppm": (1 - PPM, PPM)}
-"""The limits for wrong clocks: a clock never stops, and runs at most twice as fast (ruling M3)."""
+_INT32_FIELDS: Final = ("status_code", "signal")
+_CLOCK_BOUNDS: Final = {"offset_ns": (-(2**63), 2**63 - 1), "drift_ppm": (1 - PPM, PPM)}
+"""The limits for wrong clocks: a clock never stops, and runs at most twice as fast."""
 _TOML_NAMES: Final = {"source": "from", "target": "to"}
-_ALSO_SPELLED: Final = {
-    "queue_discipline": {"Fifo": "fifo"}
-}  # the specification also writes `Fifo` (§5A.2, ruling R15)
+_ALIASES: Final = {"queue_discipline": {"Fifo": "fifo"}}
+"""Alternative spellings of values, by field. The specification uses both of these (§5A.2)."""
 
 
 class Field(NamedTuple):
     """One key of a table."""
 
     attr: str
+    """The name of the struct's attribute, which can differ from the key in TOML."""
     check: Validator
     convert: Callable[[Any], Any] | None = None
+    """Turns a valid TOML value into the attribute's type, such as a list into a tuple."""
 
 
 class Spec(NamedTuple):
@@ -68,12 +76,12 @@ class Spec(NamedTuple):
 
 
 def integer(low: int, high: int) -> Validator:
-    """Check an integer in [low, high]."""
+    """Return a validator for integers from `low` to `high`, inclusive."""
     rule = f"must be an integer from {low} to {high}"
     errors = [("", rule)]
 
     def check(value: Any) -> _Mistakes | None:
-        if type(value) is not int:  # in Python a bool is an int, but here it is a mistake (ruling L6)
+        if type(value) is not int:  # in Python a bool is an int, but here it is a mistake
             return [("", f"must be an integer, not {type_word(value)}")]
         return None if low <= value <= high else errors
 
@@ -81,17 +89,19 @@ def integer(low: int, high: int) -> Validator:
 
 
 def _bounds(name: str) -> tuple[int, int]:
-    if name in _SIGNED:
-        return _SIGNED[name]
+    if name in _CLOCK_BOUNDS:
+        return _CLOCK_BOUNDS[name]
     if name.endswith("_ppm"):
         return 0, PPM
-    if name in _I32:
+    if name in _INT32_FIELDS:
         return -(2**31), 2**31 - 1
-    return int(name in _POSITIVE), U64_MAX
+    if name in _POSITIVE_FIELDS:
+        return 1, U64_MAX
+    return 0, U64_MAX
 
 
 def of_type(kind: type) -> Validator:
-    """Check a value of one type."""
+    """Return a validator for values of exactly this type."""
     word = type_word(kind())
 
     def check(value: Any) -> _Mistakes | None:
@@ -103,32 +113,33 @@ def of_type(kind: type) -> Validator:
 _string = of_type(str)
 
 
-def choice(options: Sequence[str], also: Mapping[str, str]) -> Validator:
-    """Check one of some words, or of their other spellings."""
+def choice(options: Sequence[str], aliases: Mapping[str, str]) -> Validator:
+    """Return a validator for strings that are in `options` or in `aliases`."""
 
     def check(value: Any) -> _Mistakes | None:
         if type(value) is not str:
             return _string(value)
-        return None if value in options or value in also else [("", unknown("value", value, options))]
+        return None if value in options or value in aliases else [("", unknown("value", value, options))]
 
     return check
 
 
-def _text(value: Any) -> _Mistakes | None:
+def _non_empty_string(value: Any) -> _Mistakes | None:
     return [("", "must not be empty")] if value == "" else _string(value)
 
 
 def array(check_item: Validator, *, may_be_empty: bool = False) -> Validator:
-    """Check a list. An empty one is refused by default, because a fault or an assertion without a subject is a mistake."""
+    """Return a validator for lists. By default it refuses an empty list, such as a fault without targets."""
 
     def check(value: Any) -> _Mistakes | None:
         if type(value) not in (list, tuple):  # a table that Python code builds may have tuples
             return [("", f"must be an array, not {type_word(value)}")]
         if not (value or may_be_empty):
             return [("", "must not be empty")]
-        errors = [
-            (f"[{index}]{suffix}", rule) for index, item in enumerate(value) for suffix, rule in check_item(item) or ()
-        ]
+        errors = []
+        for index, item in enumerate(value):
+            for suffix, rule in check_item(item) or ():
+                errors.append((f"[{index}]{suffix}", rule))
         return errors or None
 
     return check
@@ -139,8 +150,8 @@ def _json_value(value: Any) -> _Mistakes | None:
     return None if reason is None else [("", reason)]
 
 
-def _table(kind: type[msgspec.Struct]) -> Validator:
-    """Check a table inside another one."""
+def _nested_table(kind: type[msgspec.Struct]) -> Validator:
+    """Return a validator for a nested table with the fields of a struct."""
 
     def check(value: Any) -> _Mistakes | None:
         spec = spec_of(kind)
@@ -160,8 +171,9 @@ def _link_refs(value: Iterable[Any]) -> tuple[LinkRef, ...]:
 # --- tables --------------------------------------------------------------------------------------------------------
 
 
-def _field(name: str, annotation: Any) -> Field:  # noqa: C901  # one case for each type
+def _field_for(name: str, annotation: Any) -> Field:  # noqa: C901  # one case for each type
     if get_origin(annotation) in (Union, UnionType):
+        # TOML has no null, so `X | None` is read as `X`. Other unions end in the TypeError below.
         first, *others = (part for part in get_args(annotation) if part is not type(None))
         annotation = annotation if others else first
     if annotation is Any:
@@ -169,15 +181,15 @@ def _field(name: str, annotation: Any) -> Field:  # noqa: C901  # one case for e
     if annotation is int:
         return Field(name, integer(*_bounds(name)))
     if annotation is str:
-        return Field(name, _text if name == "name" else _string)
+        return Field(name, _non_empty_string if name == "name" else _string)
     if annotation is bool:
         return Field(name, of_type(bool))
     if annotation in (Site, PytestDecl, ConsistencyTrial, TrialFault):
-        return Field(name, _table(annotation), lambda value: msgspec.convert(value, annotation))
+        return Field(name, _nested_table(annotation), lambda value: msgspec.convert(value, annotation))
     match get_origin(annotation), get_args(annotation):
         case origin, options if origin is Literal:
-            also = _ALSO_SPELLED.get(name, {})
-            return Field(name, choice(options, also), (lambda value: also.get(value, value)) if also else None)
+            aliases = _ALIASES.get(name, {})
+            return Field(name, choice(options, aliases), (lambda value: aliases.get(value, value)) if aliases else None)
         case origin, _ if origin is dict:
             return Field(name, of_type(dict))
         case origin, (item, _) if origin is tuple and item is str:
@@ -185,7 +197,7 @@ def _field(name: str, annotation: Any) -> Field:  # noqa: C901  # one case for e
         case origin, (item, _) if origin is tuple and item is int:
             return Field(name, array(integer(*_bounds(name))), tuple)
         case origin, (item, _) if origin is tuple and item is LinkRef:
-            return Field(name, array(_table(LinkRef)), _link_refs)
+            return Field(name, array(_nested_table(LinkRef)), _link_refs)
     raise TypeError(f"no TOML form for {name}: {annotation}")
 
 
@@ -201,7 +213,7 @@ def spec_of(kind: type[msgspec.Struct]) -> Spec:
             fields |= spec_of(LinkOverrides).fields
             continue
         key = _TOML_NAMES.get(item.name, item.name)
-        fields[key] = _field(item.name, item.type)
+        fields[key] = _field_for(item.name, item.type)
         if item.required and item.name != "kind_config":
             required.append(key)
     return Spec(fields, tuple(required))
@@ -209,14 +221,14 @@ def spec_of(kind: type[msgspec.Struct]) -> Spec:
 
 HEAD: Final = Spec(
     {
-        "name": _field("name", str),
-        "seed": _field("seed", int),
-        "duration_ns": _field("duration_ns", int),
-        "early_terminate_on_all_assertions_resolved": _field("early_terminate_on_all_assertions_resolved", bool),
+        "name": _field_for("name", str),
+        "seed": _field_for("seed", int),
+        "duration_ns": _field_for("duration_ns", int),
+        "early_terminate_on_all_assertions_resolved": _field_for("early_terminate_on_all_assertions_resolved", bool),
     },
     ("name", "seed", "duration_ns"),
 )
-TICK: Final = Spec({"period_ns": _field("period_ns", int)}, ("period_ns",))
+TICK: Final = Spec({"period_ns": _field_for("period_ns", int)}, ("period_ns",))
 SHRINK: Final = Spec(
     {
         "faults": Field(
@@ -233,7 +245,7 @@ SHRINK: Final = Spec(
 def read(spec: Spec, table: Mapping[str, Any], complain: Complain) -> tuple[dict[str, Any], bool]:
     """Check one table. Returns the valid values by attribute name, and whether all were valid.
 
-    A required key is not reported as missing if an unknown key is probably a misspelling of it (ruling L17).
+    A required key is not reported as missing if an unknown key is probably a misspelling of it.
     """
     fields = spec.fields
     values: dict[str, Any] = {}
@@ -274,5 +286,5 @@ def by_reference(cls: Callable[..., Assertion], table: Mapping[str, Any]) -> Ass
 
 def split_overrides(kind: type[LinkDecl | MeshDecl], values: dict[str, Any]) -> Any:
     """Build a link or a mesh; move its override values into `overrides`."""
-    own = {name: values.pop(name) for name in kind.__struct_fields__ if name in values}
-    return kind(**own, overrides=LinkOverrides(**values)) if values else kind(**own)
+    own_values = {name: values.pop(name) for name in kind.__struct_fields__ if name in values}
+    return kind(**own_values, overrides=LinkOverrides(**values)) if values else kind(**own_values)

@@ -1,4 +1,11 @@
-"""Reads the table `[test]`, which makes a scenario a service test (§6.8)."""
+"""Read and validate the `[test]` table, which makes a scenario a service test (§6.8).
+
+In a service test, the *test peer* runs a test function against services, and each replica of a
+service is another peer. The table names the function, its arguments and the services.
+
+`build.py` calls `complete_test_peer` for each peer, and then `read_test`. Both report mistakes to
+the `Document` instead of raising.
+"""
 
 import re
 from collections.abc import Mapping, Sequence
@@ -16,7 +23,7 @@ from simharness.simulator.scenario_files.runner_settings import (
 )
 from simharness.simulator.scenario_files.schema import Complain, read, spec_of
 
-_FUNCTION: Final = re.compile(r"\w+(\.\w+)*:\w+")
+_FUNCTION_REFERENCE: Final = re.compile(r"\w+(\.\w+)*:\w+")
 
 
 def complete_test_peer(
@@ -30,68 +37,83 @@ def complete_test_peer(
             complain(f"kind_config.{key}", "the table [test] says what this peer runs; remove this setting")
     table = document.values["test"]
     function = table.get("function", "") if isinstance(table, dict) else ""  # `read_test` reports wrong types
-    return with_runner(config, kind, str(function).partition(":")[0])
+    test_module, _, _ = str(function).partition(":")
+    return with_runner(config, kind, test_module)
 
 
 def read_test(document: Document, peers: Sequence[PeerDecl]) -> ServiceTestDecl | None:
-    """Return the table; None if the scenario has none, or after reporting its mistakes."""
+    """Return the parsed `[test]` table, or None if it is absent or has an invalid field."""
     if "test" not in document.values:
         return None
-    before = len(document.problems)
-    values = _table(document, "test", document.values["test"], ServiceTestDecl)
-    if "function" in values and not _FUNCTION.fullmatch(values["function"]):
-        document.at_leaf("test.function", "must be `module:function`")
+    problems_before = len(document.problems)
+    values = _read_table(document, "test", document.values["test"], ServiceTestDecl)
+    if "function" in values and not _FUNCTION_REFERENCE.fullmatch(values["function"]):
+        document.report_field("test.function", "must be `module:function`")
     for name, value in values.get("arguments", {}).items():
         if type(value) is not str:
-            document.at_leaf(f"test.arguments.{key_shown(name)}", f"must be Python in a string, not {type_word(value)}")
+            document.report_field(
+                f"test.arguments.{key_shown(name)}", f"must be Python in a string, not {type_word(value)}"
+            )
     services = {
-        name: ServiceDecl(**_table(document, f"test.services.{key_shown(name)}", table, ServiceDecl))
+        name: ServiceDecl(**_read_table(document, f"test.services.{key_shown(name)}", table, ServiceDecl))
         for name, table in values.get("services", {}).items()
     }
-    if len(document.problems) > before:
+    if len(document.problems) > problems_before:
         return None
     values["services"] = services
     test = ServiceTestDecl(**values)
     _check_what_runs(document, test)
-    if test.consistency is not None and (
-        len(test.consistency.requests) not in (1, 2) or 0 in test.consistency.requests
-    ):
-        document.at_leaf("test.consistency.requests", "must have one or two positions, counted from 1")
-    elif test.consistency is not None and len(test.consistency.names) not in (0, len(test.consistency.requests)):
-        document.at_leaf("test.consistency.names", "must have one name for each request")
-    if len(peers) == len(document.entries("peers")):  # else a wrong peer is reported already
+    _check_consistency_trial(document, test)
+    # An invalid peer has been reported already, and would look missing here.
+    if len(peers) == len(document.entries("peers")):
         _check_peers(document, test, peers)
     return test
 
 
-def _table(document: Document, field: str, table: object, kind: Any) -> dict[str, Any]:
+def _read_table(document: Document, field: str, table: object, kind: Any) -> dict[str, Any]:
     if not isinstance(table, dict):
-        document.at_leaf(field, f"must be a table, not {type_word(table)}")
+        document.report_field(field, f"must be a table, not {type_word(table)}")
         return {}
-    return read(spec_of(kind), table, lambda key, rule: document.at_leaf(f"{field}.{key}", rule))[0]
+    values, _ = read(spec_of(kind), table, lambda key, rule: document.report_field(f"{field}.{key}", rule))
+    return values
+
+
+def _check_consistency_trial(document: Document, test: ServiceTestDecl) -> None:
+    """Check `[test.consistency]`, which selects one or two of the test's requests by position."""
+    trial = test.consistency
+    if trial is None:
+        return
+    if len(trial.requests) not in (1, 2) or 0 in trial.requests:
+        document.report_field("test.consistency.requests", "must have one or two positions, counted from 1")
+    elif trial.names and len(trial.names) != len(trial.requests):
+        document.report_field("test.consistency.names", "must have one name for each request")
 
 
 def _check_what_runs(document: Document, test: ServiceTestDecl) -> None:
     if not test.function and test.pytest is None:
-        document.at_leaf("test.function", "missing: name the test function as `module:function`")
+        document.report_field("test.function", "missing: name the test function as `module:function`")
     elif test.function and test.pytest is not None:
-        document.at_leaf("test.function", "the table [test.pytest] already says which test runs; remove one of the two")
+        document.report_field(
+            "test.function", "the table [test.pytest] already says which test runs; remove one of the two"
+        )
 
 
 def _check_peers(document: Document, test: ServiceTestDecl, peers: Sequence[PeerDecl]) -> None:
     """Report replicas without a peer, and processes that nothing would start."""
     if not any(is_test_peer(peer.id, peer.kind) for peer in peers):
-        document.at_leaf("test", f"needs a program or an executable `{TEST_PEER}`, which runs the test")
+        document.report_field("test", f"needs a program or an executable `{TEST_PEER}`, which runs the test")
     if sum(service.replicas for service in test.services.values()) > len(peers):
-        document.at_leaf("test.services", "has more replicas than the scenario has peers")
+        document.report_field("test.services", "has more replicas than the scenario has peers")
         return
     processes = [peer.id for peer in peers if peer.kind in PROCESS_KINDS and peer.id != TEST_PEER]
     replicas = test.service_by_peer()
     for peer, name in replicas.items():
         if peer not in processes:
-            document.at_leaf(f"test.services.{key_shown(name)}", f"needs a program or an executable {quote_text(peer)}")
+            document.report_field(
+                f"test.services.{key_shown(name)}", f"needs a program or an executable {quote_text(peer)}"
+            )
     for peer in processes:
         if peer not in replicas:
-            document.at_leaf(
+            document.report_field(
                 "test.services", f"has no service with the peer {quote_text(peer)}, so it would never start"
             )

@@ -1,4 +1,7 @@
-"""Reads a TOML file and the chain of files that its `[base] extends` names (§8.1, §8.2, rulings L4, L12, L16, L18).
+"""Read a scenario file and the chain of base files that it names in `[base] extends` (§8.1, §8.2).
+
+This is the first step of `loader.py`. A file may be untrusted, so its size and nesting are limited,
+and its bases must stay inside its *scenario tree* (see `tree_of`).
 
 Every error becomes a structured `Problem`. The format is the TOML version of Python's standard library, at least TOML 1.0.
 """
@@ -14,10 +17,10 @@ from simharness.support.errors import Problem, ScenarioError
 from simharness.support.safe_repr import printable
 
 MAX_FILE_BYTES: Final = 64 * 2**20
-"""Largest scenario file that is read (ruling L18)."""
+"""Largest scenario file that is read."""
 
 _MAX_DEPTH: Final = 64
-"""The most levels of nested tables and arrays. The code that reads and writes them is recursive."""
+"""The maximum nesting of tables and arrays, because the code that reads and writes them is recursive."""
 
 _LONG_KEY: Final = re.compile(  # 64 names, each with a dot after it
     r"""(?<![A-Za-z0-9_-])(?:(?:[A-Za-z0-9_-]++|"[^"\n]*+"|'[^'\n]*+')[ \t]*+\.[ \t]*+){64}"""
@@ -54,7 +57,7 @@ def read_file(real: str, name: str) -> SourceFile:
 
 def _read_bytes(real: str, name: str) -> bytes:
     try:
-        status = os.stat(real)  # before opening: opening a FIFO would block (ruling L16)
+        status = os.stat(real)  # before opening: opening a FIFO would block
         if stat.S_ISDIR(status.st_mode):
             raise refuse(name, "(io)", "is a directory; name a scenario file, such as the scenario.toml of a bundle")
         if not stat.S_ISREG(status.st_mode):
@@ -73,7 +76,8 @@ def _decode(raw: bytes, name: str) -> str:
     try:
         return raw.decode()
     except UnicodeDecodeError as error:
-        byte, offset = raw[error.start], error.start
+        byte = raw[error.start]
+        offset = error.start
         raise refuse(name, "(root)", f"is not UTF-8 text: byte 0x{byte:02x} at offset {offset}") from None
 
 
@@ -85,7 +89,7 @@ def parse(text: str, name: str) -> dict[str, Any]:
     """
     if text.startswith("\ufeff"):
         raise refuse(name, "(root)", "starts with a UTF-8 byte order mark (BOM); save the file without one")
-    if _LONG_KEY.search(text):  # the time of the parser grows with the square of the number of parts of a key
+    if _LONG_KEY.search(text):  # parsing a dotted key takes quadratic time
         raise refuse(name, "(root)", "nested too deeply: a key has more than 64 parts")
     try:
         table = tomllib.loads(text)
@@ -95,23 +99,22 @@ def parse(text: str, name: str) -> dict[str, Any]:
         raise refuse(name, "(root)", "nested too deeply") from None
     except ValueError:  # Python's own limit on the length of a decimal number
         raise refuse(name, "(root)", "an integer is too long; seeds, times and sizes are 0 to 2**64-1 (u64)") from None
-    if _is_deep(table):
+    if _is_too_deep(table):
         raise refuse(name, "(root)", f"nested too deeply: more than {_MAX_DEPTH} levels")
     if not table:
         raise refuse(name, "(root)", "has no keys; a scenario needs at least name, seed, duration_ns and peers")
     return table
 
 
-def _is_deep(table: dict[str, Any]) -> bool:
+def _is_too_deep(table: dict[str, Any]) -> bool:
     """Tell whether a value in a table is nested too deeply."""
     level: list[Any] = [table]
     for _ in range(_MAX_DEPTH):
-        level = [
-            item
-            for value in level
-            for item in (value.values() if isinstance(value, dict) else value)
-            if isinstance(item, dict | list)
-        ]
+        next_level = []
+        for container in level:
+            children = container.values() if isinstance(container, dict) else container
+            next_level += [child for child in children if isinstance(child, dict | list)]
+        level = next_level
     return bool(level)
 
 
