@@ -1,5 +1,5 @@
-"""The bundle on disk (§9): writer, reader, digests and the first difference between two bundles.
+"""Writes, reads and compares bundles. A bundle is a directory with the results of one run (§9).
 
-`events.ndjson` is sorted by (virtual time, run-wide record sequence). The snapshots of a host have the same order, numbered from 0
-(ruling B1).
+Start with `manifest.py`, which lists its files. Events are sorted by virtual time, and then by the
+order in which the run emitted them. Each host's snapshots have the same order, numbered from 0.
 """

@@ -1,4 +1,8 @@
-"""The first difference between two runs or bundles, with the lines before and after it."""
+"""Find the first line at which two runs, or their bundles on disk, differ.
+
+Two runs of one scenario must be identical byte for byte. When they are not, the first differing event
+is the best clue to the cause.
+"""
 
 import os
 from collections import deque
@@ -23,7 +27,8 @@ class Divergence(NamedTuple):
 
     def __str__(self) -> str:
         """Return the position, and the differing line of each of two runs."""
-        first, second = ((*lines, "(no such line)")[0] for lines in (self.left, self.right))
+        first = self.left[0] if self.left else "(no such line)"
+        second = self.right[0] if self.right else "(no such line)"
         return f"{self.position}\n  first run:  {first}\n  second run: {second}"
 
 
@@ -31,12 +36,17 @@ def first_divergence(
     left: Iterable[bytes], right: Iterable[bytes], file: str = EVENTS, context: int = 0
 ) -> Divergence | None:
     """Return the first difference between two versions of a file, with `context` lines around it; None if they are equal."""
-    left, right = iter(left), iter(right)
+    left = iter(left)
+    right = iter(right)
     before: deque[bytes] = deque(maxlen=context)
     for number, (left_line, right_line) in enumerate(zip_longest(left, right)):
         if left_line != right_line:
-            sides = _rest(left_line, left, context), _rest(right_line, right, context)
-            return Divergence(f"{file}:{number}", _text(before), *map(_text, sides))
+            return Divergence(
+                position=f"{file}:{number}",
+                before=_decode_lines(before),
+                left=_decode_lines(_line_with_context(left_line, left, context)),
+                right=_decode_lines(_line_with_context(right_line, right, context)),
+            )
         before.append(left_line)
     return None
 
@@ -52,11 +62,13 @@ def bundle_divergence(left: Bundle, right: Bundle, context: int = 3) -> Divergen
     divergence = first_divergence(left.lines(), right.lines(), EVENTS, context)
     snapshots = sorted(dict.fromkeys((*left.snapshot_paths(), *right.snapshot_paths())))
     for file in (*snapshots, VERDICTS):
-        divergence = divergence or first_divergence(_file_lines(left, file), _file_lines(right, file), file, context)
+        if divergence is not None:
+            break
+        divergence = first_divergence(_file_lines(left, file), _file_lines(right, file), file, context)
     return divergence
 
 
-def _rest(line: bytes | None, following: Iterator[bytes], context: int) -> list[bytes]:
+def _line_with_context(line: bytes | None, following: Iterator[bytes], context: int) -> list[bytes]:
     return [] if line is None else [line, *islice(following, context)]
 
 
@@ -65,5 +77,5 @@ def _file_lines(bundle: Bundle, path: str) -> Iterator[bytes]:
     return iter(bundle.read(path).splitlines(keepends=True) if present else ())
 
 
-def _text(lines: Iterable[bytes]) -> tuple[str, ...]:
+def _decode_lines(lines: Iterable[bytes]) -> tuple[str, ...]:
     return tuple(line.decode(errors="replace").removesuffix("\n") for line in lines)

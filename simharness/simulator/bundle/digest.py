@@ -1,4 +1,7 @@
-"""Digests: of an event stream and of a whole bundle (ruling B6)."""
+"""SHA-256 digests that show whether two runs were identical.
+
+`events_digest` works on records in memory, and `bundle_digest` on the files of a run's bundle.
+"""
 
 import hashlib
 import os
@@ -12,6 +15,8 @@ from simharness.simulator.bundle.manifest import EVENTS, VERDICTS
 from simharness.simulator.bundle.reader import Bundle
 from simharness.simulator.engine.records import Record, SnapshotRecord
 
+_READ_BYTES = 2**20
+
 
 def in_time(record: Record) -> tuple[int, int]:
     """Return the key that sorts event records as in a bundle: by time, then by sequence."""
@@ -22,7 +27,8 @@ def event_lines(records: Iterable[Record]) -> Iterator[bytes]:
     """Yield the event lines of `records` in bundle order, newline included. `records` may come in any order."""
     events = [record for record in records if not isinstance(record, SnapshotRecord)]
     events.sort(key=in_time)
-    return map(encode_line, events, repeat({}))
+    reused_envelope: dict[str, object] = {}
+    return map(encode_line, events, repeat(reused_envelope))
 
 
 def events_digest(records: Iterable[Record]) -> str:
@@ -44,6 +50,6 @@ def bundle_digest(root: Path) -> str:
         paths.append(VERDICTS)
     for path in paths:
         with structured_io(root), open_regular(root.joinpath(path)) as file:
-            while block := file.read(1 << 20):
+            while block := file.read(_READ_BYTES):
                 digest.update(block)
     return digest.hexdigest()

@@ -1,4 +1,9 @@
-"""Encodes records: a compact line for each event, an indented envelope for each snapshot (§9.2, §9.3, rulings B2, B3, B10)."""
+"""Encode events and state snapshots as the JSON that a bundle stores (§9.2, §9.3).
+
+Each payload is wrapped in an *envelope*, an object that adds the time, the host and the kind tag. An
+event takes one compact line, and a snapshot one indented file. Digests are computed from these bytes,
+so the key order is fixed. Floats are refused, because not every reader would restore them exactly.
+"""
 
 from typing import Any, Final, NoReturn
 
@@ -25,7 +30,7 @@ def encode_line(record: EventRecord | MutationRecord, envelope: dict[str, Any] |
     """Return the event line of `record`, newline included. Passing the same empty `envelope` for many lines saves time.
 
     Raises:
-        EngineAbort: `unwritable-event`, if the payload is not JSON, or contains floats (ruling B10).
+        EngineAbort: `unwritable-event`, if the payload is not JSON, or contains floats.
     """
     event = record.event
     # Most payloads are flat and hold plain values. Only the others need the slower search for nested floats.
@@ -50,7 +55,7 @@ def encode_line(record: EventRecord | MutationRecord, envelope: dict[str, Any] |
         line: bytes = _DUMPS(envelope)
     except TypeError as error:  # an integer beyond 64 bits, a key that is not a string, a lone surrogate
         raise _unwritable_event(record, str(error)) from None
-    # The copy has the size of its text. The result of `dumps` lies in a larger block, which makes stored lines slow.
+    # Concatenating also makes an exact-size copy. orjson over-allocates, which slows down buffered lines.
     return line + b"\n"
 
 
@@ -58,7 +63,7 @@ def encode_snapshot(record: SnapshotRecord) -> bytes:
     """Return the envelope of `record` as indented JSON, without a final newline.
 
     Raises:
-        EngineAbort: `unwritable-snapshot`, if the host's bytes are not one JSON object without floats (rulings B4, B10).
+        EngineAbort: `unwritable-snapshot`, if the host's bytes are not one JSON object without floats.
     """
     try:
         return pretty(
@@ -77,7 +82,7 @@ def snapshot_object(record: SnapshotRecord) -> dict[str, Any]:
     """Return the host's JSON object in `record`.
 
     Raises:
-        EngineAbort: `unwritable-snapshot`, if it is not one JSON object, or contains a float (rulings B4, B10).
+        EngineAbort: `unwritable-snapshot`, if it is not one JSON object, or contains a float.
     """
     try:
         snapshot = _WITHOUT_FLOATS.decode(record.snapshot)
@@ -89,14 +94,17 @@ def snapshot_object(record: SnapshotRecord) -> dict[str, Any]:
 
 
 def read_envelope(value: Any, payload: str) -> tuple[int, str | None, str, dict[str, Any]]:
-    """Return the fields of an envelope (§9.2).
+    """Return the time, host, kind tag and body of an envelope. `payload` is the body's key: "event" or "snapshot".
 
     Raises:
         ValueError: If it has other keys, another order of keys, or other types.
     """
     if not isinstance(value, dict) or [*value] != ["virtual_time_ns", "host_id", "kind_tag", payload]:
         raise ValueError(f"must be an object of virtual_time_ns, host_id, kind_tag, {payload}")
-    at_ns, host_id, kind_tag, body = value["virtual_time_ns"], value["host_id"], value["kind_tag"], value[payload]
+    at_ns = value["virtual_time_ns"]
+    host_id = value["host_id"]
+    kind_tag = value["kind_tag"]
+    body = value[payload]
     if type(at_ns) is not int or not 0 <= at_ns <= U64_MAX:
         raise ValueError("virtual_time_ns must be an unsigned 64-bit integer")
     if host_id is not None and not (type(host_id) is str and is_valid_id(host_id)):

@@ -101,9 +101,9 @@ def check_output_file(target: Path, is_ours: Callable[[bytes], bool], *, by: str
     """
     check_writable(target)
     with structured_io(target):
-        if os.path.lexists(target) and (
-            target.is_symlink() or not target.is_file() or not is_ours(target.read_bytes())
-        ):
+        if not os.path.lexists(target):
+            return
+        if target.is_symlink() or not target.is_file() or not is_ours(target.read_bytes()):
             rule = f"exists and was not written by {by}; name a new file, or remove it"
             raise InputError(file=str(target), field=field, rule=rule)
 
@@ -213,14 +213,15 @@ def temporary_directory(target: Path) -> Iterator[Path]:
 
 
 def is_temporary(path: str) -> bool:
-    """Tell whether a path is that of a `temporary_directory`, or lies inside one."""
+    """Tell whether a path is a `temporary_directory`, or lies inside one."""
     return _TEMPORARY.search(path) is not None
 
 
 _T = TypeVar("_T")
 
-_MESSAGE: Final = r"(?s)(?P<rule>.*?)(?: - at `(?:key in )?\$(?P<field>.*)`)?"
-_MISSING: Final = r"Object missing required field `(.+)`"
+_MSGSPEC_ERROR: Final = r"(?s)(?P<rule>.*?)(?: - at `(?:key in )?\$(?P<field>.*)`)?"
+"""Matches a message such as "Expected `int`, got `str` - at `$.seed`". msgspec gives the field only in this text."""
+_MSGSPEC_MISSING_FIELD: Final = r"Object missing required field `(.+)`"
 
 
 def convert(value: Any, form: type[_T], file: str) -> _T:
@@ -238,10 +239,12 @@ def convert(value: Any, form: type[_T], file: str) -> _T:
 
 def fault_of(error: msgspec.ValidationError) -> tuple[str, str]:
     """Return the field that an error names, `(root)` for the whole value, and the rule that it breaks."""
-    parts = re.fullmatch(_MESSAGE, str(error))
+    parts = re.fullmatch(_MSGSPEC_ERROR, str(error))
     assert parts is not None
-    field, rule = parts["field"] or "", parts["rule"]
-    missing = re.fullmatch(_MISSING, rule)
+    field = parts["field"] or ""
+    rule = parts["rule"]
+    missing = re.fullmatch(_MSGSPEC_MISSING_FIELD, rule)
     if missing is not None:
-        field, rule = f"{field}.{missing[1]}", "missing"
+        field = f"{field}.{missing[1]}"
+        rule = "missing"
     return field.removeprefix(".") or "(root)", rule

@@ -1,4 +1,9 @@
-"""The files of a bundle, and its manifest (§9.4, ruling B6)."""
+"""The file names of a bundle, and the format of its manifest (§9.4).
+
+A bundle is the directory that holds the results of one run. Its manifest says what ran and how the
+run ended, and has the hashes of the recorded files. `BundleWriter` writes the result of `manifest`,
+and `Bundle` validates the file against `Manifest`, so a new key belongs in both.
+"""
 
 import hashlib
 from collections.abc import Mapping
@@ -32,7 +37,7 @@ class End(TypedDict):
 
 
 class SourceEntry(TypedDict):
-    """A scenario file of the run: its path relative to the scenario tree, and its SHA-256 in hex (ruling B5)."""
+    """A scenario file of the run: its path relative to the scenario tree, and its SHA-256 in hex."""
 
     path: str
     sha256: _Sha256
@@ -52,6 +57,7 @@ class Manifest(TypedDict):
     """The planted bugs that were switched on."""
     termination: End
     finalize_received: bool
+    """Whether all hosts were finalised. It is false if a peer was dead at the end, or the run was aborted."""
     substitutions: list[str]
     events_ndjson_sha256: _Sha256
     messages_ndjson_sha256: NotRequired[_Sha256]
@@ -69,9 +75,9 @@ class RunFacts(msgspec.Struct, frozen=True, kw_only=True):
     duration_ns: int
     host_architecture: str
     bugs: tuple[str, ...] = ()
-    """The bugs that were switched on (ruling K1)."""
+    """The bugs that were switched on."""
     substitutions: tuple[str, ...] = ()
-    """Renderer inputs that the virtual clock replaces (§9.5)."""
+    """Notes on the values for which virtual time stands in for real time (§9.5)."""
     termination_source: str | None = None
     """`live` for a run over real sockets."""
 
@@ -86,7 +92,7 @@ def manifest(
     messages_sha256: str | None,
     snapshot_sha256: Mapping[str, str],
 ) -> dict[str, Any]:
-    """Return the manifest, with its keys in the order of ruling B6. It contains no verdicts."""
+    """Return the content of `manifest.json`. The order of its keys is part of the format."""
     end = msgspec.to_builtins(termination)
     if facts.termination_source is not None:
         end["source"] = facts.termination_source

@@ -1,4 +1,9 @@
-"""Reading bundles (§9). Lines end only at byte 0x0A (ruling B10). Malformed files raise `InputError`."""
+"""Read a bundle, the directory that holds the scenario, events, snapshots and verdicts of one run (§9).
+
+A bundle may come from an untrusted source. The reader therefore refuses symbolic links, limits sizes,
+and raises `InputError` for anything malformed. Files are split into lines as bytes, because a JSON
+string may contain Unicode line separators. Use `open_checked` to verify the manifest's hashes too.
+"""
 
 import hashlib
 import os
@@ -84,7 +89,7 @@ class Bundle:
     @cached_property
     def manifest(self) -> Manifest:
         """The manifest. Its hashes are checked for their form, not against the files."""
-        return convert(self._json(MANIFEST), Manifest, str(self.root.joinpath(MANIFEST)))
+        return convert(self._read_json(MANIFEST), Manifest, str(self.root.joinpath(MANIFEST)))
 
     @property
     def scenario_text(self) -> str:
@@ -99,7 +104,7 @@ class Bundle:
         """The verdicts as written, or None if there are none yet."""
         if not os.path.lexists(self.root.joinpath(VERDICTS)):
             return None
-        return convert(self._json(VERDICTS), list[dict[str, Any]], str(self.root.joinpath(VERDICTS)))
+        return convert(self._read_json(VERDICTS), list[dict[str, Any]], str(self.root.joinpath(VERDICTS)))
 
     def lines(self) -> Iterator[bytes]:
         """Yield the event lines, newline included."""
@@ -136,16 +141,21 @@ class Bundle:
 
     def snapshots(self) -> Iterator[SnapshotFile]:
         """Yield the snapshots by time, then host, then number. At most one snapshot of each host is held in memory."""
-        return merge(*map(self._host_snapshots, self._hosts()), key=lambda item: item[:3])
+        streams = [self._host_snapshots(host) for host in self._snapshot_hosts()]
+        return merge(*streams, key=lambda file: (file.virtual_time_ns, file.host_id, file.number))
 
     def snapshot_paths(self) -> list[str]:
         """Return the relative paths of all snapshot files, in path order."""
-        return sorted(f"{SNAPSHOTS}/{host}/{number}.json" for host in self._hosts() for number in self._numbers(host))
+        return sorted(
+            f"{SNAPSHOTS}/{host}/{number}.json"
+            for host in self._snapshot_hosts()
+            for number in self._snapshot_numbers(host)
+        )
 
     def verify(self) -> tuple[Problem, ...]:
         """Compare every hash of the manifest with the file it names; return the mismatches."""
         manifest = self.manifest
-        stated = manifest["snapshot_sha256"]
+        snapshot_hashes = manifest["snapshot_sha256"]
         problems: list[tuple[str, str]] = []
         if sha256_hex(self.read(SCENARIO)) != manifest["scenario_sha256"]:
             problems.append((SCENARIO, "scenario_sha256"))
@@ -157,8 +167,8 @@ class Bundle:
         present = dict.fromkeys(self.snapshot_paths())
         problems += [
             (path, "snapshot_sha256")
-            for path in sorted(present | stated)
-            if path not in present or path not in stated or self._sha256(path) != stated[path]
+            for path in sorted(present | snapshot_hashes)
+            if path not in present or path not in snapshot_hashes or self._sha256(path) != snapshot_hashes[path]
         ]
         return tuple(
             Problem(str(self.root.joinpath(path)), field, "the file and its hash in the manifest do not agree")
@@ -177,16 +187,16 @@ class Bundle:
         """Return the error for a malformed file of the bundle."""
         return InputError(file=str(self.root.joinpath(path)), field=field, rule=rule)
 
-    def _hosts(self) -> list[str]:
-        names = self._names(SNAPSHOTS)
+    def _snapshot_hosts(self) -> list[str]:
+        names = self._list_directory(SNAPSHOTS)
         for name in names:
             if not is_valid_id(name):
                 raise self.malformed(f"{SNAPSHOTS}/{name}", "(names)", ID_RULE)
         return names
 
-    def _numbers(self, host: str) -> range:
+    def _snapshot_numbers(self, host: str) -> range:
         """Return the numbers of one host's snapshots: from 0 without a gap."""
-        names = self._names(f"{SNAPSHOTS}/{host}")
+        names = self._list_directory(f"{SNAPSHOTS}/{host}")
         expected = {f"{number}.json": None for number in range(len(names))}
         unexpected = [name for name in names if name not in expected]
         if unexpected:
@@ -198,7 +208,7 @@ class Bundle:
             )
         return range(len(names))
 
-    def _names(self, path: str) -> list[str]:
+    def _list_directory(self, path: str) -> list[str]:
         """Return the sorted file names of a directory of the bundle."""
         directory = self.root.joinpath(path)
         with structured_io(self.root):
@@ -207,17 +217,17 @@ class Bundle:
             return sorted(entry.name for entry in directory.iterdir())
 
     def _host_snapshots(self, host: str) -> Iterator[SnapshotFile]:
-        for number in self._numbers(host):
+        for number in self._snapshot_numbers(host):
             path = f"{SNAPSHOTS}/{host}/{number}.json"
             try:
-                at_ns, host_id, kind_tag, snapshot = read_envelope(self._json(path), "snapshot")
+                at_ns, host_id, kind_tag, snapshot = read_envelope(self._read_json(path), "snapshot")
             except ValueError as error:
                 raise self.malformed(path, "(root)", str(error)) from None
             if host_id != host:
                 raise self.malformed(path, "host_id", f"lies in the directory of {host}")
             yield SnapshotFile(at_ns, host, number, kind_tag, snapshot)
 
-    def _json(self, path: str) -> Any:
+    def _read_json(self, path: str) -> Any:
         try:
             return parse(self.read(path))
         except ValueError as error:

@@ -1,4 +1,8 @@
-"""The bundle writer: accepts records in any order, and writes a complete bundle or nothing (§3.2, §9, ruling B9)."""
+"""Write the records of a run to a bundle directory, either completely or not at all (§3.2, §9).
+
+The engine passes each event and state snapshot to `BundleWriter.write_record`. Records are streamed
+to disk and sorted there, so a long run needs little memory. `manifest.py` lists a bundle's files.
+"""
 
 import hashlib
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
@@ -41,10 +45,10 @@ class BundleWriter:
 
     Args:
         final: The path of the bundle.
-        scenario_toml: The resolved scenario (ruling B5).
+        scenario_toml: The resolved scenario.
         facts: Facts about the run for the manifest.
         keep_partial: Keep the written records if the run is aborted.
-        memory_limit: The most event lines that are buffered in memory.
+        memory_limit: The maximum number of event lines in memory.
 
     Raises:
         InputError: If `final` is something other than a bundle, or cannot be written.
@@ -59,36 +63,41 @@ class BundleWriter:
         keep_partial: bool = False,
         memory_limit: int = DEFAULT_LIMIT,
     ) -> None:
-        self._final, self._facts, self._keep_partial = final, facts, keep_partial
-        self._scenario = scenario_toml.encode()
+        self._final = final
+        self._facts = facts
+        self._keep_partial = keep_partial
+        self._scenario_toml = scenario_toml.encode()
         check_bundle_output(final)
         with structured_io(final), ExitStack() as cleanup:
             temporary = cleanup.enter_context(temporary_directory(final))
             self._partial = temporary / "new"
             self._partial.joinpath(SNAPSHOTS).mkdir(parents=True)
-            self._partial.joinpath(SCENARIO).write_bytes(self._scenario)
+            self._partial.joinpath(SCENARIO).write_bytes(self._scenario_toml)
             self._events = LineFile(self._partial.joinpath(EVENTS), temporary, memory_limit)
             self._cleanup = cleanup.pop_all()
         self.messages: Callable[[], Iterable[bytes] | None] = lambda: None
         """Returns the lines of `messages.ndjson` when the run has ended, or None for a bundle without that file."""
         self._snapshots = SnapshotFiles(self._partial)
         self._envelope: dict[str, Any] = {}
-        self._open = True
+        """A scratch dictionary that `encode_line` reuses for every event."""
+        self._is_open = True
+        """True until the bundle is finished or abandoned."""
 
     def write_record(self, record: Record) -> None:
         """Add one record, in any order.
 
         Raises:
-            EngineAbort: `unwritable-event` or `unwritable-snapshot`, if a host's JSON cannot be written to a bundle (ruling B10).
+            EngineAbort: `unwritable-event` or `unwritable-snapshot`, if a host's JSON cannot be written to a bundle.
             InputError: If the operating system refuses a write.
         """
         try:
             if type(record) is SnapshotRecord:
                 self._snapshots.add(record)
             else:
-                line = encode_line(record, self._envelope)  # type: ignore[arg-type]  # no snapshot
+                line = encode_line(record, self._envelope)  # type: ignore[arg-type]  # mypy does not narrow here
                 self._events.add(record.virtual_time_ns, record.sequence, line)
         except OSError:
+            # Entered only after an error, to save a context manager per record.
             with structured_io(self._final):
                 raise
 
@@ -109,11 +118,11 @@ class BundleWriter:
         Raises:
             InputError: If the operating system refuses a write, or something else was written at `final` in the meantime.
         """
-        assert self._open, "a bundle is finished once"
+        assert self._is_open, "a bundle is finished once"
         with structured_io(self._final):
             facts = manifest(
                 self._facts,
-                scenario_sha256=sha256_hex(self._scenario),
+                scenario_sha256=sha256_hex(self._scenario_toml),
                 termination=termination,
                 finalize_received=finalize_received,
                 events_sha256=self._events.finish(),
@@ -124,7 +133,7 @@ class BundleWriter:
             if judge is not None:
                 judge(Bundle(self._partial))
             replace_directory(self._partial, self._final, check_bundle_output)
-        self._open = False
+        self._is_open = False
         self._cleanup.close()
         return self._final
 
@@ -142,7 +151,7 @@ class BundleWriter:
 
     def abandon(self) -> None:
         """Remove everything that was written."""
-        self._open = False
+        self._is_open = False
         self._events.close()
         self._cleanup.close()
 
@@ -152,7 +161,7 @@ class BundleWriter:
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
     ) -> None:
-        if not self._open:
+        if not self._is_open:
             return
         try:
             if self._keep_partial and error is not None:
@@ -160,11 +169,11 @@ class BundleWriter:
                 end = Termination(reason="aborted", at_ns=self._events.latest_ns, detail=detail)
                 self.finish(end, finalize_received=False)
         finally:
-            if self._open:
+            if self._is_open:
                 self.abandon()
 
 
-class _Written(NamedTuple):
+class _WrittenSnapshot(NamedTuple):
     """One file: its sort key, the number in its name, its SHA-256."""
 
     at_ns: int
@@ -178,32 +187,33 @@ class SnapshotFiles:
 
     def __init__(self, root: Path) -> None:
         self._root = root
-        self._hosts: dict[str, list[_Written]] = {}
+        self._written_by_host: dict[str, list[_WrittenSnapshot]] = {}
 
     def add(self, record: SnapshotRecord) -> None:
         """Write one snapshot."""
         host = record.host_id
-        written = self._hosts.get(host)
+        written = self._written_by_host.get(host)
         if written is None:
-            assert is_valid_id(host), host  # the id becomes a directory name (ruling L9)
+            assert is_valid_id(host), host  # the id becomes a directory name
             self._root.joinpath("snapshots", host).mkdir()
-            written = self._hosts[host] = []
+            written = self._written_by_host[host] = []
         data = encode_snapshot(record)
         self._file(host, len(written)).write_bytes(data)
         sha256 = hashlib.sha256(data).hexdigest()
-        written.append(_Written(record.virtual_time_ns, record.sequence, len(written), sha256))
+        written.append(_WrittenSnapshot(record.virtual_time_ns, record.sequence, len(written), sha256))
 
     def finish(self) -> dict[str, str]:
         """Return the SHA-256 of every snapshot by relative path, in path order."""
         hashes: dict[str, str] = {}
-        for host, written in self._hosts.items():
+        for host, written in self._written_by_host.items():
             ordered = sorted(written)
             if ordered != written:
                 self._renumber(host, ordered)
             hashes |= {f"snapshots/{host}/{number}.json": item.sha256 for number, item in enumerate(ordered)}
         return dict(sorted(hashes.items()))
 
-    def _renumber(self, host: str, ordered: list[_Written]) -> None:
+    def _renumber(self, host: str, ordered: list[_WrittenSnapshot]) -> None:
+        # Rename in two passes, because a file's new name may still belong to another file.
         for item in ordered:
             file = self._file(host, item.number)
             file.rename(file.with_suffix(".moving"))
@@ -217,41 +227,46 @@ class SnapshotFiles:
 def message_lines(messages: Iterable[Message], peers: Sequence[str]) -> Iterator[bytes]:
     """Yield one line for each message, in the order of sending. `peers` are the ids of all peers."""
     for message in messages:
-        delivered = message.received_by is not None
+        if message.received_by is not None:
+            outcome = "delivered"
+        elif message.lost:
+            outcome = message.lost
+        else:
+            outcome = "in_flight"
         line = {
             "sent_at_ns": message.sent_at_ns,
             "from": message.source,
             "to": message.target,
             "type_tag": message.wire.tag,
             "byte_len": len(message.wire.payload),
-            "outcome": "delivered" if delivered else message.lost or "in_flight",
+            "outcome": outcome,
             "at_ns": message.ended_at_ns if message.ended_at_ns <= U64_MAX else None,
-            "content": _content(message, peers),
+            "content": _message_content(message, peers),
         }
         yield canonical_json.compact(line) + b"\n"
 
 
-def _content(message: Message, peers: Sequence[str]) -> Any:
+def _message_content(message: Message, peers: Sequence[str]) -> Any:
     """Return the text of the codec's `describe`, or else the message as plain data; None if it cannot be decoded."""
     if message.reading is not None:
-        return _plain(
+        return _to_writable(
             {"source": message.reading.source, "target": message.reading.target, "text": message.reading.text}
         )
     content = decoded_content(message, peers)
     try:
-        return None if content is UNDECODABLE else _plain(content)
+        return None if content is UNDECODABLE else _to_writable(content)
     except RecursionError:
         return None
 
 
-def _plain(value: Any) -> Any:
-    """Return a value that a bundle can hold: no floats, no large integers, no bytes, and only text as keys (ruling B10)."""
+def _to_writable(value: Any) -> Any:
+    """Return a value that a bundle can hold: no floats, no large integers, no bytes, and only text as keys."""
     if isinstance(value, str):
         return value if value.isascii() else value.encode(errors="backslashreplace").decode()
     if isinstance(value, Mapping):
-        return {_plain(str(key)): _plain(item) for key, item in value.items()}
+        return {_to_writable(str(key)): _to_writable(item) for key, item in value.items()}
     if isinstance(value, list | tuple):
-        return [_plain(item) for item in value]
+        return [_to_writable(item) for item in value]
     if isinstance(value, bytes):
         return value.decode("ascii") if value.isascii() and value.decode().isprintable() else value.hex()
     return value if canonical_json.unwritable(value) is None else shown(value)

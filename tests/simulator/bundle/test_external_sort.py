@@ -26,7 +26,7 @@ class Watched(LineFile):
     def add(self, at_ns: int, sequence: int, line: bytes) -> None:
         super().add(at_ns, sequence, line)
         self.most = max(self.most, len(self._pending.lines) + len(self._late))
-        self.spills = len(self._runs)
+        self.spills = len(self._spill_files)
 
 
 @given(keys=KEYS, limit=st.integers(2, 40))
@@ -65,7 +65,7 @@ def test_ordered_lines_need_no_second_pass(tmp_path: Path) -> None:
             file.add(at_ns - 2, 1000 + at_ns, b"late\n")
     file.finish()
     assert not (tmp_path / "merged").exists()
-    assert file._runs == file._late == []
+    assert file._spill_files == file._late == []
     lines = (tmp_path / "lines").read_bytes().splitlines()
     assert lines[8:11] == [b"late", b"x", b"x"]
     assert lines.count(b"late") == 10

@@ -5,7 +5,7 @@ from typing import Any
 import orjson
 import pytest
 
-from simharness.simulator.bundle.writer import _plain
+from simharness.simulator.bundle.writer import _to_writable
 from simharness.simulator.plugins.registry import Kinds
 from simharness.simulator.run import run_to_bundle
 from simharness.simulator.scenario_files.loader import load
@@ -72,7 +72,7 @@ def test_a_partial_bundle_has_the_messages_so_far(simharness: Terminal) -> None:
 )
 def test_content_has_no_floats_and_no_bytes(value: Any, plain: Any) -> None:
     """Ruling B10 holds for what codecs decode, too."""
-    assert _plain(value) == plain
+    assert _to_writable(value) == plain
 
 
 def test_a_host_that_crashes_during_a_message(simharness: Terminal) -> None:
