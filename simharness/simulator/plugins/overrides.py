@@ -1,4 +1,11 @@
-"""`--bug NAME` and `--option SYSTEM.NAME=VALUE`: set a field of `kind_config` in every peer of a system (ruling K1)."""
+"""Apply `--bug NAME` and `--option SYSTEM.NAME=VALUE` to the peers of a scenario.
+
+A system's plugin declares each `Option` as a field in the `kind_config` of its host kinds. A planted
+bug is a deliberate defect that the option `bug` switches on, to show that the tests can find it.
+
+The command line and the pytest plugin call `Overrides.parse`, pass `reconfigure` to the scenario
+loader, and finally call `refuse_if_unused`.
+"""
 
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, Final, NamedTuple
@@ -17,6 +24,7 @@ class _Setting(NamedTuple):
     """One value for one option."""
 
     name: str
+    """The option's full name, `SYSTEM.NAME`."""
     option: Option
     value: str
 
@@ -28,11 +36,14 @@ class Overrides(NamedTuple):
     options: tuple[str, ...] = ()
     """Each as `SYSTEM.NAME=VALUE`."""
     settings: tuple[tuple[_Setting, ...], ...] = ()
-    """The fields that each bug and each option sets. Several systems may have a bug of the same name."""
+    """One group for each entry of `bugs`, followed by one for each entry of `options`.
+
+    A group has several settings only if several systems have a bug of the same name.
+    """
 
     @classmethod
     def parse(cls, bugs: Iterable[str] = (), options: Iterable[str] = ()) -> "Overrides":
-        """Look up the names. Those of bugs may be in any case.
+        """Look up bugs and options in the plugins. Bug names are case-insensitive.
 
         Raises:
             InputError: If a name or a value is unknown, or a field that is not a list gets two values.
@@ -53,19 +64,13 @@ class Overrides(NamedTuple):
 
     def warnings(self) -> list[str]:
         """Return a line for each option that weakens verdicts."""
-        return _warnings((option, value) for group in self.settings for _, option, value in group)
+        return _format_warnings((option, value) for group in self.settings for _, option, value in group)
 
     def reconfigure(self, kind: str, config: Mapping[str, Any]) -> Mapping[str, Any]:
         """Return a peer's `kind_config` with the values in it. The kind's validation reports malformed tables."""
         for group in self.settings:
-            for _, option, value in group:
-                table, field = _locate(option, kind, config)
-                if table is None:
-                    continue
-                if not option.is_list:
-                    config = _replaced(config, option.fields[kind], value)
-                elif isinstance(listed := table.get(field, []), list) and value not in listed:
-                    config = _replaced(config, option.fields[kind], [*listed, value])
+            for setting in group:
+                config = _apply_setting(setting, kind, config)
         return config
 
     def applied_to(self, kind: str, config: Mapping[str, Any]) -> list[int]:
@@ -73,7 +78,7 @@ class Overrides(NamedTuple):
         return [
             index
             for index, group in enumerate(self.settings)
-            if any(value in _values(option, kind, config) for _, option, value in group)
+            if any(value in _configured_values(option, kind, config) for _, option, value in group)
         ]
 
     def applied_in(self, scenario: Scenario) -> list[int]:
@@ -81,18 +86,20 @@ class Overrides(NamedTuple):
         return [index for peer in scenario.peers for index in self.applied_to(peer.kind, peer.kind_config)]
 
     def refuse_if_unused(self, scenarios: Iterable[Scenario], applied: Iterable[int] = ()) -> None:
-        """Refuse a bug or an option that applies to no peer. Else a run would pass that never had the bug.
+        """Refuse an override that applies to no peer, or a run could pass without ever having the bug.
 
         Args:
             scenarios: The scenarios, with the overrides in them.
             applied: The results of `applied_to` for other peers.
 
         Raises:
-            UsageError: If there is one.
+            UsageError: If a bug or an option is unused.
         """
         if not self.settings:
             return
-        used = {*applied, *[index for scenario in scenarios for index in self.applied_in(scenario)]}
+        used = set(applied)
+        for scenario in scenarios:
+            used.update(self.applied_in(scenario))
         for index, group in enumerate(self.settings):
             if index not in used:
                 kinds = " or ".join([kind for setting in group for kind in setting.option.fields])
@@ -102,25 +109,31 @@ class Overrides(NamedTuple):
 
 def bugs_switched_on(scenario: Scenario) -> tuple[str, ...]:
     """Return the planted bugs that any peer has switched on, sorted."""
-    options = {kind: _bug_option(kind) for kind in dict.fromkeys([peer.kind for peer in scenario.peers])}
-    return tuple(
-        sorted({name for peer in scenario.peers for name in _values(options[peer.kind], peer.kind, peer.kind_config)})
-    )
+    options = {kind: _bug_option(kind) for kind in _kind_names(scenario)}
+    bugs: set[str] = set()
+    for peer in scenario.peers:
+        bugs.update(_configured_values(options[peer.kind], peer.kind, peer.kind_config))
+    return tuple(sorted(bugs))
 
 
 def option_warnings(scenario: Scenario) -> list[str]:
     """Return a line for each option that weakens the verdicts of a scenario, such as `rules switched off: A, B`."""
-    owners = {kind: plugin_with("kinds", kind) for kind in dict.fromkeys([peer.kind for peer in scenario.peers])}
-    return _warnings(
-        (option, value)
-        for peer in scenario.peers
-        if (plugin := owners[peer.kind]) is not None
-        for option in plugin.options.values()
-        for value in _values(option, peer.kind, peer.kind_config)
-    )
+    plugin_by_kind = {kind: plugin_with("kinds", kind) for kind in _kind_names(scenario)}
+    settings = []
+    for peer in scenario.peers:
+        plugin = plugin_by_kind[peer.kind]
+        if plugin is None:
+            continue
+        for option in plugin.options.values():
+            settings += [(option, value) for value in _configured_values(option, peer.kind, peer.kind_config)]
+    return _format_warnings(settings)
 
 
-def _warnings(settings: Iterable[tuple[Option, object]]) -> list[str]:
+def _kind_names(scenario: Scenario) -> list[str]:
+    return list(dict.fromkeys([peer.kind for peer in scenario.peers]))
+
+
+def _format_warnings(settings: Iterable[tuple[Option, object]]) -> list[str]:
     values: dict[str, set[str]] = {}
     for option, value in settings:
         if option.warning:
@@ -131,12 +144,31 @@ def _warnings(settings: Iterable[tuple[Option, object]]) -> list[str]:
 def without_bugs(kind: str, config: Mapping[str, Any]) -> Mapping[str, Any]:
     """Return a peer's `kind_config` with its planted bugs switched off."""
     option = _bug_option(kind)
-    return config if _locate(option, kind, config)[0] is None else _replaced(config, option.fields[kind], None)
+    table, _ = _locate(option, kind, config)
+    if table is None:
+        return config
+    return _replaced(config, option.fields[kind], None)
+
+
+def _apply_setting(setting: _Setting, kind: str, config: Mapping[str, Any]) -> Mapping[str, Any]:
+    table, field = _locate(setting.option, kind, config)
+    if table is None:
+        return config
+    path = setting.option.fields[kind]
+    if not setting.option.is_list:
+        return _replaced(config, path, setting.value)
+    current = table.get(field, [])
+    if isinstance(current, list) and setting.value not in current:
+        return _replaced(config, path, [*current, setting.value])
+    return config
 
 
 def _bug_option(kind: str) -> Option:
+    """Return the `bug` option of a host kind's system, or else an option that matches no peer."""
     plugin = plugin_with("kinds", kind)
-    return plugin.options[BUG] if plugin is not None and BUG in plugin.options else Option({}, ())
+    if plugin is None or BUG not in plugin.options:
+        return Option(fields={}, choices=())
+    return plugin.options[BUG]
 
 
 def _locate(option: Option, kind: str, config: Mapping[str, Any]) -> tuple[Mapping[str, Any] | None, str]:
@@ -150,7 +182,7 @@ def _locate(option: Option, kind: str, config: Mapping[str, Any]) -> tuple[Mappi
     return table if isinstance(table, Mapping) else None, field
 
 
-def _values(option: Option, kind: str, config: Mapping[str, Any]) -> Sequence[Any]:
+def _configured_values(option: Option, kind: str, config: Mapping[str, Any]) -> Sequence[Any]:
     """Return the values that an option has in a peer's `kind_config`."""
     table, field = _locate(option, kind, config)
     value = None if table is None else table.get(field)
@@ -164,10 +196,12 @@ def _replaced(table: Mapping[str, Any], path: str, value: object) -> dict[str, A
     name, _, rest = path.partition(".")
     if rest:
         return {**table, name: _replaced(table[name], rest, value)}
-    return {key: item for key, item in table.items() if key != name} if value is None else {**table, name: value}
+    if value is None:
+        return {key: item for key, item in table.items() if key != name}
+    return {**table, name: value}
 
 
-def _options() -> dict[str, Option]:
+def _all_options() -> dict[str, Option]:
     """Return the options of all systems, by `SYSTEM.NAME`."""
     return {f"{owner}.{name}": option for owner, plugin in plugins().items() for name, option in plugin.options.items()}
 
@@ -177,16 +211,17 @@ def _choices(option: Option) -> Sequence[str]:
 
 
 def _settings_of_bug(bug: str) -> tuple[_Setting, ...]:
-    options = [(name, option) for name, option in _options().items() if name.endswith(f".{BUG}")]
+    options = [(name, option) for name, option in _all_options().items() if name.endswith(f".{BUG}")]
     known = [_Setting(name, option, value) for name, option in options for value in _choices(option)]
     matching = tuple([setting for setting in known if setting.value.upper() == bug.upper()])
     if not matching:
+        # This raises the usual error, which lists the choices.
         choose(bug, [setting.value for setting in known], what="bug", field="--bug")
     return matching
 
 
 def _setting_of_option(text: str) -> _Setting:
     name, _, value = text.partition("=")
-    options = _options()
+    options = _all_options()
     option = options[choose(name, options, what="option", field="--option")]
     return _Setting(name, option, choose(value, _choices(option), what=name, field="--option"))
