@@ -1,4 +1,8 @@
-"""The JSON format of all written files (ruling B2): compact or indented, keys in insertion order, no floats (ruling B10)."""
+"""The JSON format of the files that a run writes, which together form its bundle.
+
+Equal runs must produce identical bytes, so keys keep their insertion order and floats are not allowed.
+The encoders do not check for floats. Pass values from user code through `unwritable` or `copy` first.
+"""
 
 from collections.abc import Mapping, Sequence
 from typing import Any, Final
@@ -8,7 +12,7 @@ import orjson
 from simharness.support.safe_repr import shown
 from simharness.support.units import U64_MAX
 
-_PLAIN: Final = frozenset({str, bool, type(None)})
+_ALWAYS_WRITABLE: Final = frozenset({str, bool, type(None)})
 _BINARY: Final = (bytes, bytearray, memoryview)
 _MIN_INTEGER: Final = -(2**63)
 
@@ -33,14 +37,15 @@ def parse(data: bytes | str) -> Any:
 
 
 def copy(table: dict[str, Any]) -> Any:
-    """Return an object as a reader of its JSON gets it: with lists for tuples, and without shared parts.
+    """Return a deep copy, as if the table had been encoded and decoded. Tuples become lists.
 
     Raises:
         ValueError: If it is `unwritable`.
     """
-    is_flat = True  # as most objects are; they need no search for floats, and a shallow copy shares nothing
+    # Fast path: most tables hold only scalars, so they need neither a recursive check nor a deep copy.
+    is_flat = True
     for value in table.values():
-        if type(value) is not str and type(value) is not int and type(value) not in _PLAIN:
+        if type(value) is not str and type(value) is not int and type(value) not in _ALWAYS_WRITABLE:
             if (reason := unwritable(table)) is not None:
                 raise ValueError(reason)
             is_flat = False
@@ -61,10 +66,10 @@ def unwritable(value: Any) -> str | None:  # noqa: C901  # it runs for each nest
     """Return why `value` cannot be written to a bundle, or None if it can.
 
     A bundle holds strings, booleans, null, objects with string keys, arrays, and integers from -2**63 to 2**64-1 because every
-    reader can restore these exactly. Floats are refused at any depth (ruling B10, §7.4).
+    reader can restore these exactly. Floats are refused at any depth (§7.4).
     """
     kind = type(value)
-    if kind in _PLAIN:
+    if kind in _ALWAYS_WRITABLE:
         return None
     if kind is int:
         return None if _MIN_INTEGER <= value <= U64_MAX else f"integer {shown(value)} does not fit 64 bits"
@@ -74,14 +79,14 @@ def unwritable(value: Any) -> str | None:  # noqa: C901  # it runs for each nest
                 return f"object key {shown(key)} is not a string"
             if type(item) is int and 0 <= item <= U64_MAX:
                 continue  # the most frequent item; a call would cost more than this test
-            if type(item) not in _PLAIN and (reason := unwritable(item)) is not None:
+            if type(item) not in _ALWAYS_WRITABLE and (reason := unwritable(item)) is not None:
                 return f"{key}: {reason}"
         return None
     if kind is list or kind is tuple or (isinstance(value, Sequence) and not isinstance(value, _BINARY)):
         for index, item in enumerate(value):
             if type(item) is int and 0 <= item <= U64_MAX:
                 continue  # the most frequent item; a call would cost more than this test
-            if type(item) not in _PLAIN and (reason := unwritable(item)) is not None:
+            if type(item) not in _ALWAYS_WRITABLE and (reason := unwritable(item)) is not None:
                 return f"[{index}]: {reason}"
         return None
     return f"{kind.__name__} {shown(value)} is not JSON without floats"

@@ -1,4 +1,8 @@
-"""Child processes that never outlive this process, even if it ends by SIGKILL."""
+"""Child processes that never outlive this process, even if it is killed with SIGKILL.
+
+Each `ChildProcess` shares a new process group with a *watchdog*, a small shell script that reads from
+a pipe. However this process ends, the kernel closes the pipe, and the watchdog then kills the group.
+"""
 
 import _socket
 import os
@@ -13,31 +17,32 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Any, Final
 
-_POLLS_PER_S: Final = 10
-_READ_S: Final = 0.02
-_WATCHDOG: Final = """
+_POLLS_PER_S: Final = 10  # must match the `sleep` in the watchdog
+_WAIT_CALLBACK_INTERVAL_S: Final = 0.02
+_WATCHDOG_SCRIPT: Final = """
 trap '' HUP
 read child; read _
 polls=$1
 while [ "$polls" -gt 0 ] && kill -0 "${child:-$$}"; do command -p sleep 0.1; polls=$((polls - 1)); done
 kill -s KILL 0
 """
-"""Waits for the end of its input, which the kernel closes when the parent ends. Then it kills its group, as soon as the
-child has ended or the grace period is over. If the parent ended before it sent the child's id, the whole period is waited.
+"""Reads the child's pid, waits for EOF, and kills the group once the child exits or `$1` polls have passed.
 
-A thread of the child could not do this: the child may hold the GIL, be stopped, or be no Python at all. `PR_SET_PDEATHSIG` exists
-only on Linux, and does not reach grandchildren. SIGHUP is ignored, because the kernel sends it to an orphaned group that has a
-stopped member.
+If the parent died before sending the pid, the script waits for the whole grace period. It ignores
+SIGHUP, which the kernel sends to an orphaned group that has a stopped member.
+
+A thread in the child could not do this job, because the child may hold the GIL, be stopped, or not be
+Python at all. `PR_SET_PDEATHSIG` exists only on Linux, and does not reach grandchildren.
 """
-_REMOVER: Final = 'read _ || command -p sleep 1; command -p chmod -R u+rwX "$0"; command -p rm -rf "$0"'
+_REMOVER_SCRIPT: Final = 'read _ || command -p sleep 1; command -p chmod -R u+rwX "$0"; command -p rm -rf "$0"'
 """Removes a directory. Input that ends without a line means that the parent was killed, and its children need time to end."""
-_REMOVAL_S: Final = 30
+_REMOVAL_GRACE_S: Final = 30
 
 
 def socket_pair() -> tuple[socket.SocketType, socket.SocketType]:
     """Return the two ends of a connection to a child process.
 
-    They have the C type of sockets. pytest-socket and libraries that mock the network replace the Python class during a test.
+    This uses the C module, because pytest-socket and network mocks replace `socket.socket` during a test.
     """
     return _socket.socketpair()
 
@@ -59,20 +64,21 @@ class ChildProcess(subprocess.Popen[bytes]):
 
     Args:
         command: The program and its arguments.
-        grace_s: How long the child may clean up before it is killed, in `stop` and after the end of this process. It learns that it
-            must end from the end of its input.
-        options: Those of `subprocess.Popen`.
+        grace_s: How long the child may clean up before it is killed, after `stop` or the death of this
+            process. EOF on its standard input is the child's cue to exit.
+        options: Passed on to `subprocess.Popen`.
 
     Raises:
         OSError: If the process cannot be started.
     """
 
     def __init__(self, command: Sequence[str | Path], *, grace_s: int = 0, **options: Any) -> None:
-        self._grace_s, self._parent_pid = grace_s, os.getpid()
+        self._grace_s = grace_s
+        self._parent_pid = os.getpid()
         # The watchdog starts first, so the child is never without one. It leads the group: until we reap it, the id of the group
         # cannot be reused, and `killpg` cannot hit an unrelated process.
         self._watchdog = subprocess.Popen(  # noqa: S603  # a fixed script
-            ("/bin/sh", "-c", _WATCHDOG, "watchdog", str(grace_s * _POLLS_PER_S)),
+            ("/bin/sh", "-c", _WATCHDOG_SCRIPT, "watchdog", str(grace_s * _POLLS_PER_S)),
             bufsize=0,
             stdin=subprocess.PIPE,
             stdout=subprocess.DEVNULL,
@@ -119,14 +125,15 @@ class ChildProcess(subprocess.Popen[bytes]):
 @contextmanager
 def temporary_root(prefix: str) -> Iterator[None]:
     """Put all temporary files of a block into one new directory, which is removed even if this process ends by SIGKILL."""
-    before, root = tempfile.tempdir, tempfile.mkdtemp(prefix=prefix)
+    previous_root = tempfile.tempdir
+    root = tempfile.mkdtemp(prefix=prefix)
     pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.DEVNULL, "stderr": subprocess.DEVNULL}
-    with ChildProcess(("/bin/sh", "-c", _REMOVER, root), grace_s=_REMOVAL_S, **pipes) as remover:
+    with ChildProcess(("/bin/sh", "-c", _REMOVER_SCRIPT, root), grace_s=_REMOVAL_GRACE_S, **pipes) as remover:
         tempfile.tempdir = root
         try:
             yield
         finally:
-            tempfile.tempdir = before
+            tempfile.tempdir = previous_root
             remover.communicate(b"\n")
 
 
@@ -158,7 +165,7 @@ def run_module(
     ) as child:
         while True:
             try:
-                stdout, stderr = child.communicate(timeout=limit_s if wait is None else _READ_S)
+                stdout, stderr = child.communicate(timeout=limit_s if wait is None else _WAIT_CALLBACK_INTERVAL_S)
             except subprocess.TimeoutExpired:
                 if wait is None:
                     raise

@@ -1,4 +1,8 @@
-"""References to Python code as text: `package.module:name`, or `path/to/file.py:name`."""
+"""Convert between Python objects and references such as `package.module:name` or `path/to/file.py:name`.
+
+Scenario files and plugins use references to name host kinds, checks and other code. Loading a
+reference runs its module, so ask `may_run_code_in` first if an untrusted folder is involved.
+"""
 
 import inspect
 import os
@@ -19,14 +23,14 @@ def load_reference(reference: str, *, field: str = "(code)", installed_only: boo
     """Import the object that a reference names. The working directory is searched too.
 
     Args:
-        reference: See the module.
+        reference: `package.module:name` or `path/to/file.py:name`. The name may have dots.
         field: The field that an error names.
         installed_only: Do not add the working directory to the search path.
 
     Raises:
         InputError: If the module cannot be imported or has no such name.
     """
-    module, name = _parts(reference)
+    module, name = _split_reference(reference)
     cwd = os.getcwd()
     if not installed_only and cwd not in sys.path:
         sys.path.insert(0, cwd)
@@ -42,24 +46,24 @@ def load_reference(reference: str, *, field: str = "(code)", installed_only: boo
     return value
 
 
-def _parts(reference: str) -> tuple[str, str]:
+def _split_reference(reference: str) -> tuple[str, str]:
     """Return the module or file, and the name. A path may contain colons."""
-    module, _, name = reference.rpartition(":") if ":" in reference else (reference, "", "")
+    if ":" not in reference:
+        return reference, ""
+    module, _, name = reference.rpartition(":")
     return module, name
 
 
 def may_run_code_in(folder: str, reference: str) -> bool:
     """Tell whether `load_reference` could run a file below a folder: the module, one of its packages, or another module."""
-    root, cwd = os.path.realpath(folder), os.getcwd()
-    module = _parts(reference)[0]
+    root = os.path.realpath(folder)
+    cwd = os.getcwd()
+    module, _ = _split_reference(reference)
     paths = [cwd, module]  # `load_reference` adds the working directory to the search path
     if not module.endswith(".py"):
         parts = module.split(".")
-        paths += [
-            os.path.join(entry or cwd, *parts[:length])
-            for entry in (cwd, *sys.path)
-            for length in range(1, len(parts) + 1)
-        ]
+        for entry in (cwd, *sys.path):
+            paths += [os.path.join(entry or cwd, *parts[:length]) for length in range(1, len(parts) + 1)]
     return any(os.path.commonpath([os.path.realpath(path), root]) == root for path in paths)
 
 
@@ -71,23 +75,25 @@ def reference_of(function: Callable[..., Any]) -> str:
     """
     from pathlib import Path  # noqa: PLC0415  # slow to import
 
-    if "<" in function.__qualname__:
+    if "<" in function.__qualname__:  # `<locals>` or `<lambda>`
         raise TypeError(
             f"{function.__qualname__} must be defined at the top level of its module, so that a scenario file can name it"
         )
     file = Path(inspect.getfile(function))
-    by_name = Path(function.__module__.replace(".", "/"))
-    if file.is_relative_to(Path.cwd()) and file.with_suffix("") != Path.cwd() / by_name and file.name != "__init__.py":
-        in_path = any(
-            file.with_suffix("") == Path(entry) / by_name for entry in sys.path[1:] if "site-packages" in entry
-        )
-        if not in_path:
-            return f"{file.relative_to(Path.cwd()).as_posix()}:{function.__qualname__}"
+    cwd = Path.cwd()
+    if file.is_relative_to(cwd) and file.name != "__init__.py":
+        # Another process may lack our additions to `sys.path`. So use the file's path, unless the
+        # module can be imported from the working directory or from `site-packages`.
+        module_path = function.__module__.replace(".", "/")
+        roots = [cwd, *[Path(entry) for entry in sys.path[1:] if "site-packages" in entry]]
+        is_importable = any(file.with_suffix("") == root.joinpath(module_path) for root in roots)
+        if not is_importable:
+            return f"{file.relative_to(cwd).as_posix()}:{function.__qualname__}"
     return f"{function.__module__}:{function.__qualname__}"
 
 
 def _load_file(name: str) -> ModuleType:
-    """Return the module of a file. A loaded module is used again."""
+    """Import a file by its path, or return its module if it is already imported."""
     from pathlib import Path  # noqa: PLC0415  # slow to import
 
     path = Path(name)

@@ -1,7 +1,7 @@
 """Structured errors. The command line turns them into exit codes; users never see a traceback."""
 
 from collections.abc import Iterable
-from copyreg import __newobj__  # type: ignore[attr-defined]  # it is in no stub
+from copyreg import __newobj__  # type: ignore[attr-defined]  # missing from the type stubs
 from typing import Any, NamedTuple
 
 from simharness.support.safe_repr import printable
@@ -11,7 +11,7 @@ class SimharnessError(Exception):
     """Root of every error that is meant for a user."""
 
     def __reduce__(self) -> tuple[Any, ...]:
-        """Copy the attributes to another process without a call of the constructor, which takes other arguments."""
+        """Unpickle without calling `__init__`, whose parameters in subclasses do not match `args`."""
         return __newobj__, (type(self), *self.args), self.__dict__
 
 
@@ -19,19 +19,19 @@ class Problem(NamedTuple):
     """One mistake in the input: its place and the rule that it breaks (§8.2). Every field is one line."""
 
     file: str | None
-    """None if the mistake is in a call of Python. Then `field` names the function and its argument."""
+    """None for a mistake in a Python call. `field` then names the function and its argument."""
     field: str
     rule: str
 
     def __str__(self) -> str:
-        """Return three lines for a mistake in a file, and one line for a mistake in a call (ruling L12)."""
+        """Return three lines for a mistake in a file, and one line for a mistake in a call."""
         if self.file is None:
             return f"{printable(self.field)}: {printable(self.rule)}"
         return f"file: {printable(self.file)}\nfield: {printable(self.field)}\nrule: {printable(self.rule)}"
 
 
 class RefusedError(SimharnessError):
-    """Some input was refused; exit code 2. Holds every independent mistake (ruling L17)."""
+    """Some input was refused; exit code 2. Holds every independent mistake."""
 
     def __init__(self, problems: Iterable[Problem]) -> None:
         self.problems = tuple(problems)
@@ -141,14 +141,17 @@ class EngineAbort(SimharnessError):  # noqa: N818  # the specification uses this
     """
 
     def __init__(self, *, rule: str, detail: str, host_id: str | None = None, at_ns: int | None = None) -> None:
-        self.rule, self.detail, self.host_id, self.at_ns = rule, detail, host_id, at_ns
+        self.rule = rule
+        self.detail = detail
+        self.host_id = host_id
+        self.at_ns = at_ns
         where = "" if host_id is None else f" host {host_id}"
         when = "" if at_ns is None else f" at {at_ns} ns"
         super().__init__(f"EngineAbort::{rule}:{where}{when}: {detail}")
 
 
 def choose(name: str, choices: Iterable[str], *, what: str, field: str = "(arguments)") -> str:
-    """Return `name`.
+    """Check a command-line value against its choices, and return it.
 
     Raises:
         UsageError: If it is not one of the choices. The error lists them.
@@ -160,7 +163,7 @@ def choose(name: str, choices: Iterable[str], *, what: str, field: str = "(argum
 
 
 def choose_bugs(names: Iterable[str], known: Iterable[str]) -> tuple[str, ...]:
-    """Return the bugs of the command line, without duplicates. Upper and lower case are equal.
+    """Validate the case-insensitive names given to `--bug`, and return them in upper case without duplicates.
 
     Raises:
         UsageError: If one is unknown.

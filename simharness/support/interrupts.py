@@ -1,6 +1,11 @@
-"""Tells an interrupt, which comes from the user, the test runner or the machine, from an error of the code under test (ruling C2).
+"""Distinguish interrupts from errors in the code under test.
 
-Each `except` that turns an exception into a verdict or a refusal must ask `is_interrupt` first.
+An *interrupt* is an exception caused by the user, the test runner or the machine, such as Ctrl-C or a
+timeout. It must never be reported as a bug, so every `except` that turns an exception into a verdict
+or an input error has to ask `is_interrupt` first.
+
+A signal handler can raise any exception in the middle of the code under test. `handlers_interrupting`
+therefore wraps the installed handlers, and marks the exceptions that they raise.
 """
 
 import signal
@@ -14,14 +19,15 @@ from typing import Any, Final
 
 from simharness.support.errors import OutsideError
 
-_FROM_OUTSIDE: Final = (
+_EXTERNAL_SIGNALS: Final = (
     *(signal.SIGINT, signal.SIGTERM, signal.SIGHUP, signal.SIGQUIT, signal.SIGUSR1, signal.SIGUSR2),
     *(signal.SIGALRM, signal.SIGVTALRM, signal.SIGPROF, signal.SIGXCPU),
 )
 """The signals with which a user, a CI system or a timer of real time ends a test."""
-_MARK: Final = "_simharness_is_from_signal"
+_FROM_SIGNAL_ATTRIBUTE: Final = "_simharness_is_from_signal"
 _RUNNER_EXCEPTIONS: Final[ContextVar[tuple[type[BaseException], ...]]] = ContextVar("simharness_runner", default=())
 _IS_GUARDED: Final = ContextVar("simharness_is_guarded", default=False)
+"""Whether an enclosing `handlers_interrupting` block has already wrapped the handlers."""
 
 
 class _HandlerRaised(KeyboardInterrupt):
@@ -39,20 +45,20 @@ def is_interrupt(error: BaseException) -> bool:
     """
     return (
         isinstance(error, (KeyboardInterrupt, OutsideError, *_RUNNER_EXCEPTIONS.get()))
-        or _MARK in error.__dict__
+        or _FROM_SIGNAL_ATTRIBUTE in error.__dict__
         or is_quit(error)
     )
 
 
 def is_quit(error: BaseException) -> bool:
     """Tell whether an exception comes from `quit` in a debugger of this process, as after a `breakpoint()` in a host."""
-    bdb = sys.modules.get("bdb")  # slow to import, and a debugger has done so
+    bdb = sys.modules.get("bdb")  # slow to import, and already loaded if a debugger has run
     return bdb is not None and isinstance(error, bdb.BdbQuit)
 
 
 @contextmanager
 def runner_exceptions(*types: type[BaseException]) -> Iterator[None]:
-    """Count these exceptions as interrupts in a block, such as that of `pytest.skip`. Without a test runner they are errors."""
+    """Treat a test runner's exceptions, such as the one from `pytest.skip`, as interrupts within a block."""
     token = _RUNNER_EXCEPTIONS.set(types)
     try:
         yield
@@ -64,11 +70,12 @@ def runner_exceptions(*types: type[BaseException]) -> Iterator[None]:
 def handlers_interrupting() -> Iterator[None]:
     """Let the exception of a signal handler end the block as Ctrl-C would. The outermost block then raises that exception."""
     __tracebackhide__ = True
-    if _IS_GUARDED.get() or threading.current_thread() is not threading.main_thread():  # only that one runs handlers
+    # Python runs signal handlers only in the main thread.
+    if _IS_GUARDED.get() or threading.current_thread() is not threading.main_thread():
         yield
         return
-    handlers = {number: handler for number in _FROM_OUTSIDE if callable(handler := signal.getsignal(number))}
-    # asyncio and others compare the handler with Python's own, which raises KeyboardInterrupt anyway.
+    handlers = {number: handler for number in _EXTERNAL_SIGNALS if callable(handler := signal.getsignal(number))}
+    # Leave the default SIGINT handler alone: asyncio checks for it, and it raises KeyboardInterrupt anyway.
     guards = {
         number: partial(_call_handler, handler)
         for number, handler in handlers.items()
@@ -96,5 +103,5 @@ def _call_handler(handler: Callable[[int, Any], object], number: int, frame: obj
     except KeyboardInterrupt:
         raise
     except BaseException as error:  # noqa: BLE001  # the end of the block raises it again
-        setattr(error, _MARK, True)
+        setattr(error, _FROM_SIGNAL_ATTRIBUTE, True)
         raise _HandlerRaised(error) from None

@@ -18,7 +18,7 @@ TEST_API = (f"{PACKAGE}services/", f"{PACKAGE}pytest_plugin/")
 GUEST_SCRIPT = f"{PROCESSES}tracer/shared/guest_script.py"
 GUEST_LISTINGS = f"{PROCESSES}tracer/guest/guest_listings.py"
 HIDDEN_FROM_STALLS = (f"{PROCESSES}guest/object_hashes.py", f"{PROCESSES}tracer/guest/process.py")
-"""Code that runs where a real program makes no call."""
+"""Our hooks that run where a real program makes no call, so a stall (an injected delay) must not occur in them."""
 HOST_CALLERS = (
     f"{PACKAGE}simulator/engine/host_runtime.py",
     f"{PACKAGE}simulator/engine/clocks.py",

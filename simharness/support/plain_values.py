@@ -1,7 +1,11 @@
-"""Plain values as text. So the arguments of a test can cross into another process, and stand in a scenario file.
+"""Serialise a test's arguments as readable text, for scenario files and for other processes.
 
-The text is a Python expression on one line, such as `Order(state=State.OPEN, total=Decimal('1.50'))`. It does not depend on
-the order of hashes. It has only literals, names of classes, functions and members of enums, and calls of classes.
+The text is a one-line Python expression, such as `Order(state=State.OPEN, total=Decimal('1.50'))`.
+It contains only literals, constructor calls, and names of classes, functions and enum members. Sets
+are sorted, so the text does not depend on hash order. `decode` walks the syntax tree without `eval`.
+
+A value is *plain* if it survives this round trip. A *record* is an instance of a class with declared
+fields, such as a dataclass.
 """
 
 import ast
@@ -35,13 +39,13 @@ _BUILT_FROM_TEXT: Final = (
     *(ipaddress.IPv6Address, ipaddress.IPv6Network, ipaddress.IPv6Interface),
 )
 """Classes for which `cls(str(value))` gives the value again."""
-_STANDARD: Final = (
+_STANDARD_CLASSES: Final = (
     *_BUILT_FROM_TEXT,
     *(dt.date, dt.time, dt.datetime, dt.timedelta, dt.timezone, zoneinfo.ZoneInfo, fractions.Fraction),
     *(collections.OrderedDict, collections.Counter, collections.deque),
 )
 """Classes that have short names in every namespace."""
-_MARKS_OF_RECORDS: Final = (
+_RECORD_ATTRIBUTES: Final = (
     "__dataclass_fields__",
     "__attrs_attrs__",
     "model_fields",
@@ -49,20 +53,20 @@ _MARKS_OF_RECORDS: Final = (
     "_field_defaults",
 )
 """The attributes of a dataclass, a model of attrs, pydantic or msgspec, and a named tuple."""
-_NAMED: Final = type | FunctionType
-"""These cross by their name, as in `st.sampled_from([deposit, withdraw])`."""
+_ENCODED_BY_NAME: Final = type | FunctionType
+"""Classes and functions can be arguments too, as in `st.sampled_from([deposit, withdraw])`."""
 _MAX_DECIMAL_BITS: Final = 2_000
-"""Python limits the digits of a decimal integer, to 640 at the least. Hexadecimal ones have no limit."""
+"""Larger integers are written in hexadecimal, because Python's limit for decimal digits can be as low as 640."""
 
 
 class NotPlainError(ValueError):
-    """A value has no text that builds it again, or a text is not that of a value."""
+    """A value cannot be encoded, or a string cannot be decoded."""
 
 
 def encode(value: object, namespace: Namespace | None = None) -> str:
     """Return the text of a value. `decode` with the same namespace builds the value again.
 
-    Plain values are numbers, texts, bytes, times, addresses, paths, enums, and containers of them. So are instances of
+    Plain values are numbers, strings, bytes, times, addresses, paths, enums, and containers of them. So are instances of
     dataclasses, named tuples and the models of attrs, msgspec and pydantic, and of any class whose `repr` builds an equal object.
     Classes and functions are plain if they stand at the top level of a module.
 
@@ -98,16 +102,18 @@ def decode(text: str, namespace: Namespace | None = None, *, only_data: bool = F
         >>> decode("[date(2020, 1, 2), -inf]")
         [datetime.date(2020, 1, 2), -inf]
     """
-    find = partial(_find_data if only_data else _find, namespace=namespace or {})
+    find = partial(_resolve_data_name if only_data else _resolve_name, namespace=namespace or {})
     try:
-        return _read(ast.parse(text.strip(), mode="eval").body, find)
+        return _evaluate(ast.parse(text.strip(), mode="eval").body, find)
     except Exception as error:  # the class of a user may raise anything
         raise NotPlainError(f"{text:.80} is not a plain value: {error}") from error
 
 
-def _read(node: ast.expr, find: Callable[[str, Any], Any]) -> Any:
+def _evaluate(node: ast.expr, find: Callable[[str, Any], Any]) -> Any:
+    """Evaluate an expression. `find(name, allowed types)` resolves each name in it."""
+
     def read(nodes: Iterable[Any]) -> list[Any]:
-        return [_read(item, find) for item in nodes]
+        return [_evaluate(item, find) for item in nodes]
 
     match node:
         case ast.Constant(constant):
@@ -115,48 +121,58 @@ def _read(node: ast.expr, find: Callable[[str, Any], Any]) -> Any:
         case ast.Name("inf" | "nan" as name):
             return float(name)
         case ast.UnaryOp(ast.USub(), operand):
-            return -_read(operand, find)
+            return -_evaluate(operand, find)
         case ast.List(items) | ast.Tuple(items) | ast.Set(items):
             return {ast.List: list, ast.Tuple: tuple, ast.Set: set}[type(node)](read(items))
         case ast.Dict(keys, values):
             return dict(zip(read(keys), read(values), strict=True))
         case ast.Call(function, args, keywords):
-            named = {str(argument.arg): _read(argument.value, find) for argument in keywords}
+            named = {str(argument.arg): _evaluate(argument.value, find) for argument in keywords}
             return find(ast.unparse(function), type)(*read(args), **named)
         case ast.Name() | ast.Attribute():
-            return find(ast.unparse(node), _NAMED | enum.Enum | dt.timezone)
+            return find(ast.unparse(node), _ENCODED_BY_NAME | enum.Enum | dt.timezone)
     raise NotPlainError(f"`{ast.unparse(node)}` is not a literal, a name or a constructor call")
 
 
-def _find(name: str, kinds: Any, namespace: Namespace, *, imports: bool = True) -> Any:
-    """Return what a dotted name means. Objects of other kinds hide nothing: a module may have `import time` or `date = 3`."""
+def _resolve_name(name: str, kinds: Any, namespace: Namespace, *, imports: bool = True) -> Any:
+    """Resolve a dotted name to an instance of `kinds`.
+
+    Matches of other types are skipped, so that a module's `import time` or `date = 3` does not shadow
+    the standard classes of those names.
+    """
     first, *rest = name.split(".")
-    for scope in (namespace, {cls.__name__: cls for cls in _STANDARD}, vars(builtins), sys.modules):
+    for scope in (namespace, {cls.__name__: cls for cls in _STANDARD_CLASSES}, vars(builtins), sys.modules):
         with suppress(KeyError, AttributeError):
-            if isinstance(found := reduce(getattr, rest, scope[first]), kinds):
-                return found
+            if isinstance(resolved := reduce(getattr, rest, scope[first]), kinds):
+                return resolved
     with suppress(ImportError, AttributeError, ValueError):
-        if imports and rest and isinstance(found := pkgutil.resolve_name(name), kinds):
-            return found
+        if imports and rest and isinstance(resolved := pkgutil.resolve_name(name), kinds):
+            return resolved
     raise NotPlainError(f"there is no {'class' if kinds is type else 'class, function or member'} {name}")
 
 
-def _find_data(name: str, kinds: Any, namespace: Namespace) -> Any:
-    """Return a class whose call only builds a value, or a member of one. Others, such as `subprocess.Popen`, can do anything."""
-    found = _find(name, kinds, namespace, imports=False)
-    cls = found if isinstance(found, type) else type(found)
-    is_record = any(hasattr(cls, attribute) for attribute in _MARKS_OF_RECORDS)
-    if is_record or cls in (*_STANDARD, set, frozenset, complex, bytearray, range) or issubclass(cls, enum.Enum):
-        return found
-    raise NotPlainError(f"the {'class' if cls is found else 'function'} {name} is not plain data")
+def _resolve_data_name(name: str, kinds: Any, namespace: Namespace) -> Any:
+    """Like `_resolve_name`, but only for data classes and their members. A class such as `subprocess.Popen` could do anything."""
+    resolved = _resolve_name(name, kinds, namespace, imports=False)
+    cls = resolved if isinstance(resolved, type) else type(resolved)
+    is_record = any(hasattr(cls, attribute) for attribute in _RECORD_ATTRIBUTES)
+    if (
+        is_record
+        or cls in (*_STANDARD_CLASSES, set, frozenset, complex, bytearray, range)
+        or issubclass(cls, enum.Enum)
+    ):
+        return resolved
+    raise NotPlainError(f"the {'class' if cls is resolved else 'function'} {name} is not plain data")
 
 
 class _Writer:
+    """Writes values as expressions whose names resolve in the given namespace."""
+
     def __init__(self, namespace: Namespace) -> None:
         self._namespace = namespace
 
     def write(self, value: Any) -> str:
-        # Classes are compared exactly. A subclass, such as an enum of texts, would else come back as its base.
+        # Compare types exactly, or a subclass such as a `StrEnum` would be decoded as its base class.
         cls = type(value)
         if cls is int and value.bit_length() > _MAX_DECIMAL_BITS:
             return hex(value)
@@ -166,7 +182,7 @@ class _Writer:
             return repr(value)
         if cls in (list, tuple, set, frozenset, dict):
             return self._write_container(value)
-        if isinstance(value, _NAMED):
+        if isinstance(value, _ENCODED_BY_NAME):
             return self._name_of(value)
         if isinstance(value, enum.Enum):
             name = value.name or ""  # a combination of flags has no name, or one such as `A|B`
@@ -174,7 +190,7 @@ class _Writer:
             return f"{self._name_of(cls)}.{name}" if has_name else self._write_call(cls, [value.value], {})
         if (arguments := _standard_arguments(value)) is not None:
             return self._write_call(cls, *arguments)
-        if (fields := _fields_of(value)) is not None:
+        if (fields := _record_arguments(value)) is not None:
             return self._write_call(cls, [], fields)
         return self._write_repr(value)
 
@@ -186,8 +202,10 @@ class _Writer:
             return f"[{', '.join(items)}]"
         if isinstance(value, tuple):
             return f"({', '.join(items)}{',' if len(items) == 1 else ''})"
-        members = "{" + ", ".join(sorted(items)) + "}" if items else ""
-        return members if members and isinstance(value, set) else f"{type(value).__name__}({members})"
+        if not items:
+            return f"{type(value).__name__}()"
+        literal = "{" + ", ".join(sorted(items)) + "}"
+        return literal if isinstance(value, set) else f"frozenset({literal})"
 
     def _write_call(self, cls: type, args: list[Any], named: Mapping[str, Any]) -> str:
         words = [*map(self.write, args), *[f"{name}={self.write(item)}" for name, item in named.items()]]
@@ -207,13 +225,13 @@ class _Writer:
         aliases = [name for name, value in self._namespace.items() if value is named]
         for name in (named.__qualname__, *aliases, f"{named.__module__}.{named.__qualname__}"):
             with suppress(NotPlainError):
-                if _find(name, _NAMED, self._namespace) is named:
+                if _resolve_name(name, _ENCODED_BY_NAME, self._namespace) is named:
                     return str(name)
         raise NotPlainError(f"{named.__qualname__} cannot be imported; define it at the top level of a module")
 
 
 def _standard_arguments(value: Any) -> tuple[list[Any], dict[str, Any]] | None:
-    """Return the arguments that build a value of the standard library whose `repr` does not, or has other values in it."""
+    """Return `(args, kwargs)` for a standard-library value whose `repr` is unsuitable, or None for other values."""
     cls = type(value)
     if cls in _BUILT_FROM_TEXT:
         return [str(value)], {}
@@ -223,7 +241,8 @@ def _standard_arguments(value: Any) -> tuple[list[Any], dict[str, Any]] | None:
         named = {name: getattr(value, name) for name in ("tzinfo", "fold") if getattr(value, name)}
         return [*day, value.hour, value.minute, *seconds], named
     if cls is dt.timezone:
-        offset, name = value.utcoffset(None), value.tzname(None)
+        offset = value.utcoffset(None)
+        name = value.tzname(None)
         return ([offset] if name == dt.timezone(offset).tzname(None) else [offset, name]), {}
     if cls is zoneinfo.ZoneInfo:
         return [value.key], {}
@@ -238,31 +257,41 @@ def _standard_arguments(value: Any) -> tuple[list[Any], dict[str, Any]] | None:
     return None
 
 
-def _fields_of(value: Any) -> dict[str, Any] | None:
-    """Return the arguments that build a record, such as a dataclass. None if the value is no record.
+def _record_arguments(value: Any) -> dict[str, Any] | None:
+    """Return the keyword arguments that rebuild a record, or None if the value is not a record.
 
     Raises:
-        NotPlainError: If they build a record with other fields.
+        NotPlainError: If the constructor does not restore every field.
     """
-    cls: Any = type(value)
-    parameters: dict[str, str | None]  # of each field; None if the constructor sets the field itself
-    if dataclasses.is_dataclass(cls):
-        parameters = {field.name: field.name if field.init else None for field in dataclasses.fields(cls)}
-    elif hasattr(cls, "__attrs_attrs__"):
-        parameters = {field.name: field.alias if field.init else None for field in cls.__attrs_attrs__}
-    elif hasattr(cls, "model_fields"):
-        # pydantic remembers which fields were given, so a default stays a default.
-        parameters = {name: name for name in value.model_extra or ()} | {
-            name: (field.alias or name) if name in value.model_fields_set or field.default_factory else None
-            for name, field in cls.model_fields.items()
-        }
-    elif hasattr(cls, "__struct_fields__") or (isinstance(value, tuple) and hasattr(cls, "_fields")):
-        parameters = {name: name for name in getattr(cls, "__struct_fields__", None) or getattr(cls, "_fields", ())}
-    else:
+    parameters = _parameter_by_field(value)
+    if parameters is None:
         return None
     arguments = {parameter: getattr(value, name) for name, parameter in parameters.items() if parameter}
-    again = cls(**arguments)
+    rebuilt = type(value)(**arguments)
     # Lists compare by identity first, so a NaN equals itself here.
-    if [getattr(again, name, None) for name in parameters] != [getattr(value, name, None) for name in parameters]:
+    if [getattr(rebuilt, name, None) for name in parameters] != [getattr(value, name, None) for name in parameters]:
         raise NotPlainError(f"{value!r:.80} has a field that its constructor does not restore")
     return arguments
+
+
+def _parameter_by_field(value: Any) -> dict[str, str | None] | None:
+    """Map each field of a record to its constructor parameter, or to None if the constructor sets it itself."""
+    cls: Any = type(value)
+    if dataclasses.is_dataclass(cls):
+        return {field.name: field.name if field.init else None for field in dataclasses.fields(cls)}
+    if hasattr(cls, "__attrs_attrs__"):
+        return {field.name: field.alias if field.init else None for field in cls.__attrs_attrs__}
+    if hasattr(cls, "model_fields"):
+        parameters: dict[str, str | None] = {name: name for name in value.model_extra or ()}
+        for name, field in cls.model_fields.items():
+            # pydantic remembers which fields were given, so a constant default must stay unset.
+            if name in value.model_fields_set or field.default_factory:
+                parameters[name] = field.alias or name
+            else:
+                parameters[name] = None
+        return parameters
+    if hasattr(cls, "__struct_fields__"):
+        return {name: name for name in cls.__struct_fields__}
+    if isinstance(value, tuple) and hasattr(cls, "_fields"):
+        return {name: name for name in cls._fields}
+    return None

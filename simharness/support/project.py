@@ -1,4 +1,4 @@
-"""Tells the project's code from that of libraries, however the project is installed (ruling PG1).
+"""Tells the project's code from that of libraries, however the project is installed.
 
 The path of a file is not enough: `pip install .` copies the project to `site-packages`, and `pip install -e .` does not. So we
 also read the installer's records. An installed package belongs to the project if one of these facts holds:
@@ -20,13 +20,13 @@ from typing import Final
 
 import msgspec
 
-_SITES: Final = ("site-packages", "dist-packages")
+_SITE_FOLDERS: Final = ("site-packages", "dist-packages")
 _BUILD_FILES: Final = ("pyproject.toml", "setup.py", "setup.cfg")
 
 
 def installed_module(file: str) -> str | None:
     """Return the dotted path of a file below `site-packages`, such as `orders.__init__`; None for other files."""
-    for site in _SITES:
+    for site in _SITE_FOLDERS:
         if f"/{site}/" in file:
             return file.rpartition(f"/{site}/")[2].removesuffix(".py").replace("/", ".")
     return None
@@ -51,20 +51,37 @@ def project_packages() -> tuple[str, ...]:
 @cache
 def _project_packages(search_path: tuple[str, ...]) -> tuple[str, ...]:
     folders = [Path(entry).resolve() for entry in search_path]
-    sources = [folder for folder in folders if folder.name not in _SITES]
-    roots: list[Path] = []
-    for folder in dict.fromkeys(parent for source in sources for parent in (source, *source.parents)):
-        with suppress(OSError):
-            roots += [folder] if any(folder.joinpath(name).exists() for name in _BUILD_FILES) else []
-    names, found = [_distribution_name(root) for root in roots], list[str]()
-    for site in [folder for folder in folders if folder.name in _SITES]:
-        for info in sorted(site.glob("*.dist-info")):
-            if _normalised(info.name.partition("-")[0]) in names or _is_from_directory(info):
-                found += _packages_of(info)
+    roots = _project_roots([folder for folder in folders if folder.name not in _SITE_FOLDERS])
+    project_names = [_distribution_name(root) for root in roots]
+    sites = [folder for folder in folders if folder.name in _SITE_FOLDERS]
+    packages: set[str] = set()
+    for site in sites:
+        for dist_info in sorted(site.glob("*.dist-info")):
+            name, _, _ = dist_info.name.partition("-")
+            if _normalised(name) in project_names or _is_from_directory(dist_info):
+                packages.update(_packages_of(dist_info))
         for root in roots:
-            files = [*sorted(root.glob("*/__init__.py")), *sorted(root.glob("src/*/__init__.py"))]
-            found += [file.parent.name for file in files if site.joinpath(file.parent.name, file.name).exists()]
-    return tuple(sorted(name for name in dict.fromkeys(found) if name != "simharness"))
+            packages.update(_installed_copies(root, site))
+    packages.discard("simharness")
+    return tuple(sorted(packages))
+
+
+def _project_roots(sources: Sequence[Path]) -> list[Path]:
+    """Return the folders at or above `sources` that have a build file, such as `pyproject.toml`."""
+    candidates = dict.fromkeys(parent for source in sources for parent in (source, *source.parents))
+    roots = []
+    for folder in candidates:
+        with suppress(OSError):
+            if any(folder.joinpath(name).exists() for name in _BUILD_FILES):
+                roots.append(folder)
+    return roots
+
+
+def _installed_copies(root: Path, site: Path) -> list[str]:
+    """Return the packages in a project directory that are also installed in `site`."""
+    init_files = [*sorted(root.glob("*/__init__.py")), *sorted(root.glob("src/*/__init__.py"))]
+    packages = [file.parent.name for file in init_files]
+    return [package for package in packages if site.joinpath(package, "__init__.py").exists()]
 
 
 def _normalised(name: str) -> str:
@@ -78,20 +95,25 @@ def _distribution_name(root: Path) -> str | None:
     return None
 
 
-def _is_from_directory(info: Path) -> bool:
-    """Read the origin of a distribution (PEP 610). Those of conda name a directory of the machine that built them."""
+def _is_from_directory(dist_info: Path) -> bool:
+    """Tell whether a distribution was installed from a local directory (PEP 610).
+
+    The directory must exist, because conda packages name a directory on the machine that built them.
+    """
     from urllib.parse import unquote  # noqa: PLC0415  # slow to import, and needed only here
 
     with suppress(OSError, KeyError, msgspec.DecodeError):
-        origin = msgspec.json.decode(info.joinpath("direct_url.json").read_bytes())
+        origin = msgspec.json.decode(dist_info.joinpath("direct_url.json").read_bytes())
         return "dir_info" in origin and Path(unquote(origin["url"].removeprefix("file://"))).is_dir()
     return False
 
 
-def _packages_of(info: Path) -> Iterator[str]:
+def _packages_of(dist_info: Path) -> Iterator[str]:
     """Yield the outermost regular package of each module of a distribution. Libraries may share its namespace packages."""
     with suppress(OSError):
-        files = dict.fromkeys(line.partition(",")[0] for line in info.joinpath("RECORD").read_text("utf-8").split("\n"))
+        files = dict.fromkeys(
+            line.partition(",")[0] for line in dist_info.joinpath("RECORD").read_text("utf-8").split("\n")
+        )
         for file in [Path(name) for name in files if name.endswith(".py") and not name.startswith("..")]:
             packages = (folder for folder in reversed(file.parents) if f"{folder}/__init__.py" in files)
             yield ".".join(next(packages, file.with_suffix("")).parts)

@@ -1,4 +1,8 @@
-"""An exception as data, so that another process can match it against `xfail(raises=...)`."""
+"""Describe an exception as data, so that another process can match it against `xfail(raises=...)`.
+
+A simulated program fails in its own process, where `Raised.of` describes the exception for an event.
+In pytest's process, `stand_in` turns the description into an object that pytest can match.
+"""
 
 from contextlib import suppress
 from typing import Any
@@ -22,38 +26,53 @@ class Raised(msgspec.Struct, frozen=True, omit_defaults=True):
     @classmethod
     def of(cls, error: BaseException) -> "Raised":
         """Describe an exception."""
-        values = vars(error) | ({"errno": error.errno} if isinstance(error, OSError) else {})
+        values = dict(vars(error))
+        if isinstance(error, OSError):
+            values["errno"] = error.errno
         attributes = {name: value for name, value in values.items() if isinstance(value, int) or name == "__notes__"}
-        message, members = "", []
+        message = ""
         with suppress(Exception):  # a user's `__str__` may fail
             message = str(error)
+        # Keep the arguments only if they reveal nothing beyond the message.
         if all(type(value) in (str, int) and str(value) in message for value in error.args):
             attributes["args"] = error.args
+        members = []
         if isinstance(error, BaseExceptionGroup):
-            attributes["message"], members = error.message, [cls.of(member) for member in error.exceptions]
-        return cls(tuple(map(_qualified_name, type(error).__mro__[:-1])), message, attributes, tuple(members))
+            attributes["message"] = error.message
+            members = [cls.of(member) for member in error.exceptions]
+        classes = tuple([_qualified_name(base) for base in type(error).__mro__ if base is not object])
+        return cls(classes, message, attributes, tuple(members))
 
     def as_table(self) -> Any:
-        """Return the field of the event."""
+        """Return this description as plain data, for the event."""
         return msgspec.to_builtins(self, enc_hook=str)
 
     def stand_in(self) -> BaseException:
-        """Return an object for which `isinstance` and `str` answer as for the exception.
+        """Return an object that behaves like the original exception under `isinstance` and `str`.
 
-        The real class may need unknown arguments. Nothing is imported, because a class that a marker names is already loaded.
+        The real class may need unknown arguments, so it is not instantiated. The stand-in overrides
+        `__class__` instead, which `isinstance` respects.
         """
-        loaded = [BaseException]
-        for kind in loaded:
-            loaded += [other for other in type.__subclasses__(kind) if _qualified_name(other) in self.classes]
-        bases = [kind for kind in dict.fromkeys(loaded) if not any(kind in other.__mro__[1:] for other in loaded)]
-        namespace = {
-            **{name: tuple(value) if name == "args" else value for name, value in self.attributes.items()},
-            "exceptions": tuple([member.stand_in() for member in self.members]),
-            "__class__": bases[0] if len(bases) == 1 else type("Bases", tuple(bases), {}),
-            "__str__": lambda _: self.message,
-        }
+        bases = self._closest_loaded_classes()
+        namespace = dict(self.attributes)
+        if "args" in namespace:
+            namespace["args"] = tuple(namespace["args"])  # JSON has turned it into a list
+        namespace["exceptions"] = tuple([member.stand_in() for member in self.members])
+        namespace["__class__"] = bases[0] if len(bases) == 1 else type("Bases", tuple(bases), {})
+        namespace["__str__"] = lambda _: self.message
         error: BaseException = type("StandIn", (BaseException,), namespace)(self.message)
         return error
+
+    def _closest_loaded_classes(self) -> list[type[BaseException]]:
+        """Return the most derived of `classes` that exist in this process.
+
+        Nothing needs importing, because any class that an `xfail` marker names is already loaded.
+        """
+        loaded = [BaseException]
+        for base in loaded:  # a breadth-first search: the list grows as we go
+            loaded += [subclass for subclass in type.__subclasses__(base) if _qualified_name(subclass) in self.classes]
+        ancestors = [ancestor for cls in loaded for ancestor in cls.__mro__[1:]]
+        return [cls for cls in dict.fromkeys(loaded) if cls not in ancestors]
 
 
 def _qualified_name(kind: type) -> str:

@@ -1,4 +1,9 @@
-"""A new Python process that calls one function for each item that it is sent. It ends with its parent, even after SIGKILL."""
+"""A worker process that applies one function to each item that it receives.
+
+The parent holds a `WorkerProcess`, and the child runs `serve`. They exchange pickles over a socket:
+first the function, and then one result or exception for each item. The worker is a fresh interpreter,
+and never outlives its parent, even if the parent is killed with SIGKILL.
+"""
 
 import os
 import pickle
@@ -22,52 +27,65 @@ ENDS_A_WORKER: Final = (signal.SIGTERM, signal.SIGHUP)
 HASH_SEED: Final = "PYTHONHASHSEED"
 
 _CLEANUP_S: Final = 5
-"""How long a worker may take to end its processes and remove its files. After that they do so by themselves."""
-_MAIN: Final = f"import sys; sys.path[:0] = sys.argv[1:]; from {__name__} import serve; serve()"
-_FIRST_PATH: Final = tuple(sys.path)
+"""How long a worker may take to stop its processes and remove its files before it is killed."""
+_WORKER_CODE: Final = f"import sys; sys.path[:0] = sys.argv[1:]; from {__name__} import serve; serve()"
+_INITIAL_SYS_PATH: Final = tuple(sys.path)
+
+
+def _do_nothing() -> None:
+    pass
 
 
 class WorkerSetup(NamedTuple):
-    """The part that all items of a worker share. Only the worker unpickles the functions, so only it imports their modules."""
+    """Everything that is needed to start a worker."""
 
     functions: bytes
+    """The pickled `(function, start, sys.argv)`. Only the worker unpickles it and imports the modules involved."""
     folder: str
+    """The working directory."""
     arguments: Sequence[str]
-    """Those of the interpreter: its options, its code, and the search path for modules."""
+    """The interpreter's command line: its options, the code to run, and the module search path."""
     hash_seed: str
     """The value of `PYTHONHASHSEED`. The workers of a cluster do not inherit the environment of the command."""
 
     @classmethod
-    def of(cls, function: Callable[[Any], object], start: Callable[[], object] = int) -> Self:
-        """Return the setup for calling `start` and then `function` for each item, as this process would."""
+    def of(cls, function: Callable[[Any], object], start: Callable[[], object] = _do_nothing) -> Self:
+        """Describe a worker that mirrors this process, calls `start` once, and then `function` for each item."""
         folder = str(Path.cwd())
-        # Loading a user's module puts this directory first. Done earlier, a file such as random.py would hide a standard module.
-        path = [entry for entry in sys.path if entry != folder or entry in _FIRST_PATH]
+        # Leave out the working directory if loading a user's module has added it. While the worker
+        # starts up, a file there such as random.py would shadow the standard module.
+        path = [entry for entry in sys.path if entry != folder or entry in _INITIAL_SYS_PATH]
         options = subprocess._args_from_interpreter_flags()  # type: ignore[attr-defined]  # noqa: SLF001  # as multiprocessing does
         functions = pickle.dumps((function, start, sys.argv))
-        return cls(functions, folder, (*options, "-c", _MAIN, *path), os.environ.get(HASH_SEED, ""))
+        return cls(functions, folder, (*options, "-c", _WORKER_CODE, *path), os.environ.get(HASH_SEED, ""))
 
 
 class WorkerEndedError(Exception):
-    """A worker has ended by itself. The first argument is its exit code, or minus the number of the signal."""
+    """A worker died unexpectedly. The first argument is its exit code, or the negated signal number."""
 
 
 class WorkerProcess:
-    """The parent's side of a worker. Start it while signals are blocked. Dropping this object ends the process too."""
+    """The parent's handle on a worker.
+
+    Create it inside `signals_blocked`, so that the worker never sees Ctrl-C. Call `send` and then
+    `answer` for each item. To stop gracefully, call `ask_to_end` and then `await_end`. Calling `end`
+    or dropping this object kills the worker immediately.
+    """
 
     def __init__(self, setup: WorkerSetup, environment: Mapping[str, str] | None = None) -> None:
-        output = subprocess.DEVNULL if sys.__stderr__ is None else 2  # standard output is the command's (ruling C9)
-        self.pipe, theirs = (Connection(end.detach()) for end in socket_pair())
-        with theirs:
+        # The worker prints to our standard error, because standard output is for the command's results.
+        output = subprocess.DEVNULL if sys.__stderr__ is None else 2
+        self.pipe, worker_end = (Connection(end.detach()) for end in socket_pair())
+        with worker_end:
             self._process = ChildProcess(
                 [sys.executable, *setup.arguments],
                 cwd=setup.folder,
                 env={**(environment or os.environ), HASH_SEED: setup.hash_seed},
-                stdin=theirs.fileno(),
+                stdin=worker_end.fileno(),
                 stdout=output,
                 stderr=output,
             )
-        self.end = weakref.finalize(self, _end, self._process, self.pipe)
+        self.end = weakref.finalize(self, _kill_worker, self._process, self.pipe)
         """Kills the process at once, and those that it has started."""
         self.send(setup.functions)
 
@@ -117,20 +135,22 @@ def lost_worker_error(item: object, how: str) -> OutsideError:
     return OutsideError(f"a worker process ended by itself, {how}, in the run of {item}")
 
 
-def _end(process: ChildProcess, pipe: Connection) -> None:
+def _kill_worker(process: ChildProcess, pipe: Connection) -> None:
     process.kill()
     pipe.close()
 
 
 def serve() -> None:
     """Run a worker: answer the items on standard input, which is a socket, until it is closed."""
+    # Move the socket away from standard input, so that user code cannot read from it.
     pipe = Connection(os.dup(0))
     os.dup2(os.open(os.devnull, os.O_RDONLY), 0)
     os.register_at_fork(after_in_child=pipe.close)  # else the parent would not notice that this process has ended
     signal.pthread_sigmask(signal.SIG_UNBLOCK, ENDS_A_WORKER)
     collect_rarely()
 
-    @cache  # if it raises, it is called again for the next item
+    # Start lazily, so that an error becomes the answer to an item. The next item then tries again.
+    @cache
     def started(functions: bytes) -> Any:
         function, start, sys.argv = pickle.loads(functions)  # noqa: S301  # the parent wrote it
         start()
@@ -140,6 +160,7 @@ def serve() -> None:
         functions = pipe.recv_bytes()
         while item := pipe.recv_bytes():
             try:
-                pipe.send(started(functions)(pickle.loads(item)))  # noqa: S301  # the parent wrote it
+                function = started(functions)
+                pipe.send(function(pickle.loads(item)))  # noqa: S301  # the parent wrote it
             except (Exception, KeyboardInterrupt) as error:  # noqa: BLE001  # the parent raises it
                 pipe.send(error)

@@ -1,7 +1,8 @@
-"""Tracks the results of checkers, such as `sim.total_set`, in the running example (ruling SV8).
+"""Catch tests that call a checker, such as `sim.total_set`, but forget to `assert` its result.
 
-A checker returns its verdict, so a call without `assert` checks nothing. Each result is listed until its verdict is read, and
-an example must end with an empty list. A warning in `__del__` would miss a result that a variable still holds.
+A checker passes its result to `must_be_read`, and the result calls `mark_read` when its verdict is
+used. The code that runs an example wraps it in `CheckerResults.tracking`, and then reports `problem`.
+A warning in `__del__` would be simpler, but would miss a result that a variable still holds.
 """
 
 import inspect
@@ -10,9 +11,16 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 from pathlib import PurePath
-from typing import ClassVar, TypeVar
+from typing import ClassVar, NamedTuple, TypeVar
 
 _T = TypeVar("_T")
+
+
+class UnreadResult(NamedTuple):
+    """A checker's result, and the `file:line` of the user's call."""
+
+    result: object
+    call_site: str
 
 
 @dataclass
@@ -25,21 +33,21 @@ class CheckerResults:
     rejection: Callable[[str], Exception] | None = None
     """Builds the exception that rejects the example if a checker has nothing to judge."""
     may_inspect: bool = False
-    """Whether code may read the `outcome` of such a result. An invariant must, because it also runs before the first operation."""
-    unread: list[tuple[object, str]] = field(default_factory=list)
-    """Each unread result, with the line that has called its checker."""
+    """Whether reading `outcome` is exempt from `rejection`. Invariants need this, as they also run before any operation."""
+    unread: list[UnreadResult] = field(default_factory=list)
 
     @contextmanager
     def tracking(self) -> Iterator["CheckerResults"]:
         """Track the results that a block creates."""
-        outer, CheckerResults.current = CheckerResults.current, self
+        outer = CheckerResults.current
+        CheckerResults.current = self
         try:
             yield self
         finally:
             CheckerResults.current = outer
 
-    def keep_only(self, earlier: list[tuple[object, str]]) -> None:
-        """Excuse the results that are newer than a copy of `unread`."""
+    def keep_only(self, earlier: list[UnreadResult]) -> None:
+        """Forget the results that were added since `earlier` was copied from `unread`."""
         self.unread = [entry for entry in self.unread if any(entry is other for other in earlier)]
 
     @property
@@ -47,7 +55,7 @@ class CheckerResults:
         """The error message for the first unread result; empty if there is none."""
         if not self.unread:
             return ""
-        return f"nothing reads the result of the checker at {self.unread[0][1]}; write `assert ...`"
+        return f"nothing reads the result of the checker at {self.unread[0].call_site}; write `assert ...`"
 
 
 def current_results() -> CheckerResults:
@@ -58,16 +66,18 @@ def current_results() -> CheckerResults:
 def must_be_read(result: _T) -> _T:
     """List a checker's result as unread, and return it."""
     if CheckerResults.current is not None:
-        callers = (
-            f"{PurePath(frame.f_code.co_filename).name}:{line}"
-            for frame, line in traceback.walk_stack(inspect.currentframe())
-            if not frame.f_globals.get("__name__", "").startswith("simharness.")
-        )
-        CheckerResults.current.unread.append((result, next(callers, "an unknown line")))
+        CheckerResults.current.unread.append(UnreadResult(result, _user_call_site()))
     return result
+
+
+def _user_call_site() -> str:
+    for frame, line in traceback.walk_stack(inspect.currentframe()):
+        if not frame.f_globals.get("__name__", "").startswith("simharness."):
+            return f"{PurePath(frame.f_code.co_filename).name}:{line}"
+    return "an unknown line"
 
 
 def mark_read(result: object) -> None:
     """Note that the verdict of a result has been read."""
     results = current_results()
-    results.unread = [entry for entry in results.unread if entry[0] is not result]
+    results.unread = [entry for entry in results.unread if entry.result is not result]

@@ -4,7 +4,10 @@ from typing import NamedTuple
 
 
 class Arc(NamedTuple):
-    """A step from one line to the next. As in `coverage`, minus the first line of a function stands for its entry or exit."""
+    """A transition from the line `start` to the line `end`.
+
+    As in coverage.py, -N stands for entering or leaving the function that begins on line N.
+    """
 
     file: str
     module: str

@@ -1,6 +1,8 @@
-"""Says where a debugger opens in the Python code of peers. The pytest plugin and `simharness run` set it around their runs.
+"""Settings for opening a debugger inside a peer, one of the simulated processes.
 
-Everywhere else no debugger opens. So a repeated run, as for shrinking or for a page, passes each `breakpoint()`.
+The pytest plugin and `simharness run` wrap their runs in `debugging(...)`, and the code that controls
+the peers reads and updates `current_debugging()`. No debugger opens outside such a block, so reruns
+for shrinking or for a report ignore `breakpoint()`.
 """
 
 from collections.abc import Callable, Iterator
@@ -11,15 +13,15 @@ from typing import Final, NamedTuple
 
 
 class DebuggerQuit(KeyboardInterrupt):
-    """The user has left a debugger with `quit`. Like Ctrl-C it passes all code that judges errors, so it is never a failure."""
+    """The user quit the debugger. As a `KeyboardInterrupt`, this is never mistaken for a test failure."""
 
 
 class NoTerminal(KeyboardInterrupt):
-    """A debugger should open, and standard input is no terminal. It is no failure of the system either."""
+    """A debugger should open, but standard input is not a terminal. This is not a test failure either."""
 
 
 class LineStop(NamedTuple):
-    """The first line of project code that a peer runs at a virtual time, or later."""
+    """A request to stop at the first line of project code that `peer` runs at or after a virtual time."""
 
     peer: str
     at_ns: int
@@ -27,12 +29,12 @@ class LineStop(NamedTuple):
 
 @dataclass
 class ErrorStop:
-    """An error of a peer."""
+    """A request to stop when `peer` records an error with the given signature."""
 
     peer: str
     signature: str
     earlier: int
-    """How many errors with this signature the peer still records before it."""
+    """How many more matching errors to skip before stopping."""
 
 
 @dataclass
@@ -43,26 +45,26 @@ class Debugging:
     line: LineStop | None = None
     error: ErrorStop | None = None
     around_terminal: list[Callable[[], AbstractContextManager[object]]] = field(default_factory=list)
-    """Each frees the terminal while a debugger uses it, from the capture of pytest or from a progress bar."""
+    """Context managers that take the terminal from pytest's capture or a progress bar while a debugger uses it."""
     has_opened: bool = False
-    """Whether a debugger has opened in a run that was not repeated without one since."""
+    """Whether a debugger has opened. It is reset once the run is repeated without a debugger."""
     is_at_error: bool = False
     """Whether the debugger of `error` is still open. The failure must not end the run then: a command may wait for a service."""
     waited_ms: int = 0
-    """The real time that prompts have taken. It does not count for `--sim-seconds`."""
+    """The wall time spent at debugger prompts, which does not count towards `--sim-seconds`."""
 
 
 _CURRENT: Final[ContextVar[Debugging | None]] = ContextVar("simharness_debugging", default=None)
 
 
 def current_debugging() -> Debugging:
-    """Return the setting of the running block."""
+    """Return the active settings, or else settings under which no debugger opens."""
     return _CURRENT.get() or Debugging()
 
 
 @contextmanager
 def debugging(setting: Debugging | None) -> Iterator[None]:
-    """Open debuggers in a block as a setting says. With None, open none. This also works as a decorator."""
+    """Apply `setting` within a block, or disable debuggers if it is None. This also works as a decorator."""
     token = _CURRENT.set(setting)
     try:
         yield

@@ -1,6 +1,11 @@
-"""Says which runs may begin from a snapshot of their executables. All other runs are cold: they start each process anew.
+"""Control whether runs may start from a snapshot of their processes.
 
-A snapshot is only a cache, so no result of a run depends on anything here.
+Starting services such as a database is slow, and is the same in every example of a search. Within
+`using_snapshots`, a run may instead continue from a copy of processes that an earlier run has started.
+All other runs are *cold*: they start every process from scratch.
+
+This module holds only the switch and the usage report; `processes/executable/run_cache.py` does the
+work. A snapshot is only a cache, so it must never change the result of a run.
 """
 
 from collections.abc import Callable, Iterator
@@ -19,19 +24,19 @@ class ProcessSnapshotUse(msgspec.Struct):
     """How the runs of a block have used snapshots. It is plain data, so a worker process can return it."""
 
     is_branched: bool = False
-    """Whether a part of a run came from a record or ran in a copy. Only then can it differ from the cold run."""
+    """Whether part of a run was replayed or ran in copied processes. Only then can it differ from a cold run."""
     is_reused: bool = False
-    """Whether a run went on from a snapshot that an earlier run has made."""
+    """Whether a run continued from an earlier run's snapshot."""
     not_copied: str = ""
-    """Why the start of the system could not be copied."""
+    """Why the started system could not be snapshotted, or an empty string."""
     ended_starts: int = 0
     """How often `end_start` was called."""
     slow_start: str = ""
-    """Why a start has repeated many imports. No snapshot saves that time in a restart."""
+    """Why a process had to repeat many imports, or an empty string. Snapshots do not speed up its restarts."""
 
 
 _CURRENT: Final[ContextVar[ProcessSnapshotUse | None]] = ContextVar("simharness_snapshots", default=None)
-_DROPS: Final[list[Callable[[], None]]] = []
+_CLEANUPS: Final[list[Callable[[], None]]] = []
 
 
 @contextmanager
@@ -46,22 +51,22 @@ def using_snapshots(*, is_on: bool = True) -> Iterator[ProcessSnapshotUse]:
 
 
 def current_use() -> ProcessSnapshotUse | None:
-    """Return the value of the running block, or None if its runs are cold."""
+    """Return the report of the enclosing `using_snapshots` block, or None if runs are cold."""
     return _CURRENT.get()
 
 
 def end_start() -> None:
-    """Say that the rest of the current run depends on its example. This is the best moment for a snapshot."""
+    """Mark the end of the start-up that all examples share, which is the best moment for a snapshot."""
     if (use := _CURRENT.get()) is not None:
         use.ended_starts += 1
 
 
 def at_drop(drop: Callable[[], None]) -> None:
-    """Let the next `drop_snapshots` call a function."""
-    _DROPS.append(drop)
+    """Register a cleanup function for the next call of `drop_snapshots`."""
+    _CLEANUPS.append(drop)
 
 
 def drop_snapshots() -> None:
     """End all snapshots of this process, and forget its recorded runs. Call it when a search or a shrink ends."""
-    while _DROPS:
-        _DROPS.pop()()
+    while _CLEANUPS:
+        _CLEANUPS.pop()()

@@ -1,4 +1,10 @@
-"""Tells the user of the slow steps inside a run. The pytest plugin and the command line listen; no run depends on that."""
+"""Two hooks through which callers can follow a run while it is in progress.
+
+- Progress messages: code calls `announce` before a slow step. The pytest plugin and the command line
+  display the message by `listening`. This never affects the run.
+- Checkpoints: `checkpoint` is called each time a peer's process has run and handed back control.
+  A callback from `at_checkpoints` may raise an interrupt there to abandon the run.
+"""
 
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
@@ -13,7 +19,7 @@ _CHECKPOINT: Final[ContextVar[Callable[[str], None] | None]] = ContextVar("simha
 
 @contextmanager
 def listening(listener: ProgressListener) -> Iterator[None]:
-    """Pass the steps of a block to a listener."""
+    """Send the progress messages of a block to `listener`, instead of any outer listener."""
     token = _LISTENER.set(listener)
     try:
         yield
@@ -22,19 +28,19 @@ def listening(listener: ProgressListener) -> Iterator[None]:
 
 
 def announce(text: str, *, in_each_run: bool = False) -> None:
-    """Say which step comes next. An empty text says that the last one is over."""
+    """Announce a slow step, replacing the previous message. An empty string clears the message."""
     if (listener := _LISTENER.get()) is not None:
         listener(text, in_each_run)
 
 
 @contextmanager
 def stage(name: str) -> Iterator[None]:
-    """Put a name, such as a count, before each step of a block. If it were a step itself, the next one would replace it."""
+    """Prefix each progress message in a block with `name`, which stays visible as the steps change."""
     outer = _LISTENER.get()
 
     def prefixed(text: str, in_each_run: bool) -> None:  # noqa: FBT001  # a `ProgressListener`
         if outer is not None:
-            outer(text and f"{name}; {text}", in_each_run)
+            outer(f"{name}; {text}" if text else "", in_each_run)
 
     with listening(prefixed):
         yield
@@ -42,7 +48,7 @@ def stage(name: str) -> Iterator[None]:
 
 @contextmanager
 def at_checkpoints(function: Callable[[str], None] | None) -> Iterator[None]:
-    """Call a function after each turn of a process in a block, with its peer. It may abandon the run with an interrupt."""
+    """Call `function` with the peer's id at each checkpoint in a block. None disables an outer callback."""
     token = _CHECKPOINT.set(function)
     try:
         yield
@@ -65,6 +71,6 @@ def also_at_checkpoints(function: Callable[[str], None]) -> Iterator[None]:
 
 
 def checkpoint(peer: str) -> None:
-    """Say that a peer has run."""
+    """Report that a peer's process has just run. The callback may raise an interrupt."""
     if (function := _CHECKPOINT.get()) is not None:
         function(peer)

@@ -1,10 +1,11 @@
-"""Records the replies of executables in a run, so that its report needs no process.
+"""Record how executables reply to the engine, so that a run can be replayed without starting them.
 
-A page and a bundle need more than a search keeps of each example, such as every call and message. Collecting that would slow
-down all examples. So the engine runs a failing scenario again, and gets the recorded replies. Executables see nothing but its
-requests, so a recording is valid as long as those are equal. If one differs, the run starts again with real processes.
+A failure report needs details, such as every call and message, that are too slow to collect for all
+examples of a search. So the engine runs the failing scenario again, against the recorded replies.
+The engine's requests are an executable's only input, so the recording is valid as long as they stay
+the same. If a request differs, `from_recording` starts over with real processes.
 
-A replay cannot show nondeterminism, so a second run must never be one.
+Never use a replay to confirm that a run is deterministic: its replies are identical by construction.
 """
 
 from collections.abc import Callable, Iterator

@@ -1,8 +1,11 @@
-"""Notices that a file of the project changes while peers run from it.
+"""Detect a project file that is edited while a search is using it.
 
-Each process of a peer reads its code again, so after an edit two runs of one scenario differ. Then neither a failure nor a Pass
-belongs to one version of the code. Hosts report the files that their processes open, and a check follows each run. A scan of the
-whole project would also see logs and other files that no peer reads.
+Each simulated process reads its code afresh, so after an edit two runs of one scenario can differ,
+and the verdict would not belong to any one version of the code.
+
+A search runs inside `watching_sources`. Hosts pass the files that their processes open to
+`note_sources`, and `require_same_sources` is called after each run. Scanning the whole project
+instead would raise false alarms for logs and other files that no process reads.
 """
 
 import os
@@ -28,6 +31,7 @@ class SourceWatch:
     def __init__(self) -> None:
         self.began_ns = time.time_ns()
         self.versions: dict[str, _Version | None] = {}
+        """The version of each file when it was noted, or None if it was missing or not a regular file."""
         self.attachments = Attachments()
         """Caches of results that depend on these files. They end with the watch, so they are never stale."""
 
@@ -42,7 +46,8 @@ def watching_sources(watch: SourceWatch | None = None) -> Iterator[None]:
     token = _CURRENT.set(watch or _CURRENT.get() or SourceWatch())
     try:
         yield
-    except RefusedError:  # a scenario is invalid if its module has just been removed
+    except RefusedError:
+        # The scenario may be invalid only because its module has just been removed. If so, say that.
         require_same_sources()
         raise
     finally:
@@ -57,22 +62,24 @@ def current_watch() -> SourceWatch | None:
 def note_sources(paths: Iterable[str]) -> None:
     """Add files to the current watch, if there is one."""
     if (watch := _CURRENT.get()) is not None:
-        watch.versions.update({path: _version(path) for path in paths if path not in watch.versions})
+        watch.versions.update({path: _read_version(path) for path in paths if path not in watch.versions})
 
 
 def require_same_sources() -> None:
     """Raise `OutsideError` if a file of the current watch has changed since the watch began."""
     if (watch := _CURRENT.get()) is None:
         return
-    for path, first in watch.versions.items():
-        version = _version(path)
-        # A file may change before it is noted: a peer reports it only after its turn, and a worker not at all.
-        if version != first or (version is not None and watch.began_ns < version.modified_ns <= time.time_ns()):
+    for path, noted_version in watch.versions.items():
+        version = _read_version(path)
+        # Comparing versions misses an edit before the file was noted: a peer reports its files only
+        # after it has run, and a worker does not report them at all.
+        modified_during_watch = version is not None and watch.began_ns < version.modified_ns <= time.time_ns()
+        if version != noted_version or modified_during_watch:
             message = f"{os.path.relpath(path)} changed while the simulation was using it. Run it again"
             raise OutsideError(message)
 
 
-def _version(path: str) -> _Version | None:
+def _read_version(path: str) -> _Version | None:
     try:
         status = os.stat(path)  # noqa: PTH116  # this runs for each file in each example
     except (OSError, ValueError):
