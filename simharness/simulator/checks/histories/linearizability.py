@@ -4,7 +4,7 @@ Tests call the two public functions directly, and `run_checks.py` calls them wit
 a run recorded. The history is split by key, and a `Search` looks for an order of each key's operations
 that the `Model` accepts. If there is no such order, the history is minimised for the report.
 
-As in `search.py`, a set of operations is a bit mask, and a step is one call of the model.
+As in `search.py`, a set of operations is a bit mask, and a step is one attempt to execute an operation.
 """
 
 from collections.abc import Iterable, Sequence
