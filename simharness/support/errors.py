@@ -168,4 +168,5 @@ def choose_bugs(names: Iterable[str], known: Iterable[str]) -> tuple[str, ...]:
     Raises:
         UsageError: If one is unknown.
     """
-    return tuple(dict.fromkeys([choose(name.upper(), known, what="bug", field="--bug") for name in names]))
+    choices = tuple(known)
+    return tuple(dict.fromkeys([choose(name.upper(), choices, what="bug", field="--bug") for name in names]))

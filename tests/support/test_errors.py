@@ -4,7 +4,15 @@ import pickle
 
 import pytest
 
-from simharness.support.errors import ArgumentError, EngineAbort, InputError, Problem, ScenarioError, SimharnessError
+from simharness.support.errors import (
+    ArgumentError,
+    EngineAbort,
+    InputError,
+    Problem,
+    ScenarioError,
+    SimharnessError,
+    choose_bugs,
+)
 
 ONE = Problem("a.toml", "links[2].latency_ms", "unknown field; write latency_ns")
 TWO = Problem("a.toml", "peers", "at least one peer")
@@ -71,3 +79,8 @@ def test_an_error_crosses_to_another_process() -> None:
 def test_a_wrong_argument_has_one_line_and_no_file() -> None:
     error = ArgumentError("world.pause(seconds)", "must be\npositive")
     assert (str(error), error.problem.file) == ("world.pause(seconds): must be\\npositive", None)
+
+
+def test_known_bugs_may_be_an_iterator() -> None:
+    """Checking the first name must not use up the choices."""
+    assert choose_bugs(["b", "a"], iter(["A", "B"])) == ("B", "A")
