@@ -119,3 +119,9 @@ def test_no_cut_of_a_repr_leaves_a_part_of_its_address(form: str) -> None:
 @pytest.mark.parametrize("text", ["assert 1234...7890 > 5", "'ab12...cd34' == 'ab12...cd35'", "0x12ab...34cd -> 7"])
 def test_other_shortened_numbers_stay(text: str) -> None:
     assert text_of(ValueError(text)) == text
+
+
+@pytest.mark.parametrize("value", [set(), frozenset(), {}, [], (), [set()]], ids=repr)
+def test_empty_containers_are_shown_like_their_repr(value: object) -> None:
+    """An empty set must not look like an empty dictionary."""
+    assert shown(value) == repr(value)
