@@ -7,6 +7,7 @@ to disk and sorted there, so a long run needs little memory. `manifest.py` lists
 import hashlib
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import ExitStack
+from functools import partial
 from pathlib import Path
 from types import TracebackType
 from typing import Any, NamedTuple, Self
@@ -20,6 +21,7 @@ from simharness.simulator.bundle.manifest import (
     MESSAGES,
     SCENARIO,
     SNAPSHOTS,
+    VERDICTS,
     RunFacts,
     check_bundle_output,
     manifest,
@@ -113,29 +115,41 @@ class BundleWriter:
         Args:
             termination: How the run ended.
             finalize_received: Whether all hosts of the run were finalised; a field of the manifest.
-            judge: Called with the complete but still hidden bundle; writes the verdicts.
+            judge: Called with the complete but still hidden bundle; writes the verdicts. If it raises,
+                `keep_partial` keeps the bundle as aborted, without verdicts.
 
         Raises:
             InputError: If the operating system refuses a write, or something else was written at `final` in the meantime.
         """
         assert self._is_open, "a bundle is finished once"
-        with structured_io(self._final):
-            facts = manifest(
+        with structured_io(self._final), ExitStack() as cleanup:
+            # The files can be completed only once, so `__exit__` must not try again after an error.
+            cleanup.callback(self.abandon)
+            build_manifest = partial(
+                manifest,
                 self._facts,
                 scenario_sha256=sha256_hex(self._scenario_toml),
-                termination=termination,
-                finalize_received=finalize_received,
                 events_sha256=self._events.finish(),
                 messages_sha256=self._write_messages(),
                 snapshot_sha256=self._snapshots.finish(),
             )
+            facts = build_manifest(termination=termination, finalize_received=finalize_received)
             self._partial.joinpath(MANIFEST).write_bytes(pretty(facts))
-            if judge is not None:
-                judge(Bundle(self._partial))
+            try:
+                if judge is not None:
+                    judge(Bundle(self._partial))
+            except BaseException as error:
+                if self._keep_partial:
+                    facts = build_manifest(termination=self._aborted_by(error), finalize_received=False)
+                    self._partial.joinpath(MANIFEST).write_bytes(pretty(facts))
+                    self._partial.joinpath(VERDICTS).unlink(missing_ok=True)
+                    replace_directory(self._partial, self._final, check_bundle_output)
+                raise
             replace_directory(self._partial, self._final, check_bundle_output)
-        self._is_open = False
-        self._cleanup.close()
         return self._final
+
+    def _aborted_by(self, error: BaseException) -> Termination:
+        return Termination(reason="aborted", at_ns=self._events.latest_ns, detail=f"{type(error).__name__}: {error}")
 
     def _write_messages(self) -> str | None:
         """Write the messages of the run, if there are any to write. Return the hash of the file."""
@@ -150,7 +164,7 @@ class BundleWriter:
         return digest.hexdigest()
 
     def abandon(self) -> None:
-        """Remove everything that was written."""
+        """Close the writer, and remove everything that is still in its temporary directory."""
         self._is_open = False
         self._events.close()
         self._cleanup.close()
@@ -165,9 +179,7 @@ class BundleWriter:
             return
         try:
             if self._keep_partial and error is not None:
-                detail = f"{type(error).__name__}: {error}"
-                end = Termination(reason="aborted", at_ns=self._events.latest_ns, detail=detail)
-                self.finish(end, finalize_received=False)
+                self.finish(self._aborted_by(error), finalize_received=False)
         finally:
             if self._is_open:
                 self.abandon()

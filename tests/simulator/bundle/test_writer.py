@@ -323,3 +323,37 @@ def test_finish_is_for_once(tmp_path: Path) -> None:
         with pytest.raises(AssertionError):
             writer.finish(END, finalize_received=True)
     assert Bundle(tmp_path / "out").verify() == ()
+
+
+@pytest.mark.parametrize("error", [KeyboardInterrupt, RuntimeError])
+def test_keep_partial_when_the_judge_raises(tmp_path: Path, error: type[BaseException]) -> None:
+    """The judge's error propagates, and the records are kept as an aborted bundle without verdicts."""
+    final = tmp_path / "out"
+
+    def judge(bundle: Bundle) -> None:
+        bundle.put_verdicts(b"[]")
+        raise error
+
+    writer = BundleWriter(final, scenario_toml=SCENARIO, facts=FACTS, keep_partial=True)
+    for record in (event(5, 1), snapshot(4, 2), snapshot(3, 3)):
+        writer.write_record(record)
+    with pytest.raises(error), writer:
+        writer.finish(END, finalize_received=True, judge=judge)
+    bundle = Bundle(final)
+    assert bundle.manifest["termination"] == {"reason": "aborted", "at_ns": 5, "detail": f"{error.__name__}: "}
+    assert bundle.verify() == ()
+    assert not (final / "verdicts.json").exists()
+    assert list(tmp_path.iterdir()) == [final]
+
+
+def test_keep_partial_when_the_files_cannot_be_completed(tmp_path: Path) -> None:
+    """Half-written files are removed, and the original error propagates."""
+
+    def interrupt() -> None:
+        raise KeyboardInterrupt
+
+    writer = BundleWriter(tmp_path / "out", scenario_toml=SCENARIO, facts=FACTS, keep_partial=True)
+    writer.messages = interrupt
+    with pytest.raises(KeyboardInterrupt), writer:
+        writer.finish(END, finalize_received=True)
+    assert list(tmp_path.iterdir()) == []
