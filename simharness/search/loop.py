@@ -1,4 +1,8 @@
-"""The parts shared by property and service test loops: `Searchable`, the `Budget`, and the set-up of the judge."""
+"""The parts of the search loop that properties and service tests have in common.
+
+Each kind of test subclasses `Searchable` and generates its own examples. `run_examples` hands it
+a `Judge`, which decides whether an example failed, and a `Budget`, which decides when to stop.
+"""
 
 from abc import ABC, abstractmethod
 from collections import Counter
@@ -17,7 +21,7 @@ from simharness.search.faults.allowed import ENDS, Faults
 from simharness.search.faults.kinds import FAULTS
 from simharness.search.judge import Judge
 from simharness.search.result import SearchResult
-from simharness.search.session_options import DEFAULT_MAX_EXAMPLES, Session
+from simharness.search.session_options import DEFAULT_MAX_EXAMPLES, Options, Session
 from simharness.search.settings import OwnSettings, SearchSettings, choose_settings
 from simharness.search.shrink.origin import Provenance
 from simharness.simulator.engine.execution import Limits
@@ -26,148 +30,193 @@ from simharness.support.run_context.process_snapshots import drop_snapshots
 from simharness.support.run_context.progress import at_checkpoints
 from simharness.support.run_context.source_watch import watching_sources
 
+# Default limits per example, so that a system that floods itself with messages fails the test
+# instead of hanging the search.
 EXAMPLE_DISPATCHES: Final = 500_000
 EXAMPLE_PENDING: Final = 10_000
-"""The default limits of one example. With them, a system that floods itself fails, and does not stall the search."""
+
 RUNS_TWICE: Final = st.sampled_from((False,) * 19 + (True,))
-"""Whether an example runs again, to check determinism. One in twenty does."""
+"""Picks one example in twenty to be run again as a determinism check."""
+
 GRACE_SECONDS: Final = 60
-"""How long the last example may run on after `--sim-seconds`. In that time most examples end, and a busy peer reaches its limit."""
+"""How long an example may keep running after `--sim-seconds` has expired.
+
+This is enough for most examples to finish, and for a peer stuck in a busy loop to hit its limit.
+"""
 
 UpdateSaved = Callable[[Scenario, Provenance | None], Scenario]
-"""Rewrites the scenario of a known failure as an example of the current test, or raises `OutdatedError`."""
+"""Adapts a saved scenario to the current version of its test, or raises `OutdatedError`."""
 
 
 class _ExampleOverran(KeyboardInterrupt):
-    """Abandons the running example. As an interrupt, it passes through the engine without a verdict."""
+    """Raised to abandon an example that has outlasted the grace period.
+
+    It is a `KeyboardInterrupt` so that the engine does not mistake it for a failure of the example.
+    """
 
 
 class Budget:
-    """Tells when a search has used up its examples, its time or its list of faults."""
+    """Tracks whether a search has run out of examples, time, or faults to try."""
 
-    def __init__(self, session: Session, result: SearchResult, chosen: SearchSettings) -> None:
-        self._result, self._chosen, self._examples_before = result, chosen, result.counts.examples
-        self._all_faults, seconds = session.options.all_faults, session.options.seconds
-        self.is_time_up = session.observer.stopwatch(seconds) if seconds else lambda: False
-        self._is_overrun = session.observer.stopwatch(seconds + GRACE_SECONDS) if seconds else lambda: False
-        self._max_examples = chosen.hypothesis.max_examples
-        self._turns: Counter[str] = Counter()
+    def __init__(self, session: Session, options: Options, result: SearchResult, settings: SearchSettings) -> None:
+        self._result = result
+        self._settings = settings
+        self._max_examples = settings.hypothesis.max_examples
+        self._all_faults = options.all_faults
+        # The result also counts the examples spent on rechecking known failures.
+        self._examples_at_start = result.counts.examples
+        self._turns_by_peer: Counter[str] = Counter()
+
+        if seconds := options.seconds:
+            self.is_time_up = session.observer.stopwatch(seconds)
+            self._is_grace_period_over = session.observer.stopwatch(seconds + GRACE_SECONDS)
+        else:
+            self.is_time_up = lambda: False
+            self._is_grace_period_over = lambda: False
 
     @property
     def examples(self) -> int:
-        """The examples that this search has judged."""
-        return self._result.counts.examples - self._examples_before
+        """The number of examples that this search has judged so far."""
+        return self._result.counts.examples - self._examples_at_start
 
     def examples_left(self) -> int:
-        """Estimate how many examples are to come. A search without a fixed size probably runs for as long again."""
-        return min(self._max_examples - self.examples, self.examples + DEFAULT_MAX_EXAMPLES)
+        """Estimate how many more examples will run."""
+        until_limit = self._max_examples - self.examples
+        # An open-ended search has no meaningful limit, so assume that it is about halfway through.
+        open_ended_guess = self.examples + DEFAULT_MAX_EXAMPLES
+        return min(until_limit, open_ended_guess)
 
     def end_within(self, examples: int) -> None:
         """Allow at most this many more examples."""
         self._max_examples = min(self._max_examples, self.examples + examples)
 
     def ends_early(self) -> bool:
-        """Tell whether `--sim-seconds` or `--sim-all-faults` ends the search now. Call this after each example."""
-        self._turns.clear()
-        return self.is_time_up() or (self._all_faults and self._is_list_done())
+        """Return whether `--sim-seconds` has expired or `--sim-all-faults` has nothing left to try.
 
-    def _is_list_done(self) -> bool:
-        if (listed := self._result.fault_list.consistency) is not None:
-            return len(listed.examples) == len(listed.trials) and self.examples >= self._chosen.usual_examples
-        if not self._result.fault_list.entries:
-            return self.examples >= self._chosen.examples_without_list
-        # A short list is done at once. The search must not be shorter for that than without `--sim-all-faults`.
-        return self._result.fault_list.is_done and self.examples >= self._chosen.usual_examples
+        Call this after every example: it also resets the counts that identify the busiest peer.
+        """
+        self._turns_by_peer.clear()
+        return self.is_time_up() or (self._all_faults and self._is_all_faults_search_done())
+
+    def _is_all_faults_search_done(self) -> bool:
+        fault_list = self._result.fault_list
+        trial_list = fault_list.consistency
+        if trial_list is not None:
+            tried_everything = len(trial_list.examples) == len(trial_list.trials)
+        elif fault_list.entries:
+            tried_everything = fault_list.is_done
+        else:
+            return self.examples >= self._settings.examples_without_list
+        # Asking for all faults must never shorten a search, however few faults there are.
+        return tried_everything and self.examples >= self._settings.usual_examples
 
     @contextmanager
     def stopping_overruns(self) -> Iterator[None]:
-        """End the block in the middle of an example that runs far beyond the time. Hosts have `max_dispatches` instead."""
+        """Exit the block, leaving a note in the report, if an example outlasts the grace period.
+
+        This only works for peers that run programs. Other hosts are bounded by `max_dispatches`.
+        """
         __tracebackhide__ = True
         try:
-            with at_checkpoints(self._count_turn):
+            with at_checkpoints(self._on_peer_turn):
                 yield
         except _ExampleOverran:
+            busiest_peer, _ = self._turns_by_peer.most_common(1)[0]
             self._result.notes.append(
                 f"the last example was stopped without a verdict, {GRACE_SECONDS} s after the time was up. "
-                f"Its busiest peer was {self._turns.most_common(1)[0][0]}. Raise --sim-seconds to let it end"
+                f"Its busiest peer was {busiest_peer}. Raise --sim-seconds to let it end"
             )
 
-    def _count_turn(self, peer: str) -> None:
-        self._turns[peer] += 1
-        if self._is_overrun():
+    def _on_peer_turn(self, peer: str) -> None:
+        self._turns_by_peer[peer] += 1
+        if self._is_grace_period_over():
             raise _ExampleOverran
 
 
 @dataclass(frozen=True, kw_only=True)
 class Searchable(ABC):
-    """A property or a service test. This is all that a search and the pytest plugin know of it."""
+    """A property or a service test, as seen by the search and the pytest plugin."""
 
     name: str
     settings: OwnSettings
     limits: Limits
-    faults: Faults = Faults()  # noqa: RUF009  # it is frozen
-    """The faults that it declares. A service test declares none: it names them while it runs."""
+    faults: Faults = Faults()  # noqa: RUF009  # `Faults` is immutable
+    """The faults that a property declares. Service tests choose theirs at run time instead."""
     requires: tuple[str, ...] | None = None
-    """The counters that it lists as required; None if it has no such list. See `required`."""
+    """The counters that the test explicitly requires, or None for the defaults of `required`."""
     class_name: str = ""
-    """The class of a property, for the code in the report of a failure."""
+    """The name of a property's class, used in the code snippet of a failure report."""
     runtime: str = ""
-    """For reports on a service test: the runtime that was chosen for it, and why."""
+    """A line for the report, saying which runtime a service test uses and why."""
     update_saved: UpdateSaved
-    """Runs before each replay of a known failure."""
+    """Called on a known failure's scenario before it is replayed."""
     start: Hashable | None = None
-    """Searches with equal values have the same start. They share its snapshot, and the second runs that check it."""
+    """Identifies the start-up phase. Tests with equal values share its snapshot and determinism check."""
 
     @abstractmethod
     def loop(self, judge: Judge, chosen: SearchSettings, budget: Budget) -> None:
-        """Run examples and let each be judged, until a failure ends the search or the budget is used up."""
+        """Feed examples to `judge` until a failure ends the search or `budget` runs out."""
 
     def required(self, injected: Iterable[str]) -> tuple[str, ...]:
-        """Return the counters that must not stay zero, given the kinds of faults that were injected.
+        """Return the counters that `--sim-fail-unreached` and sweeps expect to be non-zero.
 
-        `--sim-fail-unreached` and sweeps share this rule. They are those of `requires`, by default the named events. If no fault is
-        among them, the named and the planned faults are added. So a list of events cannot exempt the faults.
+        Args:
+            injected: The kinds of fault that the search injected.
         """
-        aimed = tuple([f"event:{name}" for name in self.faults.events or ()])
-        listed = aimed if self.requires is None else self.requires
-        # The default faults include disk crashes, and correct code need not use its disk.
-        if self.faults.is_default or any(name in FAULTS for name in listed):
-            return listed
-        planned = [kind for kind in injected if kind not in ENDS]  # the quiet phase adds ends to any scenario
-        return tuple(dict.fromkeys((*self.faults.kinds, *planned, *listed)))
+        counters = self.requires
+        if counters is None:
+            trigger_events = self.faults.events or ()
+            counters = tuple(f"event:{event}" for event in trigger_events)
+
+        # The default faults include disk crashes, which cannot affect a system that uses no disk.
+        if self.faults.is_default:
+            return counters
+        # A test opts out of some faults by requiring others. Requiring only events is not enough.
+        if any(counter in FAULTS for counter in counters):
+            return counters
+
+        # Repairs such as `heal` do not count: the quiet phase adds them to any scenario.
+        injected_faults = [kind for kind in injected if kind not in ENDS]
+        return tuple(dict.fromkeys((*self.faults.kinds, *injected_faults, *counters)))
 
 
 def ends_search(failure: Failure, judge: Judge) -> bool:
-    """Tell whether a loop must stop at a failure. One that the judge has not stored would otherwise be lost."""
-    session = judge.session
-    return not (failure in session.stats(judge.name).failures.values() and goes_on_after(failure, session))
+    """Return whether the search loop must stop at this failure."""
+    stored_failures = judge.session.stats(judge.name).failures.values()
+    if failure not in stored_failures:
+        # Nothing would report it if we carried on.
+        return True
+    return not goes_on_after(failure, judge.session)
 
 
 @watching_sources()
-def run_examples(test: Searchable) -> None:
-    """Run examples, until a failure ends the search or their number, their time or their list is used up.
+def run_examples(test: Searchable, options: Options) -> None:
+    """Run a test's search loop once, with the seed, size and checks that `options` specify.
 
     Raises:
-        PropertyFailedError: If a failure ends the search. The others are in the statistics.
+        PropertyFailedError: If a failure ends the search. Failures that do not end it are only
+            recorded in the test's `SearchResult`.
     """
     __tracebackhide__ = True
     session = session_options.current()
-    chosen = choose_settings(test.settings, session.options)
+    settings = choose_settings(test.settings, options)
     judge = Judge(
         name=test.name,
         session=session,
-        max_examples=chosen.hypothesis.max_examples,
-        shrinks=chosen.shrinks,
-        is_verbose=chosen.hypothesis.verbosity >= Verbosity.verbose,
+        options=options,
+        max_examples=settings.hypothesis.max_examples,
+        shrinks=settings.shrinks,
+        is_verbose=settings.hypothesis.verbosity >= Verbosity.verbose,
         machine=test.class_name,
         runtime=test.runtime,
         start=test.start,
     )
-    budget = Budget(session, session.stats(test.name), chosen)
+    budget = Budget(session, options, session.stats(test.name), settings)
     try:
         with budget.stopping_overruns():
-            test.loop(judge, chosen, budget)
+            test.loop(judge, settings, budget)
     finally:
+        # The snapshots of a shared start are still of use to the next test.
         if test.start is None:
             drop_snapshots()
         session.workers.forget()

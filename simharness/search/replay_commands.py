@@ -17,6 +17,7 @@ from simharness.search.failures import (
     Failure,
 )
 from simharness.search.session_options import Options, Session
+from simharness.search.settings import OwnSettings, with_search_seed
 from simharness.simulator.engine.execution import DEFAULT_LIMITS, Limits
 from simharness.simulator.plugins.registry import GROUP, KINDS, Kinds
 from simharness.simulator.process_formats.service_test import TEST_ARGUMENT
@@ -52,7 +53,7 @@ def best_replay_line(failure: Failure, session: Session) -> str:
 def _search_options(failure: Failure, session: Session) -> Options:
     """Return the options with which a search reaches the failing example again."""
     discovery = failure.discovery
-    options = discovery.options or session.options
+    options = discovery.options or with_search_seed(session.options, OwnSettings())
     if options.seconds and discovery.examples:
         # A slower machine would not reach the example in the same time.
         return replace(options, seconds=None, examples=discovery.examples)

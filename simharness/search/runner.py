@@ -1,8 +1,14 @@
-"""`search`: runs one search from its known failures to its verdict.
+"""Run the search of one test, from its known failures to its verdict.
 
-Examples that pass do not make a Pass yet. An earlier session may have found a failure that this seed misses, the examples may
-have tested nothing, and a run may depend on its process. So a search replays the known failures, runs its own examples, checks
-their goals, and repeats the largest in new processes. Only the last step sets Pass, so an error or an interrupt cannot leave one.
+Properties and service tests both call `search`. Passing examples alone do not justify a Pass, so
+it takes four steps:
+
+1. Recheck the known failures, since this seed may miss what an earlier session found.
+2. Run the examples of the main search.
+3. Check the coverage goals, since the examples may have tested nothing.
+4. Rerun the largest example in new processes, since a run may depend on its process.
+
+The result is marked as finished only at the end, so an error or interrupt cannot leave a Pass.
 """
 
 from collections.abc import Collection, Iterable
@@ -20,7 +26,8 @@ from simharness.search.judge_run import check_cold, divergence_failure
 from simharness.search.known_failures import KnownFailures
 from simharness.search.loop import Searchable, run_examples
 from simharness.search.result import SearchResult, SearchVerdict
-from simharness.search.session_options import Caller, Session
+from simharness.search.session_options import Caller, Options, Session
+from simharness.search.settings import with_search_seed
 from simharness.simulator.run import Run
 from simharness.simulator.scenario.scenario import Scenario
 from simharness.support.errors import UnavailableError
@@ -29,7 +36,7 @@ from simharness.support.run_context.source_watch import require_same_sources, wa
 
 
 def search(test: Searchable) -> SearchResult:
-    """Search for a failure, and return the result. The session keeps it too, also if the search ends with an exception.
+    """Search for a failure, and return the result. The session keeps the result even after an exception.
 
     Raises:
         PropertyFailedError: If an example fails.
@@ -42,7 +49,7 @@ def search(test: Searchable) -> SearchResult:
 
 
 def search_each(tests: Iterable[Searchable]) -> None:
-    """Run several searches of one test. A failure that does not end its search does not end the later ones either.
+    """Run several searches of one test. Carry on after an expected failure, or with `--sim-keep-going`.
 
     Raises:
         PropertyFailedError: If an example fails.
@@ -66,59 +73,77 @@ def search_each(tests: Iterable[Searchable]) -> None:
 
 def _would_hide(error: BaseException, failures: Collection[Failure], session: Session) -> bool:
     """Tell whether an error would skip a test that has already failed, so that pytest would exit with 0."""
-    if isinstance(error, UnavailableError):  # after expected failures it stands, because `--sim-no-skip` must see it
+    if isinstance(error, UnavailableError):
+        # If all failures are expected, let the error through so that `--sim-no-skip` sees it.
         return not all(is_expected(failure, session) for failure in failures)
     return bool(failures) and is_skip(error)
 
 
 class _Search:
-    """The steps of one search. Without a `Caller` it has no known failures, and starts no new processes."""
+    """The steps of `search`. Call `run` once.
+
+    Outside pytest there is no `Caller`, so known failures and new processes are skipped.
+    """
 
     def __init__(self, test: Searchable, session: Session, caller: Caller | None) -> None:
-        self._test, self._session, self._caller = test, session, caller
+        self._test = test
+        self._session = session
+        self._caller = caller
         self._result = session.begin_result(test.name)
-        self._result.runtime, self._result.named_faults = test.runtime, test.faults.kinds
+        self._result.runtime = test.runtime
+        self._result.named_faults = test.faults.kinds
         self._known = None if caller is None else KnownFailures(test, caller.key, session, caller.root)
         session.observer.known = self._known
+        self._started_searches: list[Options] = []
+        """The options of each search loop so far: first the repeats, then the main search."""
 
     def run(self) -> SearchResult:
+        """Reach a verdict, and update the known failures accordingly."""
         __tracebackhide__ = True
         try:
-            self._decide()
+            self._reach_verdict()
         except Exception as error:
-            if self._known and not (is_interrupt(error) or isinstance(error, UnavailableError)):
-                self._known.remember(error.failure if isinstance(error, PropertyFailedError) else None)
+            self._remember(error)
             raise
-        finally:
-            self._result.options = self._session.options.words()  # a known failure brings its own seed
         if self._known and self._result.verdict is SearchVerdict.PASS:
-            self._known.forget()
+            self._known.forget(self._started_searches[-1])
         return self._result
 
-    def _decide(self) -> None:
-        __tracebackhide__ = True
-        result = self._result
-        if (failure := self._failing_example()) is not None:
-            failure = self._with_difference(failure)
-        else:
-            self._check_goals()
-            failure = None if result.untested else self._nondeterminism()
-        if failure is not None:
-            failure = failure.with_discovery(runtime=self._test.runtime)
-            result.failures[failure.discovery.number] = failure
-            raise failure_error(failure, self._session)
-        result.is_finished = True
+    def _remember(self, error: Exception) -> None:
+        if self._known is None or is_interrupt(error) or isinstance(error, UnavailableError):
+            return
+        if isinstance(error, PropertyFailedError):
+            self._known.remember(error.failure)
+        elif self._started_searches:  # otherwise a replay raised the error, and its record stays
+            self._known.remember_error(self._started_searches[-1])
 
-    def _failing_example(self) -> Failure | None:
+    def _reach_verdict(self) -> None:
         __tracebackhide__ = True
+        failure = self._find_failing_example()
+        if failure is not None:
+            raise self._store_failure(self._with_process_difference(failure))
+        self._check_goals()
+        if not self._result.untested:
+            self._check_determinism()
+        self._result.is_finished = True
+
+    def _store_failure(self, failure: Failure) -> PropertyFailedError:
+        """Add the failure that ends the test to the result, and return the error to raise."""
+        failure = failure.with_discovery(runtime=self._test.runtime)
+        self._result.failures[failure.discovery.number] = failure
+        return failure_error(failure, self._session)
+
+    def _find_failing_example(self) -> Failure | None:
+        __tracebackhide__ = True
+        main_options = with_search_seed(self._session.options, self._test.settings)
+        self._result.options = main_options.words()
         try:
-            try:
-                if self._known:
-                    self._known.run(self._session.observer.announce)
-            finally:
-                self._result.counts.known_examples = self._result.counts.examples
-            run_examples(self._test)
+            if self._known:
+                main_options = self._recheck_known_failures(self._known, main_options)
+            self._run_examples(main_options)
         except PropertyFailedError as error:
+            # The summary names the search that found the failure, even if it was only replayed.
+            self._result.options = (error.failure.discovery.options or main_options).words()
             return error.failure
         except BaseException as error:
             if not _would_hide(error, self._result.failures.values(), self._session):
@@ -126,38 +151,73 @@ class _Search:
             self._result.notes.append(f"the search ended early: {error}")
         return deciding_failure(self._result.failures.values(), self._session)
 
+    def _recheck_known_failures(self, known: KnownFailures, main_options: Options) -> Options:
+        """Replay the known failures and repeat their searches. Return the options for the main search."""
+        __tracebackhide__ = True
+        session = self._session
+        try:
+            plan = known.replay_and_plan(main_options)
+            for options in plan.repeats:
+                note = f"repeats the search that failed earlier: {' '.join(options.words())}"
+                self._result.notes.append(note)
+                if options != plan.main:
+                    session.observer.announce(f"{self._test.name}: {note}\n  To skip it, remove {session.known_file}")
+                    self._run_examples(options)
+            return plan.main
+        finally:
+            self._result.counts.known_examples = self._result.counts.examples
+
+    def _run_examples(self, options: Options) -> None:
+        __tracebackhide__ = True
+        self._started_searches.append(options)
+        self._result.options = options.words()
+        run_examples(self._test, options)
+
     def _check_goals(self) -> None:
-        result, options = self._result, self._session.options
-        # A short search often has a planned fault without an effect. That is worth a line only if it changes the verdict.
+        """Record what the examples have left untested, which makes the verdict Inconclusive."""
+        result = self._result
+        options = self._session.options
+        # In a short search, an injected fault often has no effect. Mention that only if it
+        # changes the verdict.
         result.requires = self._test.required(sorted(result.injected) if options.fail_unreached else ())
         result.untested = why_vacuous(result.goals, result.counts.examples, is_timed=bool(options.seconds))
         if options.fail_unreached:
             result.untested += missed_counters(result.requires, result.counters, result.injected)
 
-    def _nondeterminism(self) -> Failure | None:
-        """Return a failure if the largest example differs between processes, or in a second run that is still due."""
-        result, session = self._result, self._session
-        largest, reference = result.determinism.largest_scenario, result.determinism.reference
+    def _check_determinism(self) -> None:
+        __tracebackhide__ = True
+        failure = self._find_nondeterminism()
+        if failure is not None:
+            raise self._store_failure(failure.with_discovery(options=self._started_searches[-1]))
+
+    def _find_nondeterminism(self) -> Failure | None:
+        """Rerun the largest example so far, and return a failure if its events differ."""
+        session = self._session
+        checks = self._result.determinism
+        largest = checks.largest_scenario
         if largest is None:
             return None
-        comparison = self._compare(largest, has_failed=False, known=reference and reference.run)
-        # A comparison has no result if only the run of the search differs. Its snapshot may be the cause.
-        if reference and (not result.determinism.second_runs or comparison.left_out):
-            result.determinism.second_runs += 1
+        reference = checks.reference
+        comparison = self._compare(largest, has_failed=False, known=reference.run if reference else None)
+        # Rerun in this process too if no example has run twice yet, or if the comparison had no
+        # result. That happens when only our own run differs, which its snapshot may have caused.
+        if reference and (checks.second_runs == 0 or comparison.left_out):
+            checks.second_runs += 1
             if failure := check_cold(reference, session.kinds, session.test_id):
                 return failure
         if not comparison.lines:
             return None
-        failure = divergence_failure(largest, comparison.lines, test_id=self._session.test_id)
+        failure = divergence_failure(largest, comparison.lines, test_id=session.test_id)
         if comparison.shares_state:
             failure = replace(failure, kind=SHARED_STATE, headline=f"hosts share state in {self._test.name}")
         return replace(failure, hash_seeds=comparison.hash_seeds)
 
-    def _with_difference(self, failure: Failure) -> Failure:
-        """Return a failure that says if its scenario differs between processes, or else the largest example, with larger sets.
+    def _with_process_difference(self, failure: Failure) -> Failure:
+        """Add a warning to a failure if the test behaves differently in different processes.
 
-        The replay of own hosts may need a hash seed, which only this finds. Programs always have the same one. To compare them
-        would delay the report by the start of their servers, so that is left to the session in which the test passes.
+        A failure of user-defined hosts may replay only with a certain hash seed, which this finds.
+        Programs always get the same hash seed, and starting their servers would delay the report,
+        so they are compared only once the test passes.
         """
         largest = self._result.determinism.largest_scenario
         if largest is None or not (uses_own_hosts(failure.scenario) or uses_own_hosts(largest)):
@@ -165,11 +225,14 @@ class _Search:
         comparison = self._compare(failure.scenario, has_failed=failure.shown_by_file)
         if comparison.lines or comparison.left_out or largest == failure.scenario:
             return replace(failure, differs=comparison.lines, hash_seeds=comparison.hash_seeds)
+        # The sets in a shrunk example may be too small for their order to vary.
         lines = self._compare(largest, has_failed=False).lines
-        return replace(failure, differs=(f"in a larger example, {lines[0]}", *lines[1:])) if lines else failure
+        if not lines:
+            return failure
+        return replace(failure, differs=(f"in a larger example, {lines[0]}", *lines[1:]))
 
     def _compare(self, scenario: Scenario, *, has_failed: bool, known: Run | None = None) -> Comparison:
-        """Run an example in new processes (ruling X4). If that is impossible, the result says why."""
+        """Call `compare_processes`, unless the calling test has opted out."""
         if self._caller is None or not self._caller.compares_processes:
             return Comparison()
         self._session.observer.comparing(self._test.name)

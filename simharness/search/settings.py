@@ -8,6 +8,7 @@ from typing import Any, Final
 
 from hypothesis import Phase, Verbosity, settings
 from hypothesis.errors import InvalidArgument
+from msgspec.structs import replace
 
 from simharness.search.draws import _hypothesis
 from simharness.search.draws._hypothesis import ANY_SPEED
@@ -109,6 +110,15 @@ def choose_settings(own: OwnSettings, options: Options) -> SearchSettings:
         remembers=remembers,
         prints_blob=bool(values.get("print_blob")),
     )
+
+
+def with_search_seed(options: Options, own: OwnSettings) -> Options:
+    """Return `options` with the seed that a test will use, so that a pytest command can repeat it."""
+    if options.random_seed is None:  # not a pytest session
+        return options
+    seed = choose_settings(own, options).seed
+    # `@seed` accepts any value, but a command line does not.
+    return replace(options, seed=seed if type(seed) in (int, str) else None)
 
 
 def _choose_seed(own: OwnSettings, options: Options, *, derandomize: bool) -> Any:

@@ -131,7 +131,7 @@ def test_a_failure_without_a_file_repeats_its_seed(tmp_path: Path) -> None:
     change = (
         "faults = sim.SimulationMachine.faults\n    @invariant()\n    def lucky(self):\n"
         "        assert self.now_ns >= 0\n"
-        "        if sim.search.session_options.current().options.seed == 77:\n"
+        "        if '--hypothesis-seed=77' in sim.search.session_options.current().stats(self.name).options:\n"
         "            self.peers('other')"
     )
     assert session(tmp_path, change, "--hypothesis-seed=77")[0] == 1
@@ -149,7 +149,8 @@ _NIGHTLY_BUG = """
     @invariant()
     def holds(self):
         {}
-        profile = sim.search.session_options.current().options.profile.name
+        options = sim.search.session_options.current().stats(self.name).options
+        profile = "nightly" if "--sim-profile=nightly" in options else "other"
         assert os.environ.get("FIXED") or not (profile == "nightly" or os.environ.get("REPLAY"))
 """
 
