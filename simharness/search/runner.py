@@ -163,6 +163,9 @@ class _Search:
                 if options != plan.main:
                     session.observer.announce(f"{self._test.name}: {note}\n  To skip it, remove {session.known_file}")
                     self._run_examples(options)
+                    # Compare now, before the next search replaces the largest example.
+                    if plan.compares_processes and not self._result.failures:
+                        self._check_determinism()
             return plan.main
         finally:
             self._result.counts.known_examples = self._result.counts.examples
@@ -219,6 +222,8 @@ class _Search:
         Programs always get the same hash seed, and starting their servers would delay the report,
         so they are compared only once the test passes.
         """
+        if not failure.shown_by_file and failure.discovery.examples == 0:
+            return failure  # it comes from `_check_determinism`, which has compared already
         largest = self._result.determinism.largest_scenario
         if largest is None or not (uses_own_hosts(failure.scenario) or uses_own_hosts(largest)):
             return failure

@@ -8,7 +8,7 @@ from typing import Any, Final
 
 from hypothesis import Phase, Verbosity, settings
 from hypothesis.errors import InvalidArgument
-from msgspec.structs import replace
+from msgspec.structs import asdict, replace
 
 from simharness.search.draws import _hypothesis
 from simharness.search.draws._hypothesis import ANY_SPEED
@@ -77,7 +77,8 @@ def choose_settings(own: OwnSettings, options: Options) -> SearchSettings:
     profile = options.profile
     # Hypothesis' profile derandomizes in CI. There `--sim-profile=nightly` must still get a new seed each night.
     of_options = {"derandomize": profile.derandomize} if options.has_profile or profile.derandomize else {}
-    values: dict[str, Any] = {**_DEFAULTS, **_of_profile(), **of_options, **own.values}
+    sizes = {} if options.profile_sizes is None else asdict(options.profile_sizes)
+    values: dict[str, Any] = {**_DEFAULTS, **_of_profile(), **sizes, **of_options, **own.values}
     seed = _choose_seed(own, options, derandomize=values.get("derandomize", False))
     phases, verbosity = values.get("phases", Phase), values.get("verbosity", Verbosity.normal)
     # As in Hypothesis, nothing is remembered with a decorator that fixes the examples, or without a database.

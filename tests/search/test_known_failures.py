@@ -202,6 +202,66 @@ def _is_reached(machine, profile):
     assert (code, known(tmp_path), "is forgotten" in text) == (0, [], True), text
 
 
+_NONDETERMINISTIC = """
+    scenarios = sim.meshes(KIND, peers=5, config=dict(bug=False)) | scenarios
+    assertions, max_examples = (sim.EventCount(event_kind="Other", min=1),), 10
+
+import itertools
+IDS = itertools.count()
+
+def remember_bug(self, context):
+    self.has_bug = context.config["bug"] and not os.environ.get("FIXED")
+
+Host.__init__ = remember_bug
+Host.start = lambda self, now_ns: [sim.host.RecordEvent(dict(kind="Other", number={} if self.has_bug else 0))]
+"""
+
+
+def test_a_repeated_search_checks_determinism_like_the_original(tmp_path: Path) -> None:
+    """Only the small examples differ, so the usual checks miss the bug."""
+    change = _NONDETERMINISTIC.format("next(IDS)")
+    assert session(tmp_path, change, "--hypothesis-seed=1", "--sim-check-determinism")[0] == 1
+    code, text = session(tmp_path, change, "--hypothesis-seed=1", "--sim-examples=10")
+    assert (code, "stays" in text, len(known(tmp_path))) == (0, True, 1), text
+    for options in ((), ("--sim-examples=10",)):
+        code, text = session(tmp_path, change, *options)
+        assert (code, "two runs of one scenario differ" in text) == (1, True), text
+    assert (session(tmp_path, change, FIXED="1")[0], known(tmp_path)) == (0, [])
+
+
+def test_a_repeated_search_compares_its_own_largest_example(tmp_path: Path) -> None:
+    """The first example depends on the process. The main search has a larger example, which does not."""
+    change = _NONDETERMINISTIC.format("os.getpid()").replace("= sim.meshes", "= scenarios | sim.meshes")
+    for options in (("--hypothesis-seed=1", "--sim-examples=1"), ("--hypothesis-seed=2",)):
+        code, text = session(tmp_path, f"faults = sim.SimulationMachine.faults{change}", *options)
+        assert (code, "two new processes give different events" in text, "warning:" in text) == (1, True, False), text
+
+
+_LATE_ERROR = """
+    del max_examples
+
+    @invariant()
+    def holds(self):
+        assert self.now_ns >= 0
+        result = sim.search.session_options.current().stats(self.name)
+        if "--hypothesis-seed=1" in result.options and result.counts.examples == 12:
+            self.peers("other")
+"""
+_PROFILES = """
+from hypothesis import settings
+settings.register_profile("short", max_examples=5)
+settings.register_profile("long", max_examples=20)
+"""
+
+
+@pytest.mark.parametrize("option", ["--hypothesis-profile=long", "--sim-seconds=60"])
+def test_a_repeated_search_is_as_long_as_the_original(tmp_path: Path, option: str) -> None:
+    project(tmp_path, conftest=_PROFILES)
+    for options in (("--hypothesis-seed=1", option), ("--hypothesis-seed=2",)):
+        code, text = session(tmp_path, _LATE_ERROR, "--hypothesis-profile=short", *options, FIXED="1")
+        assert (code, "no peer has the kind other" in text) == (1, True), text
+
+
 def test_a_damaged_record_is_one_error(tmp_path: Path) -> None:
     """The file stays as it is. A property that switches its record off says that it has one."""
     assert session(tmp_path, "", "--sim-profile=fix")[0] == 1
