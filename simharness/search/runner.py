@@ -142,9 +142,12 @@ class _Search:
                 main_options = self._recheck_known_failures(self._known, main_options)
             self._run_examples(main_options)
         except PropertyFailedError as error:
+            # A failure that user code raised has bypassed the judge, and has no options yet.
+            latest_options = self._started_searches[-1] if self._started_searches else main_options
+            options = error.failure.discovery.options or latest_options
             # The summary names the search that found the failure, even if it was only replayed.
-            self._result.options = (error.failure.discovery.options or main_options).words()
-            return error.failure
+            self._result.options = options.words()
+            return error.failure.with_discovery(options=options)
         except BaseException as error:
             if not _would_hide(error, self._result.failures.values(), self._session):
                 raise
