@@ -1,7 +1,11 @@
-"""`Workers`: runs the jobs that will probably be needed next on other cores (ruling SV12).
+"""A worker pool that speculatively runs upcoming jobs on other cores.
 
-A job is a pure function, so a result does not depend on where or when it was computed. The caller asks for one result after the
-other, as it would on one core. Real time decides only where a job runs.
+Service tests and the shrinker are sequential: they ask for one result at a time, and each result
+may change what they try next. They tell the pool which jobs will probably follow, and the pool
+runs those early. Results of wrong guesses are discarded.
+
+A job is a pure function, so timing affects only where it runs and never its result. If a
+speculative run raises an error, the job runs again in the main process when its turn comes.
 """
 
 import os
@@ -31,13 +35,17 @@ _Result_co = TypeVar("_Result_co", covariant=True)
 _Result = TypeVar("_Result")
 
 _WORK_PER_WORKER_S: Final = 4.0
-"""One worker starts for each so many seconds of work that are left. Its imports and templates take about half of that."""
-_FIRST_RUN_S: Final = 2.0
-"""So much of the first job says nothing about the others: it also starts the templates."""
-_KEPT: Final = 128
-"""The maximum number of results that wait for the caller. Those of wrong guesses are never asked for."""
+"""Start one worker per this many seconds of remaining work. Starting takes about half as long."""
+_WARM_UP_S: Final = 2.0
+"""The extra time that the first job needs to start the template processes, from which peers fork."""
+_MAX_STARTED_JOBS: Final = 128
+"""Bounds the stored results, because the results of wrong guesses are never collected."""
 _NOT_INHERITED: Final = ("PYTEST_CURRENT_TEST", "COV_CORE_", "COVERAGE_PROCESS_")
-"""The first changes with each test. The others would make a worker write a file of coverage data, after the report on it."""
+"""Prefixes of the environment variables that workers do not get.
+
+pytest's variable changes with each test, which would restart the workers. The others would make a
+worker write a coverage file after the coverage report is done.
+"""
 
 
 class Job(Protocol[_Result_co]):
@@ -51,26 +59,28 @@ _Job = TypeVar("_Job", bound=Job[Any])
 
 
 class _Lookahead(Generic[_Job]):
-    """Reads jobs before their turn. An error of their source waits for its turn too, as it would on one core."""
+    """A queue of jobs that can be previewed by iterating. Errors of the source are deferred to `pop`."""
 
     def __init__(self, source: Iterator[_Job | None]) -> None:
-        self._source, self._jobs = source, deque[_Job]()
+        self._source = source
+        self._jobs = deque[_Job]()
         self._error: BaseException | None = None
 
     def __iter__(self) -> Iterator[_Job]:
         index = 0
-        while index < len(self._jobs) or self._read():
+        while index < len(self._jobs) or self._read_job():
             yield self._jobs[index]
             index += 1
 
     def pop(self) -> _Job | None:
-        if self._jobs or self._read():
+        if self._jobs or self._read_job():
             return self._jobs.popleft()
         if self._error is not None:
             raise self._error
         return None
 
-    def _read(self) -> bool:
+    def _read_job(self) -> bool:
+        """Append the next job of the source to the queue, and return whether there was one."""
         try:
             if self._error is None and (job := next(self._source, None)) is not None:
                 self._jobs.append(job)
@@ -85,19 +95,19 @@ class _Lookahead(Generic[_Job]):
 class _Answer(NamedTuple):
     value: Any
     arcs: list[Arc]
-    """The lines that its peers have run. They count only if the result is used."""
+    """The code coverage of the job's peers. It counts only if the result is used."""
 
 
 class _Abandoned(KeyboardInterrupt):
-    """Ends a run whose result is of no use. As an interrupt, it passes through the engine without a verdict."""
+    """Stops an unneeded run. It is a `KeyboardInterrupt` so that the engine does not report a failure."""
 
 
 def _abandon() -> NoReturn:
     raise _Abandoned
 
 
-class _Early(NamedTuple):
-    """A job that runs before its turn, with the settings that its run takes from the process that asks for it."""
+class _SpeculativeJob(NamedTuple):
+    """A job that runs before its turn, together with the main process's settings for running it."""
 
     job: Job[Any]
     at_breakpoints: bool
@@ -106,7 +116,7 @@ class _Early(NamedTuple):
     series: int
 
     def answer(self) -> _Answer | None:
-        """Run the job. None if it raises an error or meets a breakpoint: it then runs again in its turn, and shows that."""
+        """Run the job. Return None on an error or a breakpoint, which the user will see in the rerun."""
         setting = Debugging(at_breakpoints=self.at_breakpoints, around_terminal=[_abandon])
         with (
             suppress(Exception, _Abandoned),
@@ -118,49 +128,67 @@ class _Early(NamedTuple):
         return None
 
 
-class _InWorker:
-    """The function of a worker process."""
+class _WorkerMain:
+    """The callable that a worker process applies to each job it receives."""
 
     _series = 0
 
-    def __call__(self, early: _Early) -> _Answer | None:
-        if early.series != self._series:  # the snapshots of an earlier test would only take memory
-            self._series = early.series
+    def __call__(self, speculative: _SpeculativeJob) -> _Answer | None:
+        if speculative.series != self._series:  # the snapshots of an earlier test would only take memory
+            self._series = speculative.series
             drop_snapshots()
-        return early.answer()
+        return speculative.answer()
 
 
 @dataclass(eq=False)
-class _Begun:
+class _StartedJob:
+    """A job that a process has claimed. If it is done but has no answer, `result` must run it locally."""
+
     job: Job[Any]
     is_done: bool = False
     answer: _Answer | None = None
 
 
 class Workers:
-    """This process, and up to `count - 1` others. They start when the work that is left is worth it, and stay until `close`.
+    """Runs jobs in the main process and in up to `count - 1` worker processes.
 
-    This process runs jobs too. It has no thread for the others: it serves them between the turns of local runs.
+    Call `begin` for each series of similar jobs. Then either iterate over `map`, or alternate
+    `expect` and `result`. Workers start only once the remaining work justifies their start-up
+    cost, and stay alive across series until `close`.
+
+    There is no background thread. While the main process runs a job itself, it calls `serve` at
+    checkpoints, which lie between the turns of the simulated peers.
     """
 
     def __init__(self, count: int = 1) -> None:
-        self._count, self._wanted = count, 0
+        self._max_processes = count
+        self._processes: dict[WorkerProcess, _StartedJob | None] = {}
+        """Each worker's current job, or None if it is idle. The latest to answer comes first.
+
+        Jobs are never cancelled, or a worker might never get through a slow start-up.
+        """
+        self._worker_setup: tuple[WorkerSetup, dict[str, str]] | None = None
+        """The set-up and environment variables that all live workers were started with."""
+        self._series = 0
+        """Incremented to make the workers drop their process snapshots."""
+
+        # The state of the current series, which `begin` resets.
         self._kinds: KindRegistry = KINDS
-        self._processes: dict[WorkerProcess, _Begun | None] = {}
-        """Each with the job that it runs. A job is never cancelled, or a worker might never get to the end of a slow start."""
-        self._inherited: tuple[WorkerSetup, dict[str, str]] | None = None
-        self._expected: Iterator[_Early] = iter(())
-        self._begun: deque[_Begun] = deque(maxlen=_KEPT)
-        self._seconds: list[float] = []
-        """How long each job of this series has taken in this process."""
-        self._may_share, self._series = False, 0
         self._start: Hashable | None = None
-        self._have_answered: set[WorkerProcess] = set()
+        self._may_use_workers = False
+        self._target_workers = 0
+        """How many workers to keep busy."""
+        self._expected: Iterator[_SpeculativeJob] = iter(())
+        self._started: deque[_StartedJob] = deque(maxlen=_MAX_STARTED_JOBS)
+        """The running and finished jobs whose results have not been returned, without duplicates."""
+        self._job_seconds: list[float] = []
+        """The wall time of each job that ran in the main process."""
+        self._used_workers: set[WorkerProcess] = set()
 
     @property
     def processes_used(self) -> int:
-        """How many processes have finished a job of this series, with this one."""
-        return 1 + len(self._have_answered)
+        """The number of processes that have finished a job since `begin`, including the main process."""
+        return 1 + len(self._used_workers)
 
     def begin(
         self,
@@ -170,24 +198,37 @@ class Workers:
         writes_real_files: bool = False,
         start: Hashable | None = None,
     ) -> None:
-        """Begin a series of similar jobs, such as those of one test. `names` are the host kinds that they use.
+        """Begin a series of similar jobs, such as the examples of one test.
 
-        Workers keep their snapshots if the series before has had the same `start`.
+        Args:
+            kinds: The registry that jobs receive in the main process.
+            names: The host kinds that the jobs use.
+            writes_real_files: Whether the jobs write outside their simulated disks.
+            start: Identifies the start-up phase of the jobs. If it equals that of the previous
+                series, workers keep their process snapshots.
         """
         self.forget()
-        self._series += start is None or start != self._start
+        if start is None or start != self._start:
+            self._series += 1
         self._start = start
-        self._have_answered.clear()
-        self._kinds, self._wanted, self._seconds = kinds, 0, []
-        # A kind that a test has registered exists only in this process.
-        self._may_share = self._count > 1 and isinstance(kinds, Kinds) and all(map(kinds.is_built_in, names))
-        self._may_share &= not writes_real_files  # two runs at a time would see the files of each other
-        if self._may_share:
+        self._used_workers.clear()
+        self._kinds = kinds
+        self._target_workers = 0
+        self._job_seconds = []
+        self._may_use_workers = (
+            self._max_processes > 1
+            # A kind that a test has registered exists only in this process.
+            and isinstance(kinds, Kinds)
+            and all(map(kinds.is_built_in, names))
+            # Concurrent runs would see each other's files.
+            and not writes_real_files
+        )
+        if self._may_use_workers:
             environment = {name: value for name, value in os.environ.items() if not name.startswith(_NOT_INHERITED)}
-            inherited = WorkerSetup.of(_InWorker(), _end_cleanly), environment
-            if inherited != self._inherited:  # a fixture may change the directory, the search path or a variable
+            inherited = WorkerSetup.of(_WorkerMain(), _end_cleanly), environment
+            if inherited != self._worker_setup:  # a fixture may change the directory, the search path or a variable
                 self.close()
-                self._inherited = inherited
+                self._worker_setup = inherited
 
     def map(self, jobs: Iterator[_Job | None], left: Callable[[], int]) -> Iterator[tuple[_Job, Any]]:
         """Yield each job with its result, in order, while workers run the next ones.
@@ -197,7 +238,10 @@ class Workers:
             left: Estimates how many more results the caller wants. At 0 the map ends.
         """
         upcoming = _Lookahead(jobs)
-        while (count := left()) > 0 and (job := upcoming.pop()) is not None:
+        while (count := left()) > 0:
+            job = upcoming.pop()
+            if job is None:
+                return
             self.expect(islice(upcoming, count - 1), count)
             result = self.result(job)
             self.expect(islice(upcoming, count - 1), count - 1)  # more may be ready while the caller handles the result
@@ -205,143 +249,162 @@ class Workers:
             self._expected = iter(())  # its position in `upcoming` is about to change
 
     def expect(self, jobs: Iterable[Job[Any]], left: int) -> None:
-        """Say which jobs probably come next, in order, and how many come in all. `jobs` is read only as cores become free."""
-        if self._may_share:
-            # The number never falls, because a worker that has started costs nothing more.
-            worth = int(left * self._usual_seconds() / _WORK_PER_WORKER_S)
-            self._wanted = max(self._wanted, min(self._count - 1, left - 1, worth))
-        if self._wanted:
-            settings = (
-                current_debugging().at_breakpoints,
-                measured_coverage.measured_packages(),
-                current_use() is not None,
+        """Announce the likely next jobs, in order. `left` estimates the total. `jobs` is consumed lazily."""
+        if self._may_use_workers:
+            # Never lower the target: a running worker has already paid its start-up cost.
+            worthwhile_workers = int(left * self._usual_seconds() / _WORK_PER_WORKER_S)
+            self._target_workers = max(self._target_workers, min(self._max_processes - 1, left - 1, worthwhile_workers))
+        if self._target_workers:
+            at_breakpoints = current_debugging().at_breakpoints
+            packages = measured_coverage.measured_packages()
+            uses_snapshots = current_use() is not None
+            self._expected = (
+                _SpeculativeJob(job, at_breakpoints, packages, uses_snapshots, self._series) for job in jobs
             )
-            self._expected = (_Early(job, *settings, self._series) for job in jobs)
 
     def forget(self) -> None:
-        """Begin no further job, and drop the results that were not asked for."""
+        """Drop the expected jobs and all results that have not been requested."""
         self._expected = iter(())
-        self._begun.clear()
+        self._started.clear()
 
     def result(self, job: Job[_Result]) -> _Result:
-        """Return the result of a job, or raise its error. While a worker runs it, this process runs the next ones."""
-        due = next((begun for begun in self._begun if begun.job == job), None)
-        if due is None:
-            self._begun.append(due := _Begun(job, is_done=True))  # so that no worker takes it
+        """Return a job's result, or raise its error. If a worker has the job, run later jobs meanwhile."""
+        requested = next((started for started in self._started if started.job == job), None)
+        if requested is None:
+            requested = _StartedJob(job, is_done=True)
+            self._started.append(requested)  # so that no worker takes it
         try:
             self.serve()
-            while not due.is_done and (self._run_next() or self._wait()):
+            while not requested.is_done and (self._run_next_locally() or self._wait_for_answer()):
                 self.serve()
-            # A worker may be slow, as in its first run. This process has nothing else to do, so it tries to be faster.
-            if due.answer is None:
-                with suppress(_Abandoned), also_at_checkpoints(lambda _: self._serve_until(due)):
-                    return self._timed(lambda: job(self._kinds))
+            # No worker took the job, or its run failed, or the worker is slow, as on its first job.
+            # Run the job here, and use whichever result comes first.
+            if requested.answer is None:
+                with suppress(_Abandoned), also_at_checkpoints(lambda _: self._serve_or_abandon(requested)):
+                    return self._run_timed(lambda: job(self._kinds))
         finally:
-            with suppress(ValueError):
-                self._begun.remove(due)
-        assert due.answer is not None
-        measured_coverage.store(due.answer.arcs)
-        return due.answer.value  # type: ignore[no-any-return]  # that of an equal job
+            with suppress(ValueError):  # the bounded queue may have dropped it
+                self._started.remove(requested)
+        assert requested.answer is not None
+        measured_coverage.store(requested.answer.arcs)
+        return requested.answer.value  # type: ignore[no-any-return]  # equal jobs have the same result type
 
     def serve(self, _peer: str = "") -> None:
-        """Take the answers that have arrived, and give a job to each idle worker. This never waits, so it suits a checkpoint."""
-        if not self._wanted:
+        """Collect answers and hand out jobs, without waiting. Checkpoints pass the unused peer id."""
+        if not self._target_workers:
             return
-        for process in self._answered(0):
+        for process in self._workers_with_answer(timeout_s=0):
             self._receive(process)
-        while sum(begun is not None for begun in self._processes.values()) < self._wanted and (early := self._take()):
-            # The first idle one has run last, so it most probably has the templates and snapshots.
-            idle = [process for process, begun in self._processes.items() if begun is None]
-            with signals_blocked():  # until the worker is in the list of those that end
-                assert self._inherited is not None
-                process = idle[0] if idle else WorkerProcess(*self._inherited)
-                self._processes[process] = self._begun[-1]
-                process.send(pickle.dumps(early))
+        while sum(started is not None for started in self._processes.values()) < self._target_workers:
+            speculative = self._claim_next_job()
+            if speculative is None:
+                return
+            # The first idle worker ran most recently, so it most likely has the right snapshots.
+            idle = [process for process, started in self._processes.items() if started is None]
+            with signals_blocked():  # Ctrl-C must not leave a worker that `close` does not know
+                assert self._worker_setup is not None
+                process = idle[0] if idle else WorkerProcess(*self._worker_setup)
+                self._processes[process] = self._started[-1]
+                process.send(pickle.dumps(speculative))
 
     def close(self) -> None:
         """End the workers, and wait until their processes and files are gone."""
-        processes, self._processes = self._processes, {}
+        processes = self._processes
+        self._processes = {}
         self.forget()
         for process in processes:
             process.ask_to_end()
         for process in processes:
             process.await_end()
 
-    def _take(self) -> _Early | None:
-        """Return the next job that has not begun, and enter it as the last of those that have."""
-        for early in self._expected:
-            if all(begun.job != early.job for begun in self._begun):
-                self._begun.append(_Begun(early.job))
-                return early
+    def _claim_next_job(self) -> _SpeculativeJob | None:
+        """Return the next expected job that has not started, and append it to `_started`."""
+        for speculative in self._expected:
+            if all(started.job != speculative.job for started in self._started):
+                self._started.append(_StartedJob(speculative.job))
+                return speculative
         return None
 
-    def _run_next(self) -> bool:
-        if (early := self._take()) is None:
+    def _run_next_locally(self) -> bool:
+        """Run the next expected job in this process, and return whether there was one."""
+        if (speculative := self._claim_next_job()) is None:
             return False
-        begun = self._begun[-1]
+        started = self._started[-1]
         with also_at_checkpoints(self.serve):
-            begun.answer, begun.is_done = self._timed(early.answer), True
+            started.answer = self._run_timed(speculative.answer)
+            started.is_done = True
         return True
 
-    def _serve_until(self, due: _Begun) -> None:
+    def _serve_or_abandon(self, requested: _StartedJob) -> None:
+        """Serve the workers, and abandon the local run of a job if a worker has finished it first."""
         self.serve()
-        if due.answer is not None:
+        if requested.answer is not None:
             _abandon()
 
-    def _wait(self) -> bool:
-        """Wait for any answer, for at most twice the time of a job; tell whether one has come."""
-        return bool(self._answered(2 * self._usual_seconds()))
+    def _wait_for_answer(self) -> bool:
+        """Wait up to twice the usual duration of a job, and return whether a worker has answered."""
+        return bool(self._workers_with_answer(2 * self._usual_seconds()))
 
-    def _answered(self, timeout_s: float) -> list[WorkerProcess]:
-        busy = {process.pipe: process for process, begun in self._processes.items() if begun is not None}
+    def _workers_with_answer(self, timeout_s: float) -> list[WorkerProcess]:
+        busy = {process.pipe: process for process, started in self._processes.items() if started is not None}
         ready = wait([*busy], timeout_s) if busy else []
         return [process for pipe, process in busy.items() if pipe in ready]
 
     def _receive(self, process: WorkerProcess) -> None:
-        begun = self._processes.pop(process)  # after Ctrl-C in the middle of an answer, it must not be used again
-        assert begun is not None
-        begun.is_done = True
+        # Remove the worker while reading, so that it is not reused after Ctrl-C in mid-answer.
+        started = self._processes.pop(process)
+        assert started is not None
+        started.is_done = True
         try:
             answer = pickle.loads(process.answer())  # noqa: S301  # our worker wrote it
         except WorkerEndedError as ended:
             answer = ended
         if isinstance(answer, BaseException):
-            # The job runs here instead. The worker may have been killed for lack of memory, so no other takes its place.
+            # The job runs here instead. The worker may have been killed for lack of memory, so do not replace it.
             process.end()
-            self._count, self._wanted = self._count - 1, self._wanted - 1
+            self._max_processes -= 1
+            self._target_workers -= 1
         else:
-            begun.answer, self._processes = answer, {process: None, **self._processes}
-            if answer is not None and begun in self._begun:  # otherwise its result is of no use
-                self._have_answered.add(process)
+            started.answer = answer
+            self._processes = {process: None, **self._processes}
+            if answer is not None and started in self._started:  # otherwise its result is of no use
+                self._used_workers.add(process)
 
-    def _timed(self, run: Callable[[], _Result]) -> _Result:
+    def _run_timed(self, run: Callable[[], _Result]) -> _Result:
         began = real_seconds()
         result = run()
-        self._seconds.append(real_seconds() - began)
+        self._job_seconds.append(real_seconds() - began)
         return result
 
     def _usual_seconds(self) -> float:
-        first, *others = self._seconds or [0.0]
-        return sum(others) / len(others) if others else max(0.0, first - _FIRST_RUN_S)
+        """Estimate the wall time of a job, leaving out the warm-up of the first job."""
+        if not self._job_seconds:
+            return 0.0
+        first, *others = self._job_seconds
+        if others:
+            return sum(others) / len(others)
+        return max(0.0, first - _WARM_UP_S)
 
 
 def _end_cleanly() -> None:
-    """In a worker, let SIGTERM end the run with an exception. The worker then removes the files of its tracer."""
+    """Turn SIGTERM into an exception in a worker, so that it removes its tracer's files before exiting."""
     signal.signal(signal.SIGTERM, signal.default_int_handler)
 
 
 def available_cores(cgroups: Path = Path("/sys/fs/cgroup"), membership: Path = Path("/proc/self/cgroup")) -> int:
-    """Return how many cores this process can keep busy: those of its affinity mask, within the quota of each of its cgroups."""
+    """Return how many cores this process may use, given its CPU affinity and its cgroup quotas."""
     cores = len(os.sched_getaffinity(0)) if hasattr(os, "sched_getaffinity") else os.cpu_count() or 1
-    folders = [cgroups, cgroups / "cpu"]  # in a container, these are its own
+    folders = [cgroups, cgroups / "cpu"]  # in a container, these describe the container itself
     with suppress(OSError):
         for line in membership.read_text("utf-8").splitlines():
             _, controllers, path = line.split(":", 2)
-            own = Path(path.lstrip("/"))
-            folders += [cgroups / controllers / folder for folder in chain([own], own.parents)]
+            group = Path(path.lstrip("/"))
+            folders += [cgroups / controllers / folder for folder in chain([group], group.parents)]
     for folder in folders:
         for files in (("cpu.max",), ("cpu.cfs_quota_us", "cpu.cfs_period_us")):  # versions 2 and 1
             with suppress(OSError, ValueError):  # no limit is "max" or -1
-                quota, period = map(int, " ".join([(folder / name).read_text("ascii") for name in files]).split())
-                cores = min(cores, max(1, quota // period)) if quota > 0 else cores
+                text = " ".join([(folder / name).read_text("ascii") for name in files])
+                quota, period = map(int, text.split())
+                if quota > 0:
+                    cores = min(cores, max(1, quota // period))
     return cores

@@ -13,7 +13,7 @@ from simharness.search.determinism.process_comparison import _in_new_processes
 from simharness.search.failures import Failure, PropertyFailedError
 from simharness.search.judge_run import judge_example, run_example
 from simharness.search.session_options import Options, Session
-from simharness.search.workers import _Early
+from simharness.search.workers import _SpeculativeJob
 from simharness.services.example_job import ExampleJob
 from simharness.simulator.plugins.registry import KINDS
 from simharness.simulator.run import simulate
@@ -54,7 +54,7 @@ def test_reports_start_no_process_and_equal_those_of_cold_runs(tmp_path, starts,
     failures, run_here = list[Failure](), ExampleJob.__call__
 
     def with_faults_in_a_worker(job: ExampleJob, kinds):
-        early = _Early(job, at_breakpoints=False, measured_packages=None, uses_snapshots=True, series=0)
+        early = _SpeculativeJob(job, at_breakpoints=False, measured_packages=None, uses_snapshots=True, series=0)
         return _in_new_processes(early.answer, [0])[0].value if job.planned.faults else run_here(job, kinds)
 
     monkeypatch.setattr(ExampleJob, "__call__", with_faults_in_a_worker)
