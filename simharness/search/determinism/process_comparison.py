@@ -1,7 +1,15 @@
-"""Runs a scenario in new processes, to find what two runs in one process cannot show (rulings X4, H12).
+"""Detect nondeterminism that two runs in the same process cannot reveal.
 
-Each process has another hash seed, so the order of a set of strings differs. It has other addresses, and so has the template of its
-programs. And it has imported no module of the project yet, so it can find state that hosts share.
+At the end of a search or sweep, `compare_processes` runs one scenario in fresh Python processes
+and compares their events. This finds code that depends on:
+
+- the hash seed, which determines the iteration order of a set of strings;
+- memory addresses, or anything else that is constant within a process;
+- state that hosts share through their modules (see `shared_state.py`).
+
+"Own hosts" are host classes that the user wrote. They run inside the engine's process, so all
+three checks apply. Programs run in separate processes with a fixed hash seed, and need only the
+second check. Other built-in hosts have their own tests, and are not checked.
 """
 
 import os
@@ -26,18 +34,18 @@ from simharness.support.process_state import signals_blocked
 from simharness.support.safe_repr import describe_exception
 from simharness.support.worker_process import HASH_SEED, WorkerProcess, WorkerSetup, result_of
 
-_ROUNDS: Final = tuple(range(first, first + 4) for first in range(1, 17, 4))
-"""The hash seeds that run at the same time. They are fixed, so that the result is always the same."""
+_HASH_SEED_BATCHES: Final = tuple(range(first, first + 4) for first in range(1, 17, 4))
+"""Hash seeds 1 to 16, in batches that run in parallel. Fixed seeds make the result reproducible."""
 _TIMEOUT_S: Final = 120
-"""If a process needs longer, nothing is compared. The templates of a system of real servers take half a minute on one core."""
-_SET_ORDER: Final = (
+"""Give up on the comparison after this long. Real servers take half a minute to start on one core."""
+_SET_ORDER_CAUSE: Final = (
     f"a host depends on the order of a set, or on hash(). Sort the set, or set {HASH_SEED} for each command"
 )
-_PROCESS: Final = (
+_PROCESS_CAUSE: Final = (
     "the code depends on an address (id(), a default repr()), a path, the real clock or real random numbers"
 )
-_LEFT_OUT: Final = "no example was compared between processes, so dependence on the process is not tested"
-_ONLY_HERE: Final = (
+_NOT_COMPARED: Final = "no example was compared between processes, so dependence on the process is not tested"
+_ONLY_THIS_SESSION_DIFFERS: Final = (
     "two new processes agree on the largest example, but its events differed in this session. "
     "A fixture or a plugin may change the runs, so a scenario file may not replay them"
 )
@@ -49,7 +57,7 @@ class Comparison(NamedTuple):
     lines: tuple[str, ...] = ()
     """For users: the first event that differs, and the cause. Empty if no difference is known."""
     hash_seeds: tuple[int, ...] = ()
-    """Two that give different events, if they are the cause. If the scenario has failed with any, it fails with the first."""
+    """Two hash seeds that give different events, if that is the cause. A failing seed comes first."""
     shares_state: bool = False
     """Whether the cause is state outside the instances of hosts."""
     left_out: str = ""
@@ -69,56 +77,73 @@ def uses_own_hosts(scenario: Scenario) -> bool:
 def compare_processes(
     scenario: Scenario, limits: Limits, *, has_failed: bool, fixtures: Iterable[str] = (), known: Run | None = None
 ) -> Comparison:
-    """Run a scenario in new processes, and return how their events differ. Built-in hosts have their own tests and do not run.
+    """Run a scenario in new processes, and return how their events differ.
 
     Args:
-        scenario: What to run.
+        scenario: The scenario to run.
         limits: The limits of one run.
-        has_failed: Whether it has failed in some process. Then more hash seeds are tried, until it fails with one.
-        fixtures: The names of the test's own fixtures. They may replace code of the hosts, which a new process would run.
-        known: A run of the scenario. Without own hosts, one new process with the same events is then enough.
+        has_failed: Whether the scenario is known to fail. If so, look for a hash seed that
+            reproduces the failure.
+        fixtures: The test's user-defined fixtures. They may patch own hosts, in which case a new
+            process would run different code, so the comparison is skipped.
+        known: An existing run of the scenario. Without own hosts, it saves one new process.
     """
     has_own_hosts = uses_own_hosts(scenario)
     if not has_own_hosts and all(peer.kind not in PROCESS_KINDS for peer in scenario.peers):
         return Comparison()
     if has_own_hosts and (names := ", ".join(fixtures)):
-        return Comparison(left_out=f"{_LEFT_OUT}: a new process would run without the fixture {names}")
+        return Comparison(left_out=f"{_NOT_COMPARED}: a new process would run without the fixture {names}")
     try:
-        local_kinds = [kind for kind in map(KINDS.get, kinds_only_this_process_knows(scenario)) if kind is not None]
-        arguments = emit(scenario), partial(_load_kinds, pickle.dumps(local_kinds)), limits
-        run = partial(_in_new_processes, partial(_run, *arguments))
-        fixed = os.environ.get(HASH_SEED, "")
-        seed = int(fixed) if fixed.isdigit() else 0
-        if known is not None and not has_own_hosts:
-            comparison = _compare_with(known, lambda: run([seed])[0])
-        elif fixed.isdigit() or not has_own_hosts:  # programs always have the same hash seed
-            comparison = _difference(*run([seed] * 2))
-        else:
-            comparison = _compare_hash_seeds(run, has_failed=has_failed)
-        if comparison.lines or not has_own_hosts:
-            return comparison
-        [lines] = _in_new_processes(partial(shared_state, *arguments), [0])
-        return Comparison(lines, shares_state=bool(lines))
+        return _run_comparisons(scenario, limits, has_failed=has_failed, known=known)
     except OutsideError:
         raise
     except TimeoutError:
-        return Comparison(left_out=f"{_LEFT_OUT}: a new process gave no result within {_TIMEOUT_S} s")
+        return Comparison(left_out=f"{_NOT_COMPARED}: a new process gave no result within {_TIMEOUT_S} s")
     except Exception as error:  # noqa: BLE001  # it must not hide the result of the test; the machine may lack memory, for example
-        return Comparison(left_out=f"{_LEFT_OUT}: {describe_exception(error)}")
+        return Comparison(left_out=f"{_NOT_COMPARED}: {describe_exception(error)}")
 
 
-def _compare_with(known: Run, run: Callable[[], _Run]) -> Comparison:
-    """Compare a run with one new process. If they differ, a second one decides, as in the profiles that always start two."""
+def _run_comparisons(scenario: Scenario, limits: Limits, *, has_failed: bool, known: Run | None) -> Comparison:
+    # A new process cannot find these kinds by name, so send them along.
+    local_kinds = [kind for kind in map(KINDS.get, kinds_only_this_process_knows(scenario)) if kind is not None]
+    scenario_toml = emit(scenario)
+    load_kinds = partial(_load_kinds, pickle.dumps(local_kinds))
+
+    def run_with(hash_seeds: Iterable[int]) -> list[_Run]:
+        return _in_new_processes(partial(_run_scenario, scenario_toml, load_kinds, limits), hash_seeds)
+
+    seed_variable = os.environ.get(HASH_SEED, "")
+    is_seed_fixed = seed_variable.isdigit()
+    seed = int(seed_variable) if is_seed_fixed else 0
+
+    has_own_hosts = uses_own_hosts(scenario)
+    if known is not None and not has_own_hosts:
+        return _compare_with_known_run(known, lambda: run_with([seed])[0])
+    if has_own_hosts and not is_seed_fixed:
+        comparison = _compare_hash_seeds(run_with, has_failed=has_failed)
+    else:
+        first, second = run_with([seed, seed])
+        comparison = _compare_runs(first, second)
+    if comparison.lines or not has_own_hosts:
+        return comparison
+
+    [lines] = _in_new_processes(partial(shared_state, scenario_toml, load_kinds, limits), [0])
+    return Comparison(lines, shares_state=bool(lines))
+
+
+def _compare_with_known_run(known: Run, run: Callable[[], _Run]) -> Comparison:
+    """Compare an existing run with a new process. A difference counts only if two new processes differ too."""
     first = run()
     if first.events == [*event_lines(known.records)]:
         return Comparison()
-    comparison = _difference(first, run())
-    return comparison if comparison.lines else Comparison(left_out=_ONLY_HERE)
+    comparison = _compare_runs(first, run())
+    return comparison if comparison.lines else Comparison(left_out=_ONLY_THIS_SESSION_DIFFERS)
 
 
 def _compare_hash_seeds(run: Callable[[Iterable[int]], list[_Run]], *, has_failed: bool) -> Comparison:
+    """Look for two hash seeds that give different events, preferring a failing run as the first."""
     runs: dict[int, _Run] = {}
-    for seeds in _ROUNDS:
+    for seeds in _HASH_SEED_BATCHES:
         runs |= zip(seeds, run(seeds), strict=True)
         if not has_failed or any(result.fails for result in runs.values()):
             break
@@ -126,17 +151,21 @@ def _compare_hash_seeds(run: Callable[[Iterable[int]], list[_Run]], *, has_faile
     second = next((seed for seed, result in runs.items() if result.events != runs[first].events), None)
     if second is None:
         return Comparison()
+    # Blame the hash seed only if each seed reproduces its own events.
     if run((first, second)) != [runs[first], runs[second]]:
-        return _difference(runs[first], runs[second])
+        return _compare_runs(runs[first], runs[second])
     names = f"{HASH_SEED}={first} and {HASH_SEED}={second}"
-    return _difference(runs[first], runs[second], names, _SET_ORDER)._replace(hash_seeds=(first, second))
+    return _compare_runs(runs[first], runs[second], names, _SET_ORDER_CAUSE)._replace(hash_seeds=(first, second))
 
 
-def _difference(first: _Run, second: _Run, names: str = "two new processes", cause: str = _PROCESS) -> Comparison:
+def _compare_runs(
+    first: _Run, second: _Run, names: str = "two new processes", cause: str = _PROCESS_CAUSE
+) -> Comparison:
     position = first_divergence(first.events, second.events)
     if position is None:
         return Comparison()
-    return Comparison(tuple(f"{names} give different events, first at {position}\nlikely cause: {cause}".split("\n")))
+    message = f"{names} give different events, first at {position}\nlikely cause: {cause}"
+    return Comparison(lines=tuple(message.split("\n")))
 
 
 def _in_new_processes(function: Callable[[], Any], hash_seeds: Iterable[int]) -> list[Any]:
@@ -145,7 +174,7 @@ def _in_new_processes(function: Callable[[], Any], hash_seeds: Iterable[int]) ->
     workers: list[WorkerProcess] = []
     try:
         for seed in hash_seeds:
-            with signals_blocked():
+            with signals_blocked():  # Ctrl-C must not leave a worker that is missing from the list
                 workers.append(WorkerProcess(setup._replace(hash_seed=str(seed))))
             workers[-1].send(pickle.dumps(function))
         if not all(worker.pipe.poll(_TIMEOUT_S) for worker in workers):
@@ -157,20 +186,21 @@ def _in_new_processes(function: Callable[[], Any], hash_seeds: Iterable[int]) ->
 
 
 def _call_silently(function: Callable[[], object]) -> object:
-    """Call a function in a worker. The user has seen already what the hosts print."""
+    """Call a function with stdout and stderr discarded, since the user has already seen the hosts' output."""
     for stream in (1, 2):
         os.dup2(os.open(os.devnull, os.O_WRONLY), stream)
     return function()
 
 
 def _load_kinds(local_kinds: bytes) -> Kinds:
+    """Build a registry with the pickled kinds. Unpickling imports the modules that define them."""
     kinds = Kinds()
     for kind in pickle.loads(local_kinds):  # noqa: S301  # the parent wrote it
         kinds.register(kind)
     return kinds
 
 
-def _run(text: str, load_kinds: Callable[[], Kinds], limits: Limits) -> _Run:
+def _run_scenario(text: str, load_kinds: Callable[[], Kinds], limits: Limits) -> _Run:
     kinds = load_kinds()
     run = simulate(loads(text, kinds), kinds, limits=limits, catch_abort=True)
     fails = run.abort is not None or any(verdict.outcome == "Fail" for verdict in run.verdicts)
