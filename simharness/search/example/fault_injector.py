@@ -1,18 +1,22 @@
-"""`FaultInjector`: the interface of the policies that decide the faults of one example."""
+"""The base class of the policies that decide when an example gets which faults.
+
+Most subclasses are in `stateful/fault_injectors/`. An injector can work in two ways. It can
+override `advance` and inject faults itself while time passes. Or it can enable the state machine's
+built-in fault rules, which Hypothesis then picks between the user's rules.
+"""
 
 from simharness.search.example.simulation import Simulation
 
 
 class FaultInjector:
-    """Decides the faults of one example. Each policy is a subclass.
+    """Decides the faults of one example. This base class injects none.
 
-    The owner of a run lets time pass only through `advance`. So an injector can watch the run, and inject a fault at any instant.
-    An injector may also leave faults to the rules of a machine; the other members are for those.
-    An injector takes all its random choices from Hypothesis, so that a seed repeats the example.
+    The caller must advance time only through `advance`, so that the injector can act at any instant.
+    A subclass must draw all random choices from Hypothesis, so that a seed reproduces the example.
     """
 
     has_fault_rules = False
-    """Whether the rule of each fault kind may inject a fault between two steps."""
+    """Whether the built-in fault rules may inject a fault between two steps."""
 
     def __init__(self, run: Simulation) -> None:
         self._run = run
@@ -26,13 +30,13 @@ class FaultInjector:
         self._run.advance(to_ns)
 
     def kinds_after_event(self) -> tuple[str, ...]:
-        """Return the fault kinds that a rule may now tie to an event."""
+        """Return the fault kinds that a built-in rule may now schedule to follow an event."""
         return ()
 
     def or_fallback(self) -> "FaultInjector":
-        """Return this injector, or another one if this one finds no moment for its faults in this run."""
+        """Return the injector to use from now on: `self`, or a fallback if this policy does not suit the run."""
         return self
 
 
 class ScriptedInjector(FaultInjector):
-    """Adds no fault. Those of the scenario are all: it is a file, or a strategy has drawn it whole."""
+    """Adds no faults, because the scenario already has them all, from a file or from a strategy."""

@@ -1,9 +1,14 @@
-"""A step as a line of a scenario file: its time in ns, and Python code with the values that it has drawn.
+"""Write and parse the steps of a state machine in a scenario file.
+
+A step is one call of a rule. Its line has the virtual time in nanoseconds, then the call as Python:
 
     0: keys_0 = state.add_key(key='z')
     50000000: state.put(data=data(...), key=keys_0, socket=drawn('<Socket>', 'QQE=')); drew(7)
 
-The code is parsed and never executed. Values do not depend on strategies or on the version of Hypothesis; choices do.
+The code is only parsed, never executed. An argument is a literal (`Plain`), the name of an earlier
+result in a Hypothesis bundle (`FromBundle`), or the encoded random choices that generated it
+(`Chosen`). Choices are the last resort, because their meaning changes with the strategy and the
+Hypothesis version. `drew(...)` lists the values that the rule drew from `st.data()`.
 """
 
 import ast
@@ -19,7 +24,7 @@ _LINE: Final = re.compile(r"(?P<at_ns>\d{1,20}): (?P<code>.*?)(?:  # (?P<choices
 
 @dataclass(frozen=True)
 class Plain:
-    """A value that its text builds again; see `model.plain_values`."""
+    """A value that can be rebuilt from its source text; see `support/plain_values.py`."""
 
     text: str
 
@@ -51,7 +56,9 @@ class Chosen:
     def __str__(self) -> str:
         if self == DATA:
             return self.text
-        words = [self.text, encode_choices(self.choices), *([self.bundles] if self.bundles else [])]
+        words = [self.text, encode_choices(self.choices)]
+        if self.bundles:
+            words.append(self.bundles)
         return f"drawn({', '.join(map(repr, words))})"
 
 
@@ -66,7 +73,7 @@ Target = str | tuple[str, ...]
 
 @dataclass(frozen=True)
 class SavedStep:
-    """One call of a rule, with all that it has drawn. `str` gives its line."""
+    """One call of a rule, with its drawn values. `str` writes its line, and `parse_step` reads it."""
 
     at_ns: int
     rule: str
@@ -79,20 +86,29 @@ class SavedStep:
 
     @property
     def made(self) -> tuple[str, ...]:
-        """The names of the values that it has added to bundles."""
-        return tuple([name for target in self.targets for name in ([target] if isinstance(target, str) else target)])
+        """The names of the values that the step added to bundles."""
+        names = []
+        for target in self.targets:
+            if isinstance(target, str):
+                names.append(target)
+            else:
+                names.extend(target)
+        return tuple(names)
 
     @property
     def code(self) -> str:
         """The call as Python, for a report."""
-        return self._call([f"{name}={value.text}" for name, value in self.arguments])
+        return self._format_call([f"{name}={value.text}" for name, value in self.arguments])
 
-    def _call(self, arguments: list[str]) -> str:
-        targets = [name if isinstance(name, str) else str(name).replace("'", "") for name in self.targets if name]
+    def _format_call(self, arguments: list[str]) -> str:
+        # Without its quotes, a tuple of names reads as an unpacking target: `(keys_0, keys_1)`.
+        targets = [
+            str(target).replace("'", "") if isinstance(target, tuple) else target for target in self.targets if target
+        ]
         return " = ".join([*targets, f"state.{self.rule}({', '.join(arguments)})"])
 
     def __str__(self) -> str:
-        call = self._call([f"{name}={value}" for name, value in self.arguments])
+        call = self._format_call([f"{name}={value}" for name, value in self.arguments])
         draws = f"; drew({', '.join(map(str, self.draws))})" if self.draws else ""
         others = f"  # {encode_choices(self.other_choices)}" if self.other_choices else ""
         return f"{self.at_ns}: {call}{draws}{others}"
@@ -101,16 +117,21 @@ class SavedStep:
 def parse_step(line: str) -> SavedStep | None:
     """Return the step of a line; None if the line is damaged."""
     match = _LINE.fullmatch(line)
+    if match is None:
+        return None
     try:
-        return None if match is None else _read_step(int(match["at_ns"]), match["code"], match["choices"] or "")
-    except (SyntaxError, ValueError, RecursionError, MemoryError):  # the parser of Python raises each of them
+        return _read_step(int(match["at_ns"]), match["code"], match["choices"] or "")
+    except (SyntaxError, ValueError, RecursionError, MemoryError):  # `ast.parse` can raise any of these
         return None
 
 
 def _read_step(at_ns: int, code: str, other_choices: str) -> SavedStep:
-    statements, draws = ast.parse(code).body, list[ast.expr]()
+    """Parse `[targets =] state.rule(name=value, ...)[; drew(...)]`. Raise `ValueError` for other code."""
+    statements = ast.parse(code).body
+    draws: list[ast.expr] = []
     match statements:
-        case [_, ast.Expr(ast.Call(ast.Name("drew"), draws, []))]:
+        case [_, ast.Expr(ast.Call(ast.Name("drew"), drawn_values, []))]:
+            draws = drawn_values
             statements.pop()
     match statements:
         case [ast.Expr(call) | ast.Assign(value=call) as statement]:
@@ -142,7 +163,7 @@ def _read_target(node: ast.expr) -> Target:
 def _read_value(node: ast.expr, code: str) -> Value:
     source = ast.get_source_segment(code, node) or ""
     match node:
-        case ast.Name(name) if name not in ("inf", "nan"):
+        case ast.Name(name) if name not in ("inf", "nan"):  # those two are the `repr` of floats
             return FromBundle(name)
         case ast.Call(ast.Name("drawn"), args):
             match [item.value if isinstance(item, ast.Constant) else None for item in args]:

@@ -1,4 +1,13 @@
-"""A run that advances step by step, and the equivalent scenario file."""
+"""Run a scenario step by step while a search adds faults to it.
+
+A search does not know the faults of an example in advance: it advances the run, looks at the
+state, and injects the next fault. `Simulation` wraps the engine for this, and keeps track of what
+was injected so that `scenario` can return a file that reproduces the run.
+
+A *mutation* is a fault, a repair (the "end" of a fault) or a command, at a fixed time. A
+*triggered* mutation waits for the nth occurrence of an event instead. The *quiet phase* is the
+fault-free end of a run, in which the system must recover.
+"""
 
 from bisect import insort
 from collections.abc import Collection, Iterator, Mapping, Sequence
@@ -30,11 +39,17 @@ from simharness.simulator.scenario.scenario import Scenario, SnapshotDecl
 from simharness.support.errors import EngineAbort
 from simharness.support.units import NS_PER_S
 
-_TIME: Final = attrgetter("at_ns")
+_AT_NS: Final = attrgetter("at_ns")
 
 
 class Simulation:
-    """One running engine. At the caller's time `now_ns`, all entries before it are dispatched, and none at it.
+    """A run in progress.
+
+    Alternate `advance` and `inject`, optionally call `heal_all`, and end with `finish`. After an
+    `EngineAbort`, `aborted` returns the partial run. Call `close` to abandon a run.
+
+    Between calls, the engine has dispatched everything before `now_ns` and nothing at `now_ns`,
+    so a mutation can still be injected at that time.
 
     Args:
         base: The scenario to start from. Its faults are injected when their time comes; its duration is that of the run.
@@ -57,28 +72,34 @@ class Simulation:
         limits: Limits = DEFAULT_LIMITS,
         exposed: Collection[str] = (),
     ) -> None:
-        self._script = sorted(base.mutations, key=_TIME)
-        """The mutations whose time has not come. `fault_state` has to see all faults in order of time."""
+        self._scheduled = sorted(base.mutations, key=_AT_NS)
+        """Future mutations, sorted by time. They are held back so that `fault_state` sees them in order."""
         self.abort: EngineAbort | None = None
         """The error that has aborted the run. A rule may have caught it."""
-        triggered, base = base.triggered, msgspec.structs.replace(base, mutations=(), triggered=())
+        triggered = base.triggered
+        base = msgspec.structs.replace(base, mutations=(), triggered=())
         declared = with_named_checks(declared)
         assertions = bound(declared, Facts(scenario=base))
         self._base = msgspec.structs.replace(
             base, assertions=assertions, early_terminate_on_all_assertions_resolved=False
         )
-        self._declared, self.delays = declared, delays
+        self._declared = declared
+        self.delays = delays
         self._sink = MemorySink()
         self._monitor = SafetyMonitor(self._sink.records)
-        self._failed: Assertion | None = None
+        self._failed_assertion: Assertion | None = None
+        """The first safety assertion that `newly_failed` has found."""
         self._engine = engine_for(self._base, kinds, self._sink, observer=delays, limits=limits)
         self.fault_state = FaultState(base, kinds_of(base, kinds), exposed)
+        """The faults in force at `now_ns`, which determine what can be injected next."""
         if delays is not None:
             self.fault_state.message_kinds = delays.message_kinds
-        self.now_ns, self._is_over = 0, False
+        self.now_ns = 0
+        self._is_over = False
         self.mutations: list[Mutation] = []
+        """The mutations that have been passed to the engine, in order."""
         self.triggered: tuple[Triggered, ...] = ()
-        self._followed = 0  # the number of records whose mutations are in `fault_state`
+        self._records_seen = 0  # the number of records whose mutations are in `fault_state`
         self._snapshots: list[SnapshotDecl] = []
         self.quiet_from_ns: int | None = None
         self.inject_after(*triggered)
@@ -101,9 +122,9 @@ class Simulation:
             EngineAbort: If the run is aborted. `now_ns` is `to_ns` even then, so that the scenario file lasts until the abort.
         """
         self._check_open()
-        while self._script and self._script[0].at_ns <= to_ns:
-            self._run_until(self._script[0].at_ns)
-            self.inject(self._script.pop(0))
+        while self._scheduled and self._scheduled[0].at_ns <= to_ns:
+            self._run_until(self._scheduled[0].at_ns)
+            self.inject(self._scheduled.pop(0))
         self._run_until(to_ns)
 
     def _run_until(self, to_ns: int) -> None:
@@ -113,29 +134,30 @@ class Simulation:
         except EngineAbort as abort:
             self.abort = abort
             raise
-        for record in self._sink.records[self._followed :]:
+        # Triggered mutations (index -1) fire inside the engine, so only the records reveal them.
+        for record in self._sink.records[self._records_seen :]:
             if isinstance(record, MutationRecord) and record.index < 0:
                 self.fault_state.follow(record.mutation)
-        self._followed = len(self._sink.records)
+        self._records_seen = len(self._sink.records)
 
     @property
     def script_end_ns(self) -> int:
-        """The time of the last mutation whose time has not come; 0 if there is none."""
-        return self._script[-1].at_ns if self._script else 0
+        """The time of the last scheduled mutation, or 0 if none is pending."""
+        return self._scheduled[-1].at_ns if self._scheduled else 0
 
     @property
     def next_ns(self) -> int:
         """The earliest time at which anything may happen."""
-        return min([self._engine.next_ns, *map(_TIME, self._script[:1])])
+        return min([self._engine.next_ns, *map(_AT_NS, self._scheduled[:1])])
 
     @property
     def has_ended(self) -> bool:
-        """Whether the run has ended before its duration, as that of a service test does."""
+        """Whether the engine has terminated, for example because a service test's function returned."""
         return self._engine.termination is not None
 
     @property
     def answers(self) -> Mapping[int, Answer]:
-        """The answers so far. The id of a command is its index in `mutations`."""
+        """The hosts' answers to commands so far, keyed by the command's index in `mutations`."""
         return self._engine.answers
 
     @property
@@ -149,8 +171,9 @@ class Simulation:
 
     @property
     def event_counts(self) -> Mapping[str, int]:
-        """How often the peers that faults may hit have recorded each kind of event, apart from stalls, which are faults."""
-        counts, peers = self._engine.event_counts, self.fault_state.recorders
+        """The number of events of each kind at the peers that faults may hit. Stalls are faults, and are omitted."""
+        counts = self._engine.event_counts
+        peers = self.fault_state.recorders
         numbers = {kind: counts.number(kind, peers) for kind in counts.kinds() if kind != PROGRAM_STALLED}
         return {kind: number for kind, number in numbers.items() if number}
 
@@ -168,7 +191,7 @@ class Simulation:
         return self.now_ns - self._engine.event_counts.latest(event, self.fault_state.recorders)[0]
 
     def inject_after(self, *triggered: Triggered) -> None:
-        """Add mutations that follow the latest event of a kind, or a future one."""
+        """Add triggered mutations. Each may wait for a future event, or follow the latest event of its kind."""
         for entry in triggered:
             self._engine.inject_after(entry)
         self.triggered = (*self.triggered, *triggered)
@@ -181,7 +204,7 @@ class Simulation:
         """Add a mutation dated now or later."""
         self._check_open()
         if mutation.at_ns > self.now_ns:
-            insort(self._script, mutation, key=_TIME)
+            insort(self._scheduled, mutation, key=_AT_NS)
             return
         self._engine.inject(mutation)
         self.mutations.append(mutation)
@@ -194,13 +217,13 @@ class Simulation:
         self._snapshots.append(request)
 
     def newly_failed(self) -> Assertion | None:
-        """Return a safety assertion that has failed since the last call, or None. From then on the scenario claims only that.
+        """Return a safety assertion that has failed since the last call, or None. This affects `scenario`.
 
         Raises:
-            EngineAbort: If an assertion reads a snapshot that is no JSON object.
+            EngineAbort: If an assertion reads a snapshot that is not a JSON object.
         """
-        # With the mutations to come: a template may leave out a fault that one of them ends.
-        mutations = (*self.mutations, *self._script)
+        # Include future mutations: a template may ignore a fault that is going to be repaired.
+        mutations = (*self.mutations, *self._scheduled)
         facts = Facts(scenario=self._base, quiet_from_ns=self.quiet_from_ns, mutations=mutations)
         prefix = msgspec.structs.replace(
             self._base,
@@ -214,22 +237,31 @@ class Simulation:
         except EngineAbort as abort:
             self.abort = abort
             raise
-        self._failed = self._failed or failed
+        if self._failed_assertion is None:
+            self._failed_assertion = failed
         return failed
 
     def heal_all(self, quiet_ns: int) -> None:
-        """End every fault, wait for the timed ones, then advance by `quiet_ns`, with a snapshot every second and at the end."""
+        """End every fault, then run a quiet phase of `quiet_ns`, with a snapshot every second and at the end.
+
+        The saved scenario must remain valid after the user changes the code. A trigger event may then
+        occur later or at another peer, and its fault must still be over before the quiet phase.
+        """
         self.forget_waiting()
-        # Wait also for what a fault would do at another peer. Else the limits below would exclude the events of this very run.
-        due = self._due_times()
-        self.advance(max([self.now_ns, *[due_ns + 1 for due_ns in due.values()]]))
-        ended_ns = self.now_ns
-        for mutation in dict.fromkeys((*self.fault_state.ends_of_all(ended_ns), *self._ends_of_triggered())):
+        due_times = self._due_times()
+        fired_times = [due_ns + 1 for due_ns in due_times.values()]
+        self.advance(max([self.now_ns, *fired_times]))
+
+        repaired_ns = self.now_ns
+        for mutation in dict.fromkeys((*self.fault_state.ends_of_all(repaired_ns), *self._ends_of_triggered())):
             self.inject(mutation)
-        over = [due_ns + self._longest_ns(entry) for entry, due_ns in due.items()]
-        self.advance(max([self.now_ns, self.fault_state.busy_until_ns, *over]))
+        # Wait as long as each fault could last at any peer. Otherwise the trigger deadlines would
+        # exclude the events of this very run.
+        expiry_times = [due_ns + self._max_duration_ns(entry) for entry, due_ns in due_times.items()]
+        self.advance(max([self.now_ns, self.fault_state.busy_until_ns, *expiry_times]))
+
         self.quiet_from_ns = self.now_ns
-        self._keep_triggered_before(ended_ns, self.now_ns)
+        self._set_trigger_deadlines(repaired_ns, self.now_ns)
         end_ns = self.now_ns + quiet_ns
         for at_ns in range(self.now_ns + NS_PER_S, end_ns, NS_PER_S):
             self.snapshot(at_ns)
@@ -237,63 +269,69 @@ class Simulation:
         self.advance(end_ns)
 
     def _due_times(self) -> dict[Triggered, int]:
-        """Return when each triggered mutation is due. The event of each has occurred."""
-        times: dict[tuple[str, tuple[str, ...] | None], list[int]] = {}
-        for event, peers in dict.fromkeys((entry.after.event, entry.after.peers) for entry in self.triggered):
-            times[event, peers] = [
-                record.virtual_time_ns
-                for record in self._sink.records
-                if type(record) is EventRecord
-                and record.event["kind"] == event
-                and record.kind_tag != "engine"
-                and (peers is None or record.host_id in peers)
-            ]
-        return {
-            entry: times[entry.after.event, entry.after.peers][entry.after.nth - 1] + entry.after.delay_ns
-            for entry in self.triggered
-        }
+        """Return when each triggered mutation fires. Call `forget_waiting` first."""
+        event_times: dict[tuple[str, tuple[str, ...] | None], list[int]] = {}
+        due_times = {}
+        for entry in self.triggered:
+            after = entry.after
+            key = (after.event, after.peers)
+            if key not in event_times:
+                event_times[key] = self._event_times(after.event, after.peers)
+            due_times[entry] = event_times[key][after.nth - 1] + after.delay_ns
+        return due_times
 
-    def _longest_ns(self, entry: Triggered) -> int:
+    def _event_times(self, kind: str, peers: tuple[str, ...] | None) -> list[int]:
+        return [
+            record.virtual_time_ns
+            for record in self._sink.records
+            if type(record) is EventRecord
+            and record.event["kind"] == kind
+            and record.kind_tag != "engine"
+            and (peers is None or record.host_id in peers)
+        ]
+
+    def _max_duration_ns(self, entry: Triggered) -> int:
         return max([fault.over_ns() for fault in self._possible_faults(entry)], default=0)
 
     def _ends_of_triggered(self) -> Iterator[Mutation]:
-        """Yield the ends of faults that follow an event and have no end of their own.
-
-        The file must also hold for changed code. There another peer may record the event, so these are the ends for all peers.
-        """
-        own = [entry.mutation for entry in self.triggered if entry.mutation.is_end(self._base)]
+        """Yield repairs for the triggered faults that have none, whichever peer triggers them."""
+        repairs = [entry.mutation for entry in self.triggered if entry.mutation.is_end(self._base)]
         for entry in self.triggered:
-            if entry.mutation not in own and not any(ends(end, entry.mutation, self._base) for end in own):
-                for fault in self._possible_faults(entry):
-                    yield from fault.end(self.now_ns, self._base)
+            if entry.mutation in repairs or any(ends(repair, entry.mutation, self._base) for repair in repairs):
+                continue
+            for fault in self._possible_faults(entry):
+                yield from fault.end(self.now_ns, self._base)
 
-    def _keep_triggered_before(self, ended_ns: int, quiet_from_ns: int) -> None:
-        """Limit how late each event may trigger its faults. In changed code it may come in the quiet phase."""
-        latest: dict[tuple[str, int], int] = {}
+    def _set_trigger_deadlines(self, repaired_ns: int, quiet_from_ns: int) -> None:
+        """Set `until_ns` so that each triggered fault fires before the repairs and expires before the quiet phase."""
+        # Mutations with the same trigger share the earliest deadline, so that all or none fire.
+        deadlines: dict[tuple[str, int], int] = {}
         for entry in self.triggered:
-            event_ns = min(ended_ns - 1, quiet_from_ns - self._longest_ns(entry)) - entry.after.delay_ns
-            key = entry.after.event, entry.after.nth
-            latest[key] = max(0, min(event_ns, latest.get(key, event_ns)))
-        replace = msgspec.structs.replace
-        self.triggered = tuple(
-            replace(entry, after=replace(entry.after, until_ns=latest[entry.after.event, entry.after.nth]))
-            for entry in self.triggered
-        )
+            last_start_ns = min(repaired_ns - 1, quiet_from_ns - self._max_duration_ns(entry))
+            last_event_ns = max(0, last_start_ns - entry.after.delay_ns)
+            trigger = (entry.after.event, entry.after.nth)
+            deadlines[trigger] = min(last_event_ns, deadlines.get(trigger, last_event_ns))
+        limited = []
+        for entry in self.triggered:
+            after = msgspec.structs.replace(entry.after, until_ns=deadlines[entry.after.event, entry.after.nth])
+            limited.append(msgspec.structs.replace(entry, after=after))
+        self.triggered = tuple(limited)
 
     def _possible_faults(self, entry: Triggered) -> list[Mutation]:
-        """Return what a mutation becomes at time 0, for each peer that may record its event."""
+        """Resolve a triggered mutation at time 0, once for each peer that might record its event."""
         kinds = {peer.id: peer.kind for peer in self._base.peers}
         return [fault for peer in self.fault_state.exposed for fault in resolve_targets(entry.mutation, 0, peer, kinds)]
 
     def scenario(self, name: str) -> Scenario:
         """Return a scenario that reproduces this run so far.
 
-        It lasts until now, or until its latest deadline. Open windows end with it. After `newly_failed` it has only the failed
-        assertion: correct code may fail the others in a run that ends early.
+        The scenario lasts until now, or until the latest deadline of its assertions. If `newly_failed`
+        has found a failure, only that assertion is kept, because correct code may fail the others
+        in a run that ends early.
         """
         facts = self._facts(max(self.now_ns, self._base.default_tick_period_ns, 1))
-        failed = self._failed
-        if isinstance(failed, EventCount):
+        failed = self._failed_assertion
+        if isinstance(failed, EventCount):  # its maximum was exceeded; the minimum needs a full run
             failed = msgspec.structs.replace(failed, min=None)
         if failed is None:
             claims = bound(self._declared, facts)
@@ -327,7 +365,7 @@ class Simulation:
         return Run(self.scenario(name), self._sink.records, ended, abort)
 
     def refuse_steps(self) -> None:
-        """Let `advance` and `inject` raise an `EngineAbort` from now on. Code that cleans up must not change a run that is over."""
+        """Make `advance` and `inject` raise `EngineAbort`, so that clean-up code cannot change a finished run."""
         self._is_over = True
 
     def _check_open(self) -> None:

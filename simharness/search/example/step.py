@@ -1,4 +1,10 @@
-"""A step of a user's code, and the result of steps that ran again."""
+"""The steps of a state machine, their errors, and the result of replaying them.
+
+A step is one call of a user's rule. `stateful/` records the steps during a search, and replays them
+to shrink and report a failure. A step stores its *choices*: the random decisions from which
+Hypothesis built its arguments. A *bundle* is Hypothesis' pool of results from earlier rules, whose
+values we name `<bundle>_<number>`.
+"""
 
 import sys
 from collections.abc import Container, Sequence
@@ -22,19 +28,19 @@ TEARDOWN: Final = "teardown"
 
 
 class Step(NamedTuple):
-    """One call of a rule, as a search records it. It has choices and no values, because Hypothesis shrinks choices."""
+    """One call of a rule. A search records choices rather than values, because Hypothesis shrinks choices."""
 
     at_ns: int
     rule: str
     choices: Choices = ()
-    """The choices that it has drawn."""
     end_ns: int = 0
+    """When the rule returned. This is later than `at_ns` if the rule let time pass."""
     notes: tuple[str, ...] = ()
     """The strings passed to `hypothesis.note`."""
     used: tuple[tuple[int, str], ...] = ()
     """For each argument from a bundle: the index of its choice, and the name of the value."""
     saved: SavedStep | None = None
-    """The step with its values. Only a replay finds them: that would slow down a search."""
+    """The step with its values. Set only by a replay, because recording values would slow the search."""
 
     @property
     def code(self) -> str:
@@ -43,31 +49,41 @@ class Step(NamedTuple):
 
     @property
     def made(self) -> tuple[str, ...]:
-        """The names of the values that it has added to bundles, such as `keys_0`."""
+        """The names of the values that the step added to bundles, such as `keys_0`."""
         return self.saved.made if self.saved else ()
 
 
 def without_steps(steps: Sequence[Step], gone: Container[int]) -> list[tuple[Step, ...]]:
-    """Return ways to remove steps so that the others draw the same values from their bundles as before.
+    """Remove the steps with the indices `gone`, so that the rest still draw the same bundle values.
 
-    A choice is a position in the bundle. Versions of Hypothesis count it from the newest value or from the oldest.
+    A draw from a bundle is stored as a position, which shifts when values disappear. Depending on
+    its version, Hypothesis counts from the newest or the oldest value, so return both variants.
     """
-    ways = []
-    for from_newest in (True, False):
-        kept, names, lost = [], list[str](), set[str]()
-        for index, step in enumerate(steps):
-            choices = list(step.choices)
-            for position, name in step.used:
-                before = names[names.index(name) + 1 :] if from_newest else names[: names.index(name)]
-                shift = sum(other.rpartition("_")[0] == name.rpartition("_")[0] for other in before if other in lost)
-                choices[position] = max(0, choices[position] - shift)
-            names += step.made
-            if index in gone:
-                lost.update(step.made)
-            else:
-                kept.append(step._replace(choices=tuple(choices)))
-        ways.append(tuple(kept))
-    return list(dict.fromkeys(ways))
+    variants = [_remove_steps(steps, gone, from_newest=True), _remove_steps(steps, gone, from_newest=False)]
+    return list(dict.fromkeys(variants))
+
+
+def _remove_steps(steps: Sequence[Step], gone: Container[int], *, from_newest: bool) -> tuple[Step, ...]:
+    kept_steps = []
+    names: list[str] = []  # the values of all bundles so far, oldest first
+    removed_names: set[str] = set()
+    for index, step in enumerate(steps):
+        choices = list(step.choices)
+        for choice_index, name in step.used:
+            position = names.index(name)
+            counted_before = names[position + 1 :] if from_newest else names[:position]
+            shift = sum(_bundle_of(other) == _bundle_of(name) for other in counted_before if other in removed_names)
+            choices[choice_index] = max(0, choices[choice_index] - shift)
+        names += step.made
+        if index in gone:
+            removed_names.update(step.made)
+        else:
+            kept_steps.append(step._replace(choices=tuple(choices)))
+    return tuple(kept_steps)
+
+
+def _bundle_of(value_name: str) -> str:
+    return value_name.rpartition("_")[0]
 
 
 class ErrorSignature(NamedTuple):
@@ -75,8 +91,9 @@ class ErrorSignature(NamedTuple):
 
     function: str
     exception: str
-    """The name of its class."""
+    """The name of the exception class."""
     place: str
+    """The file and line."""
 
     def __str__(self) -> str:
         """Return the field `error` of a scenario file."""
@@ -84,7 +101,7 @@ class ErrorSignature(NamedTuple):
 
     @classmethod
     def parse(cls, text: str) -> "ErrorSignature":
-        """Read that field. Users edit it, so parts that it lacks are empty."""
+        """Parse the output of `str`. Users may edit it, so missing parts become empty strings."""
         function, _, rest = text.partition(":")
         exception, _, place = rest.partition("(")
         return cls(function, exception.strip(), place.removesuffix(")"))
@@ -103,7 +120,7 @@ class StepError(NamedTuple):
 
 
 class Replayed(NamedTuple):
-    """The result of some steps."""
+    """The outcome of replaying a sequence of steps."""
 
     scenario: Scenario
     """The scenario until the last step, with the mutations that the steps have injected. It has no assertions."""
@@ -112,7 +129,7 @@ class Replayed(NamedTuple):
     injected: tuple[Mutation, ...]
     error: StepError | None = None
     left_out: str = ""
-    """Why the first step that did not run as given did not; empty if all did."""
+    """The reason for the first step that could not be replayed as recorded; empty if all could."""
     is_valid: bool = True
     """False if `assume` or a strategy has rejected the example."""
     dispatches: int = 0
@@ -121,10 +138,10 @@ class Replayed(NamedTuple):
 
 
 def is_step_error(error: BaseException) -> bool:
-    """Tell whether an exception of a user's code is a failure of the system. The others control Hypothesis or report bad input."""
+    """Return whether an exception in a step is a test failure, rather than control flow or a usage error."""
     if is_interrupt(error) or is_skip(error):
         return False
-    pytest = sys.modules.get("pytest")  # its `fail` raises no `Exception`
+    pytest = sys.modules.get("pytest")  # `pytest.fail` raises a `BaseException`
     if pytest is not None and isinstance(error, pytest.fail.Exception):
         return True
     return isinstance(error, Exception) and not isinstance(error, HypothesisException | SimharnessError)
@@ -133,4 +150,6 @@ def is_step_error(error: BaseException) -> bool:
 def is_skip(error: BaseException) -> bool:
     """Tell whether a user's code has asked to skip its test, or to count it as an expected failure."""
     pytest = sys.modules.get("pytest")
-    return isinstance(error, (SkipTest, *(() if pytest is None else (pytest.skip.Exception, pytest.xfail.Exception))))
+    if pytest is not None and isinstance(error, (pytest.skip.Exception, pytest.xfail.Exception)):
+        return True
+    return isinstance(error, SkipTest)

@@ -1,6 +1,11 @@
-"""Faults for a single program, at the instants at which it works (ruling PG18).
+"""Inject faults into a lone program at the moments when it is actually running.
 
-Such a program has no messages that a fault could follow, and often ends in a small part of the run. Most drawn times miss it.
+If a scenario's only peer is a program (real code in its own process), there are no messages that
+could trigger a fault. The program is also often idle or finished for most of the run, so faults
+at random times would miss it.
+
+`WhileWorkingInjector` therefore counts *instants of work*: the virtual milliseconds in which the
+program ran. `WorkSchedule` chooses which of those instants are followed by a fault.
 """
 
 from collections.abc import Sequence
@@ -21,14 +26,15 @@ from simharness.simulator.scenario.scenario import Scenario
 from simharness.support.units import NS_PER_MS, NS_PER_S
 
 _KINDS: Final = (PeerPause.kind, PeerSlow.kind, Restart.kind)
-"""The kinds that end by themselves, and miss a program that is idle. Stalls and faults of the disk wait for its work."""
+"""The faults that expire, and so can miss an idle program. Stalls and disk faults wait until it runs."""
 _MAX_FAULTS: Final = 3
-_DOUBLINGS: Final = 14
+_RANGE_COUNT: Final = 14
 _HAS_FAULT: Final = st.sampled_from((False, False, True))
-_PLACES: Final = st.sampled_from(range(POOL))
-_RUN_ON_NS: Final = 120 * NS_PER_S
+_OFFSETS: Final = st.sampled_from(range(POOL))
+"""The position of a fault within its range, in units of `1 / POOL` of the range."""
+_MAX_EXTRA_NS: Final = 120 * NS_PER_S
 """Twice the longest usual timeout."""
-_RUN_ON_TURNS: Final = 200
+_MAX_EXTRA_TURNS: Final = 200
 """A program that works forever must not make each example much more expensive."""
 
 
@@ -36,6 +42,7 @@ class _Program(Protocol):
     """The host of a program or an executable."""
 
     turns: int
+    """How many times the program has been resumed."""
     waits_for_timer: bool
 
 
@@ -50,33 +57,41 @@ def is_one_program(scenario: Scenario) -> bool:
 
 
 def let_program_end(run: Simulation) -> None:
-    """Run on while the only program waits for a timer. A hang often shows only when the program's own timeout expires."""
-    if (program := _program_of(run)) is not None:
-        last_ns, last_turn = run.now_ns + _RUN_ON_NS, program.turns + _RUN_ON_TURNS
-        while program.waits_for_timer and run.now_ns < last_ns and program.turns < last_turn:
-            run.advance(run.now_ns + NS_PER_S)
+    """Extend the run while the program waits for a timer. A hang often shows only when a timeout expires."""
+    program = _program_of(run)
+    if program is None:
+        return
+    last_ns = run.now_ns + _MAX_EXTRA_NS
+    last_turn = program.turns + _MAX_EXTRA_TURNS
+    while program.waits_for_timer and run.now_ns < last_ns and program.turns < last_turn:
+        run.advance(run.now_ns + NS_PER_S)
 
 
 class WorkSchedule:
-    """Chooses the instants of work that faults follow.
+    """Chooses the instants of work that are followed by a fault.
 
-    The length of the work is unknown in advance. So each doubling of it has the same chance of a fault: the first instant,
-    the next two, the next four, and so on. Ten instants and ten thousand both get faults.
+    The amount of work is unknown in advance, so the instants are split into ranges that double in
+    size: 1, 2-3, 4-7 and so on. Each range has the same chance of a fault, up to `_MAX_FAULTS` in
+    all. That way both short and long programs get faults.
     """
 
     def __init__(self, draws: Draws) -> None:
-        starts = [1 << power for power in range(_DOUBLINGS) if draws(_HAS_FAULT)][:_MAX_FAULTS]
-        self._instants, self._chosen = 0, [start + start * draws(_PLACES) // POOL for start in starts]
+        starts = [1 << power for power in range(_RANGE_COUNT) if draws(_HAS_FAULT)][:_MAX_FAULTS]
+        self._instants = 0
+        self._fault_instants = [start + start * draws(_OFFSETS) // POOL for start in starts]
 
     def is_due(self) -> bool:
         """Count an instant of work, and tell whether a fault follows it."""
         self._instants += 1
-        return self._instants in self._chosen
+        return self._instants in self._fault_instants
 
 
 def kinds_while_working(kinds: Sequence[str], allowed: Faults, scenario: Scenario) -> tuple[str, ...]:
-    """Return those of the kinds that `WhileWorkingInjector` can inject. A property that names events has chosen its own moments."""
-    return tuple([kind for kind in kinds if kind in _KINDS and is_one_program(scenario) and not allowed.events])
+    """Return the subset of `kinds` that `WhileWorkingInjector` can inject into a scenario."""
+    # A property that names trigger events has already chosen the moments for its faults.
+    if allowed.events or not is_one_program(scenario):
+        return ()
+    return tuple(kind for kind in kinds if kind in _KINDS)
 
 
 class WhileWorkingInjector(FaultInjector):
@@ -84,20 +99,27 @@ class WhileWorkingInjector(FaultInjector):
 
     def __init__(self, run: Simulation, draws: Draws, kinds: Sequence[str], allowed: Faults, last_ns: int) -> None:
         super().__init__(run)
-        self._schedule, self._last_ns = WorkSchedule(draws), last_ns
-        self._seen: tuple[_Program, int] | None = None
+        self._schedule = WorkSchedule(draws)
+        self._last_ns = last_ns
+        self._last_work: tuple[_Program, int] | None = None
         """The host and its turns at the last instant of work. A restart builds another host."""
         state = run.fault_state
         possible = [kind for kind in kinds if FAULTS[kind].possible(state)]
-        # All is drawn now: time also passes inside the rules of a user, whose draws are saved with their steps.
+        # Draw everything now. `advance` also runs inside the user's rules, where a draw would be
+        # recorded as part of that step.
         chosen = [draws.pick(possible) for _ in range(_MAX_FAULTS if possible else 0)]
         self._faults = [draws(FAULTS[kind].draws(allowed, state, 0)) for kind in chosen]
 
     def advance(self, to_ns: int) -> None:
         """Let time pass until `to_ns`. Each millisecond in which the program runs is one instant of work."""
-        run, state = self._run, self._run.fault_state
-        while self._faults and (next_ns := max(run.now_ns, run.next_ns)) < min(to_ns, self._last_ns):
-            run.advance(min(to_ns, (next_ns // NS_PER_MS + 1) * NS_PER_MS))  # round times read better in a file
+        run = self._run
+        state = run.fault_state
+        while self._faults:
+            next_ns = max(run.now_ns, run.next_ns)
+            if next_ns >= min(to_ns, self._last_ns):
+                break
+            next_whole_ms_ns = (next_ns // NS_PER_MS + 1) * NS_PER_MS  # round times read better in a file
+            run.advance(min(to_ns, next_whole_ms_ns))
             if self._has_worked() and self._schedule.is_due() and run.now_ns < self._last_ns:
                 fault = self._faults.pop(0)
                 if state.takes(kind_of(fault), state.peers[0]):
@@ -107,7 +129,7 @@ class WhileWorkingInjector(FaultInjector):
     def _has_worked(self) -> bool:
         """Tell whether the program has run since the last call. The engine also dispatches ticks, which programs ignore."""
         program = _program_of(self._run)
-        if program is None or self._seen == (program, program.turns):
+        if program is None or self._last_work == (program, program.turns):
             return False
-        self._seen = program, program.turns
+        self._last_work = program, program.turns
         return True
