@@ -1,4 +1,10 @@
-"""The distinct failures of one search, and whether the search continues after each (ruling V28)."""
+"""Deduplicate the failures of a search, and decide whether the search continues after a failure.
+
+A search can see many failing examples, for instance with `--sim-keep-going` or an `xfail` marker.
+Most repeat the same bug, so `Judge` reports only those that are distinct. It compares their
+signatures (what failed, without times or drawn values) and their sites (the requests or lines of
+code at which faults were injected).
+"""
 
 from collections.abc import Iterable
 from dataclasses import dataclass
@@ -14,7 +20,7 @@ def is_expected(failure: Failure, session: Session) -> bool:
 
 
 def goes_on_after(failure: Failure, session: Session) -> bool:
-    """Tell whether a search continues after a failure. An expected one must not hide the others."""
+    """Return whether the search continues. An expected failure must not hide unexpected failures."""
     return session.options.keep_going or is_expected(failure, session)
 
 
@@ -25,7 +31,7 @@ def deciding_failure(failures: Iterable[Failure], session: Session) -> Failure |
 
 @dataclass(frozen=True)
 class DistinctFailures:
-    """The failures of the running search of a property. They are stored in its statistics."""
+    """A view of `SearchResult.failures` for the search called `name`. Numbers start at 1, without gaps."""
 
     session: Session
     name: str
@@ -41,31 +47,41 @@ class DistinctFailures:
         return len(self.by_number) + 1
 
     def store(self, failure: Failure) -> None:
-        """Add a failure, or replace the one that has its number."""
+        """Add a failure, or update the stored failure with the same number."""
         self.by_number[failure.discovery.number] = failure
 
     def with_signature_of(self, failure: Failure) -> list[Failure]:
-        """Return the earlier failures that have the signature of this one."""
-        earlier = [other for other in self.by_number.values() if other.discovery.number < failure.discovery.number]
-        return [other for other in earlier if other.has_signature_of(failure)]
+        """Return the earlier failures that have the same signature as `failure`."""
+        return [earlier for earlier in self._found_before(failure) if earlier.has_signature_of(failure)]
 
     def repeated_by(self, failure: Failure) -> Failure | None:
-        """Return the earlier failure that this one repeats; None if it is distinct.
+        """Return the earlier failure that `failure` duplicates, or None if it is distinct."""
+        if failure.inconsistency is not None:
+            return self._earlier_inconsistency(failure)
+        for earlier in self.with_signature_of(failure):
+            # One `assert` can fail with several messages, and a marker may expect only one of them.
+            if is_expected(earlier, self.session) != is_expected(failure, self.session):
+                continue
+            # Only `--sim-keep-going` reports the same signature again for other sites.
+            if not self.session.options.keep_going:
+                return earlier
+            # A duplicate may have additional faults, because it has not been shrunk yet.
+            if all(site in failure.sites for site in earlier.sites):
+                return earlier
+        return None
 
-        A repeat has the same signature, and a fault at each site of the earlier one. It may have more faults, because only the
-        earlier one was shrunk.
-        """
-        if (found := failure.inconsistency) is not None:  # it is distinct only with a new table or column
-            reports = {
-                difference: other
-                for other in self.by_number.values()
-                if other.discovery.number < failure.discovery.number and other.inconsistency
-                for difference in other.inconsistency.differences
-            }
-            return reports[found.differences[0]] if all(map(reports.get, found.differences)) else None
-        session, earlier = self.session, self.with_signature_of(failure)
-        # One `assert` can fail with several messages, and a marker may expect only one of them.
-        alike = [other for other in earlier if is_expected(other, session) == is_expected(failure, session)]
-        same_sites = [other for other in alike if all(site in failure.sites for site in other.sites)]
-        # Only `--sim-keep-going` asks for the further sites of a signature.
-        return next(iter(same_sites if session.options.keep_going else alike), None)
+    def _earlier_inconsistency(self, failure: Failure) -> Failure | None:
+        """Deduplicate a finding of a consistency check, which is distinct only if a new table or column differs."""
+        assert failure.inconsistency is not None
+        reported_by = {}
+        for earlier in self._found_before(failure):
+            if earlier.inconsistency is not None:
+                for difference in earlier.inconsistency.differences:
+                    reported_by[difference] = earlier
+        differences = failure.inconsistency.differences
+        if all(difference in reported_by for difference in differences):
+            return reported_by[differences[0]]
+        return None
+
+    def _found_before(self, failure: Failure) -> list[Failure]:
+        return [other for other in self.by_number.values() if other.discovery.number < failure.discovery.number]

@@ -1,8 +1,17 @@
-"""Shrinks the failing example of a test to one that the test could have drawn (ruling K11).
+"""Offer the shrinker only scenarios that the failing test could have generated itself.
 
-Hypothesis' shrinker cannot keep a fault in place when an earlier one is removed, so it needs many more runs than ours. Peers,
-settings, links and the numbers of faults come from the property's own strategies, which run again with other choices. So they are
-valid for any strategy, however it is written.
+Correct code may fail in any other scenario, for example with fewer peers than the test ever
+draws. `DrawnOrigin` implements the `Origin` interface of `shrink/origin.py` for generated examples,
+which consist of two parts:
+
+- The *base* is the scenario that the test's strategy drew: peers, links, and perhaps some faults.
+  To simplify it, we rerun the strategy with simpler *choices* (Hypothesis' random decisions), so
+  the result is valid for any strategy.
+- The *rule faults* were injected during the run by the built-in fault rules. We edit these
+  directly. Hypothesis' shrinker would need many more runs, because it cannot keep a fault in
+  place while removing an earlier fault.
+
+The *quiet phase* is the fault-free end of a run, in which the system must recover.
 """
 
 from collections.abc import Callable, Collection, Iterator, Sequence
@@ -43,7 +52,7 @@ from simharness.simulator.scenario.mutations import (
 from simharness.simulator.scenario.scenario import Scenario, ShrinkLimits, faults_of
 from simharness.support.units import NS_PER_MS
 
-_NUMBERS: Final = {
+_STRATEGY_BY_FIELD: Final = {
     "duration_ns": "duration_ms",
     "delay_ns": "duration_ms",
     "down_ns": "down_ms",
@@ -53,41 +62,43 @@ _NUMBERS: Final = {
     "prob_ppm": "loss_ppm",
     "drift_ppm": "drift_ppm",
 }
-"""The fields of faults that may become smaller, each with the strategy of `Faults` that draws it."""
-_OWN_NUMBERS: Final[dict[tuple[type, str], str]] = {
+"""Maps each shrinkable field of a fault to the attribute of `Faults` that holds its strategy."""
+_STRATEGY_EXCEPTIONS: Final[dict[tuple[type, str], str]] = {
     (DuplicateBurst, "prob_ppm"): "duplicate_ppm",
     (Stall, "prob_ppm"): "stall_ppm",
     (Stall, "delay_ns"): "stall_ms",
 }
-"""The faults that draw such a field with another strategy."""
+"""Overrides `_STRATEGY_BY_FIELD` for particular fault types."""
 
 
 @dataclass(frozen=True, kw_only=True)
 class DrawnOrigin(Origin):
-    """A strategy of base scenarios, and rules that inject faults. The times of these faults and the quiet phase do not change.
+    """How an example was generated. `MachineOrigin` adds the steps of user-defined rules.
 
-    The faults of a base belong together. They change only when the base is drawn again.
+    Rule faults and the quiet phase keep their times. The faults of the base may depend on each
+    other, so they change only when the base is redrawn.
     """
 
     scenarios: st.SearchStrategy[Scenario]
     declared: tuple[Declared, ...]
     choices: Choices
+    """The choices from which `scenarios` drew `base`."""
     base: Scenario
     faults: Faults
-    """Its `kinds` are those that only the built-in rules have injected. Each of those rules could have been left out."""
+    """The test's fault settings. `kinds` lists the kinds that only built-in rules injected, so they are optional."""
     is_whole: bool
-    """Whether an example lasts as long as its base says."""
+    """Whether an example runs for the full duration of its base."""
     quiet_from_ns: int | None = None
     injected: tuple[Mutation, ...] = ()
-    """The mutations that the steps have injected."""
+    """The mutations that user-defined rules have injected."""
 
     def start(self, scenario: Scenario) -> Scenario:
-        """Allow to remove every fault of the rules. Add the rest of the base, if the example has ended at its failure."""
+        """Mark the rule faults as removable, and restore any part of the base that the failure cut off."""
         whole = self._on_base(scenario, self.base, self._of_rules(scenario))
         return structs.replace(whole, shrink=ShrinkLimits(faults=self.faults.kinds))
 
     def _of_rules(self, scenario: Scenario) -> list[Mutation | Triggered]:
-        """Return the faults that are not from the base or from a user's step."""
+        """Return the rule faults: those that come neither from the base nor from a user's step."""
         injected = list(faults_of(scenario))
         for fault in (*faults_of(self.base), *self.injected):
             if fault in injected:
@@ -95,7 +106,7 @@ class DrawnOrigin(Origin):
         return injected
 
     def _on_base(self, scenario: Scenario, base: Scenario, injected: Sequence[Mutation | Triggered]) -> Scenario:
-        """Return a base with the faults of rules, and with the snapshots and the assertions of a scenario."""
+        """Combine `base`, the rule faults `injected`, and the snapshots and assertions of `scenario`."""
         mutations = sorted(
             [fault for fault in (*base.mutations, *injected) if not isinstance(fault, Triggered)],
             key=attrgetter("at_ns"),
@@ -105,21 +116,22 @@ class DrawnOrigin(Origin):
         end_ns = max([end_ns, *[mutation.at_ns for mutation in mutations]])
         facts = Facts(scenario=base, end_ns=end_ns, quiet_from_ns=self.quiet_from_ns, mutations=tuple(mutations))
         end_ns = max([end_ns, *map(deadline_ns, bound(self.declared, facts))])
-        of_rules = [snapshot for snapshot in scenario.snapshots if snapshot not in self.base.snapshots]
+        added_snapshots = [snapshot for snapshot in scenario.snapshots if snapshot not in self.base.snapshots]
         return structs.replace(
             base,
             name=scenario.name,
             duration_ns=end_ns,
             mutations=tuple(mutations),
             triggered=tuple(triggered),
-            snapshots=tuple([snapshot for snapshot in (*base.snapshots, *of_rules) if snapshot.at_ns <= end_ns]),
+            snapshots=tuple([snapshot for snapshot in (*base.snapshots, *added_snapshots) if snapshot.at_ns <= end_ns]),
             assertions=scenario.assertions,
             shrink=scenario.shrink,
         )
 
     def assertions(self, scenario: Scenario) -> tuple[Assertion, ...]:
         """Return the assertions that the property has for a scenario."""
-        end_ns, mutations = scenario.duration_ns, scenario.mutations
+        end_ns = scenario.duration_ns
+        mutations = scenario.mutations
         facts = Facts(scenario=self.base, end_ns=end_ns, quiet_from_ns=self.quiet_from_ns, mutations=mutations)
         return bound(self.declared, facts)
 
@@ -139,17 +151,21 @@ class DrawnOrigin(Origin):
 
         def fails(draws: Draws, is_simpler: Callable[[], bool]) -> bool:
             nonlocal is_first
-            was_first, is_first = is_first, False
+            is_original = is_first
+            is_first = False
             try:
                 base, used = draws.with_choices(self.scenarios) if self.choices else (self.base, ())
             except Exception:  # noqa: BLE001  # the code of a strategy may raise anything
                 return False
-            for moved, origin in islice(self._moved(scenario, base, used), 1):
+            for moved, origin in islice(self._move_to_base(scenario, base, used), 1):
                 for candidate in origin.completed(moved, draws):
-                    return was_first or (is_simpler() and any(map(accept, _with_earlier_faults(candidate))))
+                    if is_original:  # Hypothesis starts with the example that is known to fail
+                        return True
+                    return is_simpler() and any(map(accept, _with_earlier_faults(candidate)))
             return False
 
-        shrink_choices((*self.choices, *[choice for step in self.steps for choice in step.choices]), fails)
+        step_choices = [choice for step in self.steps for choice in step.choices]
+        shrink_choices((*self.choices, *step_choices), fails)
 
     def provenance(self, scenario: Scenario) -> Provenance:
         """Return what a later session needs to draw a scenario again."""
@@ -157,67 +173,88 @@ class DrawnOrigin(Origin):
         return Provenance(choices=encode_choices(self.choices))
 
     def with_limits(self, scenario: Scenario) -> Scenario:
-        """Allow to remove the kinds of faults that no assertion is made from. A file cannot make its assertions again."""
-        injected, claimed = faults_of(scenario), [kind_of(assertion) for assertion in scenario.assertions]
-        before = [assertion for assertion in self.assertions(scenario) if kind_of(assertion) in claimed]
-        allowed: dict[str, bool] = {}
-        for fault in passes.faults_with_ends(scenario):
-            kind = kind_of(mutation_of(injected[fault[0]]))
-            left = tuple([mutation for index, mutation in enumerate(scenario.mutations) if index not in fault])
-            after = self.assertions(structs.replace(scenario, mutations=left))
-            allowed[kind] = allowed.get(
-                kind, kind in self.faults.kinds and kind not in map(kind_of, self.injected)
-            ) and all(claim in after for claim in before)
-        return structs.replace(scenario, shrink=ShrinkLimits(faults=tuple(filter(allowed.get, allowed))))
+        """Add the `[shrink]` table, which lists the fault kinds that `simharness shrink` may remove.
+
+        That command has only the file and cannot rebuild assertions from their templates. A kind is
+        therefore removable only if no assertion depends on any fault of that kind.
+        """
+        faults = faults_of(scenario)
+        asserted_kinds = [kind_of(assertion) for assertion in scenario.assertions]
+        required = [assertion for assertion in self.assertions(scenario) if kind_of(assertion) in asserted_kinds]
+        step_kinds = [kind_of(mutation) for mutation in self.injected]
+
+        is_removable: dict[str, bool] = {}
+        for indices in passes.faults_with_ends(scenario):
+            kind = kind_of(mutation_of(faults[indices[0]]))
+            is_removable.setdefault(kind, kind in self.faults.kinds and kind not in step_kinds)
+            others = tuple(mutation for index, mutation in enumerate(scenario.mutations) if index not in indices)
+            remaining = self.assertions(structs.replace(scenario, mutations=others))
+            if any(assertion not in remaining for assertion in required):
+                is_removable[kind] = False
+        removable_kinds = tuple(kind for kind in is_removable if is_removable[kind])
+        return structs.replace(scenario, shrink=ShrinkLimits(faults=removable_kinds))
 
     def redrawn(self, scenario: Scenario, choices: Choices) -> Iterator[Candidate]:
-        """Yield the faults of a scenario on the base of other choices."""
+        """Draw a new base from `choices`, and yield candidates that add the scenario's rule faults to it."""
         for base, used in draw_from(self.scenarios, choices):
-            yield from starmap(Candidate, self._moved(scenario, base, used))
+            yield from starmap(Candidate, self._move_to_base(scenario, base, used))
 
-    def _moved(self, scenario: Scenario, base: Scenario, choices: Choices) -> Iterator[tuple[Scenario, "DrawnOrigin"]]:
+    def _move_to_base(
+        self, scenario: Scenario, base: Scenario, choices: Choices
+    ) -> Iterator[tuple[Scenario, "DrawnOrigin"]]:
+        """Yield each valid way to transfer the scenario's rule faults to a new base, with its origin."""
         if self.quiet_from_ns is not None and _timing(base) != _timing(self.base):
             return  # the quiet phase would begin at another time
         injected = self._of_rules(scenario)
         for ids in self._renamings(scenario, injected, base):
             moved = self._on_base(scenario, base, passes.rename_peers(injected, ids))
-            if not injected or self._is_possible(moved):
-                yield _without_idle_ends(moved, faults_of(base)), replace(self, choices=choices, base=base)
+            if not injected or self._rules_could_inject(moved):
+                yield _without_orphaned_ends(moved, faults_of(base)), replace(self, choices=choices, base=base)
 
     def _renamings(
         self, scenario: Scenario, injected: Sequence[Mutation | Triggered], base: Scenario
     ) -> list[dict[str, str | None]]:
-        """Return ways to give the faults of a scenario to the peers of a base.
+        """Return mappings from the peers of `scenario` to the peers of `base`. None drops a peer.
 
-        A peer takes the place of one that has its kind and that faults may hit alike. Either the first peers stay, or those
-        that the most faults name.
+        A peer maps only to a peer with the same role. If the base has fewer peers, one mapping
+        keeps the first peers, and another keeps those on which the most faults depend.
         """
-        named = {
-            peer.id: len(injected) - len(passes.rename_peers(injected, {peer.id: None})) for peer in scenario.peers
-        }
-        old, new = self._roles(scenario), self._roles(base)
-        if [(role, len(ids)) for role, ids in new.items() if len(ids) > len(old.get(role, ()))]:
-            return []  # a cut of all peers, say, would miss the additional ones
-        ways: list[dict[str, str | None]] = []
-        for rank in (lambda _: 0, lambda peer: -named[peer]):
-            ids: dict[str, str | None] = dict.fromkeys(named)
-            for role, peers in new.items():
-                staying = sorted(old[role], key=rank)[: len(peers)]
-                ids |= zip(sorted(staying, key=old[role].index), peers, strict=True)
-            ways += [] if ids in ways else [ids]
-        return ways
+        old_roles = self._peers_by_role(scenario)
+        new_roles = self._peers_by_role(base)
+        if any(len(ids) > len(old_roles.get(role, ())) for role, ids in new_roles.items()):
+            return []  # a fault on all peers, such as a partition, would miss the additional peers
 
-    def _roles(self, scenario: Scenario) -> dict[tuple[str, bool], list[str]]:
+        fault_counts = {}
+        for peer in scenario.peers:
+            faults_without_peer = passes.rename_peers(injected, {peer.id: None})
+            fault_counts[peer.id] = len(injected) - len(faults_without_peer)
+        declared_order = list(fault_counts)
+        most_faults_first = sorted(declared_order, key=lambda peer_id: -fault_counts[peer_id])
+
+        renamings = []
+        for preference in (declared_order, most_faults_first):
+            renaming: dict[str, str | None] = dict.fromkeys(declared_order)
+            for role, new_ids in new_roles.items():
+                kept_ids = sorted(old_roles[role], key=preference.index)[: len(new_ids)]
+                kept_ids.sort(key=declared_order.index)
+                renaming.update(zip(kept_ids, new_ids, strict=True))
+            if renaming not in renamings:
+                renamings.append(renaming)
+        return renamings
+
+    def _peers_by_role(self, scenario: Scenario) -> dict[tuple[str, bool], list[str]]:
+        """Group interchangeable peers: by host kind, and by whether `faults.peers` names them."""
         roles: dict[tuple[str, bool], list[str]] = {}
         for peer in scenario.peers:
             roles.setdefault((peer.kind, peer.id in self.faults.peers), []).append(peer.id)
         return roles
 
-    def _is_possible(self, scenario: Scenario) -> bool:
+    def _rules_could_inject(self, scenario: Scenario) -> bool:
         """Tell whether the rules could inject the faults of a scenario. The loader checks that their targets exist."""
         if scenario.relays != self.base.relays and RelayCapacityChange in map(type, scenario.mutations):
             return False  # the end of such a fault restores the capacities of the old relay
-        if self.faults.peers and not any({peer.id, peer.kind} & {*self.faults.peers} for peer in scenario.peers):
+        targets = self.faults.peers
+        if targets and not any(peer.id in targets or peer.kind in targets for peer in scenario.peers):
             return False
         state = FaultState(scenario, kinds_of(scenario, KINDS), self.faults.peers)
         for mutation in scenario.mutations:
@@ -227,44 +264,58 @@ class DrawnOrigin(Origin):
         return True
 
     def milder(self, scenario: Scenario) -> Iterator[Scenario]:
-        """Yield the scenario with one fault that has a smaller drawn number, or one link or peer, or an earlier event."""
+        """Yield variants in which one fault is weaker, hits a single link or peer, or is triggered earlier."""
         injected = faults_of(scenario)
         for index, entry in enumerate(injected):
-            for mutation in self._milder(mutation_of(entry)):
+            for mutation in self._milder_faults(mutation_of(entry)):
                 changed = structs.replace(entry, mutation=mutation) if isinstance(entry, Triggered) else mutation
                 yield passes.with_mutations(scenario, [*injected[:index], changed, *injected[index + 1 :]])
         for nth in passes.event_numbers(scenario):
             for earlier in dict.fromkeys((1, (nth + 1) // 2, max(1, nth - 1))):
                 yield passes.after_events(scenario, {nth: earlier})
 
-    def _milder(self, fault: Any) -> Iterator[Mutation]:
+    def _milder_faults(self, fault: Any) -> Iterator[Mutation]:
         if kind_of(fault) not in self.faults.kinds or fault.is_end(self.base):
             return
         exposed = FaultState(self.base, kinds_of(self.base, KINDS), self.faults.peers).exposed
         for link in getattr(fault, "links", ()):
-            if link.source in exposed or link.source.startswith("@"):
+            if link.source in exposed or link.source.startswith("@"):  # a placeholder, such as `RECORDER`
                 yield structs.replace(fault, links=(link,))
         if isinstance(fault, Restart):
             yield from (structs.replace(fault, peers=(peer,), gap_ns=0) for peer in fault.peers)
-        for field in filter(fault.__struct_fields__.__contains__, _NUMBERS):
-            name = _OWN_NUMBERS.get((type(fault), field), _NUMBERS[field])
-            values = [
-                value * (NS_PER_MS if name.endswith("_ms") else 1) for value in _values(getattr(self.faults, name))
-            ]
-            smaller = [value for value in values if abs(value) < abs(getattr(fault, field) or 0)]
-            for value in dict.fromkeys(smaller and (smaller[0], smaller[len(smaller) // 2], smaller[-1])):
-                yield structs.replace(fault, **{field: value})
+        for field in _STRATEGY_BY_FIELD:
+            if field in fault.__struct_fields__:
+                for value in self._smaller_values(fault, field):
+                    yield structs.replace(fault, **{field: value})
+
+    def _smaller_values(self, fault: Mutation, field: str) -> list[int]:
+        """Return the minimum, median and maximum of the smaller values that the test can draw for a field."""
+        strategy_name = _STRATEGY_EXCEPTIONS.get((type(fault), field), _STRATEGY_BY_FIELD[field])
+        scale = NS_PER_MS if strategy_name.endswith("_ms") else 1
+        values = [value * scale for value in _simplest_values(getattr(self.faults, strategy_name))]
+        current = getattr(fault, field) or 0
+        smaller = [value for value in values if abs(value) < abs(current)]
+        if not smaller:
+            return []
+        return list(dict.fromkeys((smaller[0], smaller[len(smaller) // 2], smaller[-1])))
 
 
 @cache
-def _values(numbers: st.SearchStrategy[int]) -> list[int]:
-    """Return the numbers that a strategy draws with the fewest choices, the smallest first. Ours draw round numbers so."""
-    drawn = {value: len(used) for choice in range(POOL) for value, used in draw_from(numbers, (choice,))}
-    return sorted([value for value in drawn if drawn[value] == min(drawn.values())], key=abs)
+def _simplest_values(numbers: st.SearchStrategy[int]) -> list[int]:
+    """Return the values that take the fewest choices, by magnitude. In our strategies these are round numbers."""
+    choice_counts = {}
+    for choice in range(POOL):
+        for value, used_choices in draw_from(numbers, (choice,)):
+            choice_counts[value] = len(used_choices)
+    fewest = min(choice_counts.values(), default=0)
+    return sorted([value for value, count in choice_counts.items() if count == fewest], key=abs)
 
 
 def _with_earlier_faults(candidate: Candidate) -> Iterator[Candidate]:
-    """Yield a candidate with simpler values. A service test may then visit its sites less often, so also try the first visits."""
+    """Yield the candidate and, for a service test, a variant whose faults hit the first matching request.
+
+    With simpler values the test may send fewer requests, so a fault on a later one would never fire.
+    """
     yield candidate
     scenario = candidate.scenario
     if scenario.test is not None:
@@ -275,12 +326,16 @@ def _with_earlier_faults(candidate: Candidate) -> Iterator[Candidate]:
 
 
 def _timing(base: Scenario) -> tuple[int, ...]:
+    """Return the times of a base that determine when the quiet phase begins."""
     return base.duration_ns, *[mutation.over_ns() for mutation in base.mutations]
 
 
-def _without_idle_ends(scenario: Scenario, kept: Collection[Mutation | Triggered]) -> Scenario:
-    """Remove the ends whose fault has gone with its peer."""
-    injected = faults_of(scenario)
-    firsts = [(injected[fault[0]], fault) for fault in passes.faults_with_ends(scenario)]
-    idle = [fault for first, fault in firsts if first not in kept and mutation_of(first).is_end(scenario)]
-    return passes.without(scenario, idle)
+def _without_orphaned_ends(scenario: Scenario, base_faults: Collection[Mutation | Triggered]) -> Scenario:
+    """Remove repairs, such as `heal`, whose fault was dropped together with its peer."""
+    faults = faults_of(scenario)
+    orphans = []
+    for indices in passes.faults_with_ends(scenario):
+        first = faults[indices[0]]
+        if first not in base_faults and mutation_of(first).is_end(scenario):
+            orphans.append(indices)
+    return passes.without(scenario, orphans)

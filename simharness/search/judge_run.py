@@ -1,4 +1,13 @@
-"""Judges one example: its verdicts, its counters, and its failure."""
+"""Evaluate a single run: its verdicts, its coverage counters, and its failure if it has one.
+
+Searches, sweeps, scenario files and known failures all use these functions. `judge_first_run`
+evaluates a finished run. `check_second_run` then runs the scenario again and compares the events,
+to detect nondeterminism. `judge_example` does both.
+
+A "branched" run resumes its processes from a snapshot, while a "cold" run starts them from
+scratch. A second run is always cold and loads the scenario from its TOML form, so it also checks
+that the saved file reproduces the run.
+"""
 
 from collections import Counter
 from collections.abc import Callable, Mapping
@@ -37,14 +46,14 @@ class Example(NamedTuple):
 
     run: Run
     effects: Effects
-    """The observer of the run."""
+    """Observes which faults had an effect during the run."""
     limits: Limits = DEFAULT_LIMITS
     goals: Mapping[Goal, bool] = MappingProxyType({})
-    """The goals of its property; see `vacuity`."""
+    """Whether the example reached each coverage goal of its test; see `coverage/vacuity.py`."""
     step_error: str = ""
-    """The exception of a rule or an invariant that has ended it. Its assertion `rules_hold` must then fail."""
+    """The error of a rule or invariant, if any. The assertion `rules_hold` must reproduce it."""
     snapshots: ProcessSnapshotUse = ProcessSnapshotUse()
-    """How its run has used snapshots."""
+    """How the run used process snapshots."""
     recording: Recording | None = None
 
 
@@ -59,7 +68,7 @@ class ExampleResult(msgspec.Struct, frozen=True):
 
     @property
     def outcome(self) -> str:
-        """The worst that happened: `Diverged`, `Abort`, `Fail`, `Inconclusive` or `Pass`."""
+        """The most severe outcome: `Diverged`, `Abort`, `Fail`, `Inconclusive` or `Pass`."""
         if self.failure is None:
             return worst_outcome(self.verdicts)
         outcomes = {"nondeterminism": "Diverged", SNAPSHOT_DIFFERS: "Diverged", "engine_abort": "Abort"}
@@ -70,15 +79,17 @@ def run_example(scenario: Scenario, kinds: KindRegistry, limits: Limits = DEFAUL
     """Run a complete scenario as an example."""
     effects = Effects()
     observer = effects if faults_of(scenario) else None
-    with using_recording(recording := Recording()):
+    recording = Recording()
+    with using_recording(recording):
         run = simulate(scenario, kinds, catch_abort=True, observer=observer, limits=limits)
     return Example(run, effects, limits, recording=recording)
 
 
 def without_debugger(example: Example, kinds: KindRegistry, scenario: Scenario) -> Example:
-    """Return an example, with a new run of `scenario` if a debugger has opened in its run.
+    """Return the example, replacing its run with a fresh run of `scenario` if a debugger was opened.
 
-    The user may have changed a variable or sent a request there. That must neither fail correct code nor hide a failure.
+    In the debugger, the user may have changed a variable or sent a request. That must neither fail
+    correct code nor hide a failure.
     """
     setting = current_debugging()
     if not setting.has_opened:
@@ -97,7 +108,7 @@ def judge_example(
     test_id: str = "",
     between: Callable[[ExampleResult], None] = lambda _: None,
 ) -> ExampleResult:
-    """Judge one example, with its second run if it needs one. `between` gets the result of the first run before that."""
+    """Judge an example, and rerun it if needed. `between` receives the first result before the rerun."""
     example = without_debugger(example, kinds, example.run.scenario)
     result = judge_first_run(example, kinds, test_id=test_id)
     between(result)
@@ -107,15 +118,18 @@ def judge_example(
 
 @debugging(None)
 def judge_first_run(example: Example, kinds: KindRegistry, *, test_id: str = "") -> ExampleResult:
-    """Judge an example without running it again. Properties, sweeps, scenario files and known failures all use this function."""
-    require_same_sources()  # a worker may have run it
+    """Judge a finished example without running it again."""
+    require_same_sources()  # the example may have run in a worker process, after an edit
     run = example.run
-    scenario, recording = run.scenario, example.recording or Recording()
+    scenario = run.scenario
+    recording = example.recording or Recording()
     abort = run.abort or _abort_of_checkers(run)
     if abort is not None:
         aborted = abort_failure(abort, scenario, test_id=test_id, limits=example.limits)
         failure: Failure | None = msgspec.structs.replace(aborted, recording=recording)
-        return ExampleResult((), count(run.records, scenario, (), example.effects), {}, failure, abort)
+        counters = count(run.records, scenario, (), example.effects)
+        return ExampleResult(verdicts=(), counters=counters, goals={}, failure=failure, abort=abort)
+
     counters = count(run.records, scenario, run.verdicts, example.effects)
     failure = of_verdicts(run.verdicts, run.records, property_name=scenario.name, scenario=scenario, test_id=test_id)
     if failure is not None:
@@ -131,9 +145,10 @@ def judge_first_run(example: Example, kinds: KindRegistry, *, test_id: str = "")
 def check_second_run(
     example: Example, result: ExampleResult, kinds: KindRegistry, *, twice: bool, test_id: str = ""
 ) -> Failure | None:
-    """Return the failure of an example whose second run differs from the first. The second run is cold.
+    """Rerun an example if needed, and return a failure if the two runs differ.
 
-    A failing example runs a second time, because a failure that does not repeat is lost determinism. With `twice`, any does.
+    A failing example is rerun to confirm that the failure is reproducible, and a passing example
+    only with `twice`. An aborted run is rerun only if a snapshot could have caused the abort.
     """
     if result.outcome == "Diverged" or not (twice or result.failure):
         return None
@@ -148,20 +163,20 @@ def check_cold(example: Example, kinds: KindRegistry, test_id: str) -> Failure |
     """Run an example again, cold, and return a failure if the two runs differ."""
     run = example.run
     if example.snapshots.is_branched:
-        return _check_branch(example, kinds, test_id)
+        return _compare_branched_with_cold(example, kinds, test_id)
     if (difference := rerun_and_diff(run, kinds)) is None:
         return None
     return divergence_failure(run.scenario, tuple(difference.splitlines()), test_id=test_id)
 
 
-def _check_branch(example: Example, kinds: KindRegistry, test_id: str) -> Failure | None:
-    """Compare a run from a snapshot with the cold run. If they differ, another cold run shows whether the system is the cause."""
+def _compare_branched_with_cold(example: Example, kinds: KindRegistry, test_id: str) -> Failure | None:
+    """Return a failure if a cold run differs. A second cold run decides whether the snapshot is to blame."""
     scenario = example.run.scenario
-    written = loads(emit(scenario), kinds, name=scenario.name)
-    cold = simulate(written, kinds, catch_abort=True, limits=example.limits)
+    reloaded = loads(emit(scenario), kinds, name=scenario.name)
+    cold = simulate(reloaded, kinds, catch_abort=True, limits=example.limits)
     if (difference := _difference(example.run, cold)) is None:
         return None
-    again = simulate(written, kinds, catch_abort=True, limits=example.limits)
+    again = simulate(reloaded, kinds, catch_abort=True, limits=example.limits)
     if (between_cold := _difference(cold, again)) is not None:
         return divergence_failure(scenario, tuple(between_cold.splitlines()), test_id=test_id)
     evidence = (
@@ -177,13 +192,17 @@ def _check_branch(example: Example, kinds: KindRegistry, test_id: str) -> Failur
 
 
 def _difference(first: Run, second: Run) -> str | None:
-    """Return where two runs differ, or None. The events before an abort may depend on real time, so only its rule counts."""
+    """Describe where two runs differ, or return None if they agree."""
     if first.abort is None and second.abort is None:
-        is_same = first.digest == second.digest
-        return None if is_same else str(first_divergence(event_lines(first.records), event_lines(second.records)))
-    if first.abort is not None and second.abort is not None and first.abort.rule == second.abort.rule:
+        if first.digest == second.digest:
+            return None
+        return str(first_divergence(event_lines(first.records), event_lines(second.records)))
+    if first.abort is None:
+        return f"the second run was aborted: {second.abort}"
+    # The events before an abort may depend on wall time, so compare only the violated rule.
+    if second.abort is not None and first.abort.rule == second.abort.rule:
         return None
-    return f"the first run was aborted: {first.abort}" if first.abort else f"the second run was aborted: {second.abort}"
+    return f"the first run was aborted: {first.abort}"
 
 
 def label_of_run(scenario: Scenario, kinds: KindRegistry, limits: Limits) -> str:
@@ -196,7 +215,7 @@ def label_of_run(scenario: Scenario, kinds: KindRegistry, limits: Limits) -> str
 
 
 def _abort_of_checkers(run: Run) -> EngineAbort | None:
-    """Judge a run. A snapshot that is not a JSON object aborts it only now, when an assertion reads it."""
+    """Evaluate the assertions, and return the abort if one reads a host snapshot that is not a JSON object."""
     try:
         _ = run.verdicts
     except EngineAbort as abort:
@@ -205,8 +224,9 @@ def _abort_of_checkers(run: Run) -> EngineAbort | None:
 
 
 def rerun_and_diff(run: Run, kinds: KindRegistry) -> str | None:
-    """Run the scenario file of a run and return where the events differ, None if they are the same."""
-    return _difference(run, simulate(loads(emit(run.scenario), kinds, name=run.scenario.name), kinds, catch_abort=True))
+    """Rerun a scenario from its TOML form. Describe where the events differ, or return None."""
+    reloaded = loads(emit(run.scenario), kinds, name=run.scenario.name)
+    return _difference(run, simulate(reloaded, kinds, catch_abort=True))
 
 
 def divergence_failure(scenario: Scenario, evidence: tuple[str, ...], *, test_id: str) -> Failure:
@@ -235,12 +255,13 @@ def abort_failure(abort: EngineAbort, scenario: Scenario, *, test_id: str, limit
 
 
 def add_to_stats(stats: SearchResult, seed: int, result: ExampleResult) -> None:
-    """Add one run to the stats of its property: a row for each verdict, the outcomes, the counters."""
+    """Add the verdicts, counters and goals of an example to the result of its search."""
     for verdict in result.verdicts:
         stats.counts.outcomes[verdict.outcome] += 1
         stats.rows.append(compact({"example": stats.counts.examples, "seed": seed, **verdict.as_json()}))
     stats.counters.update(result.counters)
-    stats.counts.failing_examples += result.failure is not None
     add_goals(stats.goals, result.goals)
-    if result.failure is not None and worst_outcome(result.verdicts) != "Fail":  # an abort, or lost determinism
-        stats.counts.outcomes["Fail"] += 1
+    if result.failure is not None:
+        stats.counts.failing_examples += 1
+        if worst_outcome(result.verdicts) != "Fail":  # aborts and nondeterminism have no verdict
+            stats.counts.outcomes["Fail"] += 1

@@ -1,4 +1,9 @@
-"""Runs the shrinker on the failure of a search, and reports each smaller failure."""
+"""Connect the shrinker to a running search.
+
+The shrinker in `shrink/` knows only scenarios. `Judge` calls `shrink_failure`, which runs it with
+the limits of a search and turns its results back into `Failure` objects. The session's observer
+receives every improvement at once, so the best scenario so far survives an interrupt.
+"""
 
 from copy import copy
 from functools import partial
@@ -28,7 +33,7 @@ MAX_RUNS: Final = 1_000
 MAX_TOTAL_DISPATCHES: Final = 2_000_000
 """The limits of one shrink. Two million dispatches take about half a minute."""
 _RERUNS: Final = 4
-"""How often a scenario is run twice, to see a difference that appears in some runs only."""
+"""How many pairs of runs to compare, since nondeterminism may not show every time."""
 
 
 @using_snapshots(is_on=False)
@@ -38,7 +43,7 @@ def runs_differ(scenario: Scenario, kinds: KindRegistry) -> bool:
 
 
 def shrink_failure(failure: Failure, origin: Origin, session: Session, limits: Limits) -> Failure:
-    """Return the failure with a smaller scenario, as far as the limits allow. The observer gets every smaller one.
+    """Return the smallest form of a failure that the shrinker finds within its limits.
 
     Args:
         failure: The failing example.
@@ -46,36 +51,18 @@ def shrink_failure(failure: Failure, origin: Origin, session: Session, limits: L
         session: Its observer is notified, and its options limit the real time.
         limits: The property's limits of one run.
     """
-    kinds, observer, seconds, best = session.kinds, session.observer, session.options.shrink_seconds, failure
+    kinds = session.kinds
+    observer = session.observer
+    seconds = session.options.shrink_seconds
+    best = failure
 
-    def update(progress: Progress) -> None:
+    def report_progress(progress: Progress) -> None:
         nonlocal best
         if progress.best != best.scenario:
-            # New evidence would cost one more run for each step. Only the last scenario gets it.
-            provenance = progress.origin.provenance(progress.best)
+            # Fresh evidence costs an extra run, so only the final scenario gets it.
             best = structs.replace(best, scenario=progress.best, evidence=(), digest="")
-            best = best.with_discovery(provenance=provenance)
+            best = best.with_discovery(provenance=progress.origin.provenance(progress.best))
         observer.shrinking(best, progress.percent)
-
-    def finish(shrunk: Shrunk) -> Failure:
-        cold = _failure_of(shrunk.scenario, failure, kinds, limits)
-        if cold is failure and any(peer.kind == EXECUTABLE_KIND for peer in failure.scenario.peers):
-            session.stats(failure.property_name).notes.append(NOT_CONFIRMED)
-        discovery = structs.replace(
-            failure.discovery,
-            provenance=failure.discovery.provenance
-            if cold is failure
-            else shrinker.best.origin.provenance(cold.scenario),
-            can_shrink_more=failure.shown_by_file and not shrunk.complete,
-        )
-        small = structs.replace(cold, discovery=discovery)
-        # The steps run once more, outside Hypothesis' shrinker, which drops the notes.
-        small = with_steps(small, shrinker.best.origin, shrinker.best.scenario)
-        # Shrinking keeps the signature, but not the message. A marker that expects only the new one would hide this failure.
-        if is_expected(small, session) and not is_expected(failure, session):
-            small = failure
-        observer.shrunk(small)
-        return small
 
     try:
         with using_snapshots():
@@ -88,47 +75,70 @@ def shrink_failure(failure: Failure, origin: Origin, session: Session, limits: L
                 is_time_up=observer.stopwatch(seconds) if seconds else None,
                 limits=limits,
                 differs=partial(runs_differ, kinds=kinds) if failure.kind == "nondeterminism" else None,
-                progress=update,
+                progress=report_progress,
                 workers=session.workers,
             )
     except InputError:  # one run of the file does not show the failure
         return failure
-    first = shrinker.so_far().scenario
+    initial_scenario = shrinker.so_far().scenario
     try:
         with using_snapshots():
             shrunk = shrinker.run()
     except InputError:  # a candidate cannot run at all
         return failure
     except KeyboardInterrupt:
-        if shrinker.so_far().scenario != first:
+        if shrinker.so_far().scenario != initial_scenario:
             with ended_by_signals():  # a second Ctrl-C ends these runs too; the earlier report then stays
                 observer.interrupted()
-                finish(shrinker.so_far())
+                _report_shrunk(failure, shrinker.so_far(), shrinker, session, limits)
         raise
-    return finish(shrunk)
+    return _report_shrunk(failure, shrunk, shrinker, session, limits)
+
+
+def _report_shrunk(original: Failure, shrunk: Shrunk, shrinker: Shrinker, session: Session, limits: Limits) -> Failure:
+    """Build the final failure from the shrinker's result, pass it to the observer and return it."""
+    origin = shrinker.best.origin
+    confirmed = _confirm_failure(shrunk.scenario, original, session.kinds, limits)
+    if confirmed is None:
+        failure = original
+        if any(peer.kind == EXECUTABLE_KIND for peer in original.scenario.peers):
+            session.stats(original.property_name).notes.append(NOT_CONFIRMED)
+    else:
+        failure = structs.replace(confirmed, discovery=original.discovery)
+        failure = failure.with_discovery(provenance=origin.provenance(confirmed.scenario))
+    failure = failure.with_discovery(can_shrink_more=original.shown_by_file and not shrunk.complete)
+    # Hypothesis' shrinker drops the notes of the steps, so run them once more.
+    failure = with_steps(failure, origin, shrinker.best.scenario)
+    # Shrinking may change the message. An `xfail` marker that expects only the new message must
+    # not hide the original failure.
+    if is_expected(failure, session) and not is_expected(original, session):
+        failure = original
+    session.observer.shrunk(failure)
+    return failure
 
 
 def with_steps(failure: Failure, origin: Origin, scenario: Scenario) -> Failure:
-    """Return a failure with the code of its steps, if it has any. They run again in `scenario` for that."""
+    """Replay a state machine's steps in `scenario`, and attach their code to the failure for its report."""
     replayed = origin.replayed_in(scenario) if isinstance(origin, DrawnOrigin) else None
     return structs.replace(failure, replayed=replayed)
 
 
-def _failure_of(scenario: Scenario, before: Failure, kinds: KindRegistry, limits: Limits) -> Failure:
-    """Return the failure of a smaller scenario, with its own time and evidence; `before` if it passes.
+def _confirm_failure(scenario: Scenario, original: Failure, kinds: KindRegistry, limits: Limits) -> Failure | None:
+    """Run a shrunk scenario, and return its failure with fresh evidence, or None if it passes.
 
-    The run is cold, unless its processes get the same requests as before. A cold run has confirmed those replies already.
+    This run uses no process snapshots. If the processes get the same requests as in the original
+    run, their recorded replies are reused, since a run without snapshots has confirmed them.
     """
-    if before.kind == "nondeterminism":
-        return structs.replace(before, scenario=scenario)
-    recording = copy(before.recording)
+    if original.kind == "nondeterminism":
+        return structs.replace(original, scenario=scenario)
+    recording = copy(original.recording)
     run = from_recording(recording, partial(simulate, scenario, kinds, limits=limits, catch_abort=True))
     if run.abort is not None:
-        aborted = abort_failure(run.abort, scenario, test_id=before.test_id, limits=limits)
+        aborted = abort_failure(run.abort, scenario, test_id=original.test_id, limits=limits)
         return structs.replace(aborted, recording=recording)
     failure = of_verdicts(
-        run.verdicts, run.records, property_name=before.property_name, scenario=scenario, test_id=before.test_id
+        run.verdicts, run.records, property_name=original.property_name, scenario=scenario, test_id=original.test_id
     )
     if failure is None:
-        return before
+        return None
     return structs.replace(failure, digest=run.digest, recording=recording)
