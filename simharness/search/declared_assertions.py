@@ -1,4 +1,9 @@
-"""Turns the `assertions` of a property into those of one scenario."""
+"""Turn the `assertions` attribute of a property into the concrete assertions of a scenario.
+
+A property may declare plain assertions, check functions and templates. A template builds its
+assertions from `Facts` about one example, such as its peers, faults and end time. `Simulation` and
+the shrinker therefore call `bound` again whenever those facts change.
+"""
 
 from collections.abc import Callable
 from types import FunctionType
@@ -16,21 +21,29 @@ Declared = AssertionTemplate | Assertion | Callable[..., CheckResult]
 
 
 def bound(declared: tuple[Declared, ...], facts: Facts) -> tuple[Assertion, ...]:
-    """Return the assertions that the declarations create from these facts, in declared order; then the default ones."""
+    """Bind the declarations to `facts`. Return their assertions in order, followed by the default assertions."""
     assertions: list[Assertion] = []
     for item in with_named_checks(declared):
-        assertions += item(facts) if isinstance(item, AssertionTemplate) else [item]
+        if isinstance(item, AssertionTemplate):
+            assertions.extend(item(facts))
+        else:
+            assertions.append(item)
     return *assertions, *default_assertions(facts.scenario.peers, assertions)
 
 
 def with_named_checks(declared: tuple[Declared, ...]) -> tuple[AssertionTemplate | Assertion, ...]:
-    """Return the declarations with a reference in place of each function. It is slow to find one."""
-    return tuple([with_parameters(item) if isinstance(item, FunctionType) else item for item in declared])  # type: ignore[misc]  # the others are no functions
+    """Replace each check function with an assertion that refers to it by name.
+
+    Looking up the name is slow, so do this once before calling `bound` repeatedly.
+    """
+    return tuple([with_parameters(item) if isinstance(item, FunctionType) else item for item in declared])  # type: ignore[misc]  # mypy cannot tell that no callable remains
 
 
 def deadline_ns(assertion: Assertion) -> int:
     """Return the latest time in the assertion, or 0 if it has none. A run must last at least that long (§8.2)."""
-    given: dict[str, int | None] = msgspec.structs.asdict(assertion)
-    after = given.get("after_ns", given.get("from_ns")) or 0
-    named = (given.get("at_ns"), given.get("window_start_ns"), given.get("window_end_ns"))
-    return max(after + (given.get("within_ns") or 0), *(instant or 0 for instant in named))
+    # Assertion types share these field names, but each has only some of them.
+    fields = {name: value or 0 for name, value in msgspec.structs.asdict(assertion).items() if name.endswith("_ns")}
+    start_ns = fields.get("after_ns", fields.get("from_ns", 0))
+    times_ns: list[int] = [fields.get(name, 0) for name in ("at_ns", "window_start_ns", "window_end_ns")]
+    times_ns.append(start_ns + fields.get("within_ns", 0))
+    return max(times_ns)

@@ -1,14 +1,17 @@
-"""Turns the scenario of a known failure into an example of the current test (ruling V22).
+"""Helpers for adapting the saved scenario of a known failure to a test that may have been edited.
 
-A failure counts only if the test can still produce it, but a strategy cannot tell whether it contains a value. So we draw again
-from the saved choices, as Hypothesis' database does. That alone would lose the bug whenever an edit shifts the choices, as a new
-parameter or a wider range does. So we first look for the saved value among similar choices.
+The modules of the same name in `stateful/` and `services/` use them. A saved failure counts only
+if the test can still generate it, but a Hypothesis strategy cannot be asked whether it contains a
+value. So we draw again from the saved choices: the random decisions that produced the value.
+
+An edit such as a new parameter or a wider range shifts those choices, and would lose the bug.
+`redrawn` therefore also tries similar choices, among which the caller looks for the saved value.
 """
 
 import tomllib
 from collections.abc import Iterator
 from contextlib import suppress
-from itertools import chain, islice
+from itertools import islice
 from typing import Final, TypeVar
 
 from hypothesis import strategies as st
@@ -33,29 +36,32 @@ class OutdatedError(SimharnessError):
 
 
 def redrawn(strategy: st.SearchStrategy[_T], choices: Choices) -> Iterator[_T]:
-    """Yield the value of some choices, then those of similar choices, then a fixed sample."""
-    places = range(len(choices) + 1)
-    edits = chain(
-        (choices[index:] for index in places),
-        (choices[:index] + choices[index + 1 :] for index in places),
-        (
-            (*choices[:kept], value, *choices[rest:])
-            for value in _SMALL_CHOICES
-            for index in places
-            for kept, rest in ((0, index), (index, index), (index, index + 1))
-        ),
-    )
-    for edited in islice(edits, _MAX_EDITS):
-        for value, used in draw_from(strategy, edited):
+    """Yield the value that `choices` produce, then the values of similar choices, then a fixed sample."""
+    for edited in islice(_similar_choices(choices), _MAX_EDITS):
+        for value, used_choices in draw_from(strategy, edited):
             yield value
-            if not used:  # it has no other value
+            if not used_choices:  # the strategy is a constant
                 return
     for seed in range(_SAMPLES):
         sample = None
-        with suppress(Exception):  # the search reports an error of a strategy
+        with suppress(Exception):  # if the strategy is broken, the main search will report it
             sample = draw_seeded(lambda draws: draws(strategy), str(seed))
         if sample is not None:
             yield sample
+
+
+def _similar_choices(choices: Choices) -> Iterator[Choices]:
+    """Yield `choices` unchanged, then variants for a strategy that has lost, gained or changed a draw."""
+    positions = range(len(choices) + 1)
+    for index in positions:
+        yield choices[index:]  # drop a prefix
+    for index in positions:
+        yield choices[:index] + choices[index + 1 :]  # drop one choice
+    for value in _SMALL_CHOICES:
+        for index in positions:
+            yield (value, *choices[index:])  # replace a prefix
+            yield (*choices[:index], value, *choices[index:])  # insert one choice
+            yield (*choices[:index], value, *choices[index + 1 :])  # replace one choice
 
 
 def nearest(scenarios: st.SearchStrategy[Scenario], choices: Choices) -> Scenario:
@@ -70,8 +76,10 @@ def nearest(scenarios: st.SearchStrategy[Scenario], choices: Choices) -> Scenari
 
 
 def choices_of(provenance: Provenance | None) -> Choices:
-    """Return the saved choices; none if they are missing or damaged."""
-    return () if provenance is None else decode_choices(provenance.choices) or ()
+    """Return the saved choices, or an empty tuple if they are missing or damaged."""
+    if provenance is None:
+        return ()
+    return decode_choices(provenance.choices) or ()
 
 
 def read_saved(text: str) -> Scenario:
@@ -81,8 +89,12 @@ def read_saved(text: str) -> Scenario:
         OutdatedError: If it is not a scenario of this version.
     """
     try:
-        tables = tomllib.loads(text)  # the file is brief: it omits the default link, and may share one `[program]`
-        saved = read_resolved(text if "default_link" in tables else f'{text}\n[default_link]\noccupancy = "wire"')
+        tables = tomllib.loads(text)
+        # The file was saved in brief form, which omits a default link, and may give all peers
+        # one shared `[program]` table.
+        if "default_link" not in tables:
+            text += '\n[default_link]\noccupancy = "wire"'
+        saved = read_resolved(text)
     except ValueError as error:
         raise OutdatedError(str(error)) from None
     peers = [replace(peer, kind_config=tables.get(PROGRAM_KIND, peer.kind_config)) for peer in saved.peers]

@@ -1,6 +1,16 @@
-"""The comment block at the top of a scenario file (§8.3): what it reproduces, and the expected result."""
+"""Parse the comment block at the top of a scenario file.
 
-from typing import Final, Literal, cast, get_args
+When pytest collects a scenario file as a test, this header tells it which result to expect:
+
+    # reproduces: a lost write after a restart
+    # expected: fail-until-fix
+    # extends: none
+
+Other comment lines are free text. §8.3 of the simulator specification defines the format.
+"""
+
+from itertools import takewhile
+from typing import Final, Literal, NamedTuple, cast, get_args
 
 import msgspec
 
@@ -10,11 +20,12 @@ from simharness.support.errors import InputError
 
 Expectation = Literal["pass-now", "fail-until-fix", "sensitivity-study"]
 EXPECTATIONS: Final[tuple[str, ...]] = get_args(Expectation)
-_FIELDS: Final = ("reproduces", "expected", "extends", "counter", "failure", "requires")
+_REQUIRED_FIELDS: Final = ("reproduces", "expected", "extends")
+_FIELDS: Final = (*_REQUIRED_FIELDS, "counter", "failure", "requires")
 
 
 class Header(msgspec.Struct, frozen=True, kw_only=True):
-    """The lines of the block that the test checks."""
+    """The fields of a header."""
 
     reproduces: str
     expected: Expectation
@@ -27,28 +38,19 @@ class Header(msgspec.Struct, frozen=True, kw_only=True):
     """Requirements for pip, such as `redis==4.5.1`. pytest skips the file unless all are installed."""
 
 
+class _Field(NamedTuple):
+    value: str
+    location: str
+    """The line, as an error names it."""
+
+
 def header_of(text: str, *, file: str) -> Header:
     """Read the header of a scenario file.
 
     Raises:
         InputError: If a line is missing, given twice, or has an invalid value. The error names file and line.
     """
-    fields: dict[str, tuple[str, str]] = {}
-    end = 1
-    for number, line in enumerate(text.splitlines(), 1):
-        if not line.startswith("#"):
-            break
-        end = number
-        field, colon, value = line.lstrip("# ").partition(":")
-        if colon and field in _FIELDS:
-            location = f"line {number}"
-            if field in fields:
-                raise InputError(file=file, field=location, rule=f"# {field}: is given twice")
-            fields[field] = value.strip(), location
-    for field in _FIELDS[:3]:
-        if not fields.get(field, ("", ""))[0]:
-            rule = f"the comment block that opens a scenario lacks its line `# {field}: ...`"
-            raise InputError(file=file, field=f"line {end}", rule=rule)
+    fields = _read_fields(text, file)
     expected, location = fields["expected"]
     if expected not in EXPECTATIONS:
         raise InputError(
@@ -62,10 +64,31 @@ def header_of(text: str, *, file: str) -> Header:
         counter, location = fields["counter"]
         check_counter(counter, file=file, field=location)
     return Header(
-        reproduces=fields["reproduces"][0],
+        reproduces=fields["reproduces"].value,
         expected=cast("Expectation", expected),
-        extends=fields["extends"][0],
+        extends=fields["extends"].value,
         counter=counter,
-        failure=fields.get("failure", ("", ""))[0],
+        failure=fields["failure"].value if "failure" in fields else "",
         requires=requirements_of(text, file=file),
     )
+
+
+def _read_fields(text: str, file: str) -> dict[str, _Field]:
+    """Return the `# name: value` lines by name, checking for duplicate and missing fields."""
+    comment_lines = list(takewhile(lambda line: line.startswith("#"), text.splitlines()))
+    fields: dict[str, _Field] = {}
+    for number, line in enumerate(comment_lines, 1):
+        name, colon, value = line.lstrip("# ").partition(":")
+        if not colon or name not in _FIELDS:
+            continue
+        location = f"line {number}"
+        if name in fields:
+            raise InputError(file=file, field=location, rule=f"# {name}: is given twice")
+        fields[name] = _Field(value.strip(), location)
+
+    last_line = max(1, len(comment_lines))
+    for name in _REQUIRED_FIELDS:
+        if name not in fields or not fields[name].value:
+            rule = f"the comment block that opens a scenario lacks its line `# {name}: ...`"
+            raise InputError(file=file, field=f"line {last_line}", rule=rule)
+    return fields

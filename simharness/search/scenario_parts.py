@@ -1,4 +1,9 @@
-"""The links and peers of a drawn scenario, for properties and service tests alike."""
+"""Build the links and peers of generated scenarios.
+
+The scenario strategies of properties and service tests share these helpers. `links` and
+`declare_peers` are also public, for users who write their own strategy. A host kind is the factory
+for a peer's code; scenarios refer to it by its name in the registry `KINDS`.
+"""
 
 from collections.abc import Mapping
 from typing import Any, Final
@@ -36,7 +41,7 @@ def use_kind(kind: Kind | str) -> Kind:
 
 
 SOME_REORDERING: Final = ints(0, 200_000, step=50_000)
-"""How many messages a link delays until the next one has overtaken them, in ppm."""
+"""The default probability that a message is overtaken by the next message, in parts per million."""
 
 
 @st.composite
@@ -117,15 +122,17 @@ def declare_peers(
         >>> [(peer.id, peer.kind) for peer in peers]
         [('server', 'kv:SERVER'), ('alice', 'kv:CLIENT')]
     """
-    ids, declared, kinds = tuple(peers), list[PeerDecl](), dict[str, Kind]()
-    for index, (peer, (kind_or_name, raw)) in enumerate(peers.items()):
+    ids = tuple(peers)
+    declared: list[PeerDecl] = []
+    kinds_by_name: dict[str, Kind] = {}
+    for index, (peer, (kind_or_name, raw_config)) in enumerate(peers.items()):
         kind = use_kind(kind_or_name)
-        if kinds.setdefault(kind.kind_tag, kind) is not kind:
+        if kinds_by_name.setdefault(kind.kind_tag, kind) is not kind:
             rule = f"two host kinds have the name {kind.kind_tag!r}; give each a different name"
             raise ScenarioError([Problem(None, f"peers[{index}].kind", rule)])
         state = initial_state or kind.initial_state
         facts = PeerFacts(id=peer, initial_state=state, tick_period_ns=tick_ns, peer_ids=ids)
-        config, errors = resolve_config(kind, with_session_options(kind.kind_tag, raw), facts)
+        config, errors = resolve_config(kind, with_session_options(kind.kind_tag, raw_config), facts)
         if errors:
             raise ScenarioError(Problem(None, f"peers[{index}].{field}", rule) for field, rule in errors)
         declared.append(PeerDecl(id=peer, kind=kind.kind_tag, initial_state=state, kind_config=config))

@@ -1,4 +1,10 @@
-"""Decides the settings and the seed of a search (ruling K16)."""
+"""Combine the settings of a test, the command line and Hypothesis' profile into those of a search.
+
+`changed_settings` extracts what a test declares with `@settings`, for its `OwnSettings`.
+`choose_settings` merges those with the other sources before each search. Hypothesis only
+generates the examples: we shrink, report and remember failures ourselves, so those features are
+switched off in the settings that Hypothesis receives.
+"""
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field
@@ -18,11 +24,13 @@ DEFAULT_MAX_STEPS: Final = 40
 """The `max_steps` of a property that sets none."""
 _DEFAULTS: Final = {"max_examples": DEFAULT_MAX_EXAMPLES, "stateful_step_count": DEFAULT_MAX_STEPS}
 _UNLIMITED: Final = 1_000_000_000
-"""The number of examples of a search that a time or the end of its list ends."""
-_NAMES: Final = tuple([name for name in signature(settings.__init__).parameters if name not in ("self", "parent")])
+"""The `max_examples` of a search that runs until its time is up or all faults are tried."""
+_SETTING_NAMES: Final = tuple(
+    [name for name in signature(settings.__init__).parameters if name not in ("self", "parent")]
+)
 _HYPOTHESIS_STEPS: Final = 50
 """Hypothesis' default of `stateful_step_count`."""
-_REFUSED: Final = {
+_UNSUPPORTED_REASONS: Final = {
     "deadline": "a verdict must not depend on the speed of the machine. `max_dispatches` limits the work of an example",
     "database": "failures are kept as scenario files, in `known/` of `--sim-artefacts`. They run first in later sessions",
     "backend": "a solver cannot follow values through a simulated run",
@@ -50,67 +58,88 @@ class SearchSettings:
     """The settings of one search, from all sources."""
 
     hypothesis: settings
-    """For Hypothesis' loop, which only draws examples. The other fields have what we do in its place."""
+    """The settings to pass to Hypothesis."""
     seed: Any
     """None lets Hypothesis choose."""
     examples_without_list: int
-    """Where `--sim-all-faults` ends a search that has no list of single faults, such as that of a property."""
+    """The number of examples under `--sim-all-faults` for a test without a fault list, such as a property."""
     usual_examples: int
-    """The number of examples without `--sim-examples`. A list that is done ends no search before it."""
+    """The number of examples without `--sim-examples`. Finishing the fault list never ends a search earlier."""
     shrinks: bool
     remembers: bool
     """Whether failures run first in later sessions."""
     prints_blob: bool
+    """Whether a failure report includes a `@reproduce_failure` line."""
 
 
 def seed_number(seed: Any) -> int:
-    """Return a number for the seed of a search, which may be any value. For None it is a random one."""
+    """Convert a seed of any type to a 64-bit integer. None gives a random integer."""
     return Random(seed).getrandbits(64)  # noqa: S311  # no secret
 
 
 def choose_settings(own: OwnSettings, options: Options) -> SearchSettings:
     """Return the settings of a search.
 
-    A value comes from the test, else from `--sim-profile`, else from Hypothesis' loaded profile, else from our defaults.
-    `--sim-profile` then scales the number of examples; `--sim-examples`, `--sim-seconds` and `--sim-all-faults` replace it.
+    `--sim-profile` scales the test's number of examples, while `--sim-examples`, `--sim-seconds`
+    and `--sim-all-faults` replace it.
     """
-    profile = options.profile
-    # Hypothesis' profile derandomizes in CI. There `--sim-profile=nightly` must still get a new seed each night.
-    of_options = {"derandomize": profile.derandomize} if options.has_profile or profile.derandomize else {}
-    sizes = {} if options.profile_sizes is None else asdict(options.profile_sizes)
-    values: dict[str, Any] = {**_DEFAULTS, **_of_profile(), **sizes, **of_options, **own.values}
+    values = _merge_sources(own, options)
     seed = _choose_seed(own, options, derandomize=values.get("derandomize", False))
-    phases, verbosity = values.get("phases", Phase), values.get("verbosity", Verbosity.normal)
-    # As in Hypothesis, nothing is remembered with a decorator that fixes the examples, or without a database.
-    is_fixed = own.seed is not None or own.reproduce_failure is not None
-    remembers = not is_fixed and Phase.reuse in phases and values.get("database", True) is not None
-    usual = profile.examples(values["max_examples"])
-    examples = options.examples or usual
+    phases = values.get("phases", Phase)
+
+    # As in Hypothesis, nothing is remembered if a decorator fixes the examples, or without a database.
+    has_fixed_examples = own.seed is not None or own.reproduce_failure is not None
+    is_database_off = "database" in values and values["database"] is None
+    remembers = Phase.reuse in phases and not has_fixed_examples and not is_database_off
+
+    usual_examples = options.profile.examples(values["max_examples"])
+    examples = options.examples or usual_examples
     is_open_ended = options.seconds or (options.all_faults and not options.examples)
-    for_loop: dict[str, Any] = {
-        "max_examples": _UNLIMITED if is_open_ended else examples,
-        "derandomize": False,  # the seed has that effect, and a report can name it
-        # Each failure is shrunk immediately (see `shrinking`), which takes too long to look for more.
-        "phases": [phase for phase in phases if phase not in (Phase.shrink, Phase.explain)],
+
+    hypothesis_values = _for_generation_only(values)
+    hypothesis_values["max_examples"] = _UNLIMITED if is_open_ended else examples
+    # Under pytest a search always has a seed, and known failures replace Hypothesis' database.
+    if seed is not None or not remembers:
+        hypothesis_values["database"] = None
+    return SearchSettings(
+        hypothesis=settings(**hypothesis_values),
+        seed=seed,
+        examples_without_list=_UNLIMITED if options.seconds else examples,
+        usual_examples=usual_examples,
+        shrinks=options.profile.shrinks and Phase.shrink in phases and options.shrink_seconds != 0,
+        remembers=remembers,
+        prints_blob=bool(values.get("print_blob")),
+    )
+
+
+def _merge_sources(own: OwnSettings, options: Options) -> dict[str, Any]:
+    """Merge our defaults, Hypothesis' profile, the options and the test's settings. Later sources win."""
+    values: dict[str, Any] = {**_DEFAULTS, **_loaded_profile_settings()}
+    if options.profile_sizes is not None:
+        values.update(asdict(options.profile_sizes))
+    # Hypothesis derandomizes in CI, but `--sim-profile=nightly` needs a new seed every night.
+    if options.has_profile or options.profile.derandomize:
+        values["derandomize"] = options.profile.derandomize
+    values.update(own.values)
+    return values
+
+
+def _for_generation_only(values: Mapping[str, Any]) -> dict[str, Any]:
+    """Return a copy of the settings with which Hypothesis generates examples and does nothing else."""
+    verbosity = values.get("verbosity", Verbosity.normal)
+    return {
+        **values,
+        "derandomize": False,  # a fixed seed has the same effect, and a report can name it
+        "phases": [phase for phase in values.get("phases", Phase) if phase not in (Phase.shrink, Phase.explain)],
+        # We shrink each failure at once, which takes too long to look for more by default.
         "report_multiple_bugs": False,
-        # Our report has the steps, the notes and the blob. Hypothesis would add the steps from before shrinking.
+        # Our report has the steps, notes and blob. Hypothesis would add the unshrunk steps.
         "verbosity": Verbosity.quiet if verbosity == Verbosity.normal else verbosity,
         "print_blob": False,
         "deadline": None,
         "suppress_health_check": (*ANY_SPEED["suppress_health_check"], *values.get("suppress_health_check", ())),
         "backend": _hypothesis.BACKEND,
     }
-    if seed is not None or not remembers:  # only a search without pytest has no seed, and needs Hypothesis' database
-        for_loop["database"] = None
-    return SearchSettings(
-        hypothesis=settings(**values | for_loop),
-        seed=seed,
-        examples_without_list=_UNLIMITED if options.seconds else examples,
-        usual_examples=usual,
-        shrinks=profile.shrinks and Phase.shrink in phases and options.shrink_seconds != 0,
-        remembers=remembers,
-        prints_blob=bool(values.get("print_blob")),
-    )
 
 
 def with_search_seed(options: Options, own: OwnSettings) -> Options:
@@ -123,36 +152,42 @@ def with_search_seed(options: Options, own: OwnSettings) -> Options:
 
 
 def _choose_seed(own: OwnSettings, options: Options, *, derandomize: bool) -> Any:
-    """Return the seed of `@seed`, else that of `--hypothesis-seed`, else 0 with `derandomize`, else the session's random one."""
-    seeds = own.seed, options.seed, 0 if derandomize else options.random_seed
-    return next((seed for seed in seeds if seed is not None), None)
+    if own.seed is not None:
+        return own.seed
+    if options.seed is not None:
+        return options.seed
+    return 0 if derandomize else options.random_seed
 
 
 def sizes_of(own: OwnSettings) -> dict[str, int]:
-    """Return the numbers of examples and steps, before an option of the session changes them."""
-    values = {**_DEFAULTS, **_of_profile(), **own.values}
+    """Return a test's `max_examples` and `stateful_step_count`, ignoring the `--sim-*` options."""
+    values = {**_DEFAULTS, **_loaded_profile_settings(), **own.values}
     return {name: values[name] for name in _DEFAULTS}
 
 
-def _of_profile() -> dict[str, Any]:
-    """Return the settings of Hypothesis' loaded profile that hold for searches. Its others are meant for other tests."""
+def _loaded_profile_settings() -> dict[str, Any]:
+    """Return the settings of the loaded Hypothesis profile that apply to searches."""
     name, profile = _hypothesis.loaded_profile()
-    if name.startswith(PROFILE_PREFIX):  # it follows `--sim-profile`, which would count twice
+    if name.startswith(PROFILE_PREFIX):  # it mirrors `--sim-profile`, whose factor must not apply twice
         return {"verbosity": profile.verbosity}
-    chosen = {name: getattr(profile, name) for name in _NAMES if name not in _REFUSED}
-    if profile.stateful_step_count == _HYPOTHESIS_STEPS:
+    chosen = {name: getattr(profile, name) for name in _SETTING_NAMES if name not in _UNSUPPORTED_REASONS}
+    if profile.stateful_step_count == _HYPOTHESIS_STEPS:  # presumably not set, so our default applies
         del chosen["stateful_step_count"]
     # `derandomize` implies no database, and Hypothesis sets it in CI. Failures are remembered there too.
-    return chosen | ({"database": None} if profile.database is None and not profile.derandomize else {})
+    if profile.database is None and not profile.derandomize:
+        chosen["database"] = None
+    return chosen
 
 
 def changed_settings(given: settings, test_name: str, inherited_examples: int | None) -> dict[str, Any]:
-    """Return what a user has set. A `settings` object does not tell that, so it is each value that differs from the default.
+    """Return the values that the user passed to `@settings`.
+
+    Hypothesis does not record which arguments were given, so take those that differ from the default.
 
     Args:
         given: The object of `@settings`.
         test_name: For errors.
-        inherited_examples: The number of examples that the test has without it; None if the test sets its own.
+        inherited_examples: The test's number of examples without the decorator; None if the test sets its own.
 
     Raises:
         SettingError: If a setting cannot work.
@@ -160,21 +195,25 @@ def changed_settings(given: settings, test_name: str, inherited_examples: int | 
     if not isinstance(given, settings):
         raise SettingError(f"{test_name}: the settings are {given!r}; write `settings(...)`")
     default = settings()
-    changes = {name: getattr(given, name) for name in _NAMES if _value(given, name) != _value(default, name)}
-    for name, reason in _REFUSED.items():
-        if changes.get(name) not in (None, "hypothesis"):
+    changes = {
+        name: getattr(given, name)
+        for name in _SETTING_NAMES
+        if _comparable_value(given, name) != _comparable_value(default, name)
+    }
+    for name, reason in _UNSUPPORTED_REASONS.items():
+        if changes.get(name) not in (None, "hypothesis"):  # switching off is fine, as is the default backend
             raise SettingError(f"{test_name}: a property takes no `{name}`: {reason}")
     if Phase.generate not in changes.get("phases", Phase):
         raise SettingError(f"{test_name}: `phases` must have `Phase.generate`; without it a property tests nothing")
-    # If nothing differs, the user has set a value that equals the default. To run too many examples is the safe guess.
+    # If nothing differs, the user has set a value that equals the default. Running more examples is the safe guess.
     if not changes and inherited_examples is not None and given.max_examples > inherited_examples:
         changes["max_examples"] = given.max_examples
-    if given.derandomize:
+    if given.derandomize:  # this implies `database=None`, which must not disable known failures
         changes.pop("database", None)
     return changes
 
 
-def _value(given: settings, name: str) -> object:
+def _comparable_value(given: settings, name: str) -> object:
     """Return a setting in a form that `==` can compare. Older versions of Hypothesis compare databases by identity."""
     value = getattr(given, name)
     return (type(value), getattr(value, "path", None)) if name == "database" else value
