@@ -15,6 +15,7 @@ from simharness.search.session_options import PROFILES, ROOT, Options
 from simharness.search.workers import available_cores
 from simharness.simulator.plugins.overrides import Overrides
 from simharness.support.errors import RefusedError
+from simharness.support.run_context.process_snapshots import are_snapshots_disabled
 
 _EXAMPLES_AFTER_FAILURE: Final = 15
 """One bug should not hide the next, but a failing test should still end soon."""
@@ -55,6 +56,7 @@ def read_options(config: pytest.Config) -> Options:
         shrink_seconds=shrink_seconds,
         jobs=option("--sim-jobs") or max(1, available_cores() // xdist_workers),
         twice=bool(option("--sim-check-determinism")),
+        no_snapshots=bool(option("--sim-no-snapshots")) or are_snapshots_disabled(),
         all_faults=bool(option("--sim-all-faults")),
         keep_going=bool(option("--sim-keep-going")),
         examples_after_failure=0 if stops_at_first_failure else _EXAMPLES_AFTER_FAILURE,

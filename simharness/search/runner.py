@@ -12,6 +12,7 @@ The result is marked as finished only at the end, so an error or interrupt canno
 """
 
 from collections.abc import Collection, Iterable
+from contextlib import nullcontext
 
 from msgspec.structs import replace
 
@@ -32,6 +33,7 @@ from simharness.simulator.run import Run
 from simharness.simulator.scenario.scenario import Scenario
 from simharness.support.errors import UnavailableError
 from simharness.support.interrupts import handlers_interrupting, is_interrupt
+from simharness.support.run_context.process_snapshots import disabling_snapshots
 from simharness.support.run_context.source_watch import require_same_sources, watching_sources
 
 
@@ -177,7 +179,8 @@ class _Search:
         __tracebackhide__ = True
         self._started_searches.append(options)
         self._result.options = options.words()
-        run_examples(self._test, options)
+        with disabling_snapshots() if options.no_snapshots else nullcontext():
+            run_examples(self._test, options)
 
     def _check_goals(self) -> None:
         """Record what the examples have left untested, which makes the verdict Inconclusive."""

@@ -262,6 +262,13 @@ def test_a_repeated_search_is_as_long_as_the_original(tmp_path: Path, option: st
         assert (code, "no peer has the kind other" in text) == (1, True), text
 
 
+def test_a_repeated_search_keeps_snapshots_off(tmp_path: Path) -> None:
+    change = _LATE_ERROR.replace('"--hypothesis-seed=1" in result.options', 'os.environ.get("SIMHARNESS_NO_SNAPSHOTS")')
+    for options in (("--sim-no-snapshots",), ()):
+        code, text = session(tmp_path, change, *options, FIXED="1")
+        assert (code, "no peer has the kind other" in text) == (1, True), text
+
+
 def test_a_damaged_record_is_one_error(tmp_path: Path) -> None:
     """The file stays as it is. A property that switches its record off says that it has one."""
     assert session(tmp_path, "", "--sim-profile=fix")[0] == 1

@@ -3,6 +3,7 @@
 A snapshot is only a cache, so no result of a run depends on anything here.
 """
 
+import os
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
@@ -43,6 +44,24 @@ def using_snapshots(*, is_on: bool = True) -> Iterator[ProcessSnapshotUse]:
         yield use
     finally:
         _CURRENT.reset(token)
+
+
+def are_snapshots_disabled() -> bool:
+    """Return whether the environment makes all runs cold."""
+    return bool(os.environ.get(NO_SNAPSHOTS))
+
+
+@contextmanager
+def disabling_snapshots() -> Iterator[None]:
+    """Make all runs of a block cold, even inside `using_snapshots` and in worker processes."""
+    if are_snapshots_disabled():
+        yield
+        return
+    os.environ[NO_SNAPSHOTS] = "1"
+    try:
+        yield
+    finally:
+        os.environ.pop(NO_SNAPSHOTS, None)
 
 
 def current_use() -> ProcessSnapshotUse | None:
