@@ -179,6 +179,9 @@ class _Search:
         __tracebackhide__ = True
         self._started_searches.append(options)
         self._result.options = options.words()
+        # Track each search's own largest example: a known failure may show only in that example.
+        self._result.determinism.largest_record_count = 0
+        self._result.determinism.reference = None
         with disabling_snapshots() if options.no_snapshots else nullcontext():
             run_examples(self._test, options)
 
@@ -200,7 +203,7 @@ class _Search:
             raise self._store_failure(failure.with_discovery(options=self._started_searches[-1]))
 
     def _find_nondeterminism(self) -> Failure | None:
-        """Rerun the largest example so far, and return a failure if its events differ."""
+        """Rerun the largest example of the latest search, and return a failure if its events differ."""
         session = self._session
         checks = self._result.determinism
         largest = checks.largest_scenario
@@ -252,4 +255,6 @@ class _Search:
         )
         require_same_sources()
         self._result.determinism.why_not_compared = comparison.left_out
+        if comparison.left_out and self._known:
+            self._known.keep_uncompared()
         return comparison

@@ -235,6 +235,9 @@ def test_a_repeated_search_compares_its_own_largest_example(tmp_path: Path) -> N
     for options in (("--hypothesis-seed=1", "--sim-examples=1"), ("--hypothesis-seed=2",)):
         code, text = session(tmp_path, f"faults = sim.SimulationMachine.faults{change}", *options)
         assert (code, "two new processes give different events" in text, "warning:" in text) == (1, True, False), text
+    longer = ("--hypothesis-seed=1", "--sim-examples=10")
+    text = session(tmp_path, f"faults = sim.SimulationMachine.faults{change}", *longer)[1]
+    assert ("stays" in text, len(known(tmp_path))) == (True, 1), text
 
 
 _LATE_ERROR = """
