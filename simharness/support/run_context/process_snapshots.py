@@ -8,6 +8,7 @@ This module holds only the switch and the usage report; `processes/executable/ru
 work. A snapshot is only a cache, so it must never change the result of a run.
 """
 
+import os
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
@@ -48,6 +49,24 @@ def using_snapshots(*, is_on: bool = True) -> Iterator[ProcessSnapshotUse]:
         yield use
     finally:
         _CURRENT.reset(token)
+
+
+def are_snapshots_disabled() -> bool:
+    """Return whether the environment makes all runs cold."""
+    return bool(os.environ.get(NO_SNAPSHOTS))
+
+
+@contextmanager
+def disabling_snapshots() -> Iterator[None]:
+    """Make all runs of a block cold, even inside `using_snapshots` and in worker processes."""
+    if are_snapshots_disabled():
+        yield
+        return
+    os.environ[NO_SNAPSHOTS] = "1"
+    try:
+        yield
+    finally:
+        os.environ.pop(NO_SNAPSHOTS, None)
 
 
 def current_use() -> ProcessSnapshotUse | None:
