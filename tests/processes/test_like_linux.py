@@ -47,3 +47,9 @@ def test_hooks_call_no_mock(run: Run) -> None:
 def test_a_peek_leaves_the_data_in_a_socket_pair(run: Run) -> None:
     ran = run("like_linux:peeks_at_a_socket_pair")
     assert ran.printed() == ["ab abc"], ran.failures()
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="needs abstract names")
+def test_an_abstract_name_lasts_as_long_as_its_socket(run: Run) -> None:
+    ran = run("like_linux:binds_an_abstract_name")
+    assert ran.printed() == ["True", "EADDRINUSE", "ECONNREFUSED", "bound"], ran.failures()

@@ -1,5 +1,6 @@
 """Programs for the locks of SQLite, for pauses and for mocks."""
 
+import errno
 import logging
 import os
 import select
@@ -113,3 +114,22 @@ def peeks_at_a_socket_pair():
     with sender, receiver:
         sender.sendall(b"abc")
         print(receiver.recv(2, socket.MSG_PEEK).decode(), receiver.recv(3).decode())
+
+
+def binds_an_abstract_name():
+    name = b"\0like_linux"
+    with socket.socket(socket.AF_UNIX) as server, socket.socket(socket.AF_UNIX) as client:
+        server.bind(name)
+        server.listen()
+        client.connect(name)
+        server.accept()[0].close()
+        print(server.getsockname() == client.getpeername() == name)
+        with socket.socket(socket.AF_UNIX) as rival:
+            try:
+                rival.bind(name)
+            except OSError as error:
+                print(errno.errorcode[error.errno])
+    with socket.socket(socket.AF_UNIX) as late:
+        print(errno.errorcode[late.connect_ex(name)])
+        late.bind(name)
+        print("bound")

@@ -25,7 +25,7 @@ from simharness.processes.program.guest import resolver
 from simharness.processes.program.guest.blocking import block, now_ns
 from simharness.processes.program.guest.kernel import KERNEL, Pipe, PipeEnd, wait_and_write, wait_for
 from simharness.processes.program.guest.refusals import NotSimulatedError
-from simharness.processes.program.guest.unix_sockets import UnixSocket
+from simharness.processes.program.guest.unix_sockets import UnixSocket, unix_address
 
 _NS_PER_S: Final = 1_000_000_000
 _CLOSED: Final = -1
@@ -159,7 +159,7 @@ class Socket:
         """Return the socket's own address."""
         file = self._require_open()
         if isinstance(file, UnixSocket):
-            return file.path
+            return unix_address(file.path)
         return self._address_tuple(file.local) if isinstance(file, InternetSocket) else ""
 
     def getpeername(self) -> Any:
@@ -167,7 +167,7 @@ class Socket:
         file = self._require_open()
         # Read `remote` for a Unix socket too, because that raises if it is not connected.
         remote = self._address_tuple(file.remote) if isinstance(file, InternetSocket) else ""
-        return file.remote_path if isinstance(file, UnixSocket) else remote
+        return unix_address(file.remote_path) if isinstance(file, UnixSocket) else remote
 
     def _address_tuple(self, endpoint: Endpoint) -> tuple[Any, ...]:
         """Return an endpoint as the program sees it."""

@@ -2,7 +2,8 @@
 
 Binding to a path takes a free port on a reserved loopback address, and records the port in
 `KERNEL.unix_ports`, where `connect_path` finds it. A real socket file is created too, so that the
-program can see and remove it.
+program can see and remove it. An abstract name starts with a zero byte, has no file, and is released
+when its socket closes.
 """
 
 import _socket as real
@@ -19,6 +20,15 @@ from simharness.processes.program.guest.kernel import KERNEL
 
 _RESERVED_ENDPOINT: Final = Endpoint("127.255.0.1", 0)
 """Loopback address for sockets of the Unix domain. Other sockets do not use it."""
+
+
+def _is_abstract(path: str) -> bool:
+    return path.startswith("\0")
+
+
+def unix_address(path: str) -> str | bytes:
+    """Return a path as `getsockname` does, which uses bytes for an abstract name."""
+    return os.fsencode(path) if _is_abstract(path) else path
 
 
 class UnixSocket(StreamSocket):
@@ -38,14 +48,17 @@ class UnixSocket(StreamSocket):
         """
         if self._binding is not None:
             raise failure(errno.EINVAL)
-        if not path.startswith("\0"):
+        if _is_abstract(path):
+            if path in KERNEL.unix_ports:
+                raise failure(errno.EADDRINUSE)
+        else:
             try:
                 os.mknod(path, stat.S_IFSOCK | 0o755)
             except FileExistsError:
                 raise failure(errno.EADDRINUSE) from None
         self.bind(_RESERVED_ENDPOINT)
         self.path = path
-        KERNEL.unix_ports[os.path.realpath(path)] = self.local
+        KERNEL.unix_ports[path if _is_abstract(path) else os.path.realpath(path)] = self.local
 
     def connect_path(self, path: str) -> None:
         """Start to connect.
@@ -53,9 +66,11 @@ class UnixSocket(StreamSocket):
         Raises:
             OSError: ENOENT or ECONNREFUSED, if no socket listens there.
         """
-        target = KERNEL.unix_ports.get(os.path.realpath(path))
-        if target is None or (not os.path.lexists(path) and not path.startswith("\0")):
-            raise failure(errno.ECONNREFUSED if os.path.lexists(path) else errno.ENOENT)
+        target = KERNEL.unix_ports.get(path if _is_abstract(path) else os.path.realpath(path))
+        if not _is_abstract(path) and not os.path.lexists(path):
+            raise failure(errno.ENOENT)
+        if target is None:
+            raise failure(errno.ECONNREFUSED)
         self.connect(target)
         self.remote_path = path
 
@@ -64,3 +79,10 @@ class UnixSocket(StreamSocket):
         accepted = super().accept()
         accepted.path = self.path
         return accepted
+
+    def close(self) -> None:
+        """Close the socket, and release its abstract name."""
+        # An accepted socket has the listener's name, but no binding.
+        if _is_abstract(self.path) and self._binding is not None:
+            KERNEL.unix_ports.pop(self.path, None)
+        super().close()
