@@ -53,3 +53,9 @@ def test_a_peek_leaves_the_data_in_a_socket_pair(run: Run) -> None:
 def test_an_abstract_name_lasts_as_long_as_its_socket(run: Run) -> None:
     ran = run("like_linux:binds_an_abstract_name")
     assert ran.printed() == ["True", "EADDRINUSE", "ECONNREFUSED", "bound"], ran.failures()
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="uses Linux's request number")
+def test_fionread_fills_its_buffer(run: Run) -> None:
+    ran = run("like_linux:counts_unread_bytes")
+    assert ran.printed() == ["0 3 True", "0 3 True"], ran.failures()

@@ -1,11 +1,14 @@
 """Programs for the locks of SQLite, for pauses and for mocks."""
 
+import array
 import errno
+import fcntl
 import logging
 import os
 import select
 import socket
 import sqlite3
+import termios
 import threading
 import time
 from contextlib import ExitStack, closing, contextmanager, suppress
@@ -133,3 +136,15 @@ def binds_an_abstract_name():
         print(errno.errorcode[late.connect_ex(name)])
         late.bind(name)
         print("bound")
+
+
+def counts_unread_bytes():
+    with socket.create_server(("127.0.0.1", 0)) as server:
+        tcp_pair = socket.create_connection(server.getsockname()), server.accept()[0]
+    for sender, receiver in (socket.socketpair(), tcp_pair):
+        with sender, receiver:
+            sender.sendall(b"abc")
+            select.select([receiver], [], [])
+            count = array.array("i", [0])
+            result = fcntl.ioctl(receiver, termios.FIONREAD, count)
+            print(result, count[0], fcntl.ioctl(receiver, termios.FIONREAD, bytes(4)) == bytes(count))

@@ -22,13 +22,14 @@ from simharness.processes.containment.write_access import path_of
 from simharness.processes.guest import real
 from simharness.processes.net.errors import failure
 from simharness.processes.net.open_file import READABLE, WRITABLE, OpenFile
-from simharness.processes.net.socket_files import InternetSocket
+from simharness.processes.net.socket_files import InternetSocket, StreamSocket
 from simharness.processes.program.guest.file_times import FILE_TIMES
 from simharness.processes.program.guest.kernel import KERNEL, Pipe, PipeEnd, wait_and_write, wait_for
 from simharness.processes.program.guest.system_files import simulated_content
 
 _SENDFILE_CHUNK: Final = 65_536
 _FIONREAD: Final = 0x541B
+_INT_BYTES: Final = 4
 
 
 def read(fd: int, length: int, /) -> bytes:
@@ -169,12 +170,21 @@ def simulated_fcntl(fd: Any, cmd: int, arg: Any = 0) -> int:
 
 def simulated_ioctl(fd: Any, request: int, arg: Any = 0, mutate_flag: bool = True, /) -> Any:
     """Replace `fcntl.ioctl`. The only supported request is the number of readable bytes."""
-    del arg, mutate_flag
     number = fd if isinstance(fd, int) else fd.fileno()
     file = KERNEL.find(number)
-    if request != _FIONREAD or not isinstance(file, PipeEnd) or file.source is None:
+    if request != _FIONREAD or not isinstance(file, PipeEnd | InternetSocket):
         raise failure(errno.ENOTTY)
-    return len(file.source.data)
+    if isinstance(file, StreamSocket) and file.listener is not None:
+        raise failure(errno.EINVAL)
+    if isinstance(arg, int):  # Linux would treat it as an address
+        raise failure(errno.EFAULT)
+    buffer = memoryview(arg.encode() if isinstance(arg, str) else arg).cast("B")
+    count = file.unread().to_bytes(_INT_BYTES, sys.byteorder)
+    filled = count[: len(buffer)] + bytes(buffer[_INT_BYTES:])
+    if buffer.readonly or not mutate_flag:
+        return filled
+    buffer[:] = filled
+    return 0
 
 
 class RandomDevice(OpenFile):

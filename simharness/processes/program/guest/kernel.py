@@ -136,6 +136,11 @@ class PipeEnd(OpenFile):
         reads = self.target.reads if self.target else 0
         return writes, reads
 
+    def unread(self) -> int:
+        """Return how many bytes are buffered. Both ends of a pipe report the same count."""
+        pipe = self.source or self.target
+        return 0 if pipe is None else len(pipe.data)
+
     def readiness(self) -> int:
         """Return the readiness flags of this end."""
         reading = 0 if self.source is None else self.source.reader_flags()
