@@ -59,3 +59,8 @@ def test_an_abstract_name_lasts_as_long_as_its_socket(run: Run) -> None:
 def test_fionread_fills_its_buffer(run: Run) -> None:
     ran = run("like_linux:counts_unread_bytes")
     assert ran.printed() == ["0 3 True", "0 3 True"], ran.failures()
+
+
+def test_sendall_times_out_between_two_writes(run: Run) -> None:
+    ran = run("like_linux:sends_past_the_deadline")
+    assert ran.printed() == ["TimeoutError"], ran.failures()

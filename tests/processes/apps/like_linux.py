@@ -6,6 +6,7 @@ import fcntl
 import logging
 import os
 import select
+import signal
 import socket
 import sqlite3
 import termios
@@ -148,3 +149,20 @@ def counts_unread_bytes():
             count = array.array("i", [0])
             result = fcntl.ioctl(receiver, termios.FIONREAD, count)
             print(result, count[0], fcntl.ioctl(receiver, termios.FIONREAD, bytes(4)) == bytes(count))
+
+
+def sends_past_the_deadline():
+    sender, receiver = socket.socketpair()
+    with sender, receiver:
+        sender.settimeout(1)
+
+        def read_late(*_):
+            time.sleep(2)
+            receiver.recv(1 << 20)
+
+        signal.signal(signal.SIGALRM, read_late)
+        signal.setitimer(signal.ITIMER_REAL, 0.5)
+        try:
+            sender.sendall(bytes(1 << 22))
+        except OSError as error:
+            print(type(error).__name__)

@@ -328,7 +328,12 @@ class Socket:
         view = memoryview(data).cast("B")
         deadline_ns = None if self._timeout_ns is None else now_ns() + self._timeout_ns
         while True:
-            wait_for(file, WRITABLE, None if deadline_ns is None else max(deadline_ns - now_ns(), 0))
+            try:
+                wait_for(file, WRITABLE, None if deadline_ns is None else max(deadline_ns - now_ns(), 0))
+            except BlockingIOError:
+                if self._timeout_ns:  # no time was left, which `wait_for` treats as non-blocking
+                    raise TimeoutError("timed out") from None
+                raise
             view = view[file.write(view) :]
             if not view:
                 return
