@@ -64,3 +64,8 @@ def test_fionread_fills_its_buffer(run: Run) -> None:
 def test_sendall_times_out_between_two_writes(run: Run) -> None:
     ran = run("like_linux:sends_past_the_deadline")
     assert ran.printed() == ["TimeoutError"], ran.failures()
+
+
+def test_interrupt_main_runs_the_signal_handler(run: Run) -> None:
+    ran = run("like_linux:interrupts_the_main_thread")
+    assert ran.printed() == ["handled", "KeyboardInterrupt", "ValueError"], ran.failures()

@@ -1,5 +1,6 @@
 """Programs for the locks of SQLite, for pauses and for mocks."""
 
+import _thread
 import array
 import errno
 import fcntl
@@ -165,4 +166,14 @@ def sends_past_the_deadline():
         try:
             sender.sendall(bytes(1 << 22))
         except OSError as error:
+            print(type(error).__name__)
+
+
+def interrupts_the_main_thread():
+    signal.signal(signal.SIGUSR1, lambda *_: print("handled"))
+    for signum in (signal.SIGUSR1, signal.SIGTERM, signal.SIGINT, 0):
+        try:
+            _thread.interrupt_main(signum)
+            time.sleep(0.01)
+        except (KeyboardInterrupt, ValueError) as error:
             print(type(error).__name__)

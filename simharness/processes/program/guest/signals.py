@@ -72,9 +72,20 @@ class Signals:
             if signum not in _IGNORED_BY_DEFAULT:
                 self.end(signum)
         elif callable(handler):
-            if self._wakeup_descriptor >= 0:
-                os.write(self._wakeup_descriptor, bytes((signum,)))
-            self._scheduler.interrupts.append(lambda: _run_handler(handler, signum))
+            self._queue_handler(handler, signum)
+
+    def _queue_handler(self, handler: Callable[[int, Any], object], signum: int) -> None:
+        if self._wakeup_descriptor >= 0:
+            os.write(self._wakeup_descriptor, bytes((signum,)))
+        self._scheduler.interrupts.append(lambda: _run_handler(handler, signum))
+
+    def interrupt_main(self, signum: int = _signal.SIGINT, /) -> None:
+        """Queue the signal's Python handler, if any. No signal is sent, so masks and default actions do not apply."""
+        if not 0 < signum < _signal.NSIG:
+            raise ValueError("signal number out of range")
+        handler = self.getsignal(signum)
+        if callable(handler):
+            self._queue_handler(handler, signum)
 
     def signal(self, signum: int, handler: SignalHandler) -> SignalHandler:
         """Set the handler of a signal, and return the previous one."""
@@ -213,10 +224,12 @@ _REPLACED: Final = (
 
 
 def install(signals: Signals) -> None:
-    """Replace `os.kill` and the functions of `_signal`, which the module `signal` uses."""
+    """Replace `os.kill`, `_thread.interrupt_main` and the functions of `_signal`, which the module `signal` uses."""
     for name in _REPLACED:
         if hasattr(_signal, name):
             setattr(_signal, name, getattr(signals, name))
     _signal.siginterrupt = lambda signum, flag: None  # noqa: ARG005  # the signature of the original
     os.kill = signals.kill
     os.killpg = signals.kill
+    # `threads.install` has replaced the module, so a top-level import would give the original.
+    vars(sys.modules["_thread"])["interrupt_main"] = signals.interrupt_main

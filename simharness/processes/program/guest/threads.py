@@ -275,15 +275,6 @@ class ThreadFunctions:
         """Return the number of threads, without the main thread."""
         return self._scheduler.thread_count - 1
 
-    def interrupt_main(self, signum: int = 2) -> None:
-        """Raise KeyboardInterrupt in the main thread, whatever the signal and its handler."""
-        del signum
-        self._scheduler.interrupts.append(_raise_keyboard_interrupt)
-
-
-def _raise_keyboard_interrupt() -> None:
-    raise KeyboardInterrupt
-
 
 def install(scheduler: ThreadScheduler) -> None:
     """Replace the module `_thread`. No module may have imported `threading` before."""
@@ -300,7 +291,6 @@ def install(scheduler: ThreadScheduler) -> None:
         "get_ident": threads.get_ident,
         "get_native_id": threads.get_ident,
         **dict.fromkeys(("start_new_thread", "start_new"), threads.start_new_thread),
-        "interrupt_main": threads.interrupt_main,
         "_count": threads.count,
         "_set_sentinel": threads.set_sentinel,
         "_ThreadHandle": ThreadHandle,
