@@ -82,3 +82,20 @@ def test_what_is_not_simulated_fails_the_run() -> None:
     head = "import ctypes, os, signal\nfrom socket import *\nLIBC, HERE = ctypes.CDLL(None), ('127.0.0.1', 1)\n"
     code = head + "".join(f"try: {attempt}\nexcept OSError: pass\n" for attempt in attempts.values())
     assert [event["signature"] for event in run({"a": python("-c", code)}).of("a", "ProgramFailed")] == list(attempts)
+
+
+def assert_prints_as_on_linux(code: str) -> None:
+    config = python("-S", "-c", code)
+    real = subprocess.run(config["command"], capture_output=True, text=True, check=True, timeout=600)
+    assert run({"a": config}).printed() == real.stdout.splitlines()
+
+
+def test_execve_deletes_posix_timers_and_keeps_alarms() -> None:
+    assert_prints_as_on_linux(f"""
+import ctypes, os, sys
+libc, timer = ctypes.CDLL(None), ctypes.c_int()
+libc.alarm(1000)
+assert libc.syscall({CALL_NUMBERS["timer_create"]}, 1, None, ctypes.byref(timer)) == 0
+check = "print(libc.syscall({CALL_NUMBERS["timer_delete"]}, %d), libc.alarm(0) > 0)" % timer.value
+os.execl(sys.executable, sys.executable, "-S", "-c", "import ctypes; libc = ctypes.CDLL(None); " + check)
+""")
