@@ -99,3 +99,14 @@ assert libc.syscall({CALL_NUMBERS["timer_create"]}, 1, None, ctypes.byref(timer)
 check = "print(libc.syscall({CALL_NUMBERS["timer_delete"]}, %d), libc.alarm(0) > 0)" % timer.value
 os.execl(sys.executable, sys.executable, "-S", "-c", "import ctypes; libc = ctypes.CDLL(None); " + check)
 """)
+
+
+def test_an_unknown_clock_is_refused() -> None:
+    assert_prints_as_on_linux("""
+import ctypes
+libc = ctypes.CDLL(None)
+buffer = ctypes.create_string_buffer(16)
+for clock in (1, 2, 3, -6, 10, 99):
+    print(libc.clock_gettime(clock, buffer), libc.clock_getres(clock, buffer), libc.timer_create(clock, None, buffer))
+print(libc.clock_nanosleep(99, 0, bytes(16), None), libc.timerfd_create(99, 0))
+""")
