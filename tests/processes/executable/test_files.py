@@ -121,3 +121,18 @@ def test_a_listing_fails_if_no_entry_fits_the_buffer() -> None:
 def test_fstatfs_needs_an_open_descriptor() -> None:
     code = "import os\ntry: os.fstatvfs(99)\nexcept OSError as error: print(error.errno, os.fstatvfs(1).f_bsize)"
     assert run({"a": python("-S", "-c", code)}).printed() == [f"{errno.EBADF} 4096"]
+
+
+@pytest.mark.slow
+def test_a_log_record_sent_with_sendfile_is_reported_once() -> None:
+    code = """
+import logging, os
+class Stream:
+    def write(self, text):
+        with open("record", "wb+", buffering=0) as file:
+            os.sendfile(1, file.fileno(), 0, file.write(text.encode()))
+logging.basicConfig(stream=Stream())
+logging.warning("once")
+"""
+    ran = run({"a": python("-c", code)})
+    assert (len(ran.of("a", "ProgramLogged")), ran.printed()) == (1, [])

@@ -350,7 +350,7 @@ def _sendfile(thread: Thread, target: Int, source: Int, offset_at: int, size: in
             count = yield from sockets.send(thread, target, virtual, data, 0, b"")
         elif stream is not None:
             count = len(data)
-            thread.machine.output.print(stream, data)
+            thread.machine.output.print(stream, data, is_muted=thread.is_muted)
         else:
             # `Thread.attempt` relies on a pending interrupt, which makes `sendfile` send nothing.
             count = yield from _write_for_guest(thread, target, data)
