@@ -162,6 +162,8 @@ def _exchanges(sent: bytes, received: bytes, describe: Describe) -> Iterator[Exc
         is_probe = name == "CLIENT" or (reply is not None and reply.text.startswith("NOSCRIPT "))
         is_error = value is not None and value.marker in _ERROR_MARKERS and not is_probe
         effect = RequestEffect.ROUTINE if is_probe else _effect(name, reply)
+        if _creates_key_on_nil(name, arguments):
+            effect = RequestEffect.WRITE
         yield Exchange(request, reply, effect, is_error, transaction_count if in_transaction else 0, touches=keys)
         if name in ("EXEC", "DISCARD"):
             in_transaction = False
@@ -219,6 +221,14 @@ def _effect(name: str, reply: PayloadFrame | None = None) -> RequestEffect:
         return RequestEffect.MAY_WRITE
     is_read = _READS.fullmatch(name) or _SUBSCRIPTION.fullmatch(name) or (reply and reply.text in _EMPTY_REPLIES)
     return RequestEffect.READ if is_read else RequestEffect.WRITE
+
+
+def _creates_key_on_nil(name: str, arguments: list[Any]) -> bool:
+    """Return whether a nil reply means that the command has created its key, which had no old value."""
+    if name == "SET":
+        options = {_as_string(option).upper() for option in arguments[2:]}
+        return "GET" in options and options.isdisjoint(("XX", "IFEQ", "IFDEQ"))
+    return name == "GETSET"
 
 
 def _without_credentials(name: str, arguments: list[Any]) -> list[Any]:

@@ -9,6 +9,7 @@ import pytest
 
 from simharness.processes.executable.kind import KIND as EXECUTABLE
 from simharness.processes.net.segments import ACK, FIN, RST, SYN, Segment
+from simharness.processes.protocols import redis
 from simharness.processes.protocols.connections import read_packets
 from simharness.processes.protocols.sql import touched_by
 from simharness.report.story.requests import requests_of
@@ -281,3 +282,12 @@ def test_credentials_are_not_shown(sent, received, shown):
         readings = repr([message.reading for message in messages])
         assert "zz" not in readings
     assert shown in readings
+
+
+@pytest.mark.parametrize("command", ["GETSET k v", "SET k v get", "SET k v NX GET", "SET k v XX GET", "SET k GET NX"])
+def test_redis_can_create_a_key_and_reply_nil(command: str) -> None:
+    words = command.encode().split()
+    sent = b"*%d\r\n" % len(words) + b"".join(b"$%d\r\n%s\r\n" % (len(word), word) for word in words)
+    (exchange,) = redis._exchanges(sent, b"$-1\r\n", bytes.decode)
+    is_skipped = command in {"SET k v XX GET", "SET k GET NX"}
+    assert exchange.effect is (RequestEffect.READ if is_skipped else RequestEffect.WRITE)
