@@ -8,6 +8,7 @@ At most one statement is announced per instant of engine time. The time of a sta
 identifies the thread to delay.
 """
 
+from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from simharness.processes.shared.process_protocol import Statement, TurnStart
@@ -30,6 +31,16 @@ class _Announcement(NamedTuple):
     sql: str
 
 
+@dataclass
+class _Hold:
+    """An announced statement that has not run yet."""
+
+    connection: int
+    sql: str
+    sleep_ns: int = 0
+    """How much longer its thread must sleep."""
+
+
 class Statements:
     """The announced statements of one machine.
 
@@ -44,8 +55,7 @@ class Statements:
         """The statement announced in the current turn, if any."""
         self._turn_ns = 0
         self._last_announcement: _Announcement | None = None
-        self._holds_ns: dict[Thread, int] = {}
-        """For each thread that has announced its statement, how much longer it must sleep."""
+        self._holds: dict[Thread, _Hold] = {}
 
     def begin_turn(self, turn: TurnStart) -> None:
         """Switch the announcements on or off."""
@@ -64,21 +74,23 @@ class Statements:
     def hold(self, fault: Stall) -> None:
         """Delay the statement that was announced last, unless it has run."""
         announcement = self._last_announcement
-        if announcement is None or announcement.thread not in self._holds_ns:
+        if announcement is None or announcement.thread not in self._holds:
             return
         thread = announcement.thread
-        self._holds_ns[thread] += fault.delay_ns
+        self._holds[thread].sleep_ns += fault.delay_ns
         name = f"thread {self._machine.processes.virtual_id(thread.tid)} of {thread.process.name}"
         code = f"before {announcement.sql}"
         self._machine.log.add(PROGRAM_STALLED, thread=name, line=fault.line, nth=1, delay_ns=fault.delay_ns, code=code)
 
     def wait_ns(self, thread: Thread, statement: Statement) -> int:
         """Return how long a thread sleeps before it asks again; 0 if its statement may run."""
-        if thread in self._holds_ns:
+        hold = self._holds.pop(thread, None)
+        # The entry belongs to an earlier statement if a signal handler interrupted the sleep.
+        if hold is not None and (hold.connection, hold.sql) == (statement.connection, statement.text):
             # Already announced. If the thread must sleep again, keep its entry for the next request.
-            if hold_ns := self._holds_ns.pop(thread):
-                self._holds_ns[thread] = 0
-            return hold_ns
+            if hold.sleep_ns:
+                self._holds[thread] = _Hold(statement.connection, statement.text)
+            return hold.sleep_ns
         if not self.is_watched or thread.is_in_debugger:
             return 0
         if self._last_announcement and self._last_announcement.turn_ns == self._turn_ns:
@@ -87,5 +99,5 @@ class Statements:
             return max(WATCHED_AHEAD_NS - ahead_ns, 0) + 1
         self.of_turn = statement
         self._last_announcement = _Announcement(self._turn_ns, thread, statement.text)
-        self._holds_ns[thread] = 0
+        self._holds[thread] = _Hold(statement.connection, statement.text)
         return _STATEMENT_NS
