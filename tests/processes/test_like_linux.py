@@ -47,3 +47,25 @@ def test_hooks_call_no_mock(run: Run) -> None:
 def test_a_peek_leaves_the_data_in_a_socket_pair(run: Run) -> None:
     ran = run("like_linux:peeks_at_a_socket_pair")
     assert ran.printed() == ["ab abc"], ran.failures()
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="needs abstract names")
+def test_an_abstract_name_lasts_as_long_as_its_socket(run: Run) -> None:
+    ran = run("like_linux:binds_an_abstract_name")
+    assert ran.printed() == ["True", "EADDRINUSE", "ECONNREFUSED", "bound"], ran.failures()
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="uses Linux's request number")
+def test_fionread_fills_its_buffer(run: Run) -> None:
+    ran = run("like_linux:counts_unread_bytes")
+    assert ran.printed() == ["0 3 True", "0 3 True"], ran.failures()
+
+
+def test_sendall_times_out_between_two_writes(run: Run) -> None:
+    ran = run("like_linux:sends_past_the_deadline")
+    assert ran.printed() == ["TimeoutError"], ran.failures()
+
+
+def test_interrupt_main_runs_the_signal_handler(run: Run) -> None:
+    ran = run("like_linux:interrupts_the_main_thread")
+    assert ran.printed() == ["handled", "KeyboardInterrupt", "ValueError"], ran.failures()

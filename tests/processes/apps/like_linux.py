@@ -1,10 +1,16 @@
 """Programs for the locks of SQLite, for pauses and for mocks."""
 
+import _thread
+import array
+import errno
+import fcntl
 import logging
 import os
 import select
+import signal
 import socket
 import sqlite3
+import termios
 import threading
 import time
 from contextlib import ExitStack, closing, contextmanager, suppress
@@ -113,3 +119,61 @@ def peeks_at_a_socket_pair():
     with sender, receiver:
         sender.sendall(b"abc")
         print(receiver.recv(2, socket.MSG_PEEK).decode(), receiver.recv(3).decode())
+
+
+def binds_an_abstract_name():
+    name = b"\0like_linux"
+    with socket.socket(socket.AF_UNIX) as server, socket.socket(socket.AF_UNIX) as client:
+        server.bind(name)
+        server.listen()
+        client.connect(name)
+        server.accept()[0].close()
+        print(server.getsockname() == client.getpeername() == name)
+        with socket.socket(socket.AF_UNIX) as rival:
+            try:
+                rival.bind(name)
+            except OSError as error:
+                print(errno.errorcode[error.errno])
+    with socket.socket(socket.AF_UNIX) as late:
+        print(errno.errorcode[late.connect_ex(name)])
+        late.bind(name)
+        print("bound")
+
+
+def counts_unread_bytes():
+    with socket.create_server(("127.0.0.1", 0)) as server:
+        tcp_pair = socket.create_connection(server.getsockname()), server.accept()[0]
+    for sender, receiver in (socket.socketpair(), tcp_pair):
+        with sender, receiver:
+            sender.sendall(b"abc")
+            select.select([receiver], [], [])
+            count = array.array("i", [0])
+            result = fcntl.ioctl(receiver, termios.FIONREAD, count)
+            print(result, count[0], fcntl.ioctl(receiver, termios.FIONREAD, bytes(4)) == bytes(count))
+
+
+def sends_past_the_deadline():
+    sender, receiver = socket.socketpair()
+    with sender, receiver:
+        sender.settimeout(1)
+
+        def read_late(*_):
+            time.sleep(2)
+            receiver.recv(1 << 20)
+
+        signal.signal(signal.SIGALRM, read_late)
+        signal.setitimer(signal.ITIMER_REAL, 0.5)
+        try:
+            sender.sendall(bytes(1 << 22))
+        except OSError as error:
+            print(type(error).__name__)
+
+
+def interrupts_the_main_thread():
+    signal.signal(signal.SIGUSR1, lambda *_: print("handled"))
+    for signum in (signal.SIGUSR1, signal.SIGTERM, signal.SIGINT, 0):
+        try:
+            _thread.interrupt_main(signum)
+            time.sleep(0.01)
+        except (KeyboardInterrupt, ValueError) as error:
+            print(type(error).__name__)
