@@ -30,7 +30,7 @@ class BuildHook(BuildHookInterface):
             shutil.rmtree(self._made)
 
     def _add_commit(self, files):
-        """Ask git for the commit; outside a checkout, add nothing (ruling B6)."""
+        """Ask git for the commit; outside a checkout, add nothing."""
         if not Path(self.root, ".git").exists():
             return
         command = ["git", "-C", self.root, "rev-parse", "--short=12", "HEAD"]

@@ -1,4 +1,4 @@
-"""The commands that a newcomer tries end well, whichever optional packages are installed (rulings K4 and S25)."""
+"""The commands that a newcomer tries end well, whichever optional packages are installed."""
 
 import os
 import re

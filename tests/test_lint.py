@@ -1,4 +1,4 @@
-"""The determinism checker: each rule finds what is planted and nothing else, and the package is clean (§7, ruling K6)."""
+"""The determinism checker: each rule finds what is planted and nothing else, and the package is clean (§7)."""
 
 import pytest
 

@@ -151,7 +151,7 @@ def test_a_path_without_a_bundle_is_refused(simharness: Terminal, argv: tuple[st
 
 
 def test_replay_refuses_a_partial_bundle(simharness: Terminal) -> None:
-    """Its cut is no part of the scenario: said so, instead of a difference (ruling C11)."""
+    """Its cut is no part of the scenario: said so, instead of a difference."""
     simharness.write("x.toml", HOLDS)
     assert simharness("run", "x.toml", "--out", "x", "--max-dispatches", "20", "--keep-partial").code == 4
     said = simharness("replay", "x")
@@ -163,7 +163,7 @@ def test_replay_refuses_a_partial_bundle(simharness: Terminal) -> None:
 def test_diff_refuses_a_bundle_that_does_not_know_itself(
     simharness: Terminal, order: tuple[str, str], damage: str
 ) -> None:
-    """Equal events are no equal bundles where the manifest is gone, is no JSON, or is another scenario's (ruling C11)."""
+    """Equal events are no equal bundles where the manifest is gone, is no JSON, or is another scenario's."""
     simharness.bundle("good", HOLDS)
     simharness.bundle("bad", HOLDS)
     file = simharness.directory.joinpath("bad", damage.replace("no manifest", "manifest.json"))
@@ -197,7 +197,7 @@ def test_a_missing_snapshot_is_named(simharness: Terminal) -> None:
     ],
 )
 def test_a_pass_by_absence_says_so(simharness: Terminal, kind: str, remark: str | None) -> None:
-    """A bound on a kind that nobody is known to record is a Pass with a remark; on one that could have been, without (C10)."""
+    """A bound on a kind that nobody is known to record is a Pass with a remark; on one that could have been, without."""
     bound = f'[[assertions]]\nkind = "event_count"\nevent_kind = "{kind}"\nmax = 5_000\n'
     said = simharness("run", simharness.write("x.toml", bound), "--out", "x")
     assert said.code == 0
@@ -207,7 +207,7 @@ def test_a_pass_by_absence_says_so(simharness: Terminal, kind: str, remark: str 
 
 
 def test_a_kind_that_lists_no_events_leaves_it_open(simharness: Terminal, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Nobody but a host knows which kinds it may write: where it does not say, the remark asks (ruling C10)."""
+    """Nobody but a host knows which kinds it may write: where it does not say, the remark asks."""
     monkeypatch.delattr(EchoKind, "event_kinds")
     bound = '[[assertions]]\nkind = "event_count"\nevent_kind = "Spread"\nmax = 0\n'
     said = simharness("run", simharness.write("x.toml", bound), "--out", "x")
@@ -216,7 +216,7 @@ def test_a_kind_that_lists_no_events_leaves_it_open(simharness: Terminal, monkey
 
 @pytest.mark.parametrize("kind", ["all_alive_at", "all_alive_throughout", "convergence_after"])
 def test_one_peer_alone_is_judged_by_nothing(simharness: Terminal, kind: str) -> None:
-    """What peers hold of each other needs two of them (ruling L23)."""
+    """What peers hold of each other needs two of them."""
     times = {"all_alive_at": "at_ns = 5", "convergence_after": "after_ns = 0\nwithin_ns = 5"}
     rule = times.get(kind, "window_start_ns = 0\nwindow_end_ns = 5")
     text = f'[[assertions]]\nkind = "{kind}"\n{rule}\npeers = ["a"]\n'
@@ -226,7 +226,7 @@ def test_one_peer_alone_is_judged_by_nothing(simharness: Terminal, kind: str) ->
 
 
 def test_shrink_overwrites_nothing_of_others(simharness: Terminal) -> None:
-    """An existing file stays, unless an earlier shrink wrote it (ruling C11); a file that passes is named by its path."""
+    """An existing file stays, unless an earlier shrink wrote it; a file that passes is named by its path."""
     file = simharness.write("x.toml", BREAKS)
     mine = simharness.directory.joinpath("mine.toml")
     mine.write_text("mine")

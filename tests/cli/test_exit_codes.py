@@ -20,7 +20,7 @@ from tests.cli.support import BREAKS, EARLY, HOLDS, IDLE, SWIM, Terminal
     ],
 )
 def test_run_and_eval_exit_with_the_worst_outcome(simharness: Terminal, assertions: tuple[str, ...], code: int) -> None:
-    """0 for all Pass, 1 for a Fail, 3 for nothing worse than Inconclusive, which is never a pass (ruling V3)."""
+    """0 for all Pass, 1 for a Fail, 3 for nothing worse than Inconclusive, which is never a pass."""
     file = simharness.write("x.toml", *assertions)
     assert simharness("run", file, "--out", "x").code == code
     assert simharness("eval", "x").code == code
@@ -41,7 +41,7 @@ def test_run_names_the_evidence_of_a_fail(simharness: Terminal) -> None:
 
 
 def test_an_abort_exits_with_4_and_leaves_nothing(simharness: Terminal) -> None:
-    """The engine's abort is one line without a traceback; nothing stands at the bundle's place (ruling B9)."""
+    """The engine's abort is one line without a traceback; nothing stands at the bundle's place."""
     file = simharness.write("x.toml")
     before = simharness.tree()
     said = simharness("run", file, "--out", "x", "--max-dispatches", "5")
@@ -52,7 +52,7 @@ def test_an_abort_exits_with_4_and_leaves_nothing(simharness: Terminal) -> None:
 
 
 def test_keep_partial_keeps_what_an_aborted_run_wrote(simharness: Terminal) -> None:
-    """With `--keep-partial` the bundle stands, marked as aborted, and can be compared with a whole one (ruling B9)."""
+    """With `--keep-partial` the bundle stands, marked as aborted, and can be compared with a whole one."""
     file = simharness.write("x.toml", BREAKS.replace("max = 5", "max = 5_000"))
     said = simharness("run", file, "--out", "part", "--max-dispatches", "50", "--keep-partial", "--json")
     assert said.code == 4
@@ -64,7 +64,7 @@ def test_keep_partial_keeps_what_an_aborted_run_wrote(simharness: Terminal) -> N
     said = simharness("diff", "part", "whole")
     assert said.code == 1
     assert "(ends here)" in said.out
-    assert simharness("eval", "part").code == 3, "what holds for a whole run is not shown by a part of one (ruling V2)"
+    assert simharness("eval", "part").code == 3, "what holds for a whole run is not shown by a part of one"
 
 
 def test_several_files_exit_with_the_worst_code(simharness: Terminal) -> None:
@@ -119,7 +119,7 @@ def test_early_termination_says_so(simharness: Terminal) -> None:
 
 
 def test_bugs_come_first(simharness: Terminal) -> None:
-    """A run with a bug on says so on its first output line and in the manifest; so does its replay (ruling K1)."""
+    """A run with a bug on says so on its first output line and in the manifest; so does its replay."""
     file = simharness.write("x.toml", SWIM)
     said = simharness("run", file, "--out", "x", "--bug", "ONE_STEP_REFUTE")
     assert said.out.splitlines()[0] == "bugs switched on: ONE_STEP_REFUTE"

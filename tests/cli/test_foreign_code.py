@@ -1,4 +1,4 @@
-"""Kinds of other people whose code is wrong: a structured refusal or an abort, in text and in JSON (rulings C2, C8, C9)."""
+"""Kinds of other people whose code is wrong: a structured refusal or an abort, in text and in JSON."""
 
 import sys
 from collections.abc import Iterator
@@ -144,7 +144,7 @@ def test_a_host_that_breaks_off_is_an_abort(simharness: Terminal, scenario: str,
     indirect=True,
 )
 def test_what_a_host_prints_goes_to_standard_error(simharness: Terminal, scenario: str) -> None:
-    """`--json` stays one JSON value (ruling C9)."""
+    """`--json` stays one JSON value."""
     said = simharness("run", scenario, "--json")
     assert said.code == 0
     assert said.json["runs"][0]["verdicts"][0]["outcome"] == "Pass"
@@ -167,7 +167,7 @@ def test_a_host_may_change_the_working_directory(simharness: Terminal, scenario:
 
 
 def test_code_of_ours_that_cannot_be_loaded(simharness: Terminal, monkeypatch: pytest.MonkeyPatch) -> None:
-    """While somebody edits a system, a command that imports it names file and line (ruling C8)."""
+    """While somebody edits a system, a command that imports it names file and line."""
     simharness.directory.joinpath("half_written.py").write_text("x = 1\ndef f(:\n", encoding="utf-8")
     monkeypatch.syspath_prepend(simharness.directory)
     monkeypatch.setattr("simharness.cli.main.import_module", lambda _: __import__("half_written"))

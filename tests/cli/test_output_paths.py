@@ -1,4 +1,4 @@
-"""Where output goes when several runs write at once, and when nobody has said where (rulings B19, C1, C3)."""
+"""Where output goes when several runs write at once, and when nobody has said where."""
 
 import subprocess
 from pathlib import Path
@@ -39,7 +39,7 @@ def test_runs_at_once_with_one_place(simharness: Terminal) -> None:
 
 
 def test_default_places_differ(simharness: Terminal) -> None:
-    """Files of one name in two directories get a place each (ruling C1)."""
+    """Files of one name in two directories get a place each."""
     for directory in ("d1", "d2"):
         simharness.directory.joinpath(directory).mkdir()
         simharness.write(f"{directory}/x.toml", HOLDS)

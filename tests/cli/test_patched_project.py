@@ -161,7 +161,7 @@ def test_the_failure_of_a_property_is_kept(simharness: Terminal, project: Path) 
 
 @pytest.mark.slow
 def test_a_shrunk_file_must_pass_without_the_patch(simharness: Terminal, project: Path) -> None:
-    """This patch changes the claim and not the host, so the file fails on the correct code too (ruling K14)."""
+    """This patch changes the claim and not the host, so the file fails on the correct code too."""
     changed = PROPERTY.replace('"Right" if double(1) == 2 else "Wrong"', '"Wrong"')
     changed = changed.replace("max=0", "max={2: 100_000, 3: 1}[double(1)]")
     project.joinpath("test_small.py").write_text(changed, "utf-8")

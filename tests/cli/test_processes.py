@@ -30,7 +30,7 @@ def _start_and_wait(directory: Path, *argv: str, partial: str = ".x.0.partial") 
 
 
 def test_a_killed_run_leaves_no_bundle(simharness: Terminal) -> None:
-    """After SIGKILL nothing stands under the final name; the next run takes its place (ruling B9)."""
+    """After SIGKILL nothing stands under the final name; the next run takes its place."""
     simharness.write("long.toml", duration_ns=ENDLESS_NS)
     process = _start_and_wait(simharness.directory, "run", "long.toml", "--out", "x")
     process.kill()
@@ -61,7 +61,7 @@ def test_an_old_bundle_outlives_a_killed_run(simharness: Terminal) -> None:
 
 @pytest.mark.parametrize("more", [(), ("--keep-partial",)])
 def test_an_interrupted_run_exits_with_130(simharness: Terminal, more: tuple[str, ...]) -> None:
-    """Ctrl-C is one word, no traceback and no leftovers; with `--keep-partial` what was written is kept (ruling C6)."""
+    """Ctrl-C is one word, no traceback and no leftovers; with `--keep-partial` what was written is kept."""
     simharness.write("long.toml", duration_ns=ENDLESS_NS)
     process = _start_and_wait(simharness.directory, "run", "long.toml", "--out", "x", *more)
     process.send_signal(signal.SIGINT)
@@ -121,7 +121,7 @@ def test_ctrl_c_twice_while_programs_run(simharness: Terminal) -> None:
 
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGHUP])
 def test_a_run_that_is_told_to_end(simharness: Terminal, number: signal.Signals) -> None:
-    """SIGTERM and SIGHUP do what Ctrl-C does; the directory that was made for the bundle alone goes too (ruling C6)."""
+    """SIGTERM and SIGHUP do what Ctrl-C does; the directory that was made for the bundle alone goes too."""
     if signal.getsignal(number) is signal.SIG_IGN:
         pytest.skip("it is ignored here, and by what is started here")
     simharness.write("long.toml", duration_ns=ENDLESS_NS)
@@ -133,7 +133,7 @@ def test_a_run_that_is_told_to_end(simharness: Terminal, number: signal.Signals)
 
 
 def test_a_reader_that_is_gone_is_no_error(simharness: Terminal) -> None:
-    """Output into a closed pipe ends the command quietly, as in `simharness check ... | head -0` (ruling C6)."""
+    """Output into a closed pipe ends the command quietly, as in `simharness check ... | head -0`."""
     file = simharness.write("x.toml")
     reader, writer = os.pipe()
     os.close(reader)
@@ -150,7 +150,7 @@ def test_a_reader_that_is_gone_is_no_error(simharness: Terminal) -> None:
 
 
 def test_a_terminal_without_unicode(simharness: Terminal) -> None:
-    """In an ASCII locale a name outside it is escaped on the terminal, and the bundle has the same bytes (ruling C5)."""
+    """In an ASCII locale a name outside it is escaped on the terminal, and the bundle has the same bytes."""
     simharness.write("x.toml", HOLDS)
     simharness.directory.joinpath("x.toml").rename(simharness.directory.joinpath("\u00e9\U0001f300.toml"))
     plain = {"LC_ALL": "C", "PYTHONCOERCECLOCALE": "0", "PYTHONUTF8": "0"}

@@ -88,7 +88,7 @@ def test_no_debugger_opens_after_the_end(tmp_path: Path) -> None:
 
 
 def test_a_failed_program_fails_a_run_without_assertions(simharness: Terminal) -> None:
-    """Ruling V20. The short form of the file names the program once."""
+    """The short form of the file names the program once."""
     scenario = scenario_of("waiting:fails", peers=("a", "b"))
     text = emit(scenario, brief=True)
     assert (text.count("entry"), loads(text, Kinds())) == (1, with_default_assertions(scenario))

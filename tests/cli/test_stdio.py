@@ -1,4 +1,4 @@
-"""Standard output that is closed, full, or without a reader; wrong arguments in JSON (ruling C6)."""
+"""Standard output that is closed, full, or without a reader; wrong arguments in JSON."""
 
 import os
 import subprocess

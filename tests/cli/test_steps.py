@@ -1,4 +1,4 @@
-"""The command line on files with commands and with `rules_hold` (rulings K15, M12)."""
+"""The command line on files with commands and with `rules_hold`."""
 
 import re
 import subprocess

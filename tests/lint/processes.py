@@ -21,7 +21,7 @@ _SETS: Final = ("set", "frozenset")
 
 
 def generator_cleanup(source: Source, _sets: Sets) -> Iterator[Hit]:
-    """Generators that go on when they are closed: a crashed process must run nothing more (S6)."""
+    """Generators that go on when they are closed: a crashed process must run nothing more."""
     for node in source.nodes:
         if isinstance(node, ast.Try | ast.TryStar):
             for found in _yields(node.finalbody):
@@ -51,7 +51,7 @@ def _catches_closing(handler: ast.ExceptHandler) -> bool:
 
 
 def bug_set(source: Source, _sets: Sets) -> Iterator[Hit]:
-    """Making a set of bugs, or changing a frozen value: what is switched off is chosen outside and fixed for the run (S8).
+    """Making a set of bugs, or changing a frozen value: what is switched off is chosen outside and fixed for the run.
 
     Elsewhere a member of a `...Bug` enum is only asked for: `Bug.NAME in bugs`.
     """
@@ -93,7 +93,7 @@ def _gives_a_set(source: Source, node: ast.comprehension) -> bool:
 
 
 def deadline_compare(source: Source, _sets: Sets) -> Iterator[Hit]:
-    """A deadline compared with anything but the clock or another deadline (S9)."""
+    """A deadline compared with anything but the clock or another deadline."""
     for node in source.nodes:
         if isinstance(node, ast.Compare):
             sides = [node.left, *node.comparators]
@@ -108,7 +108,7 @@ def _is_deadline(node: ast.expr) -> bool:
 
 
 def direct_draw(source: Source, _sets: Sets) -> Iterator[Hit]:
-    """Drawing from a stream past the chooser, which keeps schedule, process and keyed draws apart (S10)."""
+    """Drawing from a stream past the chooser, which keeps schedule, process and keyed draws apart."""
     if source.file == _HOME_OF_DRAWS:
         return
     for node in source.nodes:

@@ -111,7 +111,7 @@ def envelope(seen: ActivityReport) -> HostMessage:
 
 
 def test_a_slow_peer_serves_slowly(run: Run) -> None:
-    """While it is slow, what it receives waits for its turn: 40 ms a message, as in a simulated run (rulings K2, M5)."""
+    """While it is slow, what it receives waits for its turn: 40 ms a message, as in a simulated run."""
     told = [(int(seen.frame), seen.at_ns) for seen in run.seen if seen.kind == "slow"]
     assert [factor for factor, _ in told] == [500, 100]
     (_, from_ns), (_, until_ns) = told

@@ -33,14 +33,14 @@ def test_kinds_that_only_simulate(tmp_path: Path) -> None:
 
 
 def test_dials_that_fail(tmp_path: Path) -> None:
-    """A live process dials for itself (ruling N27)."""
+    """A live process dials for itself."""
     ((_, field, rule),) = refusals(tmp_path, f"{MESH}dial_timeout_ns = 5\n")
     assert field == "default_link.dial_timeout_ns"
     assert "simulator only" in rule
 
 
 def test_commands_and_steps(tmp_path: Path) -> None:
-    """Ruling M12: both need the simulator."""
+    """Both need the simulator."""
     peer = '[[peers]]\nid = "c"\nkind = "tests.stateful.replicated_store:REPLICA"\n'
     steps = '[[assertions]]\nkind = "rules_hold"\nmachine = "tests.store:Store"\nsteps = ["0: state.save()"]\n'
     problems = refusals(tmp_path, peer, MESH, mutation("command", 10, 'peer = "c"\ncall = "fetch"'), steps)
@@ -50,7 +50,7 @@ def test_commands_and_steps(tmp_path: Path) -> None:
 
 
 def test_mutations_that_only_simulate(tmp_path: Path) -> None:
-    """Every one is named, in one report (ruling P4)."""
+    """Every one is named, in one report."""
     found = refusals(
         tmp_path,
         MESH,

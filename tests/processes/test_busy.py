@@ -1,4 +1,4 @@
-"""A run that would not end is stopped, with the peer and the line that is busy (ruling PG16)."""
+"""A run that would not end is stopped, with the peer and the line that is busy."""
 
 import pytest
 

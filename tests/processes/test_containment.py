@@ -58,7 +58,7 @@ def attempt(name: str) -> str:
 
 @pytest.mark.parametrize("name", IN_PYTHON)
 def test_python_code_is_stopped_and_reported(name: str) -> None:
-    """The audit hook names the line (ruling Z1)."""
+    """The audit hook names the line."""
     report = attempt(name)
     assert "escaping.py:" in report
     assert "system call" not in report
@@ -75,7 +75,7 @@ def test_the_report_has_the_call_and_the_remedy() -> None:
 @pytest.mark.usefixtures("monitored")
 @pytest.mark.parametrize("name", IN_C)
 def test_c_code_is_stopped_and_reported(name: str) -> None:
-    """The engine sees the system call (ruling Z2)."""
+    """The engine sees the system call."""
     assert attempt(name).startswith("the system call ")
 
 
@@ -89,7 +89,7 @@ def test_the_report_of_c_code_has_the_address_and_the_line() -> None:
 
 
 def test_a_refused_child_process_is_a_failure_even_if_it_is_caught() -> None:
-    """A scenario may tolerate it, for a program that does without (ruling Z6)."""
+    """A scenario may tolerate it, for a program that does without."""
     (failure,) = run("escaping:hides_a_child_process").of("a", "ProgramFailed")
     assert "os.system(b'true') is not simulated" in failure["error"]
     assert failure["signature"].startswith("NotSimulatedError at escaping.py:")
@@ -98,7 +98,7 @@ def test_a_refused_child_process_is_a_failure_even_if_it_is_caught() -> None:
 
 
 def test_harmless_calls_are_no_alarm() -> None:
-    """Libraries probe the machine, write to devices and create locks (ruling Z3)."""
+    """Libraries probe the machine, write to devices and create locks."""
     with unchanged_world() as real:
         ran = run("escaping:harmless", args=[real])
     assert ran.failures() == []

@@ -88,7 +88,7 @@ def measure(directory: Path, *arguments: str, **env: str) -> tuple[dict[str, Any
 @pytest.mark.slow
 @pytest.mark.parametrize("kind", ["program", "executable"])
 def test_a_killed_peer_has_the_coverage_of_a_real_process(kind: str, tmp_path: Path) -> None:
-    """Ruling PG17: lines and branches are those that `coverage` itself finds, also with stalls and a preloaded module."""
+    """Lines and branches are those that `coverage` itself finds, also with stalls and a preloaded module."""
     need(kind)
     for name, text in {"node": NODE, "ahead": AHEAD, "omitted": "x = 1", "go": RUN}.items():
         tmp_path.joinpath(f"{name}.py").write_text(text)

@@ -1,4 +1,4 @@
-"""A debugger in the Python code of a peer, in both runtimes. Each test types at a real terminal (ruling PG15)."""
+"""A debugger in the Python code of a peer, in both runtimes. Each test types at a real terminal."""
 
 import os
 import pty

@@ -81,7 +81,7 @@ def modules(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Path]:
 @pytest.mark.usefixtures("modules")
 @pytest.mark.parametrize("name", READINGS | SHARED)
 def test_preloading_changes_nothing(name: str) -> None:
-    """Two peers and a restart give the same events as with an import in each peer (ruling Z4)."""
+    """Two peers and a restart give the same events as with an import in each peer."""
     restart = PeerKill(at_ns=S, peer="a"), PeerResurrect(at_ns=2 * S, peer="a")
     options = {"peers": ("a", "b"), "args": [f"reads_{name}"], "env": ENV, "mutations": restart}
     imported_by_each = run("app.node:main", **options)
@@ -149,7 +149,7 @@ def test_preloading_ends_where_the_program_changes_its_environment(modules: Path
 def test_different_entries_share_a_template(
     modules: Path, first_line: str, config: dict[str, list[str]], is_shared: bool
 ) -> None:
-    """Unless a peer has another `preload`, or changes its environment before it may import a package (ruling Z4)."""
+    """Unless a peer has another `preload`, or changes its environment before it may import a package."""
     report = "print(ctypes.CDLL(None).getppid(), 'colorsys' in sys.modules)"
     client = f"client_{len(first_line)}"
     modules.joinpath("server.py").write_text(f"import colorsys, ctypes, sys\ndef main(): {report}\n")
@@ -175,7 +175,7 @@ print(run("storing:describes_its_start").printed(), run("storing:tells_local_tim
 
 @pytest.mark.slow
 def test_nothing_of_the_shell_reaches_a_program() -> None:
-    """Variables, options of Python and the umask are the same in any shell (ruling Z5)."""
+    """Variables, options of Python and the umask are the same in any shell."""
     unusual = {
         "TZ": "JST-9",
         "LC_ALL": "C",

@@ -1,4 +1,4 @@
-"""What a program prints and logs reaches a check unchanged, apart from memory addresses (ruling PG5)."""
+"""What a program prints and logs reaches a check unchanged, apart from memory addresses."""
 
 import json
 import reprlib

@@ -1,4 +1,4 @@
-"""Faults of a machine cover the start of its program (ruling PG14)."""
+"""Faults of a machine cover the start of its program."""
 
 import pytest
 

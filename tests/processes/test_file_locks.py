@@ -1,4 +1,4 @@
-"""File locks wait in virtual time, and no other process sees them (ruling Z7)."""
+"""File locks wait in virtual time, and no other process sees them."""
 
 import sys
 

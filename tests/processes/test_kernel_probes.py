@@ -28,7 +28,7 @@ def has_ipv6_loopback() -> bool:
 @pytest.mark.skipif(sys.platform != "linux", reason="the oracle is Linux")
 @pytest.mark.parametrize("name", [pytest.param(name, marks=[pytest.mark.slow] * (name in SLOW)) for name in PROBES])
 def test_a_peer_answers_as_linux_does(name: str, tmp_path: Path) -> None:
-    """NW2: a probe differs only if the page of limits says so, and a limit that is gone leaves that page."""
+    """A probe differs only if the page of limits says so, and a limit that is gone leaves that page."""
     command = [sys.executable, "-I", "-S", kernel_probes.__file__, name]
     if "ipv6" in name and not has_ipv6_loopback():
         pytest.skip("this machine lacks ::1")
@@ -46,14 +46,14 @@ def test_a_peer_answers_as_linux_does(name: str, tmp_path: Path) -> None:
 @pytest.mark.skipif(sys.platform != "linux", reason="the options are those of Linux")
 @pytest.mark.parametrize("name", ONLY_DEFAULT)
 def test_a_value_that_is_not_simulated_is_refused(name: str) -> None:
-    """NW2: it would have no effect."""
+    """It would have no effect."""
     for value in (3, (3).to_bytes(4, sys.byteorder)):
         with pytest.raises(UnknownOptionError, match=name):
             name_of(socket.IPPROTO_TCP, getattr(socket, name), value)
 
 
 def test_the_page_lists_the_options() -> None:
-    """NW2: each option that a program may set is named. One that is not simulated has its reason."""
+    """Each option that a program may set is named. One that is not simulated has its reason."""
     assert [name for name in (*SIMULATED, *ONLY_DEFAULT) if f"`{name}`" not in PAGE] == []
     rows = [f"| `{'`, `'.join(names)}` | {reason} |" for reason, names in UNOBSERVABLE.items()]
     assert [row for row in rows if row not in PAGE] == []

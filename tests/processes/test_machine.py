@@ -1,4 +1,4 @@
-"""A program sees the same machine, whatever the real one is like (ruling D2)."""
+"""A program sees the same machine, whatever the real one is like."""
 
 import os
 import pty

@@ -1,4 +1,4 @@
-"""Which errors an outage can cause (ruling SV4)."""
+"""Which errors an outage can cause."""
 
 import errno
 import gzip

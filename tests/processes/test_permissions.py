@@ -1,4 +1,4 @@
-"""A change of a file that an ordinary user could not make fails as on Linux, and is recorded (ruling Z1)."""
+"""A change of a file that an ordinary user could not make fails as on Linux, and is recorded."""
 
 import os
 

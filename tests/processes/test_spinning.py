@@ -1,4 +1,4 @@
-"""`preempt_loops` lets other threads run while one spins (ruling SV18)."""
+"""`preempt_loops` lets other threads run while one spins."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""Stalls stop threads and event loops in the middle of their code (rulings PG10, PG11)."""
+"""Stalls stop threads and event loops in the middle of their code."""
 
 from typing import Any
 
@@ -36,7 +36,7 @@ def machine(entry: str, *args: str, **attributes: Any) -> type[sim.SimulationMac
 
 @pytest.mark.parametrize("entry", ["lost_update", "lease", "timeout_after_the_result"])
 def test_only_stalls_show_the_race(entry: str) -> None:
-    """PG10: a thread stops between a read and a write, or after a check; a timeout ends together with a result."""
+    """A thread stops between a read and a write, or after a check; a timeout ends together with a result."""
     assert run(f"stalling:{entry}").printed() == ["done"]
     (failure,) = run(f"stalling:{entry}", mutations=(OFTEN,)).failures()
     assert "AssertionError" in failure
@@ -44,7 +44,7 @@ def test_only_stalls_show_the_race(entry: str) -> None:
 
 @pytest.mark.parametrize(("way", "is_atomic"), [("type", False), ("partial", False), ("operator", True)])
 def test_a_thread_stalls_after_any_call_of_c(way: str, *, is_atomic: bool) -> None:
-    """PG10: CPython can switch threads after a call of a type or of a `partial`, but not after an operator."""
+    """CPython can switch threads after a call of a type or of a `partial`, but not after an operator."""
     ran = run("stalling:update_through_c", args=[way], mutations=(OFTEN,))
     assert (ran.printed() == ["40"]) == is_atomic
     assert not ran.failures()
@@ -52,14 +52,14 @@ def test_a_thread_stalls_after_any_call_of_c(way: str, *, is_atomic: bool) -> No
 
 @pytest.mark.parametrize("way", ["loop", "comprehension", "view", "view in C", "in C"])
 def test_a_thread_stalls_inside_an_iteration(way: str) -> None:
-    """PG10: CPython can switch threads when a loop repeats, and in a generator of the standard library."""
+    """CPython can switch threads when a loop repeats, and in a generator of the standard library."""
     failures = run("stalling:iterates_while_it_changes", args=[way], mutations=(OFTEN,)).failures()
     assert any("changed size" in failure for failure in failures) == (way != "in C")
 
 
 @pytest.mark.parametrize("entry", ["lost_update", "atomic_operations", "shared_variable", "order_of_callbacks"])
 def test_stalls_do_not_break_correct_code(entry: str) -> None:
-    """PG10: locks, the atomic operations of CPython, and the order of asyncio's callbacks all hold."""
+    """Locks, the atomic operations of CPython, and the order of asyncio's callbacks all hold."""
     for seed in range(3):
         ran = run(f"stalling:{entry}", args=["locked"], mutations=(OFTEN,), seed=seed)
         assert (ran.failures(), ran.printed()) == ([], ["done"])
@@ -68,7 +68,7 @@ def test_stalls_do_not_break_correct_code(entry: str) -> None:
 
 @pytest.mark.parametrize("entry", ["lost_update", "lease", "timeout_after_the_result"])
 def test_single_stalls_repeat_drawn_ones(entry: str) -> None:
-    """PG11: the events of stalls are enough to repeat the run, through a scenario file and in another process."""
+    """The events of stalls are enough to repeat the run, through a scenario file and in another process."""
     drawn = run(f"stalling:{entry}", mutations=(OFTEN,))
     singles = [
         Stall(at_ns=at_ns, peer="a", duration_ns=S, delay_ns=event["delay_ns"], line=event["line"], nth=event["nth"])
@@ -93,7 +93,7 @@ def test_a_single_stall_comes_once() -> None:
 
 @pytest.mark.parametrize(("line", "outcome"), [(INTEREST, "Pass"), ("stalling.py in gone: pass", "Inconclusive")])
 def test_a_stall_that_does_not_occur_is_no_pass(line: str, outcome: str) -> None:
-    """V25: the file of a race tests nothing once its line is gone."""
+    """The file of a race tests nothing once its line is gone."""
     single = replace(OFTEN, prob_ppm=None, line=line)
     verdicts = sim.simulate(scenario_of("stalling:lost_update", args=["locked"], mutations=(single,))).verdicts
     assert [(verdict.kind, verdict.outcome) for verdict in verdicts] == [
@@ -131,7 +131,7 @@ def test_threads_are_watched_only_during_the_fault() -> None:
 @pytest.mark.slow
 @pytest.mark.parametrize("args", [(), ("at once",)])
 def test_a_property_shrinks_a_race_to_one_stall(args: tuple[str, ...]) -> None:
-    """PG11: the report names its thread, file and line. That also holds for a program that does all its work at time 0."""
+    """The report names its thread, file and line. That also holds for a program that does all its work at time 0."""
     _, error = explore(machine("lost_update", *args))
     assert error is not None
     assert len(error.failure.scenario.mutations) == 1
@@ -142,7 +142,7 @@ def test_a_property_shrinks_a_race_to_one_stall(args: tuple[str, ...]) -> None:
 
 @pytest.mark.slow
 def test_faults_hit_one_program_while_it_works() -> None:
-    """PG18: it works for 10 ms of 20 s, and its hang shows only after the end of the scenario."""
+    """It works for 10 ms of 20 s, and its hang shows only after the end of the scenario."""
     plain = {"assertions": (), "max_duration_ms": None, "quiet_ms": 0, "max_examples": 40}
     _, error = explore(machine("hangs_after_a_pause", faults=sim.faults(sim.fault.PeerPause), **plain))
     assert error is not None
@@ -152,7 +152,7 @@ def test_faults_hit_one_program_while_it_works() -> None:
 
 @pytest.mark.slow
 def test_an_example_without_rules_keeps_its_stalls(monkeypatch: pytest.MonkeyPatch) -> None:
-    """PG18: no rule can add a stall later, so it must come from the start."""
+    """No rule can add a stall later, so it must come from the start."""
     classes = (sim.fault.Stall, sim.fault.PeerPause)
     kinds = kinds_in(*classes)
     monkeypatch.setattr(
@@ -176,7 +176,7 @@ def test_a_stall_counts_as_an_effect() -> None:
     [(False, ["first 1", "second 1", "second 4"]), (True, ["second 0", "first 1", "second 4"])],
 )
 def test_an_exclusive_stall_does_not_begin_during_another(printed: list[str], *, exclusive: bool) -> None:
-    """PG10: it waits for a later point on its line."""
+    """It waits for a later point on its line."""
     stalls = [
         Stall(at_ns=0, peer="a", duration_ns=10**10, delay_ns=10**9, line=line, exclusive=exclusive)
         for line in (f'stalling.py in {name}: str("{name}")' for name in ("first", "second"))

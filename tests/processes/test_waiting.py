@@ -65,23 +65,23 @@ def test_signals_are_virtual() -> None:
 
 
 def test_polling_lets_time_pass() -> None:
-    """PG12: each 1,000 readings take 1 ms, and then 1, 2 and 4 ms of computing: 10 ms have passed after 3,000."""
+    """Each 1,000 readings take 1 ms, and then 1, 2 and 4 ms of computing: 10 ms have passed after 3,000."""
     assert run("waiting:polls").printed() == ["2999"]
 
 
 def test_a_clock_never_goes_back() -> None:
-    """PG12: also if packets arrive faster than the program reads its clock."""
+    """Also if packets arrive faster than the program reads its clock."""
     assert run("waiting:reads_clocks_between_packets", peers=("a", "b")).printed() == ["True"]
 
 
 def test_each_machine_has_its_own_monotonic_clock() -> None:
-    """PG13: the seed chooses it."""
+    """The seed chooses it."""
     runs = [run("waiting:tells_uptime", peers=("a", "b"), seed=seed) for seed in (1, 2)]
     assert len({round(float(ran.printed(peer)[0])) for ran in runs for peer in "ab"}) == 4
 
 
 def test_only_a_reboot_restarts_the_monotonic_clock() -> None:
-    """PG13: a kill is a reboot, and the exit of a process is not."""
+    """A kill is a reboot, and the exit of a process is not."""
     stops = ProcessExit(at_ns=S, peer="a"), PeerKill(at_ns=3 * S, peer="a"), ProcessSignal(at_ns=5 * S, peer="a")
     faults = [fault for stop in stops for fault in (stop, PeerResurrect(at_ns=stop.at_ns + S, peer="a"))]
     first, second, rebooted, last = map(float, run("waiting:tells_uptime", mutations=tuple(faults)).printed())
@@ -128,7 +128,7 @@ def test_a_restart_runs_the_program_again(stop: type[PeerKill | ProcessExit]) ->
 
 
 def test_a_restart_waits_for_a_graceful_shutdown() -> None:
-    """Ruling M8: the resurrect comes while the process still drains."""
+    """The resurrect comes while the process still drains."""
     faults = ProcessSignal(at_ns=S, peer="a"), PeerResurrect(at_ns=2 * S, peer="a")
     assert run("waiting:drains", mutations=faults).printed() == ["up", "drained", "up"]
 
@@ -168,5 +168,5 @@ def test_an_error_in_a_thread_is_a_failure() -> None:
 
 
 def test_the_objects_of_a_thread_are_finalized_before_it_hands_over() -> None:
-    """Thread-local objects, context variables and arguments are gone when `join` returns, as in plain Python (ruling D3)."""
+    """Thread-local objects, context variables and arguments are gone when `join` returns, as in plain Python."""
     assert run("waiting:finalizers").printed() == ["closed joined closed joined closed"]

@@ -23,7 +23,7 @@ KILL = PeerKill(at_ns=S, peer="a")
 
 
 def test_reads_and_writes_are_short() -> None:
-    """NW1: a message arrives in segments of real size, and a large one does not fit into the send buffer."""
+    """A message arrives in segments of real size, and a large one does not fit into the send buffer."""
     link = replace(LINK, jitter_stddev_ns=0)
     runs = [run("wire:short_reads_and_writes", peers=("a", "b"), link=link, seed=seed) for seed in range(8)]
     assert {ran.printed("a")[0] for ran in runs} == {"1448 1448 104", "536 536 536 536 536 320"}
@@ -42,7 +42,7 @@ def test_reads_and_writes_are_short() -> None:
     ],
 )
 def test_a_silent_connection_ends(args: list[str], mutations: tuple[PeerKill, ...], printed: list[str]) -> None:
-    """NW1: keepalive and the user timeout notice a machine that is gone, and leave an idle one alone."""
+    """Keepalive and the user timeout notice a machine that is gone, and leave an idle one alone."""
     assert (
         run("wire:silent_server", peers=("a", "b"), args=args, mutations=mutations, seconds=60).printed("b") == printed
     )
@@ -62,7 +62,7 @@ HITS = [
 
 @pytest.mark.parametrize(("program", "fault", "printed"), HITS)
 def test_a_fault_hits_one_connection_or_lookup(program: str, fault: Mutation, printed: list[str]) -> None:
-    """NW3: the other connection, the machine's own names and later calls work."""
+    """The other connection, the machine's own names and later calls work."""
     ran = run(f"wire:{program}", peers=("a", "b"), mutations=(fault,))
     assert (ran.printed("b"), ran.failures()) == (printed, [])
     assert ("reset" in ran.printed("a")) is isinstance(fault, ConnectionReset)
@@ -70,7 +70,7 @@ def test_a_fault_hits_one_connection_or_lookup(program: str, fault: Mutation, pr
 
 @pytest.mark.parametrize(("program", "fault"), [hit[:2] for hit in HITS])
 def test_a_fault_counts_by_what_it_hits(program: str, fault: Mutation) -> None:
-    """NW3: a program without connections and lookups does not notice it."""
+    """A program without connections and lookups does not notice it."""
     for entry, count in ((f"wire:{program}", 1), ("waiting:forever", 0)):
         records = simulate(scenario_of(entry, peers=("a", "b"), mutations=(fault,))).records
         seen = Effects()
@@ -79,7 +79,7 @@ def test_a_fault_counts_by_what_it_hits(program: str, fault: Mutation) -> None:
 
 
 def test_only_lookups_that_need_the_name_server_fail() -> None:
-    """NW3: trio resolves with `AI_NUMERICHOST` in its event loop, because that never waits."""
+    """Trio resolves with `AI_NUMERICHOST` in its event loop, because that never waits."""
     ran = run("wire:other_lookups", peers=("a", "b"), mutations=(DnsFailure(at_ns=S, peer="b", duration_ns=2 * S),))
     assert ran.printed("b") == [
         *["Name or service not known"] * 2,
@@ -92,7 +92,7 @@ def test_only_lookups_that_need_the_name_server_fail() -> None:
 
 @pytest.mark.parametrize(("at_ms", "duration_ms", "hits"), [(1_025, 3_000, 1), (500, 100, 0)])
 def test_a_drop_hits_when_it_loses_a_packet(at_ms: int, duration_ms: int, hits: int) -> None:
-    """NW3: it delays the data that an ended program has left, and does nothing to an idle connection."""
+    """It delays the data that an ended program has left, and does nothing to an idle connection."""
     drop = ConnectionDrop(at_ns=at_ms * MS, peer="b", duration_ns=duration_ms * MS)
     link = replace(LINK, latency_ns=10 * MS, jitter_stddev_ns=0)
     ran = run("wire:write_and_exit", peers=("a", "b"), link=link, mutations=(drop,))

@@ -1,4 +1,4 @@
-"""Ctrl-C in a terminal, in each phase of a search, loses nothing (ruling V27)."""
+"""Ctrl-C in a terminal, in each phase of a search, loses nothing."""
 
 import json
 import os

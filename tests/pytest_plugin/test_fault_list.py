@@ -1,4 +1,4 @@
-"""What a search says about its list of single faults, and `--sim-all-faults` (ruling V29)."""
+"""What a search says about its list of single faults, and `--sim-all-faults`."""
 
 import json
 import os

@@ -1,4 +1,4 @@
-"""What a CI system needs: JUnit reports that name scenario files, and known failures that move between checkouts (ruling V26)."""
+"""What a CI system needs: JUnit reports that name scenario files, and known failures that move between checkouts."""
 
 import shutil
 import subprocess

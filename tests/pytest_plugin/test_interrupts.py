@@ -1,4 +1,4 @@
-"""What pytest or a signal handler raises is no failure of the system, wherever it strikes (ruling C2)."""
+"""What pytest or a signal handler raises is no failure of the system, wherever it strikes."""
 
 import signal
 import sys

@@ -1,4 +1,4 @@
-"""A search goes on after a failure, and reports each distinct one (ruling V28)."""
+"""A search goes on after a failure, and reports each distinct one."""
 
 import json
 import re

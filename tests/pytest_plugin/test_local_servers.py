@@ -1,4 +1,4 @@
-"""The configuration option `simharness_services` (ruling SV18). The tests of executables run it with real servers."""
+"""The configuration option `simharness_services`. The tests of executables run it with real servers."""
 
 import sys
 from pathlib import Path

@@ -431,7 +431,7 @@ TestEchoes, TestStreams = Echoes.TestCase, Streams.TestCase
 
 @pytest.mark.slow
 def test_a_pass_by_absence_says_so_once(tmp_path):
-    """Ruling C10: below the table, once a property, for a kind that nobody records or that no host says it does; else nothing."""
+    """Below the table, once a property, for a kind that nobody records or that no host says it does; else nothing."""
     done = run_pytest(project(tmp_path, test_absent=ABSENT), "-q", "-n", "0", "test_absent.py")
     assert "1 failed, 1 passed" in done.stdout, done.stdout + done.stderr
     said = [line for line in done.stdout.splitlines() if "occurred at all" in line]

@@ -46,7 +46,7 @@ def outcomes(text: str) -> dict[str, str]:
 
 @pytest.mark.slow
 def test_a_shrunk_file_after_edits_of_the_code(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """K9, K17, S26."""
+    """A shrunk file expects its own failure, and is Inconclusive if the event behind its fault is gone."""
     fixed = _CODE.replace("< 0.05", "< 5")
     edits = {
         "same": (_CODE, "fail-until-fix", "XFAIL"),
@@ -77,7 +77,7 @@ def test_a_shrunk_file_after_edits_of_the_code(tmp_path: Path, monkeypatch: pyte
 
 @pytest.mark.slow
 def test_files_that_judge_nothing(tmp_path: Path) -> None:
-    """S25, S26, X3."""
+    """A scenario file that judges nothing does not pass."""
     folder = project(tmp_path).joinpath("scenarios")
     folder.mkdir()
     folder.joinpath("empty.toml").write_text(_HEADER.format("pass-now") + _ECHO)

@@ -1,4 +1,4 @@
-"""The terminal, the page and the JSON file show one result (ruling V29)."""
+"""The terminal, the page and the JSON file show one result."""
 
 import json
 from argparse import Namespace

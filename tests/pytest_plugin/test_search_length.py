@@ -1,4 +1,4 @@
-"""A search may be given a time, and a Pass says what it covered (ruling K16)."""
+"""A search may be given a time, and a Pass says what it covered."""
 
 import re
 from pathlib import Path

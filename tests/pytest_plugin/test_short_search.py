@@ -1,4 +1,4 @@
-"""A search that ends too early says so. It gives neither a Fail nor a Pass (rulings K16, V21)."""
+"""A search that ends too early says so. It gives neither a Fail nor a Pass."""
 
 from pathlib import Path
 

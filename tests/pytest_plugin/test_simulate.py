@@ -1,4 +1,4 @@
-"""`pytest --simulate` runs existing tests in a peer (ruling SV18). A session is slow, so each has many cases."""
+"""`pytest --simulate` runs existing tests in a peer. A session is slow, so each has many cases."""
 
 import os
 import re

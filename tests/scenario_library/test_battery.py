@@ -257,7 +257,7 @@ def test_d_the_victims_probes_differ() -> None:
 
 @pytest.mark.parametrize("name", [*members(E), f"{E}/healthy.toml"])
 def test_e_the_bundle_of_a_killed_run_is_whole(name: str, tmp_path: Path) -> None:
-    """Ruling B12: `finalize_received` is false exactly if somebody is dead at the end; nothing before the kill is missing."""
+    """`finalize_received` is false exactly if somebody is dead at the end; nothing before the kill is missing."""
     registry = Kinds()
     done = run_to_bundle(load(path_of(name), registry), tmp_path / "bundle", registry)
     bundle = Bundle(done.bundle)

@@ -56,7 +56,7 @@ SHORT_RUNS: Final = ("smoke/", "topology/", "raft/", "parity/")
     "name", [pytest.param(name, marks=() if name.startswith(SHORT_RUNS) else pytest.mark.slow) for name in FILES]
 )
 def test_every_run_meets_its_header(name: str, tmp_path: Path) -> None:
-    """§8.3, ruling V3: pass-now passes whole, fail-until-fix fails somewhere, and Inconclusive meets nothing."""
+    """§8.3: pass-now passes whole, fail-until-fix fails somewhere, and Inconclusive meets nothing."""
     registry = Kinds()
     done = run_to_bundle(load(path_of(name), registry), tmp_path / "bundle", registry)
     assert done.termination.reason in ("duration", "early")
@@ -73,7 +73,7 @@ def test_every_run_meets_its_header(name: str, tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("name", STUDIES)
 def test_every_study_counts_something(name: str) -> None:
-    """Ruling V3: a sensitivity study names the counter that its run must raise."""
+    """A sensitivity study names the counter that its run must raise."""
     scenario, observer = declared(name), Effects()
     run = simulate(scenario, KINDS, observer=observer)
     counter = header(name).counter
@@ -88,7 +88,7 @@ def bugs(scenario: Scenario) -> bool:
 
 @every_file
 def test_only_expected_failures_name_a_profile_with_bugs(name: str) -> None:
-    """Ruling K1: a scenario that is expected to pass runs the source as it is."""
+    """A scenario that is expected to pass runs the source as it is."""
     assert not bugs(declared(name)) or header(name).expected == "fail-until-fix"
 
 

@@ -1,4 +1,4 @@
-"""Counters are raised where an effect is visible: with the effect they count, with it suppressed they are zero (ruling K8)."""
+"""Counters are raised where an effect is visible: with the effect they count, with it suppressed they are zero."""
 
 import msgspec
 import pytest
@@ -156,7 +156,7 @@ def test_an_effect_is_counted_and_its_absence_is_not(kind):
 
 
 def test_a_resurrection_counts_by_what_the_peer_does_afterwards():
-    """K8: a peer that was brought back acts again; one that was not acts no more, and a silent one cannot be seen to."""
+    """A peer that was brought back acts again; one that was not acts no more, and a silent one cannot be seen to."""
     kill, back = PeerKill(at_ns=S, peer="b"), PeerResurrect(at_ns=2 * S, peer="b")
     assert counted(echo(BUSY), kill, back)["peer_resurrect"] > 0
     assert counted(echo(BUSY), kill)["peer_resurrect"] == 0
@@ -195,14 +195,14 @@ def test_only_the_heal_that_ends_a_partition_counts():
 
 @pytest.mark.parametrize("fault", [ProcessExit(at_ns=2 * S, peer="b"), ProcessSignal(at_ns=2 * S, peer="b")])
 def test_the_end_of_a_process_counts_by_the_host_call(fault):
-    """K8: the host records that it heard of it; a dead one never does."""
+    """The host records that it heard of it; a dead one never does."""
     base, kind = find(meshes(kind=StreamKind()), lambda _: True), kind_of(fault)
     assert counted(base, fault)[kind] > 0
     assert counted(base, PeerKill(at_ns=S, peer="b"), fault)[kind] == 0
 
 
 def test_a_worker_exit_counts_by_the_host_call():
-    """K8: the exit of a running stage leaves records; one that is aimed at a dead stage is never delivered."""
+    """The exit of a running stage leaves records; one that is aimed at a dead stage is never delivered."""
     leave = WorkerExit(at_ns=2 * S, peer="b", reason="done")
     assert counted(stage({}), leave)["worker_exit"] > 0
     assert counted(stage({}), PeerKill(at_ns=S, peer="b"), leave)["worker_exit"] == 0
@@ -210,7 +210,7 @@ def test_a_worker_exit_counts_by_the_host_call():
 
 @pytest.mark.parametrize("kind", ON_A_LIVE_PEER)
 def test_a_fault_of_the_process_counts_by_the_host_calls(kind):
-    """K8, K2: a tick that did not come, a wrong time in a call, an envelope; not if the peer is dead or the fault is nothing."""
+    """A tick that did not come, a wrong time in a call, an envelope; not if the peer is dead or the fault is nothing."""
     base = find(meshes(kind=StreamKind()), lambda _: True)
     fault, nothing = ON_A_LIVE_PEER[kind]
     assert counted(base, fault)[kind] > 0
@@ -219,7 +219,7 @@ def test_a_fault_of_the_process_counts_by_the_host_calls(kind):
 
 
 def test_slowness_of_a_swim_member_counts_by_late_receipts():
-    """K8, M5: messages that wait for their turn are seen; at full pace, or after a pause alone, none is late."""
+    """Messages that wait for their turn are seen; at full pace, or after a pause alone, none is late."""
     config = {"probe_interval_ns": S, "suspicion_timeout_ns": 5 * S}
     base = find(meshes(kind="swim", initial_state="alive", config=config), lambda _: True)
     pause = PeerPause(at_ns=2 * S, peer="b", duration_ns=2 * S)

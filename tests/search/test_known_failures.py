@@ -1,4 +1,4 @@
-"""A failure is not forgotten: it runs first in later sessions, until it passes (ruling V22)."""
+"""A failure is not forgotten: it runs first in later sessions, until it passes."""
 
 import re
 import shutil

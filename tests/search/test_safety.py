@@ -1,4 +1,4 @@
-"""Safety assertions and safety checks end an example at the step that breaks them (ruling V24)."""
+"""Safety assertions and safety checks end an example at the step that breaks them."""
 
 import pytest
 from hypothesis import find

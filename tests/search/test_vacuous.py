@@ -1,4 +1,4 @@
-"""A property that has tested nothing is no Pass (ruling V21)."""
+"""A property that has tested nothing is no Pass."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""A search and its shrink have one result on any number of cores (ruling SV12)."""
+"""A search and its shrink have one result on any number of cores."""
 
 import os
 import re
@@ -112,7 +112,7 @@ def test_a_map_waits_for_results_and_raises_an_error_of_its_source_in_turn() -> 
 
 @pytest.mark.slow
 def test_a_list_that_is_done_ends_no_search_early_and_no_time_means_no_shrink(monkeypatch: pytest.MonkeyPatch) -> None:
-    """V27, V29."""
+    """`--sim-all-faults` never shortens a search, and `--sim-shrink-seconds=0` disables shrinking."""
     monkeypatch.setattr(FaultList, "is_done", True)
     monkeypatch.delattr("simharness.search.judge.shrink_failure")
     options = session_options.Options(all_faults=True, shrink_seconds=0)

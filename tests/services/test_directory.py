@@ -1,4 +1,4 @@
-"""With `directory`, commands run in the project, and their changes stay on the disk of their peer (ruling EX14)."""
+"""With `directory`, commands run in the project, and their changes stay on the disk of their peer."""
 
 import re
 import shutil

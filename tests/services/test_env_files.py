@@ -1,4 +1,4 @@
-"""No saved file holds a value of an `env_file` (ruling SV1)."""
+"""No saved file holds a value of an `env_file`."""
 
 import subprocess
 import sys

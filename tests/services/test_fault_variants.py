@@ -1,4 +1,4 @@
-"""SV19: each variant exposes its bug with one fault, and the fixed code survives it."""
+"""Each variant exposes its bug with one fault, and the fixed code survives it."""
 
 import pytest
 from msgspec.structs import replace

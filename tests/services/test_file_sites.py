@@ -1,4 +1,4 @@
-"""Changes of files are sites, and a process can die at each (ruling SV3)."""
+"""Changes of files are sites, and a process can die at each."""
 
 import pytest
 from msgspec.structs import replace

@@ -1,4 +1,4 @@
-"""Known failures and shrunk examples stay within what the current test allows (rulings V22, SV3)."""
+"""Known failures and shrunk examples stay within what the current test allows."""
 
 import socket
 from pathlib import Path

@@ -1,4 +1,4 @@
-"""Stalls and pauses hit the test function and the code that it calls (ruling SV10)."""
+"""Stalls and pauses hit the test function and the code that it calls."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""SV1: a test module that needs the set-up of pytest imports in its peer, or is refused."""
+"""A test module that needs the set-up of pytest imports in its peer, or is refused."""
 
 import os
 import subprocess

@@ -1,4 +1,4 @@
-"""Baselines, their fault lists, and the order of a search (rulings SV3 and SV7)."""
+"""Baselines, their fault lists, and the order of a search."""
 
 import socket
 from collections import Counter

@@ -1,4 +1,4 @@
-"""A report comes from the recorded replies of the run that has failed (ruling SV13)."""
+"""A report comes from the recorded replies of the run that has failed."""
 
 from pathlib import Path
 

@@ -31,7 +31,7 @@ def scenario_of(test) -> sim.Scenario:
 
 @pytest.mark.parametrize("name", [name for name in vars(cases) if name.startswith("passes_")])
 def test_a_correct_function_returns_and_ends_the_run(name: str) -> None:
-    """SV1, SV2 and SV4 to SV6: the functions assert what `world` promises."""
+    """The functions assert what `world` promises."""
     run = sim.simulate(scenario_of(getattr(cases, name)))
     assert [event.event for event in run.trace.of_kind("ProgramFailed")] == []
     assert [verdict.outcome for verdict in run.verdicts] == ["Pass", "Pass"]
@@ -60,7 +60,7 @@ FAILURES = {
 
 @pytest.mark.parametrize("name", FAILURES)
 def test_a_failure_names_its_peer_and_its_cause(name: str) -> None:
-    """SV1 and SV4."""
+    """An error that no outage explains fails the run."""
     run = sim.simulate(scenario_of(getattr(cases, name)))
     first = run.trace.of_kind("ProgramFailed")[0]
     assert [verdict.outcome for verdict in run.verdicts] == ["Fail", "Pass"]
@@ -109,7 +109,7 @@ def with_fault(test, kind) -> sim.Scenario:
     [(cases.outlasts_a_shutdown, ProcessSignal, False), (cases.catches_an_error_of_a_block, ProcessExit, True)],
 )
 def test_no_fault_outlasts_its_block(test, kind, has_work) -> None:
-    """SV3. V21: it has an effect only if the block has work."""
+    """A fault has an effect only if the block has work."""
     run = sim.simulate(with_fault(test, kind))
     assert [event.event["error"] for event in run.trace.of_kind("ProgramFailed")] == []
     assert goals_of_run(run, {}, {EFFECT: False}, KINDS)[EFFECT] is has_work
@@ -123,7 +123,7 @@ def test_a_restart_by_hand_is_no_effect_of_a_block() -> None:
 
 
 def test_shrinking_tries_a_fault_at_the_request_in_place_of_its_reply() -> None:
-    """K11: it still hits the server, which no longer records the event."""
+    """It still hits the server, which no longer records the event."""
 
     def pause(peer: str, **site: str) -> tuple[Triggered]:
         after = After(event=INTERACTION, nth=2, site=Site(**site, summary="GET /"))

@@ -1,4 +1,4 @@
-"""The choice between programs and executables (ruling SV9)."""
+"""The choice between programs and executables."""
 
 import os
 import subprocess

@@ -37,7 +37,7 @@ def _session_without_files():
 
 @pytest.mark.slow
 def test_arguments_shrink_with_the_faults() -> None:
-    """SV1: the timeout stays."""
+    """The timeout stays."""
     with pytest.raises(PropertyFailedError) as raised:
         cases.adds_twice()
     scenario = raised.value.failure.scenario
@@ -57,7 +57,7 @@ def test_arguments_shrink_with_the_faults() -> None:
 
 @pytest.mark.slow
 def test_faults_stay_in_their_blocks() -> None:
-    """SV3: after a block, each service answers at the first attempt. The file of an example repeats its run."""
+    """After a block, each service answers at the first attempt. The file of an example repeats its run."""
     examples, faults = Task(f"{cases.__name__}::has_faults_only_in_blocks").load(), 0
     for seed in range(25):
         run = examples.example(seed, {}).ran.run
@@ -141,7 +141,7 @@ def test_the_function_may_skip(test) -> None:
 
 @pytest.mark.slow
 def test_faults_have_no_effect_in_blocks_without_work() -> None:
-    """V21: one block is empty, and the work of the other does not touch the service that it hits."""
+    """One block is empty, and the work of the other does not touch the service that it hits."""
     stats, failure = search_of(cases.works_beside_its_blocks)
     assert (failure, stats.fault_list.examples_with_effect, stats.goals[EFFECT]) == (None, 0, False)
     (line,) = missed_goals(stats.goals, stats.counts.examples)

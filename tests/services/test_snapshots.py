@@ -1,4 +1,4 @@
-"""Examples begin from a snapshot of their start, and cold runs confirm them (ruling SV13)."""
+"""Examples begin from a snapshot of their start, and cold runs confirm them."""
 
 import pytest
 from msgspec.structs import replace

@@ -1,4 +1,4 @@
-"""The lines at which a test with `max_stall_ns` can stall are the sites of its search (rulings SV7 and SV10)."""
+"""The lines at which a test with `max_stall_ns` can stall are the sites of its search."""
 
 from functools import partial
 

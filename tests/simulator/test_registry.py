@@ -70,7 +70,7 @@ def recorded(*files: str) -> set[str]:
 
 
 def test_declared_event_kinds_match_the_code() -> None:
-    """Ruling C10: a list that lacked one would call a right name a wrong one."""
+    """A list that lacked one would call a right name a wrong one."""
     assert set(ECHO.event_kinds) == recorded("systems/echo/kind.py")
     assert set(PARITY_STUB.event_kinds) | {"ping"} == recorded("systems/parity_stub/kind.py")  # which is a message
     assert set(SWIM.event_kinds) == recorded("systems/swim/host.py")
@@ -79,7 +79,7 @@ def test_declared_event_kinds_match_the_code() -> None:
 
 
 def test_what_the_engine_records_is_listed_too() -> None:
-    """Ruling C10: engine, network and mutations."""
+    """Engine, network and mutations."""
     assert set(ENGINE_EVENTS) == {CALL_INTERRUPTED} | recorded(
         *("simulator/engine/engine.py", "simulator/engine/host_runtime.py", "simulator/network/network_events.py"),
         "simulator/engine/records.py",

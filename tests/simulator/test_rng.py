@@ -1,4 +1,4 @@
-"""The randomness tree (§7.2): worked values, an independent second version, and the addresses' injectivity (B13)."""
+"""The randomness tree (§7.2): worked values, an independent second version, and the addresses' injectivity."""
 
 from collections.abc import Iterable
 from typing import Final

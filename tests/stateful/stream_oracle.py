@@ -21,7 +21,7 @@ def stream(scenario: Scenario, records: Iterable[Record], termination: Terminati
 def disagreements(
     ordered: Ordered, post_run: Sequence[Verdict], streaming: Sequence[Verdict]
 ) -> list[tuple[Verdict, Verdict]]:
-    """Return the pairs of verdicts that differ in outcome, or in time or record of their evidence (ruling V6)."""
+    """Return the pairs of verdicts that differ in outcome, or in time or record of their evidence."""
     differing = []
     for late, early in zip(post_run, streaming, strict=True):
         meant = [(item.virtual_time_ns, _running_name(item.event_or_snapshot_ref, ordered)) for item in late.evidence]

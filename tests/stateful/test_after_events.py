@@ -1,4 +1,4 @@
-"""Faults of a property that wait for an event: they are found, written and replayed like every other one (ruling M9)."""
+"""Faults of a property that wait for an event: they are found, written and replayed like every other one."""
 
 from unittest.mock import Mock
 

@@ -1,4 +1,4 @@
-"""Faults in rounds hit peers that record no event, and spare clients (ruling M9)."""
+"""Faults in rounds hit peers that record no event, and spare clients."""
 
 import pytest
 from hypothesis import find

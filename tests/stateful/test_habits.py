@@ -1,4 +1,4 @@
-"""Hypothesis' settings and decorators on a property: each works, or is refused with the reason (ruling K16)."""
+"""Hypothesis' settings and decorators on a property: each works, or is refused with the reason."""
 
 import re
 from contextlib import contextmanager

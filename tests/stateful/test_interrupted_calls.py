@@ -1,4 +1,4 @@
-"""A disk crash interrupts a call: the report says so, and the host of the documentation passes (ruling M11)."""
+"""A disk crash interrupts a call: the report says so, and the host of the documentation passes."""
 
 from itertools import pairwise
 

@@ -219,7 +219,7 @@ def test_law_2_an_example_database_changes_nothing(alone, tmp_path):
     session(tmp_path, "-n", "0", seed=None)
     session(tmp_path, "-n", "0", seed=3)
     assert (tmp_path / ".hypothesis").exists()
-    shutil.rmtree(tmp_path / ".simharness/known")  # these would run before the search (ruling V22)
+    shutil.rmtree(tmp_path / ".simharness/known")  # these would run before the search
     assert session(tmp_path, "-n", "0") == alone
 
 

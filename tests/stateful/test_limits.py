@@ -1,4 +1,4 @@
-"""Every way to run a scenario stops a runaway at the same limits; only a replay has none (ruling E26)."""
+"""Every way to run a scenario stops a runaway at the same limits; only a replay has none."""
 
 import inspect
 from pathlib import Path
@@ -35,7 +35,7 @@ def test_either_limit_ends_a_run(limits: Limits, rule: str) -> None:
 
 
 def test_an_aborted_run_leaves_no_bundle(tmp_path: Path) -> None:
-    """Unless it is asked for (ruling B9)."""
+    """Unless it is asked for."""
     with pytest.raises(EngineAbort):
         run_to_bundle(load(SCENARIO, Kinds()), tmp_path / "x", Kinds(), limits=Limits(300, None))
     assert list(tmp_path.iterdir()) == []

@@ -54,7 +54,7 @@ class Flood(SimulationMachine):
 
 
 def test_a_flood_is_a_failure():
-    """E27: it ends within its budget, names host and message, and has a scenario file."""
+    """It ends within its budget, names host and message, and has a scenario file."""
     _, error = explore(Flood, profile=FIX)
     assert re.search(
         r"pending-budget: host [ab] at .* \d+ stream::Number messages to [ab] are on their way", str(error)
@@ -181,7 +181,7 @@ class Flap(SimulationMachine):
 
 
 def test_the_deployed_profile_fails_at_once():
-    """K1: the session's profile is all it takes; the failure shrinks to at most four peers and no mutation."""
+    """The session's profile is all it takes; the failure shrinks to at most four peers and no mutation."""
     _, error = explore(Flap, overrides=Overrides.parse(options=["swim.profile=deployed"]), profile=FIX)
     assert error is not None
     assert error.failure.kind in ("no_flap_while_probes_ok", "self_incarnation_bounded")

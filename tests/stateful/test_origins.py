@@ -1,4 +1,4 @@
-"""A shrunk scenario is one that its property could have drawn, so it passes once the bug is fixed (ruling K11)."""
+"""A shrunk scenario is one that its property could have drawn, so it passes once the bug is fixed."""
 
 from collections.abc import Iterator
 from pathlib import Path
@@ -214,7 +214,7 @@ class LateVoter(Voter):
 
 
 def test_no_event_triggers_a_fault_in_the_quiet_phase(monkeypatch: pytest.MonkeyPatch) -> None:
-    """In changed code the event of a fault may come later, or at another peer (ruling M9)."""
+    """In changed code the event of a fault may come later, or at another peer."""
 
     class Killed(Calm):
         faults = sim.faults(sim.fault.PeerKill, sim.after_events("Campaign"))

@@ -113,7 +113,7 @@ def test_properties_conclude(name: str) -> None:
 
 @pytest.mark.slow
 def test_the_deployed_profile_fails(tmp_path: Path) -> None:
-    """P1: with the deployed profile `gossip_flap` fails; the text alone replays it, by the file and by the search."""
+    """With the deployed profile `gossip_flap` fails; the text alone replays it, by the file and by the search."""
     test = tmp_path / "test_flap.py"
     test.write_text(Path(registry.LIBRARY, "swim", "test_flap.py").read_text().partition("class GossipFlapHealthy")[0])
     tmp_path.joinpath("pytest.ini").write_text("[pytest]\n")

@@ -1,4 +1,4 @@
-"""A rule reads a host as it would read the object itself, and reading never changes the run (ruling K15)."""
+"""A rule reads a host as it would read the object itself, and reading never changes the run."""
 
 import heapq
 import json

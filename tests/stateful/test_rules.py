@@ -1,4 +1,4 @@
-"""A user's own rules and invariants: commands, models, shrinking, and files that repeat them (rulings K15, M12)."""
+"""A user's own rules and invariants: commands, models, shrinking, and files that repeat them."""
 
 from collections import defaultdict
 from itertools import count

@@ -1,4 +1,4 @@
-"""The steps of a scenario file hold values, so an edit of a strategy does not change the replay (ruling K15)."""
+"""The steps of a scenario file hold values, so an edit of a strategy does not change the replay."""
 
 import enum
 from dataclasses import dataclass

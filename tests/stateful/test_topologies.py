@@ -125,7 +125,7 @@ def test_a_refused_config_names_its_rule():
 
 
 def test_the_session_switches_swim_on():
-    """K1: the session's profile and bugs reach every SWIM peer of a space, beside the space's own."""
+    """The session's profile and bugs reach every SWIM peer of a space, beside the space's own."""
     options = Options(overrides=Overrides.parse(("ACK_DISPATCHED_AS_PING",), ["swim.profile=deployed"]))
     with session_options.using(options):
         base = find(swim_meshes(bugs=("UNORDERED_MEMBERS",)), lambda _: True)

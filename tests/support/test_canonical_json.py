@@ -1,4 +1,4 @@
-"""One JSON form for everything that is written (B2), and what may not enter it (B10)."""
+"""One JSON form for everything that is written, and what may not enter it."""
 
 import json
 from typing import Any
@@ -26,7 +26,7 @@ def test_writable_values_survive(value: Any) -> None:
 
 @given(value=VALUES)
 def test_the_compact_form_is_that_of_the_standard_library(value: Any) -> None:
-    """Ruling B2: one line, no spaces, keys in insertion order, text as UTF-8."""
+    """One line, no spaces, keys in insertion order, text as UTF-8."""
     plain = json.dumps(value, separators=(",", ":"), ensure_ascii=False)
     assert canonical_json.compact(value).decode() == plain
     assert b"\n" not in canonical_json.compact(value)
@@ -54,7 +54,7 @@ def test_forms_by_example() -> None:
     ],
 )
 def test_refusals_name_the_place(value: Any, reason: str) -> None:
-    """Ruling B10: no float, however deep, and nothing that a reader would not get back."""
+    """No float, however deep, and nothing that a reader would not get back."""
     assert canonical_json.unwritable(value) == reason
 
 

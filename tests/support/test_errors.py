@@ -1,4 +1,4 @@
-"""Errors name the place and the rule, in fixed forms (L12, L17)."""
+"""Errors name the place and the rule, in fixed forms."""
 
 import pickle
 
@@ -11,12 +11,12 @@ TWO = Problem("a.toml", "peers", "at least one peer")
 
 
 def test_a_problem_has_three_lines() -> None:
-    """Ruling L12: file, field, rule, one line each."""
+    """File, field, rule, one line each."""
     assert str(ONE) == "file: a.toml\nfield: links[2].latency_ms\nrule: unknown field; write latency_ns"
 
 
 def test_a_refusal_carries_every_mistake() -> None:
-    """Ruling L17: all independent mistakes, in the order found, an empty line between two."""
+    """All independent mistakes, in the order found, an empty line between two."""
     error = ScenarioError(iter([ONE, TWO]))
     assert error.problems == (ONE, TWO)
     assert str(error) == f"{ONE}\n\n{TWO}"
@@ -50,7 +50,7 @@ def test_an_input_error_has_the_same_form() -> None:
     ],
 )
 def test_an_abort_names_rule_host_and_time(host_id: str | None, at_ns: int | None, text: str) -> None:
-    """Ruling E20: host and time are named; both are also fields."""
+    """Host and time are named; both are also fields."""
     error = EngineAbort(rule="unknown-action", detail="saw 7", host_id=host_id, at_ns=at_ns)
     assert str(error) == text
     assert (error.rule, error.detail, error.host_id, error.at_ns) == ("unknown-action", "saw 7", host_id, at_ns)

@@ -1,4 +1,4 @@
-"""Identifiers become directory names and parts of stream addresses (L9)."""
+"""Identifiers become directory names and parts of stream addresses."""
 
 import re
 
@@ -11,7 +11,7 @@ from simharness.simulator.scenario.scenario import is_valid_id
 
 @pytest.mark.parametrize("text", ["a", "R", "peer_0", "relay-1", "a.b", "0", "-", "_", "a.", "x" * 64])
 def test_valid_ids(text: str) -> None:
-    """Ruling L9: 1 to 64 characters of A-Z a-z 0-9, dot, underscore, hyphen."""
+    """1 to 64 characters of A-Z a-z 0-9, dot, underscore, hyphen."""
     assert is_valid_id(text)
 
 
@@ -37,7 +37,7 @@ def test_valid_ids(text: str) -> None:
     ],
 )
 def test_refused_ids(text: str) -> None:
-    """Ruling L9: no separator, no control character, no leading dot, no letter or digit beyond ASCII, no final newline."""
+    """No separator, no control character, no leading dot, no letter or digit beyond ASCII, no final newline."""
     assert not is_valid_id(text)
 
 
@@ -50,7 +50,7 @@ def test_the_rule_is_a_list_of_characters(text: str) -> None:
 
 @pytest.mark.slow
 def test_an_id_holds_no_separator_of_an_address() -> None:
-    """Ruling L9 keeps the tuple encoding of §7.2 injective: no id holds a NUL."""
+    """The id syntax keeps the tuple encoding of §7.2 injective: no id holds a NUL."""
     assert [
         code for code in range(0x110000) if is_valid_id(chr(code)) and not re.match(r"[\w-]", chr(code), re.ASCII)
     ] == []

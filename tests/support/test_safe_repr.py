@@ -1,4 +1,4 @@
-"""Words for foreign values and exceptions (ruling C7): one line, short, the same in every process."""
+"""Words for foreign values and exceptions: one line, short, the same in every process."""
 
 import json
 import subprocess

@@ -15,14 +15,14 @@ PAUSE = SWIM["OWN_PAUSE_COUNTED"]
 
 
 def test_every_bug_is_in_the_table() -> None:
-    """Each bug that a scenario can switch on has a search (ruling K1)."""
+    """Each bug that a scenario can switch on has a search."""
     for system, names in (("swim", Bug), ("supervisor", SupervisorBug), ("training", TrainingBug)):
         assert {bug.name for _, bug in bugs_of([system])} == set(names)
 
 
 @pytest.mark.parametrize("system", [name for name, system in plugins().items() if system.bugs])
 def test_exemptions_are_few_and_have_a_reason(system: str) -> None:
-    """A system has at most two bugs that nothing finds (ruling K1). All others name what must find them."""
+    """A system has at most two bugs that nothing finds. All others name what must find them."""
     bugs = [bug for _, bug in bugs_of([system])]
     exempt = [bug for bug in bugs if bug.exempt]
     assert len(exempt) <= 2
@@ -64,7 +64,7 @@ def test_a_wrong_search_result_is_reported() -> None:
 
 
 def test_a_file_that_fails_without_its_bug_is_wrong() -> None:
-    """The claim is about the shrunk file as it is written (ruling K14)."""
+    """The claim is about the shrunk file as it is written."""
     found = PAUSE.search(PAUSE.budget)
     always = 'assertions = [\n    { kind = "event_count", event_kind = "MessageSent", max = 0 },'
     wrong = with_file(replace(found, scenario=found.scenario.replace("assertions = [", always)))

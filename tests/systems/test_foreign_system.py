@@ -60,7 +60,7 @@ def test_the_package_imports_only_the_public_api() -> None:
 
 
 def test_a_planted_bug_fails_a_streaming_check(simharness: Terminal) -> None:
-    """The run names the bug and ends as soon as the check fails. Its bundle is judged alike (ruling K1)."""
+    """The run names the bug and ends as soon as the check fails. Its bundle is judged alike."""
     file = simharness.write("x.toml", ROOM.format(capacity=3), head=EARLY)
     assert simharness("run", file).code == 0
     said = simharness("run", file, "--bug", "OFF_BY_ONE", "--out", "x", "--json")

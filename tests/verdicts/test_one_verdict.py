@@ -102,7 +102,7 @@ VOTER = sim.JsonKind("tests.verdicts.test_one_verdict:VOTER", Voter)
 
 
 def test_a_check_sees_an_event_as_it_was_recorded() -> None:
-    """Ruling E28: a run in memory has the values of the bundle, and refuses what a bundle refuses."""
+    """A run in memory has the values of the bundle, and refuses what a bundle refuses."""
     plain, with_float = (
         replace(find(sim.meshes(VOTER, peers=1, config=config), lambda _: True), duration_ns=500_000_000)
         for config in ({}, {"float": True})

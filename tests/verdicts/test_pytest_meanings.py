@@ -1,4 +1,4 @@
-"""Markers, fixtures, soft assertions and checkers mean in a simulated test what they mean elsewhere (rulings V28, SV8)."""
+"""Markers, fixtures, soft assertions and checkers mean in a simulated test what they mean elsewhere."""
 
 import json
 from pathlib import Path

@@ -120,7 +120,7 @@ class TestHeaders:
 
 
 def test_the_table_and_the_handlers_agree() -> None:
-    """EX2: a handler without a row would be missing on the page. One whose row has no stop would never run."""
+    """A handler without a row would be missing on the page. One whose row has no stop would never run."""
     handled = {handler.name for handler in HANDLERS.values()} - {"request"}
     assert handled == {name for name, call in CALLS.items() if call.runner is Runner.HANDLER} & set(native.CALL_NUMBERS)
     assert set(CALLS) <= set(x86_64.CALL_NUMBERS)

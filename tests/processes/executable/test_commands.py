@@ -1,4 +1,4 @@
-"""Executables on the command line and in pytest, and their page (rulings EX4, EX5, EX6)."""
+"""Executables on the command line and in pytest, and their page."""
 
 import errno
 import subprocess
@@ -51,7 +51,7 @@ def test_the_postgresql_of_the_page_has_its_schema(project: Path) -> None:
 
 
 def test_a_json_line_with_a_kind_is_an_event() -> None:
-    """EX4: a kind of the simulator stays a printed line, and so does text that is no JSON."""
+    """A kind of the simulator stays a printed line, and so does text that is no JSON."""
     lines = ['{"kind": "Paid", "amount": 1.5}', '{"kind": "Delivered"}', '{"kind": ']
     ran = run({"a": shell("; ".join(f"echo '{line}'" for line in lines))})
     assert ran.of("a", "Paid") == [{"kind": "Paid", "amount": {"$float": "1.5"}}]
@@ -68,7 +68,7 @@ def test_a_missing_command_is_one_sentence(project: Path, capsys: pytest.Capture
 @pytest.mark.slow
 @pytest.mark.parametrize("call", ["personality", "pidfd_getfd", "ptrace"])
 def test_a_sandbox_that_denies_tracing_is_one_sentence(project: Path, call: str) -> None:
-    """EX6: the default profile of Docker is such a seccomp filter."""
+    """The default profile of Docker is such a seccomp filter."""
     done = run_command("run", "--", "true", denials=[Denial(call)])
     (line,) = done.stderr.splitlines()
     assert (done.returncode, call in line, "--security-opt seccomp=unconfined" in line) == (2, True, True)
@@ -84,7 +84,7 @@ def test_a_sandbox_that_denies_tracing_is_one_sentence(project: Path, call: str)
     ],
 )
 def test_an_emulated_processor_is_one_sentence(project: Path, denial: Denial, name: str) -> None:
-    """EX6: QEMU and Rosetta fail in these ways. Without registers, the tracer would wait for ever."""
+    """QEMU and Rosetta fail in these ways. Without registers, the tracer would wait for ever."""
     done = run_command("run", "--", "true", denials=[denial])
     (line,) = done.stderr.splitlines()
     assert (done.returncode, f"need {name}" in line, "Rosetta" in line) == (2, True, True)
@@ -99,7 +99,7 @@ def test_another_system_is_one_sentence(monkeypatch: pytest.MonkeyPatch) -> None
 
 @pytest.mark.slow
 def test_pytest_skips_without_the_command(project: Path) -> None:
-    """EX6: a property and a scenario file."""
+    """A property and a scenario file."""
     scenario = project / "shop.toml"
     header = "# reproduces: nothing\n# expected: pass-now\n# extends: none\n"
     scenario.write_text(header + scenario.read_text().replace("redis-server", "no-such-server"))
@@ -142,7 +142,7 @@ def test_a_replay_names_other_files(project: Path, capsys: pytest.CaptureFixture
 
 
 def test_setup_runs_once_and_in_the_past(project: Path) -> None:
-    """EX5: its result is cached until a command or a file changes. Each run begins with that result."""
+    """Its result is cached until a command or a file changes. Each run begins with that result."""
     setup = [["sh", "-c", "date +%F > made; cat seed >> made"]]
     project.joinpath("seed").write_text("one\n")
     peers = {"a": shell("cat made; echo more >> made", setup=setup, files={"seed": "seed"})}
@@ -153,7 +153,7 @@ def test_setup_runs_once_and_in_the_past(project: Path) -> None:
 
 
 def test_setup_gives_one_digest_for_any_search_path(project: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """EX5: pytest adds the directory of the tests, and `simharness replay` does not."""
+    """Pytest adds the directory of the tests, and `simharness replay` does not."""
     peers = {"a": shell("cat made", setup=[["sh", "-c", "echo 1 > made"]])}
     first = run(peers).digest
     monkeypatch.syspath_prepend(project / "tests")
@@ -161,7 +161,7 @@ def test_setup_gives_one_digest_for_any_search_path(project: Path, monkeypatch: 
 
 
 def test_setup_runs_again_if_a_file_that_it_reads_changes(project: Path) -> None:
-    """EX5: also if a directory that it lists gets a file, as one with migrations does, or if it no longer tolerates a failure."""
+    """Also if a directory that it lists gets a file, as one with migrations does, or if it no longer tolerates a failure."""
     steps = project / "steps"
     steps.mkdir()
     peers = {"a": shell("cat made", setup=[["sh", "-c", f"cat {steps}/* > made"]])}
@@ -185,7 +185,7 @@ def test_setup_runs_again_if_a_file_that_it_reads_changes(project: Path) -> None
     ],
 )
 def test_a_late_failure_is_seen(config: dict[str, Any], signature: str) -> None:
-    """EX3: in the code of `-c`, and after a tolerated error."""
+    """In the code of `-c`, and after a tolerated error."""
     assert [event["signature"] for event in run({"a": config}).of("a", "ProgramFailed")] == [signature]
 
 

@@ -103,7 +103,7 @@ def test_real_sockets_and_processes_are_out_of_reach(tmp_path: Path) -> None:
     ],
 )
 def test_a_crash_of_any_process_fails(script: str, signatures: list[str]) -> None:
-    """EX3: so does the error status of a daemon. A child's status is for its parent to judge."""
+    """So does the error status of a daemon. A child's status is for its parent to judge."""
     assert [event["signature"] for event in run({"a": shell(script)}).of("a", "ProgramFailed")] == signatures
 
 

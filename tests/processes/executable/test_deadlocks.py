@@ -73,7 +73,7 @@ NO_DEADLOCKS = {
 
 @pytest.mark.parametrize("case", DEADLOCKS)
 def test_a_deadlock_of_any_python_process_is_a_failure(case: str) -> None:
-    """Each process is inspected, however it has started and wherever its main thread waits (ruling EX10)."""
+    """Each process is inspected, however it has started and wherever its main thread waits."""
     assert failures_of(DEADLOCKS[case]) == ["deadlock"]
 
 

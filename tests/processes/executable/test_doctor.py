@@ -1,4 +1,4 @@
-"""`simharness doctor`, on machines that really deny what it tries (ruling EX6)."""
+"""`simharness doctor`, on machines that really deny what it tries."""
 
 import errno
 import os

@@ -1,4 +1,4 @@
-"""Under `pytest --simulate`, an existing test finds its servers on localhost (ruling SV18)."""
+"""Under `pytest --simulate`, an existing test finds its servers on localhost."""
 
 import pytest
 

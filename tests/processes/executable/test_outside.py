@@ -1,4 +1,4 @@
-"""Trouble outside the simulation is an error with its cause, and never a finding (ruling C2)."""
+"""Trouble outside the simulation is an error with its cause, and never a finding."""
 
 import os
 import signal

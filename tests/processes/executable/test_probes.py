@@ -54,7 +54,7 @@ def test_the_probes_of_programs_hold_for_executables() -> None:
 
 
 def test_a_loop_on_the_clock_ends_soon() -> None:
-    """EX1: MariaDB spins for two seconds at its start, to measure its clocks."""
+    """MariaDB spins for two seconds at its start, to measure its clocks."""
     code = "import time\nend, count = time.time() + 0.2, 0\nwhile time.time() < end: count += 1\nprint(count)"
     (count,) = run({"a": python("-S", "-c", code)}).printed()
     assert 3_000 < int(count) < 7_000

@@ -109,7 +109,7 @@ def framework(project: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
 
 
 def test_a_launcher_shares_what_its_settings_name(project: Path, framework: Path) -> None:
-    """Ruling EX9: but no module that reads the variable of the settings, or whose import fails before the program has run."""
+    """But no module that reads the variable of the settings, or whose import fails before the program has run."""
     ran = run({"a": {"command": [str(project / "serve"), "web.wsgi"]}})
     assert ran.printed() == ["frame.cli frame.http frame.middleware frame.server", "web.settings 1"]
     assert (
@@ -179,7 +179,7 @@ def test_each_path_to_this_python_starts_warm(project: Path, monkeypatch: pytest
 
 
 def test_nothing_is_imported_ahead_of_monkey_patching(project: Path, framework: Path) -> None:
-    """Ruling EX9: a module would keep the sockets and locks that the program, or its launcher, replaces."""
+    """A module would keep the sockets and locks that the program, or its launcher, replaces."""
     write(framework / "gevent/__init__.py", "")
     launcher = PythonStart("script", str(project / "serve"), ("web.wsgi",))
     assert python_command.imports_for(launcher, (), ()).names == ("frame.cli", "frame.cli.main")
@@ -189,7 +189,7 @@ def test_nothing_is_imported_ahead_of_monkey_patching(project: Path, framework: 
 
 @needs(packages=("fastapi", "sqlalchemy", "psycopg"))
 def test_late_imports_are_shared(project: Path) -> None:
-    """Ruling EX9: FastAPI with its extension in Rust, the driver that SQLAlchemy imports late, and the modules of `preload`."""
+    """FastAPI with its extension in Rust, the driver that SQLAlchemy imports late, and the modules of `preload`."""
     code = """
         import sys
         print([name for name in ("fastapi", "psycopg", "tabnanny", "wave") if name not in sys.modules])
@@ -282,7 +282,7 @@ def test_records_and_errors_are_events_also_in_a_forked_worker(project: Path) ->
 
 
 def test_a_process_that_starts_by_exec_has_the_same_events(project: Path) -> None:
-    """EX7: also without variables, and with a hook or a `sitecustomize` of its own. Another Python is left alone."""
+    """Also without variables, and with a hook or a `sitecustomize` of its own. Another Python is left alone."""
     code = """\
         import logging, sys
         logging.info({"kind": "Worked"})
@@ -310,7 +310,7 @@ def test_a_process_that_starts_by_exec_has_the_same_events(project: Path) -> Non
 
 
 def test_a_parent_judges_an_exit_status_and_a_probe(project: Path) -> None:
-    """EX8: it can still read the traceback. An error in the project's code fails the run, and so does one of a spawned worker."""
+    """It can still read the traceback. An error in the project's code fails the run, and so does one of a spawned worker."""
     write(project / "broken.py", "1 / 0")
     code = """\
         import multiprocessing, subprocess, sys
@@ -447,7 +447,7 @@ def test_batches_of_visits_change_no_stall(project: Path) -> None:
 
 
 def test_a_process_that_starts_by_exec_stalls_at_lines(project: Path) -> None:
-    """EX7: also if the fault has begun before it."""
+    """Also if the fault has begun before it."""
     write(project / "race.py", RACE)
     line = "race.py in add: def add(amount):"
     single = Stall(at_ns=0, peer="a", duration_ns=S, delay_ns=S, line=line, nth=1)

@@ -62,7 +62,7 @@ def test_gunicorn_replaces_a_worker_and_reports_its_errors() -> None:
 
 @needs("uvicorn")
 def test_uvicorn_replaces_a_worker_and_reports_its_errors() -> None:
-    """EX7: its workers start by `exec`."""
+    """Its workers start by `exec`."""
     options = ["--workers", "2", "--host=0.0.0.0", "--lifespan", "off"]
     ran = run_twice(
         server={"command": ["uvicorn", *options, f"{APPS}.web:asgi"]}, client={"entry": f"{APPS}.web:client"}

@@ -1,4 +1,4 @@
-"""The cache of `setup`: when it is used, what it says, and that processes share it (ruling EX5)."""
+"""The cache of `setup`: when it is used, what it says, and that processes share it."""
 
 import os
 import re

@@ -1,4 +1,4 @@
-"""A thread that spins without system calls gives way (ruling EX12)."""
+"""A thread that spins without system calls gives way."""
 
 import subprocess
 import sys

@@ -243,7 +243,7 @@ def test_datagrams_reach_the_bound_port_or_nothing() -> None:
 
 @pytest.mark.parametrize("is_removed", [False, True])
 def test_a_cork_holds_a_small_write_back(is_removed: bool) -> None:
-    """NW1: the data goes when the cork is removed, or after a timeout."""
+    """The data goes when the cork is removed, or after a timeout."""
     link = Link("a", "b")
     near, far = link.join()
     near.options = TcpOptions(is_corked=True)
@@ -258,7 +258,7 @@ def test_a_cork_holds_a_small_write_back(is_removed: bool) -> None:
 
 @pytest.mark.parametrize("no_delay", [False, True])
 def test_small_writes_wait_for_an_acknowledgement(no_delay: bool) -> None:
-    """NW1: Nagle's algorithm joins the writes that follow a small segment, unless TCP_NODELAY is set."""
+    """Nagle's algorithm joins the writes that follow a small segment, unless TCP_NODELAY is set."""
     link = Link("a", "b")
     near, far = link.join()
     near.options = TcpOptions(no_delay=no_delay)
@@ -282,7 +282,7 @@ def test_small_writes_wait_for_an_acknowledgement(no_delay: bool) -> None:
     ],
 )
 def test_multicast_reaches_the_members(options: dict[str, int | bytes], receivers: str) -> None:
-    """NW2: `c` has joined another group, and `d` has left."""
+    """`c` has joined another group, and `d` has left."""
     link = Link(*"abcd")
     ports = {peer: stack.open_port(Endpoint(ANY, 53)) for peer, stack in link.stacks.items()}
     for peer, stack in link.stacks.items():

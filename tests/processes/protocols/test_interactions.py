@@ -1,4 +1,4 @@
-"""The interactions that the readers of protocols find in packets, while a run goes on (ruling SV3)."""
+"""The interactions that the readers of protocols find in packets, while a run goes on."""
 
 import struct
 

@@ -1,4 +1,4 @@
-"""A host whose events depend on the process is reported, and its failure has a replay that fails (ruling X4)."""
+"""A host whose events depend on the process is reported, and its failure has a replay that fails."""
 
 import re
 import subprocess

@@ -1,4 +1,4 @@
-"""State outside the instance of a host fails a property. Constants and caches do not (ruling H12)."""
+"""State outside the instance of a host fails a property. Constants and caches do not."""
 
 import sys
 

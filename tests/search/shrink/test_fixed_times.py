@@ -1,4 +1,4 @@
-"""Faults that only cause the events of other faults are removed (ruling K11)."""
+"""Faults that only cause the events of other faults are removed."""
 
 import pytest
 from msgspec.structs import replace

@@ -1,4 +1,4 @@
-"""What tells one assertion from another is the same for shrinking and for vacuity, whatever its fields are called (ruling K10)."""
+"""What tells one assertion from another is the same for shrinking and for vacuity, whatever its fields are called."""
 
 from msgspec.structs import replace
 
@@ -53,7 +53,7 @@ def test_hosts_and_numbers_are_not_a_part_of_the_identity() -> None:
 
 
 def test_a_decided_claim_does_not_hide_an_undecided_one_of_its_class() -> None:
-    """Each topic is a goal (ruling V21)."""
+    """Each topic is a goal."""
     claims = tuple(Published(topic=topic, broker="a", limit=1) for topic in ("news", "sport"))
     run = sim.simulate(replace(SCENARIO, assertions=claims))
     (missed,) = missed_goals(goals_of_run(run, {}, {}, KINDS))

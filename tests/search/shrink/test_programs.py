@@ -1,4 +1,4 @@
-"""A failure of a program keeps the type and the line of its exception (ruling K10)."""
+"""A failure of a program keeps the type and the line of its exception."""
 
 import pytest
 

@@ -80,7 +80,7 @@ def noisy() -> Scenario:
 
 
 def test_shrinks_to_what_matters() -> None:
-    """Of eleven mutations, eight snapshots and three assertions, one cut is left. Peers, links and the seed stay (ruling K9)."""
+    """Of eleven mutations, eight snapshots and three assertions, one cut is left. Peers, links and the seed stay."""
     shrunk = shrink(replace(noisy(), duration_ns=3_000 * MS))
     assert shrunk.complete
     assert shrunk.runs <= 20  # a run of an expensive system takes seconds
@@ -151,7 +151,7 @@ _LASTING = sim.faults(
     st.data(),
 )
 def test_each_step_lowers_the_measure(scenario: Scenario, data: st.DataObject) -> None:
-    """For any faults and limits, shrinking ends by itself, and each step gives a smaller scenario that fails (ruling K10)."""
+    """For any faults and limits, shrinking ends by itself, and each step gives a smaller scenario that fails."""
     count = len(scenario.mutations)
     claim = EventCount(event_kind="Mutation", max=data.draw(st.integers(0, count - 1))) if count else _TOO_FEW
     limits = ShrinkLimits(min_peers=data.draw(st.none() | st.integers(1, 4)))
@@ -212,7 +212,7 @@ def kill_is_reported(run: Trace) -> CheckResult:
 
 
 def test_a_check_may_wait_for_the_effect_of_a_fault() -> None:
-    """Without the kill, correct code would report nothing either. The file can allow to remove it (ruling K9)."""
+    """Without the kill, correct code would report nothing either. The file can allow to remove it."""
     scenario = replace(noisy(), assertions=(with_parameters(kill_is_reported),))
     assert shrink(scenario).scenario.mutations == scenario.mutations
     allowed = replace(scenario, shrink=ShrinkLimits(faults=("loss_burst", "partition")))
@@ -227,7 +227,7 @@ def test_nothing_to_shrink() -> None:
 
 
 def test_a_decided_failure_comes_before_one_at_the_end() -> None:
-    """A property ends its run at the first failure. Correct code may fail the checks at the end of such a run (ruling K10)."""
+    """A property ends its run at the first failure. Correct code may fail the checks at the end of such a run."""
     too_few = EventCount(event_kind="EchoReceived", min=10_000)
     assert shrink(replace(noisy(), assertions=(too_few, noisy().assertions[1]))).failure.signature.subject == "a"
 
@@ -352,7 +352,7 @@ def test_an_abort_shrinks() -> None:
 
 
 def test_an_abort_keeps_its_line() -> None:
-    """Without the pause the host raises the same type of exception in another line. That is another failure (ruling K12)."""
+    """Without the pause the host raises the same type of exception in another line. That is another failure."""
     peers = tuple(replace(peer, kind="fragile") if peer.id == "c" else peer for peer in noisy().peers)
     pause = (PeerPause(at_ns=0, peer="c", duration_ns=200 * MS),)
     small = Shrinker(replace(noisy(), peers=peers, mutations=pause, assertions=()), WithFragile()).run().scenario

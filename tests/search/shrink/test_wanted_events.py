@@ -1,4 +1,4 @@
-"""A run whose only result is its verdicts builds no event that they do not need (ruling H7)."""
+"""A run whose only result is its verdicts builds no event that they do not need."""
 
 import pytest
 from msgspec.structs import replace

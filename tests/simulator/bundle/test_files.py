@@ -1,4 +1,4 @@
-"""Output paths are checked before any work, and files are written completely or not at all (rulings B9, B19)."""
+"""Output paths are checked before any work, and files are written completely or not at all."""
 
 import errno
 import os
@@ -92,7 +92,7 @@ def test_files_come_together(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) ->
 
 @pytest.mark.parametrize("order", [(3, 7), (7, 3)])
 def test_the_last_of_two_writers_wins(tmp_path: Path, order: tuple[int, int]) -> None:
-    """Both write at the same time, and each bundle is complete (ruling B19)."""
+    """Both write at the same time, and each bundle is complete."""
     target = tmp_path / "out"
     writers = {events: BundleWriter(target, scenario_toml="", facts=FACTS, memory_limit=2) for events in (3, 7)}
     for events, writer in writers.items():

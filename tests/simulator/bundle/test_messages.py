@@ -1,4 +1,4 @@
-"""`messages.ndjson` of a bundle: every message once, with its content and its fate (ruling B20)."""
+"""`messages.ndjson` of a bundle: every message once, with its content and its fate."""
 
 from typing import Any
 
@@ -71,7 +71,7 @@ def test_a_partial_bundle_has_the_messages_so_far(simharness: Terminal) -> None:
     ],
 )
 def test_content_has_no_floats_and_no_bytes(value: Any, plain: Any) -> None:
-    """Ruling B10 holds for what codecs decode, too."""
+    """A bundle has no floats, even in decoded messages."""
     assert _plain(value) == plain
 
 

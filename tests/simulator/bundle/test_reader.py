@@ -20,7 +20,7 @@ RECORDS = [event(1, 1, text="a\u2028b\x85c\rd"), kill(2, 2), snapshot(3, 3), sna
 @settings(max_examples=40)
 @given(records=record_lists())
 def test_reads_what_was_written(records: Sequence[Record]) -> None:
-    """Events by line, snapshots by time, host and number; whatever separators the texts hold (ruling B10)."""
+    """Events by line, snapshots by time, host and number; whatever separators the texts hold."""
     with TemporaryDirectory() as place:
         bundle = Bundle(write(Path(place, "out"), records))
         events, snapshots = list(bundle.events()), list(bundle.snapshots())

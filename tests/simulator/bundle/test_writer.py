@@ -90,7 +90,7 @@ def test_hash_integrity(records: Sequence[Record], memory_limit: int) -> None:
 @given(records=record_lists())
 @pytest.mark.slow
 def test_snapshot_organization(records: Sequence[Record]) -> None:
-    """Each snapshot is one file, numbered per host from 0 by (time, sequence), an indented envelope (ruling B3)."""
+    """Each snapshot is one file, numbered per host from 0 by (time, sequence), an indented envelope."""
     files = {path: data for path, data in written(records).items() if path.startswith("snapshots/")}
     snapshots = sorted(
         (r for r in records if isinstance(r, SnapshotRecord)), key=lambda r: (r.virtual_time_ns, r.sequence)
@@ -114,7 +114,7 @@ def test_snapshot_organization(records: Sequence[Record]) -> None:
 @given(records=record_lists())
 @pytest.mark.slow
 def test_ordering(records: Sequence[Record]) -> None:
-    """Lines stand by (time, sequence), ruling B1, and the memory sink computes the same digest without a disk."""
+    """Lines stand by (time, sequence), and the memory sink computes the same digest without a disk."""
     sink = MemorySink()
     for record in records:
         sink.write_record(record)
@@ -168,7 +168,7 @@ os.kill(os.getpid(), signal.SIGKILL)
 
 
 def test_a_killed_run_leaves_no_bundle(tmp_path: Path) -> None:
-    """Ruling B9: a process that is killed leaves nothing under the final name; the next run is not disturbed."""
+    """A process that is killed leaves nothing under the final name; the next run is not disturbed."""
     final = tmp_path / "out"
     root = Path(__file__).parents[3]
     assert subprocess.run([sys.executable, "-c", KILLED, str(final)], cwd=root, check=False).returncode == -9
@@ -178,7 +178,7 @@ def test_a_killed_run_leaves_no_bundle(tmp_path: Path) -> None:
 
 
 def test_a_broken_run_is_abandoned(tmp_path: Path) -> None:
-    """Ruling B9: an exception on the way leaves nothing at all, and an older bundle stays as it was."""
+    """An exception on the way leaves nothing at all, and an older bundle stays as it was."""
     final = write(tmp_path / "out", [event(1, 1)])
     before = tree(final)
     with pytest.raises(KeyboardInterrupt):
@@ -188,7 +188,7 @@ def test_a_broken_run_is_abandoned(tmp_path: Path) -> None:
 
 
 def test_keep_partial(tmp_path: Path) -> None:
-    """Ruling B9: `keep_partial` keeps what was written, as aborted at the time of the last line."""
+    """`keep_partial` keeps what was written, as aborted at the time of the last line."""
     final = tmp_path / "out"
     with pytest.raises(KeyboardInterrupt):
         interrupted(final, keep_partial=True)
@@ -243,7 +243,7 @@ def test_nothing_but_a_bundle_is_replaced(tmp_path: Path, prepare, rule: str) ->
 
 
 def test_a_foreign_directory_in_the_place_of_the_partial_one(tmp_path: Path) -> None:
-    """What bears the hidden name but holds anything foreign is not cleared away, and is in nobody's way (ruling B19)."""
+    """What bears the hidden name but holds anything foreign is not cleared away, and is in nobody's way."""
     foreign = tmp_path / ".out.0.partial"
     foreign.mkdir()
     (foreign / "precious").write_text("x")
@@ -265,7 +265,7 @@ def test_an_os_error_is_a_structured_error(tmp_path: Path) -> None:
     "bad", [1.5, float("nan"), [1, {"deep": 2.0}], 2**64, -(2**63) - 1, {1: 2}, "\ud800", b"x", {"a", "b"}]
 )
 def test_unwritable_events_abort(tmp_path: Path, bad: object) -> None:
-    """Ruling B10: floats wherever they hide, and all else that JSON cannot hold exactly, abort the run by name, host and time."""
+    """Floats wherever they hide, and all else that JSON cannot hold exactly, abort the run by name, host and time."""
     with pytest.raises(EngineAbort) as abort:
         write(tmp_path / "out", [event(5, 1, value=bad)])
     assert (abort.value.rule, abort.value.host_id, abort.value.at_ns) == ("unwritable-event", "a", 5)
@@ -274,14 +274,14 @@ def test_unwritable_events_abort(tmp_path: Path, bad: object) -> None:
 
 @pytest.mark.parametrize("bad", [b"{", b"[]", b'{"x":1.0}', b'{"x":1e3}', b'{"x":18446744073709551616}', b"\xff"])
 def test_unwritable_snapshots_abort(tmp_path: Path, bad: bytes) -> None:
-    """Rulings B4, B10: a snapshot is one JSON object without floats."""
+    """A snapshot is one JSON object without floats."""
     with pytest.raises(EngineAbort) as abort:
         write(tmp_path / "out", [SnapshotRecord(5, 1, "a", "echo", bad)])
     assert (abort.value.rule, abort.value.host_id, abort.value.at_ns) == ("unwritable-snapshot", "a", 5)
 
 
 def test_manifest_keys(tmp_path: Path) -> None:
-    """Ruling B6: the keys in order; `bugs` and the source of a live run only when there are any."""
+    """The keys in order; `bugs` and the source of a live run only when there are any."""
     plain = Bundle(write(tmp_path / "plain", [snapshot(1, 1)])).manifest
     assert list(plain) == [
         "simulator_version", "scenario_path", "scenario_sha256", "source", "seed", "duration_ns", "time_unit", "termination",
@@ -303,7 +303,7 @@ def test_manifest_keys(tmp_path: Path) -> None:
 
 
 def test_the_bundle_digest_covers_events_snapshots_and_verdicts(tmp_path: Path) -> None:
-    """Ruling B6: the digest is SHA-256 over those bytes in path order; the manifest is not in it."""
+    """The digest is SHA-256 over those bytes in path order; the manifest is not in it."""
     final = write(tmp_path / "out", [event(1, 1), *(snapshot(n, n + 2, h) for n in range(11) for h in ("b", "a"))])
     files = tree(final)
     order = ["events.ndjson", *sorted(path for path in files if path.startswith("snapshots/"))]

@@ -1,4 +1,4 @@
-"""A slow, literal reading of §10.1 and the rulings: the whole run is at hand, every question is asked of all of it.
+"""A slow, literal reading of §10.1: the whole run is at hand, every question is asked of all of it.
 
 Shares nothing with the evaluator. A verdict is an outcome and the sequence of the first record that a Fail rests on (-1 for the
 whole stream). "At the end of the instant t" means: after everything stamped t or earlier.
@@ -54,7 +54,7 @@ class Reading:
         self.snaps = [record for record in ordered if isinstance(record, SnapshotRecord)]
         self.bodies = {snap.sequence: parse(snap.snapshot) for snap in self.snaps}
 
-    # --- lives (E8, E25); a halted stage observes nothing -----------------------------------------------------------
+    # --- lives; a halted stage observes nothing -----------------------------------------------------------
 
     def lives(self, peer: str, until_ns: int) -> tuple[bool, int]:
         """Whether `peer` is up at the end of the instant, and at which event its instance began (-1: at the start)."""
@@ -135,7 +135,7 @@ class Reading:
         return sorted(view for view in views if view is not None and view.state != "Alive")
 
     def whole(self, conclude: Verdict) -> Verdict:
-        """A rule about the whole run says nothing about a run that was cut short (V2)."""
+        """A rule about the whole run says nothing about a run that was cut short."""
         return ("Inconclusive", None) if self.cut else conclude
 
     def of_kind(self, kind: str, until_ns: int | None = None) -> list[Event]:
@@ -240,7 +240,7 @@ class Reading:
         return found
 
     def probes_ok(self, probes: Sequence[tuple[Event, str]], fresh_after_ns: int) -> bool:
-        """(i) one completed each way, (ii) none in failure, (iii) the observer's last one is fresh (V4)."""
+        """(i) one completed each way, (ii) none in failure, (iii) the observer's last one is fresh."""
         ways = [way for _, way in probes]
         outward = [r.virtual_time_ns for r, way in probes if way == "out"]
         return bool(outward) and "back" in ways and "failed" not in ways and outward[-1] > fresh_after_ns
@@ -279,7 +279,7 @@ class Reading:
         ]  # fmt: skip
 
     def clean(self, a: NoFlapWhileProbesOk | NoDeadWhenProbesOk) -> Verdict:
-        """The verdict if nothing is violated (V7)."""
+        """The verdict if nothing is violated."""
         probed = any(
             a.window_start_ns <= record.virtual_time_ns <= a.window_end_ns
             for observer in self.suspects(a)

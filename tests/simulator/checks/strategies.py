@@ -48,7 +48,7 @@ def runs(draw: st.DrawFn, max_instants: int = 12) -> Run:
 
     Half of the runs are about `a` and `b` probing each other, so that flaps among good probes do occur.
 
-    `CacheStateChange` alone is stamped before now (ruling V6).
+    `CacheStateChange` alone is stamped before now.
     """
     run = Run()
     dead: dict[str, bool] = {}

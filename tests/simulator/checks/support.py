@@ -147,7 +147,7 @@ class Run:
 
 
 def file_order(records: Iterable[Record]) -> tuple[list[EventRecord | MutationRecord], dict[str, list[SnapshotRecord]]]:
-    """Events by line, and the snapshots of each host by number (ruling B1)."""
+    """Events by line, and the snapshots of each host by number."""
     ordered = sorted(records, key=lambda record: (record.virtual_time_ns, record.sequence))
     shots: dict[str, list[SnapshotRecord]] = {}
     for record in ordered:

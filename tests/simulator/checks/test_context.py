@@ -50,7 +50,7 @@ def test_a_training_job() -> None:
 
 
 def test_members() -> None:
-    """Timeouts and ticks of a plain node, of an embedded one (ruling S2) and of a stage without one."""
+    """Timeouts and ticks of a plain node, of an embedded one and of a stage without one."""
     cluster = Cluster(scenario((), (swim("a", initial_incarnation=7), stage("b", node=True), stage("c"))))
     a, b, c = cluster.members
     assert (a.membership, a.suspicion_timeout_ns, a.initial_incarnation, a.tick_period_ns) == ("swim", 6, 7, 1)

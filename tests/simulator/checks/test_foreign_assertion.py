@@ -1,4 +1,4 @@
-"""A user's subclass of `Assertion` works as a built-in one does (ruling Q1)."""
+"""A user's subclass of `Assertion` works as a built-in one does."""
 
 import json
 import sys

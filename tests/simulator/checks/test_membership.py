@@ -101,7 +101,7 @@ def test_all_alive_throughout(run: Run, expected: str) -> None:
 
 
 def test_all_alive_throughout_evidence_and_cut() -> None:
-    """The first record that shows it; a window that the run did not reach stays open (ruling V2)."""
+    """The first record that shows it; a window that the run did not reach stays open."""
     run = shots(9, c="Suspect").snaps(15, *ABC)
     assert failed_at(THROUGHOUT, run) == (0,)
     assert failed_at(THROUGHOUT, shots(15).turn(17, "a", "c", "Alive", "Suspect").snaps(18, *ABC, c="Suspect")) == (3,)
@@ -129,12 +129,12 @@ def test_all_alive_throughout_evidence_and_cut() -> None:
     ],
 )  # fmt: skip
 def test_convergence_after(run: Run, expected: str) -> None:
-    """Ruling V5: the live named peers agree at one snapshot instant of (after, after + within]."""
+    """The live named peers agree at one snapshot instant of (after, after + within]."""
     assert outcome(CONVERGED, run) == expected
 
 
 def test_convergence_evidence_and_subjects() -> None:
-    """A Fail names two snapshots that differ; subjects are all peers of the membership, an embedded node's stage included (S2)."""
+    """A Fail names two snapshots that differ; subjects are all peers of the membership, an embedded node's stage included."""
     run = shots(15).snap(18, "a", {"b": "Alive", "c": "Alive"}).snap(18, "b", {"a": "Alive", "c": "Dead"})
     assert failed_at(CONVERGED, shots(15, c="Dead")) == (0, 2)
     assert outcome(CONVERGED, run) == "Pass"  # at 15
@@ -209,7 +209,7 @@ def dead(at_ns: int = 12) -> Run:
     ],
 )  # fmt: skip
 def test_dead_peer_resurrects_within(run: Run, expected: str) -> None:
-    """Ruling V5: whoever held the peer Dead up to the deadline holds it Alive then, killed and rebuilt peers included."""
+    """Whoever held the peer Dead up to the deadline holds it Alive then, killed and rebuilt peers included."""
     assert outcome(RETURNED, run) == expected
 
 
@@ -227,7 +227,7 @@ def test_dead_peer_resurrects_evidence() -> None:
 
 @pytest.mark.parametrize("assertion", [AT, CONVERGED])
 def test_a_halted_stage_observes_nothing(assertion: Assertion) -> None:
-    """A halted process is still asked for snapshots (ruling E12), but they are its past."""
+    """A halted process is still asked for snapshots, but they are its past."""
     peers = (swim("a"), swim("b"), stage("c", node=True))
     run = Run().lifecycle(3, "c", "Running", "Halted").snaps(5, *ABC).snaps(15, "a", "b", c="Dead")
     run.snap(15, "c", {"a": "Suspect", "b": "Suspect"})

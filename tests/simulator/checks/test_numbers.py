@@ -53,7 +53,7 @@ def test_event_count_of_one_peer() -> None:
 
 
 def test_event_count_of_a_run_that_was_cut() -> None:
-    """Ruling V2: what holds for the whole run is not shown by a part of it; what is violated stays so."""
+    """What holds for the whole run is not shown by a part of it; what is violated stays so."""
     cut = {"end_ns": 60, "reason": "aborted"}
     assert outcome(EventCount(event_kind="tick", max=3), ticks(1), **cut) == "Inconclusive"
     assert outcome(EventCount(event_kind="tick", min=3), ticks(1), **cut) == "Inconclusive"
@@ -70,7 +70,7 @@ def cache(*times: int) -> Run:
 
 
 def test_event_count_of_back_dated_records() -> None:
-    """Ruling V6: the event too many is the one in file order, also if it was emitted before others."""
+    """The event too many is the one in file order, also if it was emitted before others."""
     assert failed_at(EventCount(event_kind="CacheStateChange", max=1), cache(5, 9, 7)) == (2,)
     assert failed_at(EventCount(event_kind="CacheStateChange", max=0), cache(5, 9, 3)) == (2,)
     assert outcome(EventCount(event_kind="CacheStateChange", min=3, max=3), cache(5, 9, 7)) == "Pass"
@@ -101,7 +101,7 @@ def test_event_rate_evidence_cut_and_zero() -> None:
 
 
 def test_event_rate_of_back_dated_records() -> None:
-    """Ruling V6: decided at close, on file order."""
+    """Decided at close, on file order."""
     rate = EventRate(event_kind="CacheStateChange", window_ns=10, max_per_window=1)
     assert failed_at(rate, cache(30, 50, 25)) == (2, 0)
     assert outcome(rate, cache(30, 50, 20)) == "Pass"
@@ -125,7 +125,7 @@ BOUND = SelfIncarnationBounded(peer="a", max_value=2)
             Run().event(1, "a", "DialStart", "engine"),
             "Inconclusive",
         ),  # the engine's record about a is not a sign of life
-        (ticks(1), "Pass"),  # no bump means 0 (ruling V7)
+        (ticks(1), "Pass"),  # no bump means 0
         (Run().snap(1, "a"), "Pass"),
         (bump(Run(), 1, "a", 1, 2), "Pass"),
         (bump(Run(), 1, "a", 2, 3), "Fail"),
@@ -160,7 +160,7 @@ def test_self_incarnation_that_starts_above() -> None:
     ],
 )
 def test_message_size_bounded(kind: str, size: int, expected: str) -> None:
-    """Ruling B11: the kind is a type tag or its last part."""
+    """The kind is a type tag or its last part."""
     assertion = MessageSizeBounded(message_kind=kind, max_bytes=10)
     run = Run().sent(1, "a", "swactor_dist::PingReq", 99).sent(2, "a", "swactor_dist::Ping", size)
     assert outcome(assertion, run) == expected
@@ -187,13 +187,13 @@ def queue(*steps: tuple[int, int]) -> Run:
         (queue((1, 6), (2, 4)), "Pass"),
         (queue((1, 6), (2, 5)), "Fail"),
         (queue((1, 6), (2, -6), (3, 9)), "Pass"),
-        (queue((1, 6), (2, -6), (2, 9)), "Pass"),  # a dequeue of the same instant comes first (ruling E3)
+        (queue((1, 6), (2, -6), (2, 9)), "Pass"),  # a dequeue of the same instant comes first
         (queue((1, 9)).relay_kill(2).relay(3, "RelayEnqueue", 9), "Pass"),  # a kill empties the relay
         (queue((1, 9)).relay_kill(2, "Q").relay(3, "RelayEnqueue", 9), "Fail"),
     ],
 )
 def test_relay_queue_depth_bounded(run: Run, expected: str) -> None:
-    """Ruling K7: the depth is added up from `byte_len`; the records' own `enqueued_bytes` (0 here) is not believed."""
+    """The depth is added up from `byte_len`; the records' own `enqueued_bytes` (0 here) is not believed."""
     assert outcome(DEPTH, run) == expected
 
 

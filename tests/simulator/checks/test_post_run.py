@@ -44,7 +44,7 @@ RUN = Run().event(1, "a", "tick").snaps(2, "a", "b", b="Suspect").event(3, "a", 
 @given(run=runs(), assertions=st.lists(ASSERTIONS, min_size=1, max_size=4), peers=CAST)
 @pytest.mark.slow
 def test_verdict_shape(run: Run, assertions: list[Assertion], peers: tuple[PeerDecl, ...]) -> None:
-    """Every verdict has the five keys of §10.2 and perhaps a note (J8); a Fail's evidence names a line or a file with that time."""
+    """Every verdict has the five keys of §10.2 and perhaps a note; a Fail's evidence names a line or a file with that time."""
     with TemporaryDirectory() as place:
         made = bundle(Path(place, "out"), scenario(assertions, peers), run.records, END)
         lines = [orjson.loads(line) for line in made.lines()]
@@ -103,7 +103,7 @@ def test_evaluating_again_changes_nothing(tmp_path: Path) -> None:
 
 
 def test_no_host_kind_is_asked(tmp_path: Path) -> None:
-    """Ruling B8: a bundle of a kind that is not installed is judged all the same."""
+    """A bundle of a kind that is not installed is judged all the same."""
     strange = (PeerDecl(id="a", kind="never-heard-of", initial_state="odd", kind_config={"x": [1]}),)
     run = Run().event(1, "a", "tick", "never-heard-of")
     made = bundle(

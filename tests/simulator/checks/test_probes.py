@@ -1,4 +1,4 @@
-"""`no_flap_while_probes_ok` and `no_dead_when_probes_ok` (rulings V4, V7). The suspicion timeout is 6, the tick 1."""
+"""`no_flap_while_probes_ok` and `no_dead_when_probes_ok`. The suspicion timeout is 6, the tick 1."""
 
 import pytest
 
@@ -113,7 +113,7 @@ def test_a_rebuilt_observer_starts_without_memory() -> None:
 
 
 def test_timeout_and_tick_are_the_observers_own() -> None:
-    """(iii) uses the observer's suspicion timeout, an embedded node's own (S2), and its own tick."""
+    """(iii) uses the observer's suspicion timeout, an embedded node's own, and its own tick."""
     run = flap(20, 21, 26, probes=(21,))
     assert outcome(FLAP, run, peers=(swim("a", suspicion_timeout_ns=7), swim("b"))) == "Fail"
     slow = swim("a", suspicion_timeout_ns=7)
@@ -124,7 +124,7 @@ def test_timeout_and_tick_are_the_observers_own() -> None:
 
 
 def test_the_window_stays_open_when_the_run_is_cut() -> None:
-    """Ruling V2; a flap found before stays found."""
+    """A run that ends before the window does is Inconclusive, unless a flap was already found."""
     assert outcome(FLAP, both(Run(), 20), end_ns=39, reason="aborted") == "Inconclusive"
     assert outcome(FLAP, both(Run(), 20), end_ns=40, reason="aborted") == "Pass"
     assert outcome(FLAP, flap(), end_ns=30, reason="aborted") == "Fail"

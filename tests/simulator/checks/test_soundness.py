@@ -35,7 +35,7 @@ def test_the_strategies_cover_the_catalogue() -> None:
 def test_every_kind_means_what_it_says(
     kind: type[Assertion], run: Run, data: st.DataObject, peers: tuple[PeerDecl, ...], end: tuple[str, int]
 ) -> None:
-    """Outcome and first evidence are those of a literal reading (rulings V1-V7, the per-kind table); a Fail has evidence."""
+    """Outcome and first evidence are those of a literal reading (the per-kind table); a Fail has evidence."""
     assertion = data.draw(OF_KIND[kind])
     reason, end_ns = end
     made, term = scenario((assertion,), peers), Termination(reason=reason, at_ns=end_ns)  # type: ignore[arg-type]

@@ -28,13 +28,13 @@ def running(at_ns: int = 1) -> Run:
         (running().lifecycle(9, "s", "Running", "Halted"), "Fail"),  # not Running when the window begins
         (running().lifecycle(5, "s", "Running", "Halted").lifecycle(8, "s", "Registering", "Running"), "Pass"),
         (running().lifecycle(5, "s", "Running", "Halted").lifecycle(11, "s", "Registering", "Running"), "Fail"),
-        (Run().lifecycle(12, "s", "Cold", "Halted"), "Fail"),  # a halt in the window, though it never ran (ruling E16)
+        (Run().lifecycle(12, "s", "Cold", "Halted"), "Fail"),  # a halt in the window, though it never ran
         (Run().lifecycle(5, "s", "Cold", "Halted"), "Inconclusive"),
-        (running().kill(15, "s"), "Fail"),  # a killed process cannot say so (ruling E14)
+        (running().kill(15, "s"), "Fail"),  # a killed process cannot say so
         (running().kill(15, "a"), "Pass"),
         (running().kill(5, "s"), "Fail"),
         (running().kill(5, "s").resurrect(6, "s").lifecycle(7, "s", "Registering", "Running"), "Pass"),
-        (Run().kill(5, "s").kill(12, "s"), "Inconclusive"),  # the second kill of the dead is none (ruling E8)
+        (Run().kill(5, "s").kill(12, "s"), "Inconclusive"),  # the second kill of the dead is none
         (running().lifecycle(15, "a", "Running", "Halted"), "Pass"),
     ],
 )
@@ -44,7 +44,7 @@ def test_worker_alive_throughout(run: Run, expected: str) -> None:
 
 
 def test_worker_alive_evidence_and_cut() -> None:
-    """The halt or the kill is named; an unfinished window stays open (ruling V2)."""
+    """The halt or the kill is named; an unfinished window stays open."""
     assert failed_at(ALIVE, running().lifecycle(9, "s", "Running", "Halted").kill(12, "s")) == (2,)
     assert failed_at(ALIVE, running().kill(15, "s")) == (2,)
     assert outcome(ALIVE, running(), end_ns=19, reason="aborted") == "Inconclusive"
@@ -77,7 +77,7 @@ def shown(*steps: tuple[int, str, bool]) -> Run:
         (
             shown((10, "a", True)).kill(12, "b").resurrect(13, "b").snap(15, "b", names=("stage-0",)),
             "Pass",
-        ),  # ruling V5
+        ),  # the assertion also applies to rebuilt peers
         (shown((10, "c", True)), "Inconclusive"),
     ],
 )

@@ -45,7 +45,7 @@ CUT: Final = Termination(reason="early", at_ns=LAST_NS)
 def test_streaming_agrees_with_post_run(
     run: Run, assertions: list[Assertion], peers: tuple[PeerDecl, ...], cut: bool
 ) -> None:
-    """Emission order and file order give the same outcome, times and records, back-dated records included (ruling V6)."""
+    """Emission order and file order give the same outcome, times and records, back-dated records included."""
     made, end = scenario(assertions, peers), CUT if cut else END
     assert live(made, run.records, end) == afterwards(made, run.records, end)
 
@@ -190,10 +190,10 @@ def joined(prefix: list[Record], tail: Run) -> list[Record]:
 def test_resolves_as_early_as_possible(
     kind: type[Assertion], run: Run, data: st.DataObject, peers: tuple[PeerDecl, ...]
 ) -> None:
-    """After every prefix: while it is open some two futures differ in outcome; once final none changes it (ruling V1)."""
+    """After every prefix: while it is open some two futures differ in outcome; once final none changes it."""
     assertion = data.draw(OF_KIND[kind])
     if isinstance(assertion, EventRate) and assertion.event_kind == "CacheStateChange":
-        return  # decided at close (ruling V6)
+        return  # decided at close
     assume(getattr(assertion, "within_ns", 1) > 0)  # (t, t] is empty: there is nothing to resolve
     if isinstance(assertion, PeerDetectedDeadWithin):
         assume(len({peer.kind for peer in peers if "node" not in peer.kind_config}) == 1 or assertion.peer != "s")
@@ -218,7 +218,7 @@ def test_resolves_as_early_as_possible(
 
 
 def test_a_bound_is_passed_when_the_clock_is_beyond_it() -> None:
-    """Ruling V1: while the clock shows the bound itself, more may happen in that instant."""
+    """While the clock shows the bound itself, more may happen in that instant."""
     evaluator = StreamingEvaluator(scenario((AllAliveAt(at_ns=5, peers=("a", "b")),)))
     for record in Run().snaps(3, "a", "b").records:
         evaluator.observe(record)
@@ -263,7 +263,7 @@ def test_a_record_reaches_only_the_folds_that_asked() -> None:
 
 
 def test_without_assertions_everything_is_final() -> None:
-    """Ruling L19 keeps such a scenario from asking for early termination."""
+    """The loader keeps such a scenario from asking for early termination."""
     evaluator = StreamingEvaluator(scenario(()))
     assert evaluator.all_final(0)
     assert evaluator.close(1) == ()
@@ -271,7 +271,7 @@ def test_without_assertions_everything_is_final() -> None:
 
 @pytest.mark.parametrize("bad", [b"{", b"[]"])
 def test_a_snapshot_that_is_no_object_aborts(bad: bytes) -> None:
-    """Ruling B4: the run is aborted by name, not by a traceback."""
+    """The run is aborted by name, not by a traceback."""
     evaluator = StreamingEvaluator(scenario((SelfIncarnationBounded(peer="a", max_value=1),)))
     with pytest.raises(EngineAbort, match="unwritable-snapshot"):
         evaluator.observe(SnapshotRecord(1, 1, "a", "swim", bad))

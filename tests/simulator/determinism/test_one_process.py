@@ -73,7 +73,7 @@ def test_another_seed_is_another_run(name: str) -> None:
 
 
 def test_an_order_that_changes_with_every_node_built_is_caught() -> None:
-    """B9: with `UNORDERED_MEMBERS` two runs of one scenario in one process differ, so that running twice catches it."""
+    """With `UNORDERED_MEMBERS` two runs of one scenario in one process differ, so that running twice catches it."""
     document = base(8, duration_ns=30 * SECOND, bugs=["UNORDERED_MEMBERS"])
     document["mutations"] = [at(10 * SECOND, "peer_kill", peer="c")]
     scenario = parsed(document)

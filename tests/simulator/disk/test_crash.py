@@ -1,4 +1,4 @@
-"""What a loss of power leaves (ruling K3): against the plain model, and the promises that the helpers make."""
+"""What a loss of power leaves: against the plain model, and the promises that the helpers make."""
 
 from hypothesis import given, settings
 from hypothesis import strategies as st
@@ -99,7 +99,7 @@ def one_life(disk: CrashDisk, stop: int, contents: list[bytes]) -> tuple[list[by
     numbers=st.lists(st.integers(0, PPM - 1), min_size=16, max_size=16),
 )
 def test_a_put_is_whole_or_not_at_all(stops: list[int], survive_ppm: int, numbers: list[int]) -> None:
-    """K3: wherever the power fails, life after life, the file holds what was put last, or the put that was under way, whole."""
+    """Wherever the power fails, life after life, the file holds what was put last, or the put that was under way, whole."""
     disk = CrashDisk()
     pool = iter(numbers * 10)
     held = b""
@@ -118,7 +118,7 @@ def test_a_put_is_whole_or_not_at_all(stops: list[int], survive_ppm: int, number
     pieces=st.lists(st.tuples(st.binary(min_size=1, max_size=3), st.booleans()), max_size=8),
 )
 def test_a_journal_keeps_what_was_synced(pieces: list[tuple[bytes, bool]]) -> None:
-    """K3: after a cut a journal is exactly what it was at its last sync, once its name is durable."""
+    """After a cut a journal is exactly what it was at its last sync, once its name is durable."""
     disk = CrashDisk()
     disk.write("journal", b"")
     disk.sync_dir()
@@ -135,7 +135,7 @@ def test_a_journal_keeps_what_was_synced(pieces: list[tuple[bytes, bool]]) -> No
 
 
 def test_an_unsynced_file_with_a_durable_name_is_empty() -> None:
-    """K3: names and contents are made durable apart from each other."""
+    """Names and contents are made durable apart from each other."""
     disk = CrashDisk()
     disk.write("a", b"1")
     disk.sync_dir()
@@ -146,7 +146,7 @@ def test_an_unsynced_file_with_a_durable_name_is_empty() -> None:
 
 
 def test_a_rename_may_leave_both_names_or_none() -> None:
-    """K3: each changed entry survives by itself, which is harder than what a file system with a journal does."""
+    """Each changed entry survives by itself, which is harder than what a file system with a journal does."""
     found = set()
     for survivors in ((), ("old",), ("new",), ("old", "new")):
         disk = CrashDisk()

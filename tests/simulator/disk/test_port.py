@@ -1,4 +1,4 @@
-"""One suite for every disk behind the port (ruling K3): in memory, and on the real file system."""
+"""One suite for every disk behind the port: in memory, and on the real file system."""
 
 from collections.abc import Callable
 from pathlib import Path
@@ -38,7 +38,7 @@ def disk(request: pytest.FixtureRequest, tmp_path: Path) -> Disk:
 @pytest.mark.parametrize("backend", BACKENDS)
 @given(script=st.lists(calls, max_size=30))
 def test_every_answer_is_the_models(backend: str, script: list[Call]) -> None:
-    """K3: while the power holds, each call answers or is refused as the plain model says, and the same files are there."""
+    """While the power holds, each call answers or is refused as the plain model says, and the same files are there."""
     oracle = Oracle()
     with TemporaryDirectory() as directory:
         disk = BACKENDS[backend](Path(directory))
@@ -51,7 +51,7 @@ def test_every_answer_is_the_models(backend: str, script: list[Call]) -> None:
 
 @pytest.mark.parametrize("name", BAD_NAMES)
 def test_a_bad_name_is_refused_everywhere(disk: Disk, name: str) -> None:
-    """K3: the directory is flat: no operation takes a name that could lead out of it, and none is done by half."""
+    """The directory is flat: no operation takes a name that could lead out of it, and none is done by half."""
     disk.write("a", b"1")
     one: tuple[Call, ...] = (Call("read", (name,)), Call("write", (name, b"")), Call("sync", (name,)))
     two = (
@@ -66,7 +66,7 @@ def test_a_bad_name_is_refused_everywhere(disk: Disk, name: str) -> None:
 
 
 def test_names_of_one_file_share_its_content(disk: Disk) -> None:
-    """K3: a link is a second name of one file; the file goes with its last name."""
+    """A link is a second name of one file; the file goes with its last name."""
     disk.write("a", b"old")
     disk.link("a", "b")
     disk.write("b", b"new")
@@ -75,7 +75,7 @@ def test_names_of_one_file_share_its_content(disk: Disk) -> None:
 
 
 def test_a_link_is_exclusive(disk: Disk) -> None:
-    """K3: of two that link to one name the second fails and changes nothing; that is the record's compare-and-append."""
+    """Of two that link to one name the second fails and changes nothing; that is the record's compare-and-append."""
     disk.write("mine", b"1")
     disk.write("yours", b"2")
     disk.link("mine", "r000001")
@@ -95,7 +95,7 @@ def test_errors_are_also_the_builtin_ones(disk: Disk) -> None:
 
 
 def test_put_and_append(disk: Disk) -> None:
-    """K3: the helpers leave the file and nothing else."""
+    """The helpers leave the file and nothing else."""
     for content in (b"one", b"two"):
         write_atomically(disk, "state", content)
         append(disk, "journal", content)
@@ -104,7 +104,7 @@ def test_put_and_append(disk: Disk) -> None:
 
 
 def test_put_never_writes_into_what_was_left_behind(disk: Disk) -> None:
-    """K3: a temporary file of an earlier life may be a link to the file itself; it is replaced, not overwritten."""
+    """A temporary file of an earlier life may be a link to the file itself; it is replaced, not overwritten."""
     disk.write("state.tmp", b"old")
     disk.link("state.tmp", "state")
     write_atomically(disk, "state", b"new")

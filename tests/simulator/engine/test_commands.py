@@ -1,4 +1,4 @@
-"""Commands and their answers, from the scenario file to the events (ruling M12)."""
+"""Commands and their answers, from the scenario file to the events."""
 
 import pytest
 

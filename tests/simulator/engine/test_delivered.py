@@ -1,4 +1,4 @@
-"""`Delivered` records: what reached a host, by the engine's word (ruling M7)."""
+"""`Delivered` records: what reached a host, by the engine's word."""
 
 from collections.abc import Sequence
 from typing import Any
@@ -38,7 +38,7 @@ def run(*mutations: Mutation, tags: tuple[str, ...] | None = ("seen",)) -> Log:
 
 
 def test_a_delivery_of_a_listed_tag_is_recorded_just_before_it_is_heard() -> None:
-    """All fields and their order, the first 20 bytes in hex, the size on the wire (N19); an unlisted tag leaves nothing."""
+    """All fields and their order, the first 20 bytes in hex, the size on the wire; an unlisted tag leaves nothing."""
     log = run()
     told = [(t, host, tag, event) for t, host, tag, event in log.lines() if event["kind"] in ("Delivered", "heard")]
     at_ns = told[0][0]

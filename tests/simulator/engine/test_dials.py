@@ -1,4 +1,4 @@
-"""A host waits for its dials (ruling N27): what is late, what is lost, and what it is told."""
+"""A host waits for its dials: what is late, what is lost, and what it is told."""
 
 from collections.abc import Sequence
 from typing import Any

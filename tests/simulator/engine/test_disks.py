@@ -1,4 +1,4 @@
-"""The disk of a host: one a peer and run, without power from a kill on (ruling K3)."""
+"""The disk of a host: one a peer and run, without power from a kill on."""
 
 from collections.abc import Sequence
 from typing import Any
@@ -46,7 +46,7 @@ def held(log: Log, host_id: str = "a") -> list[str]:
 
 @pytest.mark.parametrize("preserve_state", [False, True])
 def test_a_kill_loses_what_was_not_synced(preserve_state: bool) -> None:
-    """K3: whether the instance survives or not, its disk does, with what was synced and nothing else."""
+    """Whether the instance survives or not, its disk does, with what was synced and nothing else."""
     kill, back = (
         PeerKill(at_ns=35 * MS, peer="a"),
         PeerResurrect(at_ns=40 * MS, peer="a", preserve_state=preserve_state),
@@ -63,7 +63,7 @@ def test_a_kill_loses_what_was_not_synced(preserve_state: bool) -> None:
 
 
 def test_disks_are_apart() -> None:
-    """K3: each host has its own, and a kill of one leaves the other alone."""
+    """Each host has its own, and a kill of one leaves the other alone."""
     alone, _ = run()
     other, _ = run(PeerKill(at_ns=35 * MS, peer="a"))
     assert held(other, "b") == held(alone, "b")
@@ -71,7 +71,7 @@ def test_disks_are_apart() -> None:
 
 
 def test_a_second_kill_cuts_no_power() -> None:
-    """K3, E8: a kill of a dead peer is a record only, and a resurrection cuts nothing."""
+    """A kill of a dead peer is a record only, and a resurrection cuts nothing."""
     mutations = (
         PeerKill(at_ns=35 * MS, peer="a"),
         PeerKill(at_ns=36 * MS, peer="a"),
@@ -82,7 +82,7 @@ def test_a_second_kill_cuts_no_power() -> None:
 
 
 def test_an_uncaught_disk_error_aborts_the_run() -> None:
-    """C2, K3: a host that does not catch an error of its disk is named; it is no failure to write the bundle."""
+    """A host that does not catch an error of its disk is named; it is no failure to write the bundle."""
 
     def careless(host: Any, now_ns: int) -> Sequence[Action]:
         write_atomically(host.disk, "a", b"")
@@ -98,7 +98,7 @@ def test_an_uncaught_disk_error_aborts_the_run() -> None:
     [(1, 0, (0, 0)), (2, 0, (0, 0)), (2, 500_000, (4, 0)), (3, 0, (8, 0)), (4, 1_000_000, (8, 8)), (5, 0, (0, 0))],
 )
 def test_a_crash_between_two_changes_of_a_disk(nth: int, kept_ppm: int, lengths: tuple[int, int]) -> None:
-    """M11: what was synced before is there, a torn write in part, and nothing after; the call has no other effect."""
+    """What was synced before is there, a torn write in part, and nothing after; the call has no other effect."""
 
     def tick(host: Any, now_ns: int) -> Sequence[Action]:
         if host.instance:
@@ -129,7 +129,7 @@ def test_a_crash_between_two_changes_of_a_disk(nth: int, kept_ppm: int, lengths:
 
 
 def test_a_full_disk_refuses_writes_and_crashes_a_careless_host() -> None:
-    """M11: a host that catches the error goes on; one that does not restarts when there is room again."""
+    """A host that catches the error goes on; one that does not restarts when there is room again."""
     full = DiskFull(at_ns=25 * MS, peer="a", duration_ns=20 * MS)
     log, disks = run(full)
     assert disks["a"].epoch == 1
@@ -160,7 +160,7 @@ def test_a_full_disk_refuses_writes_and_crashes_a_careless_host() -> None:
     ids=["retry", "append", "rewrite"],
 )
 def test_a_failed_sync_drops_pages_until_they_are_written_again(then: Any, durable: bytes) -> None:
-    """M11: the data stays readable, and the next sync succeeds, as on Linux."""
+    """The data stays readable, and the next sync succeeds, as on Linux."""
 
     def tick(host: Any, now_ns: int) -> Sequence[Action]:
         if host.ticks == 1:
@@ -181,7 +181,7 @@ def test_a_failed_sync_drops_pages_until_they_are_written_again(then: Any, durab
 
 
 def test_a_failed_sync_crashes_a_careless_host() -> None:
-    """M11: it restarts when the fault ends."""
+    """It restarts when the fault ends."""
     log, _ = run(DiskSyncFailure(at_ns=25 * MS, peer="a", duration_ns=20 * MS))
     assert [event["reason"] for _, event in log.of_kind("DiskFault")] == ["sync_failed"]
     assert log.of_kind("Mutation")[-1][0] == 45 * MS

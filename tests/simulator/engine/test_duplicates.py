@@ -1,4 +1,4 @@
-"""What the engine makes of a copy (`duplicate_burst`, ruling N24)."""
+"""What the engine makes of a copy (`duplicate_burst`)."""
 
 from collections.abc import Sequence
 from typing import Any

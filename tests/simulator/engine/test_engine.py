@@ -70,7 +70,7 @@ def test_tick_cadence() -> None:
     for host, times in ticks.items():
         assert times[0] == Root(7).host(host, "tick_offset").u64() % (10 * MS)
         assert {later - earlier for earlier, later in pairwise(times)} == {10 * MS}
-        assert len(times) == -((times[0] - 100 * MS) // (10 * MS))  # ceil((D - o) / P), ruling E2
+        assert len(times) == -((times[0] - 100 * MS) // (10 * MS))  # ceil((D - o) / P): no tick at the very end
     assert len({times[0] for times in ticks.values()}) == 3
 
 
@@ -103,7 +103,7 @@ def test_send_semantics() -> None:
     network = ConstantNetwork(latency_ns=3 * MS)
     log = run(scenario("a", "b", duration_ns=40 * MS), ScriptedKind(send_once), network)
     assert log.heard("b") == [(at + 3 * MS, f"app m{n}") for n, (_, _, _, at) in enumerate(network.sent, 1)]
-    assert {size for _, _, size, _ in network.sent} == {2 + len("scripted")}  # payload plus frame overhead (ruling N19)
+    assert {size for _, _, size, _ in network.sent} == {2 + len("scripted")}  # payload plus frame overhead
 
     refusing = ConstantNetwork(refuse={("a", "b"): "partitioned"})
     log = run(scenario("a", "b", duration_ns=40 * MS), ScriptedKind(send_once), refusing)
@@ -129,7 +129,7 @@ def test_timer_fidelity() -> None:
 
 @pytest.mark.spec("§4.10", "Halt")
 def test_halt_from_tick_stops_ticks_but_not_deliveries() -> None:
-    """A host that halts in a tick gets no further tick and goes on receiving (ruling E5)."""
+    """A host that halts in a tick gets no further tick and goes on receiving."""
 
     def tick(host: Any, now_ns: int) -> Sequence[Action]:
         return (Send("b", b"x"),) if host.id == "a" else (note("tick"), Halt(), note("after"))
@@ -143,7 +143,7 @@ def test_halt_from_tick_stops_ticks_but_not_deliveries() -> None:
 
 
 def test_halt_from_recv_stops_everything() -> None:
-    """A host that halts in `recv` gets one message; later ones are dropped as host_halted, timers silently (ruling E5)."""
+    """A host that halts in `recv` gets one message; later ones are dropped as host_halted, timers silently."""
 
     def tick(host: Any, now_ns: int) -> Sequence[Action]:
         if host.id == "a":
@@ -168,7 +168,7 @@ def test_halt_from_recv_stops_everything() -> None:
 @pytest.mark.spec("§4.10", "Closed action set")
 @pytest.mark.parametrize("bad", ["send", 3, None, ("Send", "b"), RecordEvent], ids=repr)
 def test_closed_action_set(bad: Any) -> None:
-    """Anything that is not an action aborts the run, naming host, time and value (ruling E19)."""
+    """Anything that is not an action aborts the run, naming host, time and value."""
     engine, _ = build(scenario("a"), ScriptedKind(lambda host, now: (bad,)))
     with pytest.raises(EngineAbort) as caught:
         engine.run()
@@ -194,7 +194,7 @@ def test_closed_action_set(bad: Any) -> None:
     ],
 )
 def test_structured_aborts(actions: Any, rule: str) -> None:
-    """Every broken rule of §4 is an abort with its own name (rulings E18, E20); a host's own exception names its line."""
+    """Every broken rule of §4 is an abort with its own name; a host's own exception names its line."""
     engine, _ = build(scenario("a", "b"), ScriptedKind(lambda host, now: actions if host.id == "a" else ()))
     with pytest.raises(EngineAbort) as caught:
         engine.run()
@@ -215,7 +215,7 @@ def test_tie_break(times: list[int]) -> None:
 
 
 def test_order_at_one_instant() -> None:
-    """At equal times: first tick, mutations, snapshots, Terminate, then whatever was enqueued at run time (ruling E1, case B03)."""
+    """At equal times: first tick, mutations, snapshots, Terminate, then whatever was enqueued at run time (case B03)."""
     at_ns = Root(1).host("a", "tick_offset").u64() % (10 * MS)  # a's first tick
 
     def tick(host: Any, now_ns: int) -> Sequence[Action]:
@@ -237,7 +237,7 @@ def test_order_at_one_instant() -> None:
         r.event for r in log.records if not isinstance(r, SnapshotRecord)
     ]
 
-    # At the end of the run, nothing that was enqueued at run time is dispatched (ruling E2).
+    # At the end of the run, nothing that was enqueued at run time is dispatched.
     ending = scenario("a", duration_ns=at_ns, mutations=mutations, snapshots=(SnapshotDecl(at_ns=at_ns),))
     names = [getattr(r, "event", {}).get("what", "-") for r in run(ending, ScriptedKind(tick)).records]
     assert names == ["first tick", "-", "-", "-"]
@@ -280,7 +280,7 @@ def test_mutation_propagation() -> None:
 
 @pytest.mark.spec("§4.10", "Snapshot fanout")
 def test_snapshot_fanout() -> None:
-    """A snapshot gives one record per live host at its time, in id order; the dead are left out, the halted are not (E12)."""
+    """A snapshot gives one record per live host at its time, in id order; the dead are left out, the halted are not."""
 
     def tick(host: Any, now_ns: int) -> Sequence[Action]:
         return (Halt(),) if host.id == "c" else ()
@@ -307,7 +307,7 @@ class _AfterEvents:
 
 @pytest.mark.spec("§4.10", "Early termination is clean")
 def test_early_termination_is_clean() -> None:
-    """The run stops after the dispatch that resolved everything; all records up to it are kept, none is later (E22)."""
+    """The run stops after the dispatch that resolved everything; all records up to it are kept, none is later."""
     script = scenario("a", "b", early_terminate_on_all_assertions_resolved=True)
     whole = run(scenario("a", "b"), ScriptedKind(ticking))
     engine, log = build(script, ScriptedKind(ticking), evaluator=_AfterEvents(5))
@@ -335,7 +335,7 @@ def test_determinism(seed: int, count: int) -> None:
     assert run(script, ScriptedKind(tick)).records == run(script, ScriptedKind(tick)).records
 
 
-# --- life and death (rulings E6 to E9) ---------------------------------------------------------------------------
+# --- life and death ---------------------------------------------------------------------------
 
 
 def _ticks_of(log: Log, host_id: str) -> list[tuple[int, int]]:
@@ -345,7 +345,7 @@ def _ticks_of(log: Log, host_id: str) -> list[tuple[int, int]]:
 @pytest.mark.parametrize("preserve", [False, True])
 @pytest.mark.parametrize("gap_ms", [1, 4, 25])
 def test_one_tick_chain_after_resurrection(gap_ms: int, preserve: bool) -> None:
-    """After a resurrection ticks come once a period from then on, whether or not the old tick was still pending (E8)."""
+    """After a resurrection ticks come once a period from then on, whether or not the old tick was still pending."""
     back = (30 + gap_ms) * MS
     mutations = (
         PeerKill(at_ns=30 * MS, peer="a"),
@@ -361,7 +361,7 @@ def test_one_tick_chain_after_resurrection(gap_ms: int, preserve: bool) -> None:
 
 @pytest.mark.parametrize("killed", [False, True])
 def test_a_process_that_was_told_to_end_is_built_anew(killed: bool) -> None:
-    """M8: `preserve_state` does not bring back a process that has ended, or was about to end when it was killed."""
+    """`preserve_state` does not bring back a process that has ended, or was about to end when it was killed."""
 
     def recv(host: Any, message: Any, now_ns: int) -> Sequence[Action]:
         del host, message, now_ns
@@ -379,7 +379,7 @@ def test_a_process_that_was_told_to_end_is_built_anew(killed: bool) -> None:
 
 
 def test_halted_host_resumes_by_resurrection_only() -> None:
-    """A halted host un-halts through `PeerResurrect` (§4.3), with one tick chain; resurrecting a live host changes nothing (E9)."""
+    """A halted host un-halts through `PeerResurrect` (§4.3), with one tick chain; resurrecting a live host changes nothing."""
 
     def tick(host: Any, now_ns: int) -> Sequence[Action]:
         return (note("tick", n=host.ticks), *((Halt(),) if host.ticks == 2 else ()))
@@ -395,7 +395,7 @@ def test_halted_host_resumes_by_resurrection_only() -> None:
 
 @pytest.mark.parametrize(("preserve", "expected"), [(True, ["timer 3"]), (False, [])])
 def test_timers_across_death(preserve: bool, expected: list[str]) -> None:
-    """A timer due while dead is lost; one due later survives a preserved resurrection only (E8)."""
+    """A timer due while dead is lost; one due later survives a preserved resurrection only."""
 
     def tick(host: Any, now_ns: int) -> Sequence[Action]:
         if host.ticks > 1 or host.instance:
@@ -413,7 +413,7 @@ def test_timers_across_death(preserve: bool, expected: list[str]) -> None:
 
 
 def test_messages_and_death() -> None:
-    """A message that arrives at a dead host is dropped as host_killed; one that arrives after its return is delivered (E7, E8)."""
+    """A message that arrives at a dead host is dropped as host_killed; one that arrives after its return is delivered."""
 
     def tick(host: Any, now_ns: int) -> Sequence[Action]:
         return (Send("b", str(now_ns).encode()),) if host.id == "a" else ()
@@ -429,7 +429,7 @@ def test_messages_and_death() -> None:
 
 
 def test_stale_failures_are_discarded() -> None:
-    """`SendFailed` never reaches a rebuilt instance, and a dead sender neither hears nor records it (E8)."""
+    """`SendFailed` never reaches a rebuilt instance, and a dead sender neither hears nor records it."""
     offset = Root(1).host("a", "tick_offset").u64() % (10 * MS)
 
     def tick(host: Any, now_ns: int) -> Sequence[Action]:
@@ -451,7 +451,7 @@ def test_stale_failures_are_discarded() -> None:
 
 
 def test_failure_after_a_halt_is_silent() -> None:
-    """A host that sends and halts in one `recv` never hears of the failed send (E5, E8)."""
+    """A host that sends and halts in one `recv` never hears of the failed send."""
 
     def tick(host: Any, now_ns: int) -> Sequence[Action]:
         return (ScheduleTimer(now_ns, 1),) if host.id == "a" else ()
@@ -464,7 +464,7 @@ def test_failure_after_a_halt_is_silent() -> None:
     assert log.of_kind("SendFailed") == []
 
 
-# --- worker exits (§6A.3, ruling E15) -----------------------------------------------------------------------------
+# --- worker exits (§6A.3) -----------------------------------------------------------------------------
 
 
 def test_worker_exit_is_synchronous_and_recorded_at_the_last_instant() -> None:
@@ -476,7 +476,7 @@ def test_worker_exit_is_synchronous_and_recorded_at_the_last_instant() -> None:
 
 
 def test_worker_exit_on_wrong_kind_aborts_before_the_record() -> None:
-    """A kind without worker exits aborts the run, naming kind and mutation index, before anything is written (E15)."""
+    """A kind without worker exits aborts the run, naming kind and mutation index, before anything is written."""
     script = scenario(
         "a", mutations=(Heal(at_ns=MS), WorkerExit(at_ns=2 * MS, peer="a", reason="x")), period_ns=99 * MS
     )
@@ -487,13 +487,13 @@ def test_worker_exit_on_wrong_kind_aborts_before_the_record() -> None:
 
 
 def test_worker_exit_of_a_dead_host_is_a_record_only() -> None:
-    """A dead host hears nothing (E15)."""
+    """A dead host hears nothing."""
     mutations = (PeerKill(at_ns=MS, peer="a"), WorkerExit(at_ns=2 * MS, peer="a", reason="x"))
     log = run(scenario("a", mutations=mutations), ScriptedKind(silent, accepts_worker_exit=True))
     assert [e["kind"] for _, _, _, e in log.lines()] == ["Mutation", "Mutation"]
 
 
-# --- notices (ruling E3) ------------------------------------------------------------------------------------------
+# --- notices ------------------------------------------------------------------------------------------
 
 
 def _notice(at_ns: int, kind: str, delta: int = 0, **event: Any) -> Notice:
@@ -502,7 +502,7 @@ def _notice(at_ns: int, kind: str, delta: int = 0, **event: Any) -> Notice:
 
 
 def test_notices_are_written_when_they_come_to_pass() -> None:
-    """Future notices wait in the queue; none is dated after the end; relay totals are stamped as they pop (E3)."""
+    """Future notices wait in the queue; none is dated after the end; relay totals are stamped as they pop."""
 
     class Noticing(ConstantNetwork):
         def send(self, source: str, target: str, byte_len: int, sent_at_ns: int, tag: str = "") -> Any:
@@ -532,7 +532,7 @@ def test_notices_are_written_when_they_come_to_pass() -> None:
 
 
 def test_a_message_through_an_infinitely_fast_relay_never_makes_its_total_negative() -> None:
-    """Enqueued and dequeued in one instant, a message still enters before it leaves (E1 orders dequeues of earlier ones)."""
+    """Enqueued and dequeued in one instant, a message still enters before it leaves (only earlier messages leave first)."""
 
     class Instant(ConstantNetwork):
         def send(self, source: str, target: str, byte_len: int, sent_at_ns: int, tag: str = "") -> Any:
@@ -601,7 +601,7 @@ def test_driving_errors() -> None:
     assert engine.finish(30 * MS).at_ns == 30 * MS
 
 
-# --- guards (ruling E20, case B09) ---------------------------------------------------------------------------------
+# --- guards (case B09) ---------------------------------------------------------------------------------
 
 
 def _rearm(host: Any, message: Any, now_ns: int) -> Sequence[Action]:
@@ -650,7 +650,7 @@ def test_long_finite_chain_at_one_instant_completes() -> None:
 
 
 def test_dispatch_budget_is_an_abort() -> None:
-    """Using up the dispatch budget is never reported as a normal end (ruling E20)."""
+    """Using up the dispatch budget is never reported as a normal end."""
     engine, _ = build(scenario("a"), ScriptedKind(silent), max_dispatches=5)
     with pytest.raises(EngineAbort, match="dispatch-budget"):
         engine.run()
@@ -663,7 +663,7 @@ class _Stop(BaseException):
 @pytest.mark.parametrize("error", [SystemExit(0), _Stop("no"), FileNotFoundError("x"), ValueError("a\nb")], ids=repr)
 @pytest.mark.parametrize("place", ["tick", "recv", "snapshot", "new"])
 def test_whatever_a_host_raises_aborts_the_run(error: BaseException, place: str) -> None:
-    """`sys.exit()` in a host ends its run and not the program; so does any exception, also while it is built (ruling C2)."""
+    """`sys.exit()` in a host ends its run and not the program; so does any exception, also while it is built."""
 
     def fail(*_: object) -> Any:
         raise error
@@ -708,7 +708,7 @@ class _Mute:
 )
 @pytest.mark.parametrize("instance", [0, 1])
 def test_what_new_returns_must_be_a_host(built: Any, what: str, instance: int) -> None:
-    """Found when it is built, before any call of it, in the first instance and in a later one; the kind is named (ruling C8)."""
+    """Found when it is built, before any call of it, in the first instance and in a later one; the kind is named."""
     kind = ScriptedKind(silent)
     build_one = kind.new
     kind.new = lambda context: built if context.instance == instance else build_one(context)  # type: ignore[method-assign]
@@ -725,7 +725,7 @@ def test_what_new_returns_must_be_a_host(built: Any, what: str, instance: int) -
 
 @pytest.mark.parametrize("codec", [None, object()])
 def test_a_kind_without_a_codec(codec: object) -> None:
-    """Found when the hosts are built, and named (ruling C8)."""
+    """Found when the hosts are built, and named."""
     kind = ScriptedKind(lambda host, now: ())
     kind.codec = codec  # type: ignore[misc, assignment]
     with pytest.raises(EngineAbort, match=r"kind-contract: host a at 0 ns: .*'encode'"):
@@ -734,7 +734,7 @@ def test_a_kind_without_a_codec(codec: object) -> None:
 
 @pytest.mark.parametrize("overhead", [-1, None, "8"])
 def test_a_broken_frame_overhead(overhead: Any) -> None:
-    """It is the codec's fault and not the scenario's: an abort that names the kind (ruling C8)."""
+    """It is the codec's fault and not the scenario's: an abort that names the kind."""
     kind = ScriptedKind(lambda host, now: (Send("b", b"x"),) if host.id == "a" else ())
     kind.codec.frame_overhead = lambda tag: overhead  # type: ignore[method-assign]
     with pytest.raises(EngineAbort, match=r"kind-contract: host a at .*kind scripted: frame_overhead"):
@@ -749,7 +749,7 @@ def _drive(engine: Engine, step_ns: int) -> None:
 
 @pytest.mark.parametrize("most", [2_000, pytest.param(100_000, marks=pytest.mark.slow)])
 def test_a_queue_that_grows_without_end(most: int) -> None:
-    """A host that floods is stopped before the machine is, at the same dispatch however the run is driven (ruling E26)."""
+    """A host that floods is stopped before the machine is, at the same dispatch however the run is driven."""
 
     def recv(host: Any, message: Any, now_ns: int) -> Sequence[Action]:
         return [Send("b" if host.id == "a" else "a", b"x")] * 2

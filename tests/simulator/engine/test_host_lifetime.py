@@ -1,4 +1,4 @@
-"""First and last call of a host, hosts without ticks, two clocks, the end of a process (rulings H4, H5, M3, M8)."""
+"""First and last call of a host, hosts without ticks, two clocks, the end of a process."""
 
 from collections.abc import Sequence
 from typing import Any
@@ -102,20 +102,20 @@ def calls_of(*mutations: Mutation, peer: str = "a") -> list[tuple[int, str]]:
 
 
 def test_a_host_without_ticks_starts_and_ends() -> None:
-    """H4, H5: `start` comes first, at time 0, `close` last; nothing is ticked in between."""
+    """`start` comes first, at time 0, `close` last; nothing is ticked in between."""
     assert calls_of() == [(0, "start"), (0, "timer"), (0, "message"), (0, "close")]
 
 
 @pytest.mark.parametrize("preserve", [True, False])
 def test_a_killed_host_is_closed_and_built_anew(preserve: bool) -> None:
-    """H4: a closed instance is never called again, whatever `preserve_state` says."""
+    """A closed instance is never called again, whatever `preserve_state` says."""
     back = PeerResurrect(at_ns=20 * MS, peer="a", preserve_state=preserve)
     calls = calls_of(PeerKill(at_ns=10 * MS, peer="a"), back)
     assert calls == [(0, "start"), (0, "close"), (1, "start"), (1, "message"), (1, "timer"), (1, "close")]
 
 
 def test_the_end_of_a_process_leaves_its_machine() -> None:
-    """M8, H5: after `Halt` the host still receives; a resurrection closes it and starts another."""
+    """After `Halt` the host still receives; a resurrection closes it and starts another."""
     exit_, back = ProcessExit(at_ns=10 * MS, peer="a"), PeerResurrect(at_ns=50 * MS, peer="a")
     calls = calls_of(exit_, ProcessSignal(at_ns=20 * MS, peer="a"), back)
     first = [(0, "start"), (0, "exited"), (0, "terminated"), (0, "timer"), (0, "message"), (0, "close")]
@@ -123,7 +123,7 @@ def test_the_end_of_a_process_leaves_its_machine() -> None:
 
 
 def test_a_paused_process_hears_a_signal_when_it_goes_on() -> None:
-    """M8: as with every envelope."""
+    """As with every envelope."""
     log = build(
         ServerKind(), PeerPause(at_ns=5 * MS, peer="a", duration_ns=7 * MS), ProcessSignal(at_ns=6 * MS, peer="a")
     )
@@ -132,7 +132,7 @@ def test_a_paused_process_hears_a_signal_when_it_goes_on() -> None:
 
 
 def test_only_a_kind_that_lists_them_takes_them() -> None:
-    """M8: past the loader it aborts."""
+    """Past the loader it aborts."""
     kind = ServerKind()
     kind.accepts = ScriptedKind.accepts
     with pytest.raises(EngineAbort, match="ProcessExitOnWrongKind"):
@@ -144,7 +144,7 @@ def test_only_a_kind_that_lists_them_takes_them() -> None:
     [("a", EngineAbort), ("c", KeyboardInterrupt), ("close a", EngineAbort), ("close b", EngineAbort)],
 )
 def test_every_host_is_closed_however_a_run_ends(wrong: str, error: type[BaseException]) -> None:
-    """H4: after an exception, after Ctrl-C, and after another host that cannot be closed; each once."""
+    """After an exception, after Ctrl-C, and after another host that cannot be closed; each once."""
     kind = ServerKind(wrong)
     engine, _ = build(kind, ids="abc")
     with pytest.raises(error):
@@ -155,7 +155,7 @@ def test_every_host_is_closed_however_a_run_ends(wrong: str, error: type[BaseExc
 
 
 def test_a_run_that_is_given_up_can_be_closed() -> None:
-    """H4: a run that is driven step by step may never come to its end."""
+    """A run that is driven step by step may never come to its end."""
     kind = ServerKind()
     engine, _ = build(kind)
     engine.run_until(10 * MS)
@@ -165,7 +165,7 @@ def test_a_run_that_is_given_up_can_be_closed() -> None:
 
 
 def test_clock_faults_move_the_wall_clock_only() -> None:
-    """M3: timeouts never jump; the wall clock shows offset and drift, and only on its own machine."""
+    """Timeouts never jump; the wall clock shows offset and drift, and only on its own machine."""
     faults = (
         ClockOffset(at_ns=10 * MS, peer="a", offset_ns=-3 * MS),
         ClockDrift(at_ns=20 * MS, peer="a", drift_ppm=1_000),
@@ -178,7 +178,7 @@ def test_clock_faults_move_the_wall_clock_only() -> None:
 
 
 def test_a_kind_that_needs_ticks_needs_a_period() -> None:
-    """H5: the loader refuses it; the engine says so too."""
+    """The loader refuses it; the engine says so too."""
     script, kinds = scenario("a", period_ns=0), {"scripted": ScriptedKind(lambda *_: ())}
     with pytest.raises(EngineAbort, match="no-tick-period: host a"):
         Engine(script, network=ConstantNetwork(), kinds=kinds, disks=disks_of(script), sink=Log())

@@ -1,4 +1,4 @@
-"""Mutations of hosts (ruling K2): what a pause, a slowness or a wrong clock changes, to the nanosecond, and what not."""
+"""Mutations of hosts: what a pause, a slowness or a wrong clock changes, to the nanosecond, and what not."""
 
 from collections.abc import Sequence
 from typing import Any
@@ -112,7 +112,7 @@ def released(at_ns: int, pauses: list[PeerPause]) -> int:
 
 @given(pauses=PAUSES)
 def test_a_pause_moves_what_arrives_and_skips_what_ticks(pauses: list[PeerPause]) -> None:
-    """K2: ticks in the union of the pauses are gone, the phase stays; all else comes at its end, in the order of the queue."""
+    """Ticks in the union of the pauses are gone, the phase stays; all else comes at its end, in the order of the queue."""
     late = [p for p in pauses if p.at_ns > FIRST_B]  # before its first tick b has asked for no timer
     log = run(*late)
     assert ticks(log) == [at for at in ticks(QUIET) if released(at, late) == at]
@@ -132,7 +132,7 @@ def test_a_pause_moves_what_arrives_and_skips_what_ticks(pauses: list[PeerPause]
     ],
 )
 def test_a_pause_covers_its_first_instant_and_not_its_last(start: int, duration: int, ticked: bool) -> None:
-    """K2: [t, t + d) to the nanosecond, at a tick."""
+    """[t, t + d) to the nanosecond, at a tick."""
     assert (FIRST_B + PERIOD in ticks(run(pause(start, duration)))) is ticked
 
 
@@ -140,12 +140,12 @@ def test_a_pause_covers_its_first_instant_and_not_its_last(start: int, duration:
 def test_a_pause_over_the_first_tick(before: int, after: int) -> None:
     """Boundary: a pause that begins before the first tick covers it, one that ends at it does not."""
     log = run(pause(FIRST_B - before, before + after))
-    # what comes first in one instant is the first tick (ruling E1): a pause that begins with it comes too late
+    # what comes first in one instant is the first tick: a pause that begins with it comes too late
     assert (FIRST_B in ticks(log)) is (before == 0 or after == 0)
 
 
 def test_after_a_pause_the_last_sender_may_be_heard_first() -> None:
-    """K2: its messages come before those of the others. Each peer's messages keep their order."""
+    """Its messages come before those of the others. Each peer's messages keep their order."""
 
     def send(host: Any, now_ns: int) -> Sequence[Action]:
         return [Send("c", f"{host.id}{host.ticks}".encode())] if host.id != "c" else []
@@ -163,7 +163,7 @@ def test_after_a_pause_the_last_sender_may_be_heard_first() -> None:
 
 
 def test_a_failed_send_waits_for_the_end_of_the_pause() -> None:
-    """K2: `SendFailed` is recorded when it reaches the sender, which is after the pause."""
+    """`SendFailed` is recorded when it reaches the sender, which is after the pause."""
     network = ConstantNetwork(refuse={("a", "b"): "lossy"})
     log = run(pause(FIRST_A, 25 * MS, "a"), network=network)
     assert log.heard("a")[0] == (FIRST_A + 25 * MS, "failed b lossy")
@@ -172,7 +172,7 @@ def test_a_failed_send_waits_for_the_end_of_the_pause() -> None:
 
 
 def test_a_worker_exit_is_recorded_at_once_and_held() -> None:
-    """K2: the mutation's record stands at its time; the envelope waits among the messages that came before and after it."""
+    """The mutation's record stands at its time; the envelope waits among the messages that came before and after it."""
     log = run(pause(30 * MS, 30 * MS), WorkerExit(at_ns=45 * MS, peer="b", reason="x"))
     assert [t for t, event in log.of_kind("Mutation")] == [30 * MS, 45 * MS]
     waited = [(at, what) for at, what in QUIET.heard("b") if 30 * MS <= at < 60 * MS]
@@ -182,14 +182,14 @@ def test_a_worker_exit_is_recorded_at_once_and_held() -> None:
 
 
 def test_a_worker_exit_at_the_end_of_a_pause_comes_first() -> None:
-    """M2: in its last instant the mutations come first, then what was held, then what arrives."""
+    """In its last instant the mutations come first, then what was held, then what arrives."""
     tail = WorkerExit(at_ns=60 * MS, peer="b", reason="x")
     log = run(pause(30 * MS, 30 * MS), tail)
     assert next(what for at, what in log.heard("b") if at == 60 * MS) == "exit x"
 
 
 def test_a_pause_that_ends_as_another_begins_goes_on() -> None:
-    """K2: overlapping pauses are their union, and so are those that touch."""
+    """Overlapping pauses are their union, and so are those that touch."""
     log = run(pause(30 * MS, 20 * MS), pause(50 * MS, 20 * MS))
     assert log.heard("b") == run(pause(30 * MS, 40 * MS)).heard("b")
     inner = run(pause(30 * MS, 40 * MS), pause(35 * MS, 5 * MS))
@@ -197,7 +197,7 @@ def test_a_pause_that_ends_as_another_begins_goes_on() -> None:
 
 
 def test_a_kill_ends_a_pause_and_drops_what_was_held() -> None:
-    """K2: held deliveries leave their record, in queue order and before those still in flight; a held timer is gone silently."""
+    """Held deliveries leave their record, in queue order and before those still in flight; a held timer is gone silently."""
     kill, back = PeerKill(at_ns=54 * MS, peer="b"), PeerResurrect(at_ns=55 * MS, peer="b", preserve_state=True)
     log = run(pause(30 * MS, 60 * MS), kill, back)
     times = [at for at, what in QUIET.heard("b") if what.startswith("app") and 30 * MS <= at < 57 * MS]
@@ -211,7 +211,7 @@ def test_a_kill_ends_a_pause_and_drops_what_was_held() -> None:
 
 
 def test_a_kill_in_the_last_instant_of_a_pause_still_drops() -> None:
-    """M2: mutations come before what is released."""
+    """Mutations come before what is released."""
     log = run(pause(30 * MS, 30 * MS), PeerKill(at_ns=60 * MS, peer="b"))
     assert [at for at, _ in log.heard("b") if at >= 30 * MS] == []
     assert len(log.of_kind("DropOnDelivery")) >= 3
@@ -227,7 +227,7 @@ def test_a_second_life_has_pauses_of_its_own() -> None:
 
 @pytest.mark.parametrize("dead", [True, False])
 def test_a_pause_of_nobody_is_a_record_only(dead: bool) -> None:
-    """M2: like a second kill, a pause of a dead or a halted peer changes nothing."""
+    """Like a second kill, a pause of a dead or a halted peer changes nothing."""
 
     def leave(host: Any, message: Any, now_ns: int) -> Sequence[Action]:
         return (*heard(host, message, now_ns), *((Halt(),) if not dead else ()))
@@ -241,7 +241,7 @@ def test_a_pause_of_nobody_is_a_record_only(dead: bool) -> None:
 
 
 def test_a_host_that_halts_on_waking_hears_no_more() -> None:
-    """What was held behind the message that made it halt is dropped like any later one (ruling E5)."""
+    """What was held behind the message that made it halt is dropped like any later one."""
 
     def leave(host: Any, message: Any, now_ns: int) -> Sequence[Action]:
         return (*heard(host, message, now_ns), *((Halt(),) if now_ns >= 60 * MS else ()))
@@ -253,7 +253,7 @@ def test_a_host_that_halts_on_waking_hears_no_more() -> None:
 
 
 def test_a_pause_leaves_snapshots_and_the_network_alone() -> None:
-    """K2: a frozen process shows its old state; a partition takes nothing that it has received already."""
+    """A frozen process shows its old state; a partition takes nothing that it has received already."""
     cut = Partition(at_ns=45 * MS, peers_a=("a",), peers_b=("b",))
     script = scenario(*"ab", mutations=(pause(30 * MS, 30 * MS), cut), snapshots=(SnapshotDecl(at_ns=50 * MS),))
     engine, log = build(script)
@@ -266,7 +266,7 @@ def test_a_pause_leaves_snapshots_and_the_network_alone() -> None:
 
 
 def test_the_observer_sees_arrivals_and_what_is_suppressed() -> None:
-    """§5.7: a delay is arrival minus send time, whenever the host wakes; K8: each call that fails to come is seen."""
+    """§5.7: a delay is arrival minus send time, whenever the host wakes; each call that fails to come is seen."""
     watcher = Watcher()
     log = run(pause(30 * MS, 30 * MS), observer=watcher)
     assert {at - sent for _, sent, at in watcher.deliveries} == {3 * MS}
@@ -295,7 +295,7 @@ SLOWS = st.lists(
 
 @given(slows=SLOWS)
 def test_a_host_is_told_its_factor_whenever_it_changes(slows: list[PeerSlow]) -> None:
-    """K2: of the windows in force the latest applied wins, 100 at the end of all; an oracle asks at every boundary."""
+    """Of the windows in force the latest applied wins, 100 at the end of all; an oracle asks at every boundary."""
     slows.sort(key=lambda m: m.at_ns)
     log = run(*slows)
     boundaries = sorted({at for m in slows for at in (m.at_ns, m.at_ns + m.duration_ns)})
@@ -314,7 +314,7 @@ def test_a_host_is_told_its_factor_whenever_it_changes(slows: list[PeerSlow]) ->
 
 
 def test_slow_is_synchronous_and_its_end_comes_before_what_arrives() -> None:
-    """K2: told right behind the mutation's record; at the end of the window told before a message of that instant."""
+    """Told right behind the mutation's record; at the end of the window told before a message of that instant."""
     arrival = FIRST_A + 4 * PERIOD + 3 * MS
     log = run(slow(20 * MS, 300, arrival - 20 * MS))
     lines = log.lines()
@@ -324,7 +324,7 @@ def test_slow_is_synchronous_and_its_end_comes_before_what_arrives() -> None:
 
 
 def test_a_paused_host_is_told_on_waking() -> None:
-    """M4: what changes meanwhile is not told step by step, only what holds when it wakes, after what was held."""
+    """What changes meanwhile is not told step by step, only what holds when it wakes, after what was held."""
     log = run(pause(30 * MS, 40 * MS), slow(35 * MS, 300, 50 * MS), slow(40 * MS, 900, 10 * MS))
     assert told(log) == [(70 * MS, "slow 300"), (85 * MS, "slow 100")]
     assert [what for at, what in log.heard("b") if at == 70 * MS][-1] == "slow 300"
@@ -333,7 +333,7 @@ def test_a_paused_host_is_told_on_waking() -> None:
 
 @pytest.mark.parametrize(("preserve", "expected"), [(True, []), (False, [(40 * MS, "slow 300")])])
 def test_slowness_outlives_the_process(preserve: bool, expected: list[tuple[int, str]]) -> None:
-    """M4: a fresh instance learns of it when it starts; one that was preserved knows."""
+    """A fresh instance learns of it when it starts; one that was preserved knows."""
     back = PeerResurrect(at_ns=40 * MS, peer="b", preserve_state=preserve)
     log = run(slow(20 * MS, 300, 40 * MS), PeerKill(at_ns=30 * MS, peer="b"), back)
     assert told(log) == [(20 * MS, "slow 300"), *expected, (60 * MS, "slow 100")]
@@ -349,7 +349,7 @@ def test_a_dead_host_is_told_nothing() -> None:
 
 
 def test_slow_on_a_kind_that_does_not_accept_it_aborts() -> None:
-    """M1: past the loader, as with a worker exit: before the record, naming kind and index."""
+    """Past the loader, as with a worker exit: before the record, naming kind and index."""
     kind = ScriptedKind(chatter)
     kind.accepts = (PeerKill, WorkerExit)
     log = Log()
@@ -367,13 +367,13 @@ CLOCKS = st.builds(WallClock, st.integers(0, 10**6), st.integers(-(10**6), 10**1
 
 @given(clock=CLOCKS, after=st.integers(0, 10**15), step=st.integers(0, 10**12))
 def test_a_clock_never_runs_backwards(clock: WallClock, after: int, step: int) -> None:
-    """M3: between two changes it is monotone, at any drift that is allowed."""
+    """Between two changes it is monotone, at any drift that is allowed."""
     assert clock.read(clock.since_ns + after) <= clock.read(clock.since_ns + after + step)
 
 
 @given(clock=CLOCKS, ahead=st.integers(0, 10**15))
 def test_when_a_clock_shows_a_time(clock: WallClock, ahead: int) -> None:
-    """M3: the first nanosecond at which it shows that much; the one before shows less."""
+    """The first nanosecond at which it shows that much; the one before shows less."""
     shown = clock.read(clock.since_ns) + ahead
     at = clock.virtual_time_of(shown)
     assert clock.read(at - 1) < shown <= clock.read(at)
@@ -385,7 +385,7 @@ def test_when_a_clock_shows_a_time(clock: WallClock, ahead: int) -> None:
     clock=CLOCKS, after=st.integers(0, 10**12), offset=st.integers(-(10**9), 10**9), ppm=st.integers(-999_999, 10**6)
 )
 def test_changing_a_clock(clock: WallClock, after: int, offset: int, ppm: int) -> None:
-    """M3: an offset says what it shows now and keeps the rate; a drift keeps what it shows now and says the rate."""
+    """An offset says what it shows now and keeps the rate; a drift keeps what it shows now and says the rate."""
     at = clock.since_ns + after
     assert clock.with_offset(at, offset).read(at) == at + offset
     assert clock.with_offset(at, offset).drift_ppm == clock.drift_ppm
@@ -418,7 +418,7 @@ def drift(at_ns: int, drift_ppm: int) -> ClockDrift:
 
 
 def test_a_host_reads_its_own_clock() -> None:
-    """K2: an offset holds from its instant on and is replaced by the next; every call of this host, and no other, brings it."""
+    """An offset holds from its instant on and is replaced by the next; every call of this host, and no other, brings it."""
     mutations = (offset(20 * MS, 7), offset(40 * MS, -3 * MS), offset(60 * MS, 0))
     log = run(*mutations, tick=telling, recv=telling_too)
     for at, wrong in errors(log):
@@ -427,7 +427,7 @@ def test_a_host_reads_its_own_clock() -> None:
 
 
 def test_a_drift_adds_up_from_its_instant_and_stops_where_it_is() -> None:
-    """M3: 1,000 ppm for 30 ms are 30 us; without the drift the error stays until an offset ends it."""
+    """1,000 ppm for 30 ms are 30 us; without the drift the error stays until an offset ends it."""
     mutations = (drift(20 * MS, 1_000), drift(50 * MS, 0), offset(70 * MS, 0))
     log = run(*mutations, tick=telling, recv=telling_too)
     for at, wrong in errors(log):
@@ -445,7 +445,7 @@ CLOCK_CHANGES = st.lists(
 
 @given(changes=CLOCK_CHANGES)
 def test_clocks_never_change_the_queue(changes: list[Mutation]) -> None:
-    """K2: a host that asks for its timers before and looks at no clock does the same at the same time, whatever its clock."""
+    """A host that asks for its timers before and looks at no clock does the same at the same time, whatever its clock."""
     log = run(*changes_after_first_tick(changes))
     assert [line for line in log.lines() if line[2] != "mutation"] == QUIET.lines()
 
@@ -465,7 +465,7 @@ def changes_after_first_tick(changes: list[Mutation]) -> list[Mutation]:
     after=st.integers(0, 40 * MS),
 )
 def test_a_timer_is_asked_for_in_the_hosts_own_time(changes: list[Mutation], after: int) -> None:
-    """K2: it fires at the first nanosecond at which the host's clock shows what it asked for."""
+    """It fires at the first nanosecond at which the host's clock shows what it asked for."""
     asked: list[tuple[int, int]] = []
 
     def tick(host: Any, now_ns: int) -> Sequence[Action]:
@@ -492,14 +492,14 @@ def test_a_timer_is_asked_for_in_the_hosts_own_time(changes: list[Mutation], aft
 
 
 def test_a_timer_that_runs_is_not_moved() -> None:
-    """M3: setting the clock does not touch what the queue holds already."""
+    """Setting the clock does not touch what the queue holds already."""
     log = run(offset(FIRST_B + 20 * MS, 10**9), drift(FIRST_B + 20 * MS, -500_000))
     assert [at for at, what in log.heard("b") if what == "timer 1"] == [FIRST_B + 33 * MS]
 
 
 @pytest.mark.parametrize("preserve", [True, False])
 def test_a_clock_outlives_the_process(preserve: bool) -> None:
-    """M3: the clock is the machine's: a resurrected peer reads it, whoever it is, and one that is dead has it all the same."""
+    """The clock is the machine's: a resurrected peer reads it, whoever it is, and one that is dead has it all the same."""
     down, up = PeerKill(at_ns=30 * MS, peer="b"), PeerResurrect(at_ns=50 * MS, peer="b", preserve_state=preserve)
     log = run(offset(20 * MS, 5), down, drift(40 * MS, 1_000), up, tick=telling, recv=telling_too)
     late = [(at, wrong) for at, wrong in errors(log) if at > 50 * MS]
@@ -508,7 +508,7 @@ def test_a_clock_outlives_the_process(preserve: bool) -> None:
 
 
 def test_a_clock_is_not_set_to_before_zero() -> None:
-    """M3: past the loader it aborts, naming the mutation."""
+    """Past the loader it aborts, naming the mutation."""
     with pytest.raises(EngineAbort, match=r"clock-before-zero: host b .*mutation 0 "):
         run(offset(5, -6))
     assert errors(run(offset(5, -5), tick=telling))[0][1] == -5
@@ -525,7 +525,7 @@ def test_a_timer_in_the_past_of_the_hosts_clock_aborts() -> None:
 
 
 def test_the_observer_sees_calls_at_a_wrong_time() -> None:
-    """K8: one for each call whose time is wrong, none for a clock that is right."""
+    """One for each call whose time is wrong, none for a clock that is right."""
     watcher = Watcher()
     log = run(offset(20 * MS, 7), offset(60 * MS, 0), tick=telling, recv=telling_too, observer=watcher)
     assert watcher.shown == [("b", at, at + 7) for at, wrong in errors(log) if wrong]
@@ -568,7 +568,7 @@ def test_injected_is_declared(mutations: list[Mutation], pieces: int) -> None:
 @settings(max_examples=40)
 @given(mutations=st.lists(ANY, max_size=6))
 def test_a_process_does_nothing_while_it_is_dead_or_paused(mutations: list[Mutation]) -> None:
-    """E8, K2: no record of a host between its kill and its resurrection, nor inside a pause that no kill has ended."""
+    """No record of a host between its kill and its resurrection, nor inside a pause that no kill has ended."""
     mutations.sort(key=lambda mutation: mutation.at_ns)
     dead, paused_until = {"a": False, "b": False}, {"a": 0, "b": 0}
     for record in run(*mutations).records:

@@ -1,4 +1,4 @@
-"""The engine skips the ticks that a host has declared idle (ruling H6)."""
+"""The engine skips the ticks that a host has declared idle."""
 
 import pytest
 

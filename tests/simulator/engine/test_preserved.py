@@ -1,4 +1,4 @@
-"""`peer_resurrect` with `preserve_state`: a process whose memory comes back, and the gap does not (§5.5, ruling E8)."""
+"""`peer_resurrect` with `preserve_state`: a process whose memory comes back, and the gap does not (§5.5)."""
 
 from collections.abc import Sequence
 from typing import Any

@@ -53,7 +53,7 @@ def received(lines: list[tuple[int, str | None, dict[str, object]]], source: str
 
 
 def test_peers_restart_in_turn() -> None:
-    """M10: each is killed when the one before has been back for a while."""
+    """Each is killed when the one before has been back for a while."""
     lines = records(Restart(at_ns=200 * MS, peers=("a", "b"), down_ns=50 * MS, gap_ns=100 * MS))
     steps = [event["mutation"] for _, _, event in lines if event["kind"] == "Mutation"][1:]
     assert [(step["at_ns"] // MS, step["kind"], step["peer"]) for step in steps] == [  # type: ignore[index]
@@ -66,7 +66,7 @@ def test_peers_restart_in_turn() -> None:
 
 @pytest.mark.parametrize(("down_ms", "arrives"), [(1, True), (200, False)])
 def test_a_message_in_flight_reaches_the_restarted_process(down_ms: int, arrives: bool) -> None:
-    """M10: what arrives while the peer is down is lost, and what arrives later is not."""
+    """What arrives while the peer is down is lost, and what arrives later is not."""
     latency_ns = 150 * MS
     sent_ns = [at_ns - latency_ns for at_ns in received(records(latency_ns=latency_ns), "a", "b")]
     killed_ns = sent_ns[3] // MS * MS + 10 * MS  # after the fourth message has left
@@ -76,7 +76,7 @@ def test_a_message_in_flight_reaches_the_restarted_process(down_ms: int, arrives
 
 
 def test_a_cut_in_one_direction() -> None:
-    """N25: the other direction stays open."""
+    """The other direction stays open."""
     lines = records(OneWayCut(at_ns=300 * MS, peers_a=("a",), peers_b=("b", "c")))
     assert max(received(lines, "a", "b")) < 300 * MS
     assert max(received(lines, "b", "a")) > 900 * MS
@@ -84,7 +84,7 @@ def test_a_cut_in_one_direction() -> None:
 
 
 def test_one_kind_of_message_is_lost_or_late() -> None:
-    """N26: other kinds are not affected; a fault names a type tag, or the last part of one."""
+    """Other kinds are not affected; a fault names a type tag, or the last part of one."""
     calm = received(records(), "a", "b")
     for kind in ("echo::Ping", "Ping"):
         lost = received(records(MessageLoss(at_ns=300 * MS, message_kind=kind, duration_ns=200 * MS)), "a", "b")

@@ -1,4 +1,4 @@
-"""Faults that wait for an event (ruling M9)."""
+"""Faults that wait for an event."""
 
 from collections.abc import Sequence
 from typing import Any

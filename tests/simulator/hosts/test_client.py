@@ -1,4 +1,4 @@
-"""`Client`: its outcomes are true under loss, redirects and restarts, if the servers keep the contract (ruling H10)."""
+"""`Client`: its outcomes are true under loss, redirects and restarts, if the servers keep the contract."""
 
 import pytest
 

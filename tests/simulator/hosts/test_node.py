@@ -1,4 +1,4 @@
-"""`Node`: handlers, timers, the order of actions, and its errors (ruling H9)."""
+"""`Node`: handlers, timers, the order of actions, and its errors."""
 
 import json
 

@@ -177,7 +177,7 @@ class SlowDelivery:
 
 
 class SlowNetwork:
-    """The network as a plain reading of the spec and the rulings."""
+    """The network as a plain reading of the specification."""
 
     def __init__(self, scenario: Scenario) -> None:
         self.hosts = [peer.id for peer in scenario.peers]

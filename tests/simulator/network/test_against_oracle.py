@@ -21,7 +21,7 @@ STEPS = st.integers(0, 30)
 @given(rng=RANDOMS, steps=STEPS)
 @pytest.mark.slow
 def test_every_answer_equals_the_oracles(rng: Random, steps: int) -> None:
-    """Rulings N1 to N18, R1 to R11, E1 and E13: owed draws equal eager draws, and a plain list of all deliveries agrees."""
+    """Owed draws equal eager draws, and a plain list of all deliveries agrees."""
     drawn, calls = scenario(rng), script(rng, steps)
     for fast, slow in zip(play(LinkNetwork(drawn), calls), play(SlowNetwork(drawn), calls), strict=True):
         assert fast == slow
@@ -80,7 +80,7 @@ def test_delay_terms_sum_to_the_delay(rng: Random, steps: int) -> None:
 
 @pytest.mark.parametrize("seed", range(40))
 def test_replayed_queue_depth_never_exceeds_the_limit(seed: int) -> None:
-    """Ruling R2: summed up as a reader of the bundle does, what is enqueued never exceeds `queue_depth_bytes`."""
+    """Summed up as a reader of the bundle does, what is enqueued never exceeds `queue_depth_bytes`."""
     rng = seeded(seed)
     drawn = scenario(rng)
     notices: list[Notice] = []

@@ -1,4 +1,4 @@
-"""Connections between hosts (ruling N27): when a message needs a dial, how long that takes, and when it fails."""
+"""Connections between hosts: when a message needs a dial, how long that takes, and when it fails."""
 
 import pytest
 

@@ -59,7 +59,7 @@ def test_editing_one_link_moves_no_other(rng: Random, steps: int) -> None:
 @settings(max_examples=60)
 @given(rng=RANDOMS, steps=st.integers(0, 25), loss=st.sampled_from([0, 300_000, 10**6]))
 def test_editing_one_field_moves_no_other_draw(rng: Random, steps: int, loss: int) -> None:
-    """Case B13 (4), ruling N8: with another loss on b to c, whatever still arrives keeps its jitter and its reorder."""
+    """Case B13 (4): with another loss on b to c, whatever still arrives keeps its jitter and its reorder."""
     drawn, calls = random_scenario(rng, relayed=False), script(rng, steps, relayed=False, faults=False)
     drawn = edited(drawn, "b>c", jitter_stddev_ns=9, reorder_prob_ppm=500_000)
     before, after = answers(drawn, calls, "b>c"), answers(edited(drawn, "b>c", loss_prob_ppm=loss), calls, "b>c")
@@ -86,7 +86,7 @@ def test_both_legs_draw_whatever_becomes_of_the_other(rng: Random, steps: int, l
 
 
 def test_a_relays_refusals_at_the_door_draw_nothing() -> None:
-    """Ruling R7: a send to a relay that is down, or whose pair is down, is not accepted for routing: no draw, no id."""
+    """A send to a relay that is down, or whose pair is down, is not accepted for routing: no draw, no id."""
     via = scenario(links=(link("a", "b", "R", jitter_stddev_ns=9, latency_ns=100),), relays=(relay(),))
     once, twice = LinkNetwork(via), LinkNetwork(via)
     twice.apply_mutation(RelayKill(at_ns=0, relay="R"), 0)

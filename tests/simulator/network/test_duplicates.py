@@ -1,4 +1,4 @@
-"""Copies of messages (`duplicate_burst`, ruling N24): who gets one, by which draws, and what becomes of it."""
+"""Copies of messages (`duplicate_burst`): who gets one, by which draws, and what becomes of it."""
 
 from random import Random
 from typing import Any
@@ -91,7 +91,7 @@ def test_exactly_the_sends_of_its_links_and_its_time_are_doubled(named: set[str]
 
 
 def test_bursts_nest() -> None:
-    """Ruling N16: when the inner burst ends the outer one is in force again; an inner burst of 0 doubles nothing."""
+    """When the inner burst ends the outer one is in force again; an inner burst of 0 doubles nothing."""
     network = doubling(scenario(), burst(duration_ns=40), burst(at_ns=10, prob_ppm=0, duration_ns=10))
     doubled = [arrive(network.send("a", "b", 0, at_ns)).duplicate is not None for at_ns in (10, 19, 20, 39, 40)]
     assert doubled == [False, False, True, True, False]
@@ -178,7 +178,7 @@ def test_a_refused_original_has_no_copy() -> None:
 
 @pytest.mark.parametrize("name", ["a>b", "a>R", "R>b"])
 def test_a_burst_on_either_leg_doubles_a_relayed_message_once(name: str) -> None:
-    """N17: one copy, whether the burst is on one leg or on both; it crosses both legs and queues behind the original."""
+    """One copy, whether the burst is on one leg or on both; it crosses both legs and queues behind the original."""
     network = doubling(scenario(links=VIA, relays=(relay(),)), burst(name))
     outcome = arrive(network.send("a", "b", 3, 0))
     copy = copy_of(outcome)
@@ -196,7 +196,7 @@ def test_a_burst_on_the_way_back_doubles_nothing() -> None:
 
 
 def test_the_outbound_leg_is_judged_at_egress() -> None:
-    """N16: a burst on the leg beyond the relay counts when the message leaves the relay, not when it is sent."""
+    """A burst on the leg beyond the relay counts when the message leaves the relay, not when it is sent."""
     for duration_ns, doubled in ((10, False), (11, True)):
         network = doubling(scenario(links=VIA, relays=(relay(),)), burst("R>b", duration_ns=duration_ns))
         assert (arrive(network.send("a", "b", 0, 0)).duplicate is not None) == doubled

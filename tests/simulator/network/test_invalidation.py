@@ -1,4 +1,4 @@
-"""What mutations do to messages in flight and to connections (§5.5, rulings E1, E13, N13 to N15, R6)."""
+"""What mutations do to messages in flight and to connections (§5.5)."""
 
 import tracemalloc
 from random import Random
@@ -50,7 +50,7 @@ def test_partition_takes_exactly_what_it_cuts() -> None:
 
 @pytest.mark.parametrize(("at_ns", "lost"), [(99, 1), (100, 1), (101, 0)])
 def test_a_mutation_at_the_arrival_comes_first(at_ns: int, lost: int) -> None:
-    """Ruling E1: what arrives in the very nanosecond of the mutation is still in flight."""
+    """What arrives in the very nanosecond of the mutation is still in flight."""
     for mutation in (A_FROM_B, PeerKill(at_ns=0, peer="b")):
         network = LinkNetwork(scenario(latency_ns=100))
         network.send("a", "b", 0, 0)
@@ -58,7 +58,7 @@ def test_a_mutation_at_the_arrival_comes_first(at_ns: int, lost: int) -> None:
 
 
 def test_peer_kill_cools_both_directions() -> None:
-    """Ruling E13: deliveries to the peer are lost, not those from it; every warm link from or to it goes cold, in order."""
+    """Deliveries to the peer are lost, not those from it; every warm link from or to it goes cold, in order."""
     network = LinkNetwork(scenario(latency_ns=100, cold_dial_penalty_ns=7))
     for pair in ("ba", "ab", "bc", "ca"):
         network.send(*pair, 0, 0)
@@ -75,7 +75,7 @@ def test_peer_kill_cools_both_directions() -> None:
 
 
 def test_a_link_past_its_idle_limit_has_cooled_by_itself() -> None:
-    """Rulings N9, N10: before the invalidation the idle rule is applied, so an idle link says when it cooled."""
+    """Before the invalidation the idle rule is applied, so an idle link says when it cooled."""
     network = LinkNetwork(scenario(cache_invalidate_after_idle_ns=30))
     network.send("a", "b", 0, 10)
     network.send("b", "a", 0, 15)
@@ -110,7 +110,7 @@ def relayed(**policy: int) -> LinkNetwork:
 )
 @pytest.mark.spec("§5A.5", "Mutation invalidation is exact")
 def test_relay_kill_takes_what_has_not_left_it(at_ns: int, lost: bool) -> None:
-    """Ruling R6: 10 bytes reach R at 110, ingress to 120, egress to 220. Killed before 220 they are lost, at 220 they are not."""
+    """10 bytes reach R at 110, ingress to 120, egress to 220. Killed before 220 they are lost, at 220 they are not."""
     network = relayed()
     outcome = arrive(network.send("a", "b", 10, 2))
     assert outcome.delay.relay_egress == 100
@@ -164,7 +164,7 @@ def test_relay_kill_cools_its_legs() -> None:
 
 
 def test_partition_reaches_relayed_routes() -> None:
-    """Ruling N15: the host pair is cut whatever its route; the relay goes on carrying the bytes, so no relay record dies."""
+    """The host pair is cut whatever its route; the relay goes on carrying the bytes, so no relay record dies."""
     network = relayed()
     cut, _ = (arrive(network.send(source, "b", 10, 0)) for source in "ac")
     effect = network.apply_mutation(A_FROM_B, 50)
@@ -186,7 +186,7 @@ def test_conn_down_takes_that_pairs_messages_before_egress(at_ns: int, lost: boo
 
 
 def test_peer_kill_leaves_its_bytes_in_the_relay() -> None:
-    """A relayed delivery to the killed peer is lost wherever it is, but the relay still carries it (ruling R2)."""
+    """A relayed delivery to the killed peer is lost wherever it is, but the relay still carries it."""
     network = relayed()
     outcome = arrive(network.send("a", "b", 10, 0))
     effect = network.apply_mutation(PeerKill(at_ns=1, peer="b"), 1)
@@ -221,7 +221,7 @@ def test_inbox_equals_a_plain_list(rng: Random) -> None:
     )
 )
 def test_cuts_equal_a_list_of_partitions(steps: list[tuple[list[str], int, int, bool]]) -> None:
-    """Rulings N13, N25: cuts add up, each in its direction, until a Heal clears them all."""
+    """Cuts add up, each in its direction, until a Heal clears them all."""
     cuts, partitions = Cuts(), []
     for peers, left, right, heal in steps:
         if heal:

@@ -44,7 +44,7 @@ def test_sample_values(index: int, stddev: int, sample: int) -> None:
 
 
 def test_arrivals_carry_the_streams_jitter() -> None:
-    """The second of a send's three draws picks the entry: seed 1, leg a to b gives 73, then 69 (ruling N8)."""
+    """The second of a send's three draws picks the entry: seed 1, leg a to b gives 73, then 69."""
     network = LinkNetwork(scenario(latency_ns=10 * MS, jitter_stddev_ns=1024))
     jitters = [arrive(network.send("a", "b", 0, at_ns)).delay.jitter for at_ns in (0, S)]
     assert jitters == [TABLE[73], TABLE[69]] == [-575, -623]

@@ -42,7 +42,7 @@ def test_two_messages_arrive_a_transmission_apart() -> None:
 
 @pytest.mark.parametrize(("occupancy", "second", "wait"), [("arrival", 22 * MS, 11 * MS), ("wire", 12 * MS, MS)])
 def test_occupancy(occupancy: Occupancy, second: int, wait: int) -> None:
-    """Ruling N1: by default the next message starts at the previous arrival; under `wire` when its last byte has left."""
+    """By default the next message starts at the previous arrival; under `wire` when its last byte has left."""
     network = LinkNetwork(scenario(latency_ns=10 * MS, bandwidth_bps=10**6, occupancy=occupancy))
     arrive(network.send("a", "b", 1000, 0))
     outcome = arrive(network.send("a", "b", 1000, 0))
@@ -59,7 +59,7 @@ def test_wire_keeps_the_order_of_sends() -> None:
 
 
 def test_jitter_is_clamped_at_the_end_of_serialisation() -> None:
-    """Ruling N2: seed 1 draws -575 first; with 400 ns of latency, 175 ns are given back before the spike is applied."""
+    """Seed 1 draws -575 first; with 400 ns of latency, 175 ns are given back before the spike is applied."""
     network = LinkNetwork(scenario(latency_ns=400, jitter_stddev_ns=1024))
     outcome = arrive(network.send("a", "b", 7, 0))
     assert outcome.at_ns == 7
@@ -74,7 +74,7 @@ def test_transmission_rounds_down() -> None:
 @pytest.mark.parametrize(("prob_ppm", "fires"), [(309_237, False), (309_238, True)])
 @pytest.mark.parametrize("occupancy", ["arrival", "wire"])
 def test_reorder(prob_ppm: int, fires: bool, occupancy: Occupancy) -> None:
-    """Ruling N4: the third draw of seed 1 is 309237; when it fires the message gains tx + latency + 3 deviations + 1.
+    """The third draw of seed 1 is 309237; when it fires the message gains tx + latency + 3 deviations + 1.
 
     The next message queues behind the undelayed arrival, so it overtakes even at the largest jitter.
     """
@@ -102,7 +102,7 @@ def test_reorder(prob_ppm: int, fires: bool, occupancy: Occupancy) -> None:
 def test_a_reordered_message_is_overtaken(
     seed: int, occupancy: Occupancy, latency: int, stddev: int, sizes: tuple[int, int], wait: int
 ) -> None:
-    """Ruling N4, the bound: a next message that is sent by the undelayed arrival and takes no longer to send arrives first."""
+    """The reordering bound: a next message that is sent by the undelayed arrival and takes no longer to send arrives first."""
     reorder = scenario(
         latency_ns=latency, jitter_stddev_ns=stddev, reorder_prob_ppm=10**6, occupancy=occupancy, seed=seed
     )
@@ -123,7 +123,7 @@ def test_a_reordered_message_is_overtaken(
     pair=st.sampled_from(["ab", "ba", "ac", "bc", "cd", "da", "db", "bd"]),
 )
 def test_reachability(edges: set[str], cut: bool, pair: str) -> None:
-    """A pair arrives if and only if it is declared and not cut (no route: ruling N18, no record either)."""
+    """A pair arrives if and only if it is declared and not cut (a send without a route leaves no record)."""
     network = LinkNetwork(scenario("abcd", tuple(link(*edge) for edge in sorted(edges))))
     if cut:
         network.apply_mutation(SPLIT, 0)
@@ -152,7 +152,7 @@ def _state(leg: Link) -> tuple[int, ...]:
 @settings(max_examples=40)
 @given(rng=RANDOMS, steps=st.integers(1, 15))
 def test_refused_sends_change_nothing(rng: Random, steps: int) -> None:
-    """Ruling N7: what a total loss refuses leaves last send, last arrival, wire and cache of every link as they were."""
+    """What a total loss refuses leaves last send, last arrival, wire and cache of every link as they were."""
     network = LinkNetwork(random_scenario(rng, relayed=False))
     calls = script(rng, steps, relayed=False, faults=False)
     now = play(network, calls)[-1][0]
@@ -169,7 +169,7 @@ def test_refused_sends_change_nothing(rng: Random, steps: int) -> None:
 @settings(max_examples=60)
 @given(rng=RANDOMS, relayed=st.booleans())
 def test_partition_heals_to_identity(rng: Random, relayed: bool) -> None:
-    """A partition, refused sends and a heal leave every later answer as in a twin that saw neither (ruling N14)."""
+    """A partition, refused sends and a heal leave every later answer as in a twin that saw neither."""
     drawn = random_scenario(rng, relayed=relayed)
     before, after = (script(rng, rng.randint(0, 12), relayed=relayed, faults=False) for _ in range(2))
     touched, twin = LinkNetwork(drawn), LinkNetwork(drawn)
@@ -206,7 +206,7 @@ def test_loss_compares_the_first_draw(prob_ppm: int, lost: bool) -> None:
 @pytest.mark.spec("§5.7", "Loss is Bernoulli")
 @given(low=st.integers(0, 10**6), high=st.integers(0, 10**6), seed=st.integers(0, 2**64 - 1))
 def test_loss_is_monotone_and_independent(low: int, high: int, seed: int) -> None:
-    """Whatever a probability loses, a higher one loses too, send by send: no draw depends on an earlier loss (ruling N8)."""
+    """Whatever a probability loses, a higher one loses too, send by send: no draw depends on an earlier loss."""
     low, high = sorted((low, high))
     lost = []
     for prob_ppm in (low, high):
@@ -221,7 +221,7 @@ def test_loss_is_monotone_and_independent(low: int, high: int, seed: int) -> Non
 def test_bandwidth_serializes(rng: Random, steps: int) -> None:
     """Under both models a message arrives at least its transmission time behind the one before.
 
-    A reordered message is the one exception (ruling N4): its extra delay is left out of the comparison.
+    A reordered message is the one exception: its extra delay is left out of the comparison.
     """
     last: dict[str, int] = {}
     calls = script(rng, steps, relayed=False)
@@ -252,7 +252,7 @@ def test_every_term_adds_up() -> None:
 
 @pytest.mark.spec("§5.7", "Cache state follows traffic")
 def test_cache_follows_traffic() -> None:
-    """Cold, warming, warm, cold again: the penalty is paid by the first send and by the one after the idle limit (N5, N9)."""
+    """Cold, warming, warm, cold again: the penalty is paid by the first send and by the one after the idle limit."""
     network = LinkNetwork(
         scenario(latency_ns=5, cold_dial_penalty_ns=100, cache_warm_after_ns=30, cache_invalidate_after_idle_ns=50)
     )
@@ -272,26 +272,26 @@ def test_cache_follows_traffic() -> None:
 
 
 def test_warmed_is_dated_back() -> None:
-    """Ruling N10: the record carries the time at which the link became warm, not that of the send that shows it."""
+    """The record carries the time at which the link became warm, not that of the send that shows it."""
     network = LinkNetwork(scenario(cache_warm_after_ns=30))
     arrive(network.send("a", "b", 0, 7))
     assert brief(arrive(network.send("a", "b", 0, 500)).notices) == [(37, "CacheStateChange", "warmed")]
 
 
 def test_dial_and_warm_in_one_send() -> None:
-    """Ruling N9: with a warm-after of 0 the first send dials and warms."""
+    """With a warm-after of 0 the first send dials and warms."""
     kinds = brief(arrive(LinkNetwork(scenario()).send("a", "b", 3, 4)).notices)
     assert kinds == [(4, "DialStart", "b"), (7, "DialOutcome", True), (4, "CacheStateChange", "warmed")]
 
 
 def test_zero_idle_limit_keeps_one_instant_warm() -> None:
-    """Ruling N5: at a limit of 0 a second send of the same nanosecond is warm, one a nanosecond later is not."""
+    """At a limit of 0 a second send of the same nanosecond is warm, one a nanosecond later is not."""
     network = LinkNetwork(scenario(cold_dial_penalty_ns=9, cache_invalidate_after_idle_ns=0))
     assert [arrive(network.send("a", "b", 0, at_ns)).delay.dial for at_ns in (5, 5, 6)] == [9, 0, 9]
 
 
 def test_a_lost_send_never_cools_the_link() -> None:
-    """Ruling N6: the idle rule is applied by the send that is accepted, whatever was lost before."""
+    """The idle rule is applied by the send that is accepted, whatever was lost before."""
     network = LinkNetwork(scenario(cache_invalidate_after_idle_ns=50))
     arrive(network.send("a", "b", 0, 0))
     network.apply_mutation(LossBurst(at_ns=100, links=refs("a>b"), prob_ppm=10**6, duration_ns=10), 100)

@@ -1,4 +1,4 @@
-"""PortSchedule and Occupancy against plain lists, over arrivals in any order (rulings R1, R2)."""
+"""PortSchedule and Occupancy against plain lists, over arrivals in any order."""
 
 import pytest
 from hypothesis import given, settings
@@ -12,7 +12,7 @@ STEPS = st.lists(st.tuples(st.integers(0, 3), st.integers(0, 20), st.integers(0,
 @settings(max_examples=80)
 @given(steps=STEPS, probe=st.integers(0, 30))
 def test_tail_sees_the_latest_end_of_earlier_arrivals(steps: list[tuple[int, int, int, int]], probe: int) -> None:
-    """A message waits for every slot whose message arrives no later, and for no other; slots given stay (ruling R1)."""
+    """A message waits for every slot whose message arrives no later, and for no other; slots given stay."""
     tail, slots, now = PortSchedule(), [(0, 0)], 0
     for gap, ahead, span, _ in steps:
         now += gap
@@ -28,7 +28,7 @@ def test_tail_sees_the_latest_end_of_earlier_arrivals(steps: list[tuple[int, int
 @settings(max_examples=80)
 @given(steps=STEPS, span=st.integers(0, 30))
 def test_occupancy_equals_a_scan(steps: list[tuple[int, int, int, int]], span: int) -> None:
-    """The peak over a residence is the most that is held at its start or at an arrival in it (ruling R2)."""
+    """The peak over a residence is the most that is held at its start or at an arrival in it."""
     occupancy, held, now = BufferedBytes(), [], 0
     for gap, ahead, stay, size in steps:
         now += gap

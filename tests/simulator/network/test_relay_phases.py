@@ -48,7 +48,7 @@ def test_r1_a_relayed_send_is_later_by_ingress_and_egress(size: int, ingress: in
 
 
 def test_r1_with_two_legs_of_that_policy() -> None:
-    """Phase R1 on a `via` link, which has the policy on both legs (ruling R16): the second leg is added, and nothing else."""
+    """Phase R1 on a `via` link, which has the policy on both legs: the second leg is added, and nothing else."""
     policy: dict[str, Any] = {"latency_ns": 60 * MS, "bandwidth_bps": 10**6}
     direct = arrive(LinkNetwork(scenario(links=(link("a", "b", **policy),))).send("a", "b", 500, 0))
     links = (link("a", "b", via="R", **policy),)

@@ -79,7 +79,7 @@ def schedule(rng: Random) -> list[Step]:
 @pytest.mark.parametrize("batch", range(BATCHES))
 @pytest.mark.slow
 def test_a_kill_invalidates_exactly_the_oracles_set(batch: int) -> None:
-    """Ruling R6 over 2,000 schedules: deliveries, cancelled relay records and every other answer equal the oracle's."""
+    """Relay kills over 2,000 schedules: deliveries, cancelled relay records and every other answer equal the oracle's."""
     taken = spared = ahead = 0
     for number in range(batch, SCHEDULES, BATCHES):
         rng = seeded(number)
@@ -197,9 +197,9 @@ def replayed(scenario: Scenario, told: list[EventRecord | MutationRecord]) -> in
 
 @pytest.mark.slow
 def test_occupancy_is_a_replayable_invariant() -> None:
-    """Ruling R2 over whole runs: the recorded total equals the records' own sum and the oracle's, and keeps to the depth.
+    """Buffer occupancy over whole runs: the recorded total equals the records' own sum and the oracle's, and keeps to the depth.
 
-    Exactly: whatever is held never exceeds the depth that the latest sent of its messages was judged by (ruling R9).
+    Exactly: whatever is held never exceeds the depth that the latest sent of its messages was judged by.
     """
     kills = compared = 0
     for number in range(RUNS):

@@ -59,7 +59,7 @@ def test_parity_scenario_arithmetic() -> None:
 
 
 def test_relay_notices_carry_what_the_schema_names() -> None:
-    """Key order, no host for what a relay does (ruling R11), and the signed change of the relay's total."""
+    """Key order, no host for what a relay does, and the signed change of the relay's total."""
     notices = arrive(LinkNetwork(star()).send("a", "b", 8, 0)).notices
     event = {"relay": "R", "from": "a", "to": "b", "byte_len": 8}
     enqueue, dequeue = [notice for notice in notices if notice.kind_tag == "relay"]
@@ -88,7 +88,7 @@ def a25() -> Scenario:
 
 @pytest.mark.parametrize(("sent_at_ns", "accepted"), [(98_979_999, False), (98_980_000, True)])
 def test_case_a25_room_from_the_egress_end_on(sent_at_ns: int, accepted: bool) -> None:
-    """Case A25, ruling R2: the first message leaves at 108.98 ms; a byte that arrives in that very nanosecond fits."""
+    """Case A25: the first message leaves at 108.98 ms; a byte that arrives in that very nanosecond fits."""
     network = LinkNetwork(a25())
     for size in (9800, 200):
         arrive(network.send("a", "b", size, 0))
@@ -104,7 +104,7 @@ def test_case_a25_depth_is_shared() -> None:
 
 
 def test_no_slot_waits_for_a_later_arrival() -> None:
-    """Ruling R1, arrivals that do not rise: c's message is computed second, arrives first and waits for nothing.
+    """Arrivals out of order: c's message is computed second, arrives first and waits for nothing.
 
     The slot that a's message was given before stands, so here the two overlap: the bound of composing in one call.
     """
@@ -118,7 +118,7 @@ def test_no_slot_waits_for_a_later_arrival() -> None:
 
 
 def test_room_must_last_for_arrivals_admitted_before() -> None:
-    """Ruling R2: a message that arrives earlier than an admitted one is refused if both would not fit together."""
+    """A message that arrives earlier than an admitted one is refused if both would not fit together."""
     slow = {"egress_capacity_bps_per_link": 10**7, "queue_depth_bytes": 10}
     for size, accepted in ((4, True), (5, False)):
         network = LinkNetwork(hub(slow, a=300, c=0))
@@ -132,7 +132,7 @@ def test_room_must_last_for_arrivals_admitted_before() -> None:
 @pytest.mark.spec("§5A.5", "Composition is transparent to hosts")
 @given(size=st.integers(0, 10_000), at_ns=st.integers(0, 10**9))
 def test_composition_is_transparent(size: int, at_ns: int) -> None:
-    """One outcome of the same shape as a direct one, later by the relay's serialisation on a second leg of no cost (R4)."""
+    """One outcome of the same shape as a direct one, later by the relay's serialisation on a second leg of no cost."""
     policy = {"latency_ns": 7 * MS, "bandwidth_bps": 10**6}
     direct = arrive(LinkNetwork(scenario(links=(link("a", "b", **policy),))).send("a", "b", size, at_ns))
     links = (link("a", "R", **policy), link("R", "b", bandwidth_bps=10**15))
@@ -208,7 +208,7 @@ def test_exactly_full_is_accepted() -> None:
 
 @pytest.mark.spec("§5A.5", "Cold-start penalty is paid once per boot")
 def test_cold_start_is_paid_once_per_boot() -> None:
-    """None at the start of a run (ruling R3); after a boot, of a dead relay or of a running one (R8), once."""
+    """None at the start of a run; after a boot, of a dead relay or of a running one, once."""
     network = LinkNetwork(star("ab", {"cold_start_penalty_ns": 50 * MS}))
     paid = [arrive(network.send("a", "b", 10, 0)).delay.relay_cold_start]
     network.apply_mutation(KILL, S)
@@ -228,7 +228,7 @@ def test_a_refused_message_does_not_pay_the_cold_start() -> None:
 
 
 def test_a_message_lost_behind_the_relay_was_forwarded() -> None:
-    """Rulings R4, R5: lost before the relay it leaves no trace there; lost behind it, it has held the queue."""
+    """Lost before the relay it leaves no trace there; lost behind it, it has held the queue."""
     for leg, kinds in (("aR", []), ("Rb", ["RelayEnqueue", "RelayDequeue"])):
         links = tuple(link(*pair, loss_prob_ppm=10**6 if pair == leg else 0) for pair in ("aR", "Rb"))
         tight = relay(queue_depth_bytes=10, egress_capacity_bps_per_link=1)
@@ -240,7 +240,7 @@ def test_a_message_lost_behind_the_relay_was_forwarded() -> None:
 
 
 def test_capacities_count_from_the_change_on() -> None:
-    """Ruling R9: what is sent before keeps its times, what is sent after uses the new ones; nothing is invalidated."""
+    """What is sent before keeps its times, what is sent after uses the new ones; nothing is invalidated."""
     network = LinkNetwork(star("ab", {"egress_capacity_bps_per_link": 10**6, "queue_depth_bytes": 10**6}))
     before = arrive(network.send("a", "b", 100, 0))
     change = RelayCapacityChange(
@@ -253,7 +253,7 @@ def test_capacities_count_from_the_change_on() -> None:
 
 
 def test_a_dead_relay_refuses_at_the_door() -> None:
-    """Ruling R7: `relay_down` with one RelayDrop at send time, until the relay boots."""
+    """`relay_down` with one RelayDrop at send time, until the relay boots."""
     network = LinkNetwork(star())
     network.apply_mutation(KILL, 5)
     refusal = drop(network.send("a", "b", 3, 6))

@@ -1,4 +1,4 @@
-"""Timed effects: scoping, nesting and expiry (§5.5, ruling N16)."""
+"""Timed effects: scoping, nesting and expiry (§5.5)."""
 
 from typing import Any
 
@@ -20,7 +20,7 @@ WINDOWS = st.lists(st.tuples(st.integers(0, 8), st.integers(0, 12), st.integers(
 
 @given(steps=WINDOWS, ahead=st.integers(0, 12))
 def test_effects_equal_a_plain_list(steps: list[tuple[int, int, int]], ahead: int) -> None:
-    """Ruling N16: the latest applied of the active effects wins, floors take the maximum; what has ended is forgotten."""
+    """The latest applied of the active effects wins, floors take the maximum; what has ended is forgotten."""
     leg = Link("a", "b", LinkPolicy(), Root(0), from_host=True)
     applied, now = [], 0
     for gap, duration, value in steps:
@@ -71,7 +71,7 @@ def test_nested_bursts() -> None:
 
 
 def test_partitions_add_up_until_heal() -> None:
-    """Case B11, third input, and ruling N13: a second partition adds to the first; one Heal clears both."""
+    """Case B11, third input: a second partition adds to the first; one Heal clears both."""
     network = LinkNetwork(scenario("abcd"))
     network.apply_mutation(Partition(at_ns=1, peers_a=("a",), peers_b=("b",)), 1)
     network.apply_mutation(Partition(at_ns=2, peers_a=("c",), peers_b=("d",)), 2)
@@ -91,7 +91,7 @@ def test_spike_scales_latency_and_nothing_else(factor_x100: int, gained: int) ->
 
 
 def test_floor_comes_before_the_dial() -> None:
-    """Ruling N3: the floor lifts the arrival to send plus floor, the penalty stands on top; a slower send is not lifted."""
+    """The floor lifts the arrival to send plus floor, the penalty stands on top; a slower send is not lifted."""
     network = LinkNetwork(scenario(latency_ns=10, cold_dial_penalty_ns=7))
     network.apply_mutation(RelayBuffer(at_ns=0, links=refs("a>b", "a>c"), floor_ns=100, duration_ns=50), 0)
     outcome = arrive(network.send("a", "b", 5, 0))
@@ -132,7 +132,7 @@ def test_mutation_scoping(named: set[str], start: int, duration: int, kind: str)
 
 
 def test_a_relayed_pair_means_both_its_legs() -> None:
-    """Ruling N17: a spike on a via pair doubles both legs, one on a leg by name doubles that leg alone."""
+    """A spike on a via pair doubles both legs, one on a leg by name doubles that leg alone."""
     via = (link("a", "b", "R", latency_ns=10 * MS),)
     delays = []
     for name in ("a>b", "a>R", "R>b"):
@@ -152,7 +152,7 @@ def test_a_bandwidth_drop_stretches_serialisation() -> None:
 
 
 def test_a_leg_beyond_a_relay_is_judged_at_egress() -> None:
-    """Ruling N16: a window counts at the leg's own send time, so one that ends before the egress misses the outbound leg."""
+    """A window counts at the leg's own send time, so one that ends before the egress misses the outbound leg."""
     links = (link("a", "b", "R", latency_ns=10),)
     for duration_ns, at_ns in ((10, 30), (11, 40)):  # egress at 20: the inbound leg is spiked to 20
         network = LinkNetwork(scenario(links=links, relays=(relay(),)))

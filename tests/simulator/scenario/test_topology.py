@@ -1,4 +1,4 @@
-"""Legs and routes of declared meshes, links and relays (§5.1, §5A, rulings R12, R13, N17)."""
+"""Legs and routes of declared meshes, links and relays (§5.1, §5A)."""
 
 import msgspec
 import pytest
@@ -74,7 +74,7 @@ def test_undeclared_pairs_have_no_route() -> None:
 
 
 def test_via_serves_only_the_pair_that_names_it() -> None:
-    """Ruling R12: legs made by `via` do not join other pairs; each carries the full policy of the entry (R16)."""
+    """Legs made by `via` do not join other pairs; each carries the full policy of the entry."""
     found = topology(link("a", "b", "R", latency_ns=7), link("c", "d", "R"))
     route = found.route("a", "b")
     assert isinstance(route, RelayedRoute)
@@ -83,7 +83,7 @@ def test_via_serves_only_the_pair_that_names_it() -> None:
 
 
 def test_explicit_legs_join_every_pair_they_connect() -> None:
-    """Ruling R12: legs towards and from a relay make a route for all host pairs for which both exist, never for one host."""
+    """Legs towards and from a relay make a route for all host pairs for which both exist, never for one host."""
     found = topology(link("a", "R", latency_ns=1), link("b", "R"), link("R", "b", latency_ns=2), link("R", "c"))
     routes = {a + b for a in "abcde" for b in "abcde" if found.route(a, b) is not None}
     assert routes == {"ab", "ac", "bc"}
@@ -94,7 +94,7 @@ def test_explicit_legs_join_every_pair_they_connect() -> None:
 
 @pytest.mark.spec("§5A.5", "Ambiguous routes are rejected statically")
 def test_ambiguity_is_visible() -> None:
-    """Ruling R13: what the loader refuses can be seen here: a direct edge beside a relay, and two relays for one pair."""
+    """What the loader refuses can be seen here: a direct edge beside a relay, and two relays for one pair."""
     legs = [link("a", "R"), link("R", "b"), link("a", "S"), link("S", "b")]
     assert topology(*legs, relays="RS").relays_joining("a", "b") == ["R", "S"]
     assert topology(*legs[:2], link("a", "b", "S"), relays="RS").relays_joining("a", "b") == ["R", "S"]
@@ -113,7 +113,7 @@ def test_no_route_crosses_two_relays() -> None:
 
 
 def test_links_named_by_mutations() -> None:
-    """Ruling N17: a leg by its ends, relay legs included; a relayed host pair means both legs; anything else means none."""
+    """A leg by its ends, relay legs included; a relayed host pair means both legs; anything else means none."""
     found = topology(link("a", "b"), link("c", "d", "R"), link("a", "R"), link("R", "e"))
 
     def named(pair: str) -> list[str]:

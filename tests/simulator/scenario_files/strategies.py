@@ -36,7 +36,7 @@ SIGNED = {"offset_ns": (-(2**63), 2**63 - 1), "drift_ppm": (-999_999, 1_000_000)
 
 
 def number(name: str) -> st.SearchStrategy[int]:
-    """Integers within the bounds that a field's name implies (ruling L7)."""
+    """Integers within the bounds that a field's name implies."""
     if name in SIGNED:
         return st.integers(*SIGNED[name])
     if name.endswith("_ppm"):
@@ -54,7 +54,7 @@ OVERRIDES = st.fixed_dictionaries(
 
 
 AMONG_PEERS = ("AllAliveAt", "AllAliveThroughout", "ConvergenceAfter")
-"""What these say needs two peers (ruling L23)."""
+"""What these say needs two peers."""
 
 
 @st.composite
@@ -85,7 +85,7 @@ def networks(draw: st.DrawFn, peers: tuple[str, ...]) -> dict[str, Any]:
         meshes.append(
             MeshDecl(peers=None if members is None else tuple(members), shape=shape, overrides=draw(OVERRIDES))
         )
-    through = {relay: draw(OVERRIDES) for relay in relays}  # legs of one relay agree (ruling R14)
+    through = {relay: draw(OVERRIDES) for relay in relays}  # legs of one relay agree
     plain = [(mesh.shape, mesh.peers or peers) for mesh in meshes]
     kept: list[tuple[str, str, str]] = []
     ends, vias = st.sampled_from(peers + relays), st.sampled_from(("", "", *relays))

@@ -1,4 +1,4 @@
-"""Emission is the inverse of parsing (§8.4, rulings B5, L10, R12, E8)."""
+"""Emission is the inverse of parsing (§8.4)."""
 
 import tomllib
 from typing import Any
@@ -36,7 +36,7 @@ RICH = (
 @pytest.mark.spec("§8.4", "Parse is invertible")
 @given(scenario=scenarios())
 def test_parse_emit_parse(scenario: Scenario) -> None:
-    """Emitting and parsing is the identity on scenario values, and emission is a function of the value (L10)."""
+    """Emitting and parsing is the identity on scenario values, and emission is a function of the value."""
     for entry in scenario.mutations + scenario.assertions:
         event(kind_of(entry))
     text = emit(scenario)
@@ -49,7 +49,7 @@ def test_parse_emit_parse(scenario: Scenario) -> None:
 @pytest.mark.slow
 @given(scenario=scenarios())
 def test_routes_survive(scenario: Scenario) -> None:
-    """R12: what is routed, and how, is the same after emission, for every pair and leg."""
+    """What is routed, and how, is the same after emission, for every pair and leg."""
     before, after = Topology(scenario), Topology(loads(emit(scenario), KINDS))
     for source in PEERS + RELAYS:
         for target in PEERS + RELAYS:
@@ -81,7 +81,7 @@ def test_split_over_two_files(scenario: Scenario, data: st.DataObject) -> None:
 
 
 def test_emitted_form() -> None:
-    """B5: defaults are absent, `preserve_state` and the discipline explicit, meshes and `via` as written, config resolved."""
+    """Defaults are absent, `preserve_state` and the discipline explicit, meshes and `via` as written, config resolved."""
     scenario = loads(RICH, KINDS)
     assert loads(emit(scenario), KINDS) == scenario
     plain = tomllib.loads(emit(scenario))
@@ -119,7 +119,7 @@ def test_emitted_form() -> None:
 @given(text=st.text(min_size=1))
 @example(text='"""\r\n\\\x7f\u2028')
 def test_any_name_survives(text: str) -> None:
-    """L13: any text that TOML can hold comes back unchanged, on one line of the file."""
+    """Any text that TOML can hold comes back unchanged, on one line of the file."""
     scenario = loads(TOP.replace('"base"', '"N"') + peer("a"), KINDS)
     named = emit(
         type(scenario)(**{name: getattr(scenario, name) for name in scenario.__struct_fields__} | {"name": text})

@@ -1,4 +1,4 @@
-"""Chains of files: merge, provenance, containment (§8.4, cases L09 and L11, rulings L3, L16)."""
+"""Chains of files: merge, provenance, containment (§8.4, cases L09)."""
 
 import os
 from collections.abc import Mapping
@@ -51,7 +51,7 @@ THREE = (
 
 @pytest.mark.spec("§8.4", "Merge is leaves-override, lists-append")
 def test_worked_merge(tmp_path: Path) -> None:
-    """L11: lists append base first, leaves of the child win, the other leaves stay, and nothing else changes."""
+    """Lists append base first, leaves of the child win, the other leaves stay, and nothing else changes."""
     child = "seed = 2\n" + base("base.toml") + "[default_link]\nloss_prob_ppm = 9\n"
     child += peer("d") + peer("e") + mutation("heal", at_ns=4)
     merged = opened(tmp_path, {"base.toml": THREE + mutation("heal"), "x.toml": child}).scenario
@@ -65,7 +65,7 @@ def test_worked_merge(tmp_path: Path) -> None:
 
 @pytest.mark.spec("§8.4", "Merge is leaves-override, lists-append")
 def test_empty_list_removes_nothing(tmp_path: Path) -> None:
-    """L11: a child's empty list appends nothing."""
+    """A child's empty list appends nothing."""
     merged = opened(tmp_path, {"base.toml": THREE, "x.toml": "peers = []\n" + base("base.toml")}).scenario
     assert len(merged.peers) == 3
 
@@ -100,13 +100,13 @@ def test_current_directory_does_not_matter(tmp_path: Path, monkeypatch: pytest.M
 
 
 def test_duplicate_id_names_both_files(tmp_path: Path) -> None:
-    """L11: a re-declared peer is a duplicate; the message names both files, each entry by its place in its own file."""
+    """A re-declared peer is a duplicate; the message names both files, each entry by its place in its own file."""
     (problem,) = refused(tmp_path, {"base.toml": THREE, "x.toml": base("base.toml") + peer("d") + peer("b")})
     assert problem == Problem("x.toml", "peers[1].id", "duplicate id 'b'; first declared at peers[1] of base.toml")
 
 
 def test_mistakes_are_found_in_their_files(tmp_path: Path) -> None:
-    """L17: a merged value is reported where it was written: leaf by leaf, entry by entry, unknown keys too."""
+    """A merged value is reported where it was written: leaf by leaf, entry by entry, unknown keys too."""
     parent = THREE.replace("loss_prob_ppm = 0", "loss_prob_ppm = -1") + link("a", "zed") + mutation("heal")
     child = "colour = 3\n" + base("base.toml") + "[default_link]\nlatency_ns = 1.5\n"
     child += link("a", "b") + link("a", "b") + mutation("heal", at_ns=60_001)
@@ -141,13 +141,13 @@ def test_missing_field_is_the_entry_files(tmp_path: Path) -> None:
     ],
 )
 def test_type_clash(tmp_path: Path, old: str, new: str, problem: Problem) -> None:
-    """L11: a table over a scalar, or a list over a table, is one structured error."""
+    """A table over a scalar, or a list over a table, is one structured error."""
     child = (base("base.toml") + "[default_link]\nloss_prob_ppm = 9\n").replace(old, new)
     assert refused(tmp_path, {"base.toml": THREE, "x.toml": child}) == [problem]
 
 
 def test_cycle(tmp_path: Path) -> None:
-    """L16: a cycle is found by resolved path, and the message shows it from its start."""
+    """A cycle is found by resolved path, and the message shows it from its start."""
     files = {"x.toml": base("a/../b.toml"), "b.toml": base("./c.toml"), "c.toml": base("b.toml")}
     tree(tmp_path, {"a/unused.toml": ""})
     assert refused(tmp_path, files) == [
@@ -156,7 +156,7 @@ def test_cycle(tmp_path: Path) -> None:
 
 
 def test_base_that_leaves_the_tree(tmp_path: Path) -> None:
-    """L16: a base outside the scenario tree is refused, there or not: absolute, by dots, or through a link."""
+    """A base outside the scenario tree is refused, there or not: absolute, by dots, or through a link."""
     folder = tree(tmp_path, {"x.toml": ""})
     (tmp_path / "outside.toml").write_text(THREE, "utf-8")
     (folder / "link.toml").symlink_to(tmp_path / "outside.toml")
@@ -195,7 +195,7 @@ def test_base_that_is_no_scenario(tmp_path: Path, text: str) -> None:
 
 
 def test_tree_is_the_nearest_scenarios_directory(tmp_path: Path) -> None:
-    """L16: without an ancestor called `scenarios` the tree is the file's own directory."""
+    """Without an ancestor called `scenarios` the tree is the file's own directory."""
     inner = tree(tmp_path / "scenarios" / "deep", {"x.toml": base("../base.toml")})
     (inner.parent / "base.toml").write_text(THREE, "utf-8")
     with pytest.raises(ScenarioError, match="leaves the scenario tree"):
@@ -210,7 +210,7 @@ def test_tree_is_the_nearest_scenarios_directory(tmp_path: Path) -> None:
 
 
 def test_absolute_base_inside_the_tree(tmp_path: Path) -> None:
-    """L16: containment is by place, so an absolute path into the tree is allowed."""
+    """Containment is by place, so an absolute path into the tree is allowed."""
     folder = tmp_path / "scenarios"
     loaded = opened(tmp_path, {"base.toml": THREE, "x.toml": base(str(folder / "base.toml"))})
     assert [source.path for source in loaded.sources] == ["x.toml", "base.toml"]

@@ -1,4 +1,4 @@
-"""The loader as a whole: delegation to kinds, options of the caller, purity, imports (§8.4, ruling B5)."""
+"""The loader as a whole: delegation to kinds, options of the caller, purity, imports (§8.4)."""
 
 import subprocess
 import sys
@@ -37,7 +37,7 @@ from tests.simulator.scenario_files.support import (
 
 @pytest.mark.spec("§8.4", "Host-kind validation is delegated")
 def test_kind_rules_are_the_kinds_own() -> None:
-    """Every complaint of a kind comes out at its field with its own text, first line only (ruling L12)."""
+    """Every complaint of a kind comes out at its field with its own text, first line only."""
     odd = peer("d", rest='kind_config = { rate = 1.5, knob = 3, friends = ["a", "zed"] }')
     down = peer("e", "worker").replace('"up"', '"down"')
     assert broken(BASE + odd + down) == [
@@ -50,14 +50,14 @@ def test_kind_rules_are_the_kinds_own() -> None:
 
 @pytest.mark.spec("§8.4", "Host-kind validation is delegated")
 def test_kind_config_is_opaque_and_resolved() -> None:
-    """The loader leaves `kind_config` to the kind and keeps what the kind made of it (ruling B5)."""
+    """The loader leaves `kind_config` to the kind and keeps what the kind made of it."""
     scenario = loads(BASE + peer("d", rest="kind_config.free = { x = [1, true] }"), KINDS)
     assert scenario.peers[0].kind_config == {"rate": 7}
     assert scenario.peers[3].kind_config == {"rate": 7, "free": {"x": [1, True]}}
 
 
 def test_kinds_are_asked_even_when_others_are_wrong() -> None:
-    """A kind's complaint is independent of a mistake elsewhere (ruling L17)."""
+    """A kind's complaint is independent of a mistake elsewhere."""
     text = HEAD.replace("seed = 7", "") + TICK + LINK + ABC + peer("d", rest="kind_config.knob = 1") + link("a", "zed")
     assert [field for field, _ in broken(text)] == ["seed", "peers[3].kind_config.knob", "links[0].to"]
 

@@ -126,7 +126,7 @@ def test_own_leaves_win(table: dict[str, Any], own: dict[str, Any]) -> None:
 
 
 def test_a_table_is_merged_under_its_peers_alone() -> None:
-    """Both kinds of the group get it, another kind does not; resolved, it stands in each `kind_config` (B5)."""
+    """Both kinds of the group get it, another kind does not; resolved, it stands in each `kind_config`."""
     text = JOB + "[job]\nsize = 4\n[job.data]\nrows = [1, 2]\n"
     scenario = loaded(text)
     shared = {"size": 4, "data": {"rows": [1, 2]}}
@@ -153,14 +153,14 @@ def test_no_kind_is_looked_at_that_no_peer_names() -> None:
 
 
 def test_a_table_must_be_a_table_and_is_not_missed_then() -> None:
-    """L25: the peers of a table that cannot be read are not judged without it."""
+    """The peers of a table that cannot be read are not judged without it."""
     assert refused("job = 3\n" + JOB.replace('id = "w"', 'id = "w"\nkind_config.bad = 1')) == [
         ("job", "must be a table, not an integer")
     ]
 
 
 def test_a_mistake_in_the_table_is_one_mistake() -> None:
-    """L17: reported once and at the table, however many peers it is merged under; a peer's own mistake is reported at the peer."""
+    """Reported once and at the table, however many peers it is merged under; a peer's own mistake is reported at the peer."""
     table = "[job]\nbad = 1\nrows = [1, -1]\n[job.data]\nbad = 2\n"
     assert refused(JOB + table) == [
         ("job.bad", "bad is bad"),
@@ -216,6 +216,6 @@ def test_rules_across_peers_are_mistakes_like_any_other() -> None:
 
 
 def test_rules_across_peers_wait_for_sound_peers() -> None:
-    """L17: what follows from a mistake in one peer is not reported as a mistake of the group."""
+    """What follows from a mistake in one peer is not reported as a mistake of the group."""
     text = TOP + peer("h", "hub").replace('initial_state = "up"', "initial_state = 5") + peer("w", "hand")
     assert refused(text) == [("peers[0].initial_state", "must be a string, not an integer")]

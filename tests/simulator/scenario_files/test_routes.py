@@ -1,4 +1,4 @@
-"""Links, meshes and relayed routes (§5A, case L15, rulings R12-R15, L11, L14, N17)."""
+"""Links, meshes and relayed routes (§5A, case L15)."""
 
 from itertools import product
 
@@ -87,7 +87,7 @@ DOWN = 'relay = "{}"\nfrom = "{}"\nto = "{}"'
     ],
 )
 def test_refused(text: str, field: str, rule: str) -> None:
-    """L15: each has its own rule, and one mistake gives one error at the link that completed it."""
+    """Each has its own rule, and one mistake gives one error at the link that completed it."""
     assert broken(TWO + text) == [(field, rule)]
 
 
@@ -105,7 +105,7 @@ def test_refused(text: str, field: str, rule: str) -> None:
     ],
 )
 def test_accepted(text: str) -> None:
-    """L15, R14: agreeing `via` links, disjoint routes and overridden mesh pairs load."""
+    """Agreeing `via` links, disjoint routes and overridden mesh pairs load."""
     assert broken(TWO + text) == []
 
 
@@ -125,7 +125,7 @@ def test_accepted(text: str) -> None:
     ],
 )
 def test_link_references(links: str, named: tuple[str, str], found: bool) -> None:
-    """N17: a mutation may name any declared or synthesised leg and any relayed pair; R12: `via` serves its own pair."""
+    """A mutation may name any declared or synthesised leg and any relayed pair; `via` serves its own pair."""
     expected = [] if found else [("mutations[0].links[0]", f"no link or relayed route {named[0]} -> {named[1]}")]
     assert broken(TWO + links + mutation("loss_burst", BURST.format(*named))) == expected
 
@@ -141,13 +141,13 @@ def test_link_references(links: str, named: tuple[str, str], found: bool) -> Non
     ],
 )
 def test_connection_down(links: str, target: tuple[str, str, str], rule: str | None) -> None:
-    """L14: `relay_peer_conn_down` names a host pair that is routed through that relay."""
+    """`relay_peer_conn_down` names a host pair that is routed through that relay."""
     expected = [] if rule is None else [("mutations[0].relay", rule)]
     assert broken(TWO + links + mutation("relay_peer_conn_down", DOWN.format(*target))) == expected
 
 
 def test_consequences_of_a_bad_link_are_not_reported() -> None:
-    """L17: a mutation that names a link with a mistake of its own is not a second mistake."""
+    """A mutation that names a link with a mistake of its own is not a second mistake."""
     burst = mutation("loss_burst", BURST.format("a", "b"))
     assert broken(BASE + link("a", "b", "latency_ms = 3") + burst) == [
         ("links[0].latency_ms", "unknown field; write latency_ns")
@@ -156,7 +156,7 @@ def test_consequences_of_a_bad_link_are_not_reported() -> None:
 
 
 def test_two_ambiguities_of_one_source() -> None:
-    """L17: legs that complete two ambiguous pairs are two mistakes, from one source or to one target."""
+    """Legs that complete two ambiguous pairs are two mistakes, from one source or to one target."""
     one = LEGS + link("R", "c") + link("a", "S") + link("S", "b") + link("S", "c")
     assert [field for field, _ in broken(TWO + one)] == ["links[4].from", "links[5].from"]
     other = link("R", "b") + link("S", "b") + link("a", "R") + link("c", "R") + link("a", "S") + link("c", "S")
@@ -164,14 +164,14 @@ def test_two_ambiguities_of_one_source() -> None:
 
 
 def test_queue_discipline_spellings() -> None:
-    """R15: the discipline is optional and spelled `fifo` or, as §5A.2 does, `Fifo`."""
+    """The discipline is optional and spelled `fifo` or, as §5A.2 does, `Fifo`."""
     for rest in ("", 'queue_discipline = "fifo"', 'queue_discipline = "Fifo"'):
         assert loads(BASE + relay("R", rest), KINDS).relays[0].queue_discipline == "fifo"
 
 
 @pytest.mark.parametrize(("shape", "size"), list(product(["full", "ring", "star", "chain"], range(1, 7))))
 def test_mesh_size(shape: str, size: int) -> None:
-    """L18: the counted size of a mesh is the number of its pairs."""
+    """The counted size of a mesh is the number of its pairs."""
     assert mesh_size(shape, size) == len(mesh_pairs(shape, list("abcdef"[:size])))
 
 
@@ -190,7 +190,7 @@ declared_meshes = st.lists(
 
 @given(links=declared_links, meshes=declared_meshes)
 def test_one_route_for_each_pair(links: list[tuple[str, str, str]], meshes: list[tuple[str, list[str]]]) -> None:
-    """The loader accepts exactly what brute force over all host pairs accepts (§5A, R13)."""
+    """The loader accepts exactly what brute force over all host pairs accepts (§5A)."""
     text = "".join(f'[[meshes]]\nshape = "{shape}"\npeers = {members}\n' for shape, members in meshes)
     text += "".join(via(*entry) if entry[2] else link(*entry[:2]) for entry in links)
     event("one route each" if one_route_each(PEERS, RELAYS, links, meshes) else "ambiguous")

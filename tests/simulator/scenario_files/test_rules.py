@@ -332,7 +332,7 @@ MISTAKES = HEAD_MISTAKES + LINK_MISTAKES + PEER_MISTAKES + MUTATION_MISTAKES + O
 @pytest.mark.spec("§8.4", "Validation is complete")
 @pytest.mark.parametrize(("text", "field", "rule"), MISTAKES)
 def test_one_mistake_one_error(text: str, field: str, rule: str | None) -> None:
-    """Each rule is enforced at its field, by one error (ruling L17); None stands for a rule worded elsewhere."""
+    """Each rule is enforced at its field, by one error; None stands for a rule worded elsewhere."""
     found = broken(text)
     assert [place for place, _ in found] == [field]
     assert rule is None or found[0][1] == rule
@@ -341,7 +341,7 @@ def test_one_mistake_one_error(text: str, field: str, rule: str | None) -> None:
 @pytest.mark.spec("§8.4", "Errors are structured")
 @pytest.mark.parametrize("text", [text for text, _, _ in MISTAKES])
 def test_file_field_rule(text: str) -> None:
-    """A rejection names the file, the field and the rule in one line each (ruling L12)."""
+    """A rejection names the file, the field and the rule in one line each."""
     (problem,) = problems(text)
     lines = str(problem).splitlines()
     assert [line.split(": ")[0] for line in lines] == ["file", "field", "rule"]
@@ -370,7 +370,7 @@ def test_sound_scenario_loads() -> None:
 
 
 def test_independent_mistakes_come_together() -> None:
-    """All independent mistakes of a file are in one refusal, and a consequence of one is not (ruling L17)."""
+    """All independent mistakes of a file are in one refusal, and a consequence of one is not."""
     text = (
         top("seed = 7", "seed = -1").replace("latency_ns", "latency_ms")
         + peer("x/y")
@@ -398,7 +398,7 @@ def test_unusable_id_is_one_mistake() -> None:
 
 
 def test_strange_text_stays_on_one_line() -> None:
-    """Keys and ids with line breaks in them cannot break the three-line form (rulings L9, L12)."""
+    """Keys and ids with line breaks in them cannot break the three-line form."""
     text = BASE + peer(r"d\ne") + link(r"d\ne", "a") * 2 + '"x\\ny\\u2028" = 3\n'
     for problem in problems(text):
         assert len(str(problem).splitlines()) == 3

@@ -1,4 +1,4 @@
-"""One file to one table: numbers, encodings and sizes (cases L01, L03, L07, A15; rulings L6, L12, L18)."""
+"""One file to one table: numbers, encodings and sizes (cases L01, L03, L07, A15)."""
 
 import os
 from pathlib import Path
@@ -32,7 +32,7 @@ def written(folder: Path, raw: bytes) -> Path:
 
 @pytest.mark.parametrize("seed", ["18446744073709551615", "0xFFFF_FFFF_FFFF_FFFF"])
 def test_largest_seed(seed: str) -> None:
-    """L01: seeds up to 2**64-1 are accepted and emitted exactly (ruling L5)."""
+    """L01: seeds up to 2**64-1 are accepted and emitted exactly."""
     scenario = loads(BASE.replace("seed = 7", f"seed = {seed}"), KINDS)
     assert scenario.seed == U64_MAX
     assert "seed = 18446744073709551615\n" in emit(scenario)
@@ -130,7 +130,7 @@ def test_control_characters(tmp_path: Path, raw: bytes) -> None:
 
 
 def test_crlf_is_the_same_scenario(tmp_path: Path) -> None:
-    """L07: CRLF gives an equal scenario and equal emission; only the source hash differs (ruling B5)."""
+    """L07: CRLF gives an equal scenario and equal emission; only the source hash differs."""
     one = load(written(tmp_path, BASE.encode()), KINDS)
     other = load(written(tmp_path, BASE.replace("\n", "\r\n").encode()), KINDS)
     assert one.scenario == other.scenario
@@ -148,7 +148,7 @@ def test_deep_nesting() -> None:
 
 
 def test_missing_and_irregular_files(tmp_path: Path) -> None:
-    """L12: what cannot be read is an `(io)` error; a FIFO is refused without being opened."""
+    """What cannot be read is an `(io)` error; a FIFO is refused without being opened."""
     assert refused(tmp_path / "nope.toml") == [("(io)", "cannot be read: No such file or directory")]
     assert refused(tmp_path) == [
         ("(io)", "is a directory; name a scenario file, such as the scenario.toml of a bundle")
@@ -158,7 +158,7 @@ def test_missing_and_irregular_files(tmp_path: Path) -> None:
 
 
 def test_file_too_large(tmp_path: Path) -> None:
-    """L18: a file over 64 MiB is refused by its size; not a byte of it is read (this one is a hole on disk)."""
+    """A file over 64 MiB is refused by its size; not a byte of it is read (this one is a hole on disk)."""
     path = tmp_path / "x.toml"
     with path.open("wb") as file:
         file.truncate(source_files.MAX_FILE_BYTES + 1)
@@ -182,13 +182,13 @@ def test_file_too_large(tmp_path: Path) -> None:
     ],
 )
 def test_size_limits(monkeypatch: pytest.MonkeyPatch, text: str, problem: tuple[str, str]) -> None:
-    """L18: peers, links (those of meshes counted) and mutations are limited, before anything else is looked at."""
+    """Peers, links (those of meshes counted) and mutations are limited, before anything else is looked at."""
     monkeypatch.setattr(build, "_LIMITS", {"peers": 4, "links": 6, "mutations": 3})
     assert broken(text) == [problem]
 
 
 def test_stated_limits() -> None:
-    """L18: the limits are those of the ruling, and a full mesh of 1,001 peers is over them without being expanded."""
+    """The limits are as documented, and a full mesh of 1,001 peers is over them without being expanded."""
     assert build._LIMITS == {"peers": 10_000, "links": 1_000_000, "mutations": 1_000_000}
     peers = "".join(peer(f"p{index}") for index in range(1001))
     assert [field for field, _ in broken(TOP + peers + "[[meshes]]\n")] == ["meshes[0]"]
@@ -196,7 +196,7 @@ def test_stated_limits() -> None:
 
 @pytest.mark.parametrize("name", ["x" * 2_000, "\U0001f600" * 600])
 def test_overlong_id(name: str) -> None:
-    """A15: an id over 64 characters is refused at load, naming the field; 64 are fine (ruling L9)."""
+    """A15: an id over 64 characters is refused at load, naming the field; 64 are fine."""
     two = TOP + peer("a") + peer("b")
     assert [field for field, _ in broken(two + peer(name))] == ["peers[2].id"]
     assert broken(two + peer("x" * 64)) == []
@@ -204,7 +204,7 @@ def test_overlong_id(name: str) -> None:
 
 @pytest.mark.parametrize("text", ["\u2028", "\u2029", "\x85", "\\u007F", '\\"', "\\\\", "\U0001f600"])
 def test_odd_characters(text: str) -> None:
-    """L13: odd characters are refused in ids, and kept exactly in free text."""
+    """Odd characters are refused in ids, and kept exactly in free text."""
     assert [field for field, _ in broken(BASE + peer(f"d{text}"))] == ["peers[3].id"]
     exit_of = mutation("worker_exit", f'peer = "c"\nreason = "{text}"')
     scenario = loads(BASE + exit_of + peer("d", rest=f'kind_config.free = "{text}"'), KINDS)
@@ -212,12 +212,12 @@ def test_odd_characters(text: str) -> None:
 
 
 def test_lone_surrogate() -> None:
-    """L13: the TOML reader refuses a lone surrogate escape."""
+    """The TOML reader refuses a lone surrogate escape."""
     assert [field for field, _ in broken(BASE.replace('"base"', '"\\uD800"'))] == ["(root)"]
 
 
 def test_unreadable_name_is_shown_on_one_line(tmp_path: Path) -> None:
-    """L12: a path with a line break is shown escaped."""
+    """A path with a line break is shown escaped."""
     with pytest.raises(ScenarioError) as caught:
         load(tmp_path / "a\nb.toml", KINDS)
     (problem,) = caught.value.problems

@@ -1,4 +1,4 @@
-"""The planted bugs (K1): a closed list, off by default, and each one used in the code."""
+"""The planted bugs: a closed list, off by default, and each one used in the code."""
 
 import inspect
 import re

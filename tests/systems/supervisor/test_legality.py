@@ -375,7 +375,7 @@ RELAXED: list[tuple[SupervisorBug, History, JobEvent]] = [
 
 @pytest.mark.parametrize(("bug", "history", "event"), RELAXED, ids=str)
 def test_a_bug_relaxes_its_row(bug: SupervisorBug, history: History, event: JobEvent) -> None:
-    """With the bug on the fold lets pass what its rule forbids, so that the world shows the damage (K1)."""
+    """With the bug on the fold lets pass what its rule forbids, so that the world shows the damage."""
     before = state(*history)
     with pytest.raises(Illegal):
         apply(before, event, NO_BUGS)

@@ -110,7 +110,7 @@ NO_LAUNCH, MISSING = _asked("launch_exhausted", "1"), _asked("object_missing", O
     ],
 )
 def test_answers(history: History, question: JobEvent, given: ev.Answer, more: tuple[JobEvent, ...]) -> None:
-    """An answer closes its question and carries what follows from it, in one batch; `moot` only closes it (O4)."""
+    """An answer closes its question and carries what follows from it, in one batch; `moot` only closes it."""
     assert isinstance(question, ev.EscalationRaised)
     answered = ev.EscalationAnswered(id=question.id, answer=given, at=AT)
     assert operator_commands.answer(state(*history, question), question.id, given, AT) == (answered, *more)

@@ -1,4 +1,4 @@
-"""Anti-entropy (ruling S16), and the backoff under overload (rulings S23, S24)."""
+"""Anti-entropy, and the backoff under overload."""
 
 from typing import Any
 

@@ -38,7 +38,7 @@ def test_refute_stale_claim(on: bool, incarnation: int) -> None:
 
 @pytest.mark.parametrize(("on", "incarnation"), [(True, 1), (False, 11)])
 def test_one_step_refute(on: bool, incarnation: int) -> None:
-    """B5: a restarted node climbs one by one, or jumps above the claim."""
+    """A restarted node climbs one by one, or jumps above the claim."""
     node = with_bug(Bug.ONE_STEP_REFUTE, on=on)
     node.handle(rumour(("a", DEAD, 10)), 0)
     assert node.members.self_incarnation == incarnation
@@ -46,7 +46,7 @@ def test_one_step_refute(on: bool, incarnation: int) -> None:
 
 @pytest.mark.parametrize("on", [True, False])
 def test_timer_survives_refutation(on: bool) -> None:
-    """B4: the timer of a refuted suspicion ends the next one early, or dies with it."""
+    """The timer of a refuted suspicion ends the next one early, or dies with it."""
     node = with_bug(Bug.TIMER_SURVIVES_REFUTATION, on=on, others="b", dead_reprobe_interval=0)
     run_ticks(node, 40)
     assert view(node, "b") == (SUSPECT, 0)  # timed since tick 16, for thirty ticks
@@ -92,7 +92,7 @@ def note(out: Any, since: dict[bytes, int], tick: int) -> None:
 
 @pytest.mark.parametrize("on", [True, False])
 def test_demand_queue_stuck(on: bool) -> None:
-    """B7: a send that failed while a probe was open is forgotten for good, or probed one tick after it ends."""
+    """A send that failed while a probe was open is forgotten for good, or probed one tick after it ends."""
     node = with_bug(Bug.DEMAND_QUEUE_STUCK, on=on)
     now, ping = next_ping(node)
     other = node_id("c") if ping.to == node_id("b") else node_id("b")
@@ -105,7 +105,7 @@ def test_demand_queue_stuck(on: bool) -> None:
 
 @pytest.mark.parametrize(("on", "completed"), [(True, 1), (False, 0)])
 def test_probe_key_shared(on: bool, completed: int) -> None:
-    """B8: the Ack of a relayed probe completes the relay's own probe of the same target too, or only what it answers."""
+    """The Ack of a relayed probe completes the relay's own probe of the same target too, or only what it answers."""
     node = with_bug(Bug.PROBE_KEY_SHARED, on=on)
     now, own = next_ping(node)
     asker = node_id("c") if own.to == node_id("b") else node_id("b")
@@ -118,7 +118,7 @@ def test_probe_key_shared(on: bool, completed: int) -> None:
 
 @pytest.mark.parametrize("on", [True, False])
 def test_ack_dispatched_as_ping(on: bool) -> None:
-    """S1: an Ack or a PingReq is answered like a Ping and completes nothing, or is what its tag says."""
+    """An Ack or a PingReq is answered like a Ping and completes nothing, or is what its tag says."""
     node = with_bug(Bug.ACK_DISPATCHED_AS_PING, on=on)
     now, ping = next_ping(node)
     out = node.handle(ack_of(ping), now * TICK)

@@ -67,7 +67,7 @@ def test_a_larger_healthy_cluster_is_quiet() -> None:
 
 
 def test_shape_guessing_starves_every_probe() -> None:
-    """S1: in the same healthy cluster no probe is ever acked."""
+    """In the same healthy cluster no probe is ever acked."""
     cluster = Cluster("abc", constant(5 * MS), bugs=frozenset({Bug.ACK_DISPATCHED_AS_PING}), **BASE)
     cluster.run(5 * S)
     assert cluster.of(ProbeSent)
@@ -317,7 +317,7 @@ def test_kill_and_restart_at_any_incarnation(incarnation: int, down_s: int, pres
 
 
 def test_one_step_refutes_keep_a_restarted_node_away() -> None:
-    """B5: with the bug, incarnation 1,000 is out of reach in the same time."""
+    """With the bug, incarnation 1,000 is out of reach in the same time."""
     cluster = Cluster(
         "abcd", constant(20 * MS), incarnations={"b": 1_000}, bugs=frozenset({Bug.ONE_STEP_REFUTE}), **BASE
     )

@@ -1,4 +1,4 @@
-"""Configuration: defaults, profiles, refusals (rulings B5, L15, L17, S3)."""
+"""Configuration: defaults, profiles, refusals."""
 
 import subprocess
 import sys
@@ -161,7 +161,7 @@ WRONG: list[tuple[dict[str, Any], str]] = [
 
 
 def test_the_forms_of_lifeguard() -> None:
-    """F4: absent or false is off and leaves no field; true is the table of all defaults, which resolves to itself."""
+    """Absent or false is off and leaves no field; true is the table of all defaults, which resolves to itself."""
     assert "lifeguard" not in (check(GOOD)[0] or {})
     assert "lifeguard" not in (check({**GOOD, "lifeguard": False})[0] or {})
     full = {"max_health_score": 8, "max_suspicion_factor": 6, "confirmations": 3}
@@ -178,7 +178,7 @@ def test_the_forms_of_lifeguard() -> None:
     ("change", "field"), WRONG, ids=[f"{number}-{field}" for number, (_, field) in enumerate(WRONG)]
 )
 def test_one_mistake_one_error(change: dict[str, Any], field: str) -> None:
-    """Each rule names its field, once (ruling L17)."""
+    """Each rule names its field, once."""
     assert fields({**GOOD, **change}) == [field]
 
 
@@ -226,7 +226,7 @@ TABLES = st.fixed_dictionaries(
 @given(raw=TABLES)
 @pytest.mark.slow
 def test_resolving_again_changes_nothing(raw: dict[str, Any]) -> None:
-    """Ruling B5: the resolved table is TOML, keeps its order, and resolves to itself; and the node takes it."""
+    """The resolved table is TOML, keeps its order, and resolves to itself; and the node takes it."""
     resolved, errors = check(raw)
     if resolved is None:
         assert errors

@@ -94,7 +94,7 @@ def test_one_entry_a_node_within_limit_and_room(
 
 
 def test_further_accusations_stand_beside_the_first() -> None:
-    """F2: one entry an accuser, each with its own budget; the same one twice, or one without a name, adds nothing."""
+    """One entry an accuser, each with its own budget; the same one twice, or one without a name, adds nothing."""
     queue = GossipQueue(3)
     for accuser in (C, D, C, D, None):
         queue.enqueue(B, SUSPECT, 1, 2, accuser)

@@ -41,7 +41,7 @@ def test_farewell_keeps_the_byte_cap() -> None:
 
 
 def test_a_name_that_another_node_won_is_not_taken_back() -> None:
-    """Ruling W4: a node withdraws only its own registration. That of the other node stands, in the own registry too."""
+    """A node withdraws only its own registration. That of the other node stands, in the own registry too."""
     node = alone(others="bc", names=("x",))
     node.handle(RegistryGossip(sender=B, entries=(claim(9),)), 0)
     assert {entry.node for frame in sent(node.farewell(0)) for entry in frame.message.entries} == {node_id("a")}

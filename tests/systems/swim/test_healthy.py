@@ -64,7 +64,7 @@ def test_rough_paths_within_the_budget_change_nothing(seed: int) -> None:
 
 @pytest.mark.slow
 def test_guessing_the_kind_from_the_shape_starves_every_probe() -> None:
-    """S1: with `ACK_DISPATCHED_AS_PING` no probe of the same cluster is ever acked, and the law says so."""
+    """With `ACK_DISPATCHED_AS_PING` no probe of the same cluster is ever acked, and the law says so."""
     done = run(base(3, bugs=["ACK_DISPATCHED_AS_PING"]))
     assert done.events("SwimProbeSent")
     assert done.events("SwimProbeAcked") == []

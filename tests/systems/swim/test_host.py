@@ -1,4 +1,4 @@
-"""The SWIM kind: translation only (§6.2, §6.4; rulings E8, N19, S2, S3, B11)."""
+"""The SWIM kind: translation only (§6.2, §6.4)."""
 
 import json
 import subprocess
@@ -266,7 +266,7 @@ def test_no_novel_kinds(claims: list[tuple[str, MemberState, int]], ticks: int, 
 
 
 def test_malformed_messages_are_dropped_with_an_error_record() -> None:
-    """Ruling S3: a bad payload under a known tag, and a claim nobody could refute, are told and never applied."""
+    """A bad payload under a known tag, and a claim nobody could refute, are told and never applied."""
     host = build()
     before = host.snapshot()
     malformed = CODEC.decode(Wire("swactor_dist::Ping", b'{"from":[1]}'))
@@ -284,12 +284,12 @@ def test_malformed_messages_are_dropped_with_an_error_record() -> None:
 
 
 def test_frame_overhead_is_the_production_frame() -> None:
-    """Ruling N19."""
+    """The network counts this overhead on top of the payload."""
     assert CODEC.frame_overhead("swactor_dist::Ping") == 22
 
 
 def test_alive_hosts_know_everybody_at_their_first_incarnation() -> None:
-    """Every declared peer that runs a node, an embedded one included; a plain stage is none (ruling S2)."""
+    """Every declared peer that runs a node, an embedded one included; a plain stage is none."""
     node = {**CONFIG, "initial_incarnation": 4}
     host = build(configs={"b": {"name": "s", "node": node}, "c": {"name": "t"}}, kinds={"b": "stage", "c": "stage"})
     assert [(entry["peer"], entry["incarnation"]) for entry in snap(host)["peers"]] == [("b", 4)]
@@ -298,7 +298,7 @@ def test_alive_hosts_know_everybody_at_their_first_incarnation() -> None:
 
 
 def test_a_rebuilt_instance_remembers_nothing() -> None:
-    """Ruling E8: like the first one, but its own incarnation is 0."""
+    """Like the first one, but its own incarnation is 0."""
     assert snap(build(initial_incarnation=3, instance=1))["self_incarnation"] == 0
 
 

@@ -1,4 +1,4 @@
-"""The probes that a node passes on for others (ruling F1)."""
+"""The probes that a node passes on for others."""
 
 from hypothesis import given
 from hypothesis import strategies as st

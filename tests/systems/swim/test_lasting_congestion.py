@@ -13,7 +13,7 @@ def test_the_cluster_recovers_from_a_long_spike_of_latency() -> None:
 
 
 def test_a_distant_peer_is_suspected_only_until_its_timeout_has_grown() -> None:
-    """S23: the Acks of near peers do not shorten it again. Each round trip of `a` takes 2.4 timeouts."""
+    """The Acks of near peers do not shorten it again. Each round trip of `a` takes 2.4 timeouts."""
     links = tuple(sim.scenario.LinkRef(source=x, target=y) for near in "bcde" for x, y in (("a", near), (near, "a")))
     delay = sim.fault.RelayBuffer(at_ns=0, links=links, floor_ns=600 * sim.NS_PER_MS, duration_ns=200 * sim.NS_PER_S)
     scenario = swim_cluster(

@@ -1,4 +1,4 @@
-"""Lifeguard (rulings F1 to F4): local health, suspicions that others confirm, nacks; and nothing of it unless it is on."""
+"""Lifeguard: local health, suspicions that others confirm, nacks; and nothing of it unless it is on."""
 
 import math
 from typing import Any
@@ -63,7 +63,7 @@ def health(node: SwimNode) -> int:
 
 @given(steps=st.lists(st.integers(-1, 3), max_size=40), most=st.integers(0, 64))
 def test_the_score_stays_within_its_bounds(steps: list[int], most: int) -> None:
-    """F1: a saturating counter; the multiplier is one more; with Lifeguard off it is 1 whatever happens."""
+    """A saturating counter; the multiplier is one more; with Lifeguard off it is 1 whatever happens."""
     on, off, expected = Health(Lifeguard(max_health_score=most)), Health(None), 0
     for step in steps:
         for one in (on, off):
@@ -91,14 +91,14 @@ def failing(node: SwimNode, start: int = 0, nacks: int = 0, limit: int = 60) -> 
 
 @pytest.mark.parametrize(("others", "nacks", "score"), [("bcde", 0, 3), ("bcde", 1, 2), ("bcde", 3, 0), ("b", 0, 1)])
 def test_a_failed_probe_counts_by_the_nacks_that_it_misses(others: str, nacks: int, score: int) -> None:
-    """F1: each of the three relays that says nothing counts one; if all speak the target is to blame; without relays it is one."""
+    """Each of the three relays that says nothing counts one; if all speak the target is to blame; without relays it is one."""
     node = alone(others=others, lifeguard=ON, indirect_ping_fanout=3)
     failing(node, nacks=nacks)
     assert health(node) == score
 
 
 def test_a_nack_that_answers_nothing_is_ignored() -> None:
-    """F1: of another probe, of somebody who was not asked, or in the direct phase."""
+    """Of another probe, of somebody who was not asked, or in the direct phase."""
     node = alone(others="bcde", lifeguard=ON, indirect_ping_fanout=3)
     step, ping = next_ping(node)
     relays = [other for other in (B, C, D, E) if other != ping.to]
@@ -114,7 +114,7 @@ def test_a_nack_that_answers_nothing_is_ignored() -> None:
 
 
 def test_an_answered_probe_and_a_refutation() -> None:
-    """F1: one down for an ack, one up for each claim that had to be refuted, nothing for one that is refuted already."""
+    """One down for an ack, one up for each claim that had to be refuted, nothing for one that is refuted already."""
     node = alone(lifeguard=ON)
     for incarnation, expected in ((0, 1), (0, 1), (1, 2)):
         node.handle(Ping(sender=B, sequence=1, piggyback=updates(("a", SUSPECT, incarnation))), TICK)
@@ -127,7 +127,7 @@ def test_an_answered_probe_and_a_refutation() -> None:
 
 
 def test_health_scales_interval_and_timeout() -> None:
-    """F1: at score 3 each phase lasts four times as long, and so does the wait for the next probe."""
+    """At score 3 each phase lasts four times as long, and so does the wait for the next probe."""
     plain, _ = failing(alone(others="bcde"))
     assert plain == 10 + 2 * 3
     node = alone(others="bcde", lifeguard=ON, indirect_ping_fanout=3)
@@ -184,7 +184,7 @@ def test_the_logarithm_has_no_float_in_it(value: int) -> None:
     ],
 )
 def test_a_suspicion_lasts_the_shorter_the_more_confirm_it(others: str, accusers: str, timeout: int) -> None:
-    """F2: max - (max - min) log(C + 1) / log(K + 1) with min 30, max 6 x 30, K = 3 or as many as can confirm."""
+    """The timeout is max - (max - min) log(C + 1) / log(K + 1) with min 30, max 6 x 30, K = 3 or as many as can confirm."""
     table = Accusations(ON, known(others), 30)
     table.accuse(B, 0, node_id("a"))  # the own one confirms nothing
     for accuser in accusers:
@@ -194,7 +194,7 @@ def test_a_suspicion_lasts_the_shorter_the_more_confirm_it(others: str, accusers
 
 
 def test_an_accusation_is_news_once_while_it_is_current_and_few_have_come() -> None:
-    """F2: heard before, older than the opinion or than another accusation, of a stranger, unnamed, or the fifth: no news."""
+    """Heard before, older than the opinion or than another accusation, of a stranger, unnamed, or the fifth: no news."""
     members = known()
     table = Accusations(ON, members, 30)
     assert table.accuse(B, 1, C)
@@ -219,7 +219,7 @@ def test_an_accusation_is_news_once_while_it_is_current_and_few_have_come() -> N
 
 
 def test_the_own_suspicion_names_its_accuser_and_waits_for_others() -> None:
-    """F2: alone it becomes a death after six timeouts; each confirmation that comes brings that forward, at once."""
+    """Alone it becomes a death after six timeouts; each confirmation that comes brings that forward, at once."""
     for confirming, lasts in (("", 180), ("d", 105), ("def", 30)):
         node = alone(others="bcdefgh", lifeguard=ON, indirect_ping_fanout=1)
         end, out = failing(node, nacks=1)
@@ -240,7 +240,7 @@ def test_the_own_suspicion_names_its_accuser_and_waits_for_others() -> None:
 
 
 def test_each_accuser_is_passed_on_once_and_no_more_than_count() -> None:
-    """F2: what confirms a suspicion travels beside it, each accuser under a budget of its own; the fifth changes nothing."""
+    """What confirms a suspicion travels beside it, each accuser under a budget of its own; the fifth changes nothing."""
     node = alone(others="bcdefgh", lifeguard=ON)
     node.handle(accused_by("b", SUSPECT, 0, "c", "d"), TICK)
     assert view(node, "b") == (SUSPECT, 0)
@@ -283,7 +283,7 @@ def relaying(nack: bool, timeout: int = 10) -> tuple[SwimNode, Ping]:
 
 @pytest.mark.parametrize(("timeout", "after"), [(1, 1), (3, 2), (10, 8), (15, 12)])
 def test_a_nack_comes_after_four_fifths_of_the_timeout(timeout: int, after: int) -> None:
-    """F1: once, to the requester, under its own number; the ack that comes later is passed on all the same."""
+    """Once, to the requester, under its own number; the ack that comes later is passed on all the same."""
     node, ping = relaying(nack=True, timeout=timeout)
     ticks = [(tick, message) for tick in range(1, 40) for message in sent(node.tick(tick * TICK))]
     assert [(tick, message.to, message.message) for tick, message in ticks] == [
@@ -294,7 +294,7 @@ def test_a_nack_comes_after_four_fifths_of_the_timeout(timeout: int, after: int)
 
 
 def test_no_nack_if_the_target_answers_or_nobody_asked_for_one() -> None:
-    """F1: an ack settles it; a node without Lifeguard asks for none, but gives one."""
+    """An ack settles it; a node without Lifeguard asks for none, but gives one."""
     node, ping = relaying(nack=True)
     node.handle(Ack(sender=C, sequence=ping.sequence), TICK)
     assert [message for tick in range(1, 40) for message in sent(node.tick(tick * TICK))] == []
@@ -314,7 +314,7 @@ def storm(**changes: Any) -> Cluster:
 
 @pytest.mark.slow
 def test_off_it_leaves_no_trace_on_the_wire() -> None:
-    """F4: without the table no message has a field or a kind that plain nodes do not know; with it some have."""
+    """Without the table no message has a field or a kind that plain nodes do not know; with it some have."""
     plain, guarded = storm(), storm(lifeguard=ON)
     for cluster, there in ((plain, False), (guarded, True)):
         texts = [encode(message) for _, _, _, message, _ in cluster.messages]
@@ -336,7 +336,7 @@ def claims_of(message: Any) -> list[tuple[Any, Any]]:
 
 
 def test_a_plain_node_reads_what_a_guarded_one_writes() -> None:
-    """F4: it believes the claim, passes it on without the name, and asks for no nack."""
+    """It believes the claim, passes it on without the name, and asks for no nack."""
     node = alone(others="bcd")
     node.handle(accused_by("b", SUSPECT, 0, "c", "d"), TICK)
     assert view(node, "b") == (SUSPECT, 0)
@@ -347,7 +347,7 @@ def test_a_plain_node_reads_what_a_guarded_one_writes() -> None:
 
 
 def test_a_mixed_cluster_agrees_on_a_death_and_on_a_return() -> None:
-    """F4: half with, half without: the death of a member is known to all, and so is its return."""
+    """Half with, half without: the death of a member is known to all, and so is its return."""
     configs = {host: config(lifeguard=ON) for host in "ace"}
     cluster = Cluster("abcdef", constant(10 * MS), configs=configs)
     cluster.run(5_000 * MS)

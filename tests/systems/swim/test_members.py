@@ -1,4 +1,4 @@
-"""The member list: merge laws, local steps, refutation (ruling S3)."""
+"""The member list: merge laws, local steps, refutation."""
 
 import pytest
 from hypothesis import given
@@ -110,7 +110,7 @@ def test_a03_stale_alive_does_not_revive() -> None:
 
 @given(own=st.integers(0, MAX_INCARNATION), claim=st.integers(0, MAX_INCARNATION - 1))
 def test_a01_refutation_law(own: int, claim: int) -> None:
-    """Case A01, ruling S3: a claim at or above own is answered one above it, any other changes nothing."""
+    """Case A01: a claim at or above own is answered one above it, any other changes nothing."""
     members = MemberList(SELF, incarnation=own)
     bumped = members.refute(claim)
     assert bumped == (own <= claim)
@@ -128,7 +128,7 @@ def test_one_step_and_stale_refutes(own: int, claim: int) -> None:
 
 @pytest.mark.parametrize("bugs", [frozenset(), frozenset({Bug.REFUTE_STALE_CLAIM, Bug.ONE_STEP_REFUTE})])
 def test_the_highest_incarnation_is_the_end(bugs: frozenset[Bug]) -> None:
-    """Ruling S3: a node at 2**63-1 neither refutes further nor is suspected."""
+    """A node at 2**63-1 neither refutes further nor is suspected."""
     members = with_bugs(MemberList, bugs)(SELF, incarnation=MAX_INCARNATION)
     assert not members.refute(5)
     members.apply(node_id("b"), ALIVE, MAX_INCARNATION)

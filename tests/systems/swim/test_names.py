@@ -1,4 +1,4 @@
-"""Names and metadata (bugs B2, B6)."""
+"""Names and metadata."""
 
 from typing import Any
 
@@ -81,7 +81,7 @@ def test_budget_and_order_of_sending() -> None:
 
 
 def test_own_tombstone_is_answered_unless_the_name_was_given_up() -> None:
-    """B6: the owner registers anew above its tombstone; after `unregister` it does not."""
+    """The owner registers anew above its tombstone; after `unregister` it does not."""
     names = registry("b")
     names.register("x", A)
     names.merge(entry("x", A, 50, tombstone=True))
@@ -169,7 +169,7 @@ def test_metadata_of_a_restarted_node_replaces_the_old(address: str | None) -> N
 
 
 def test_names_and_metadata_need_no_message_of_their_own() -> None:
-    """Ruling S9: they fill a Ping or an Ack up to the size of a packet."""
+    """They fill a Ping or an Ack up to the size of a packet."""
     node = alone(names=tuple("uvwxyz"), relay_url="url")
     [ack] = sent(node.handle(Ping(sender=B, sequence=1), 0))
     assert 1_000 < len(encode(ack.message)) <= PACKET_BYTES
@@ -231,7 +231,7 @@ def false_death(**changes: Any) -> Cluster:
 
 
 def test_a_false_death_does_not_erase_names() -> None:
-    """B6: after a partition every name resolves everywhere again, the cut-off node's view of the others included."""
+    """After a partition every name resolves everywhere again, the cut-off node's view of the others included."""
     cluster = false_death()
     for host in "abc":
         assert resolved(cluster, f"name-{host}") == [node_id(host)] * 3

@@ -1,4 +1,4 @@
-"""Handlers, joining, leaving (ruling S3)."""
+"""Handlers, joining, leaving."""
 
 from typing import Any
 
@@ -163,7 +163,7 @@ CLAIMS = st.tuples(st.sampled_from([SUSPECT, DEAD]), st.sampled_from([0, 1, 2, 7
 
 @given(claims=st.lists(CLAIMS, max_size=10))
 def test_the_own_incarnation_law(claims: list[tuple[MemberState, int]]) -> None:
-    """Ruling S3: own <= claim < M gives claim + 1, any other claim changes nothing; each bump is told with its cause."""
+    """Own <= claim < M gives claim + 1, any other claim changes nothing; each bump is told with its cause."""
     node = alone()
     for state, claim in claims:
         own = node.members.self_incarnation

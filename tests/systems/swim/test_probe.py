@@ -43,7 +43,7 @@ def test_shuffle(size: int, tick: int, order: list[int]) -> None:
 
 
 def test_nodes_that_start_together_probe_different_members() -> None:
-    """S21: in each interval every member is probed by exactly one other, and in each round by all others."""
+    """In each interval every member is probed by exactly one other, and in each round by all others."""
     hosts = [f"h{number}" for number in range(7)]
     nodes = {node_id(host): alone(host, [other for other in hosts if other != host]) for host in hosts}
     probed: list[tuple[NodeId, NodeId]] = []
@@ -98,7 +98,7 @@ def test_phases_take_exactly_one_budget_each() -> None:
 
 @pytest.mark.parametrize(("silent_until", "dead_at"), [(0, 46), (36, 66), (1_000, 76)])
 def test_a_node_that_is_cut_off_waits_longer(silent_until: int, dead_at: int) -> None:
-    """S20: time without any answer does not count towards a suspicion. At most one suspicion timeout is excused."""
+    """Time without any answer does not count towards a suspicion. At most one suspicion timeout is excused."""
     node = alone(others="bcd", dead_reprobe_interval=0)
     _, probe = next_ping(node)
     suspect, deaths = probe.to, []
@@ -113,7 +113,7 @@ def test_a_node_that_is_cut_off_waits_longer(silent_until: int, dead_at: int) ->
 
 @pytest.mark.parametrize("silent_until", [40, 50, 60, 68])
 def test_a_node_that_heard_nothing_asks_again(silent_until: int) -> None:
-    """S20: a node that suspects all others pings them again after its outage, before it declares them Dead."""
+    """A node that suspects all others pings them again after its outage, before it declares them Dead."""
     node = alone(dead_reprobe_interval=0)
     deaths = []
     for tick in range(1, 120):

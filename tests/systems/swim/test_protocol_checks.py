@@ -80,6 +80,6 @@ def test_a_view_needs_names_and_metadata(published: dict) -> None:
 
 @pytest.mark.parametrize("limit", [{"max_piggyback": 1}, {"max_message_bytes": 1_000}])
 def test_mutual_claims_are_refuted_if_only_one_update_fits(limit: dict) -> None:
-    """A peer that hears nothing and the others hold each other Dead. Then the claims must leave room for the refutations (S15)."""
+    """A peer that hears nothing and the others hold each other Dead. Then the claims must leave room for the refutations."""
     scenario = cluster(*short_fault("inbound", 1_000, 7_000, ("b",), tuple("acde")), config=limit)
     assert outcome(scenario, "abcde") == "Pass"

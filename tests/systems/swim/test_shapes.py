@@ -40,7 +40,7 @@ def test_r1_one_suspicion_costs_one_incarnation(count: int, bugs: list[str]) -> 
 
 @pytest.mark.slow
 def test_r1_a_claim_that_is_verified_first_suspects_nobody() -> None:
-    """R1: the told peer has heard the accused lately, asks it, and is answered: no state changes but to a newer Alive."""
+    """The told peer has heard the accused lately, asks it, and is answered: no state changes but to a newer Alive."""
     for seed in range(1, 9):
         done = run(r1(3, seed, []), kinds=kinds())
         assert [(event["from"], event["to"]) for event in done.transitions()] == [("Alive", "Alive")] * 2, seed

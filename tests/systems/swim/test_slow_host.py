@@ -1,4 +1,4 @@
-"""A slow process and a wrong clock, as SWIM and a stage with a node take them (rulings K2, M3, M4, M5)."""
+"""A slow process and a wrong clock, as SWIM and a stage with a node take them."""
 
 from collections.abc import Sequence
 from typing import Any
@@ -42,14 +42,14 @@ def timers(actions: Sequence[Action]) -> list[ScheduleTimer]:
 
 
 def test_the_mutations_that_each_kind_accepts() -> None:
-    """M1: both kinds take every mutation of hosts; a worker exit only the stage."""
+    """Both kinds take every mutation of hosts; a worker exit only the stage."""
     for kind in (SWIM, STAGE):
         assert {"peer_pause", "peer_slow", "clock_offset", "clock_drift"} <= set(kinds_in(*kind.accepts))
     assert FIRST_BACKLOG_TOKEN > 2  # the stage's own timers come first
 
 
 def test_at_full_pace_a_message_is_looked_at_at_once() -> None:
-    """M5: no timer, whether nothing was said, the factor is 100, or it is below."""
+    """No timer, whether nothing was said, the factor is 100, or it is below."""
     for said in ((), (SlowedDown(100),), (SlowedDown(20),), (SlowedDown(900), SlowedDown(100))):
         host = build()
         for envelope in said:
@@ -60,7 +60,7 @@ def test_at_full_pace_a_message_is_looked_at_at_once() -> None:
 
 
 def test_a_slow_process_serves_one_message_after_the_other() -> None:
-    """M5: each takes (factor - 100) percent of 10 ms, first in, first out; what comes meanwhile waits; a failed send does not."""
+    """Each takes (factor - 100) percent of 10 ms, first in, first out; what comes meanwhile waits; a failed send does not."""
     assert SERVICE_NS == 10 * NS_PER_MS
     host = build()
     host.recv(SlowedDown(300), 0)
@@ -79,7 +79,7 @@ def test_a_slow_process_serves_one_message_after_the_other() -> None:
 
 
 def test_when_the_slowness_ends_the_backlog_goes_with_the_message_in_hand() -> None:
-    """M5: the message that is being served keeps its time, the rest costs nothing more; then nothing waits."""
+    """The message that is being served keeps its time, the rest costs nothing more; then nothing waits."""
     host = build()
     host.recv(SlowedDown(1_000), 0)
     [due] = timers(host.recv(ping(1), 0))
@@ -94,7 +94,7 @@ def test_when_the_slowness_ends_the_backlog_goes_with_the_message_in_hand() -> N
 
 
 def test_a_timer_that_died_is_made_good() -> None:
-    """E8: a preserved process lost its timers; the next message starts the service anew, and nothing is lost or doubled."""
+    """A preserved process lost its timers; the next message starts the service anew, and nothing is lost or doubled."""
     host = build()
     host.recv(SlowedDown(200), 0)
     [lost] = timers(host.recv(ping(1), 0))
@@ -160,7 +160,7 @@ def test_in_a_run_a_slow_member_answers_late_and_nobody_else_does() -> None:
 
 
 def test_a_stage_hands_slowness_to_its_node_and_keeps_its_own_timers() -> None:
-    """K2, S2: the embedded node serves slowly; the worker's script runs on time; a stage without a node has nothing to slow."""
+    """The embedded node serves slowly; the worker's script runs on time; a stage without a node has nothing to slow."""
     script = {"ready_after_ns": 2 * S, "exit_after_ns": 6 * S, "exit_code": 0}
     peers = (stage("s", node={}, subprocess=script), stage("bare"), swim("b"))
     slow = [
@@ -180,7 +180,7 @@ def test_a_stage_hands_slowness_to_its_node_and_keeps_its_own_timers() -> None:
 
 @pytest.mark.parametrize("by_ns", [-4 * S, 3 * S])
 def test_a_member_whose_clock_is_set_stays_a_member(by_ns: int) -> None:
-    """K2: SWIM reads time only to notice its own pauses; a clock that jumps makes no suspicion, and snapshots show its own time."""
+    """SWIM reads time only to notice its own pauses; a clock that jumps makes no suspicion, and snapshots show its own time."""
     jump: dict[str, Any] = {"kind": "clock_offset", "at_ns": 5 * S, "peer": "b", "offset_ns": by_ns}
     peers = [swim("a"), swim("b"), swim("c")]
     run = Run(scenario(*peers, duration_ns=15 * S, mutations=[jump], snapshots=[{"at_ns": 10 * S}]))

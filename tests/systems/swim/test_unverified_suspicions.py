@@ -158,7 +158,7 @@ def test_custody_only_delays(claims: list[tuple[str, MemberState, int]]) -> None
 
 
 def test_a_death_is_believed_only_after_two_unanswered_calls() -> None:
-    """S12: a node without a recent answer of the peer pings it twice, also through relays. One answer disproves the claim."""
+    """A node without a recent answer of the peer pings it twice, also through relays. One answer disproves the claim."""
     for answers in (False, True):
         node = alone(others="bcd", probe_interval=10_000)
         assert events(node.handle(rumour(("c", DEAD, 0)), 0), Transition) == []

@@ -82,13 +82,13 @@ def test_v10_the_two_part_form_is_read() -> None:
 
 
 def test_frame_overheads() -> None:
-    """Four bytes and the tag (ruling N19)."""
+    """Four bytes and the tag."""
     found = [frame_overhead(TAGS[kind]) for kind in (Ping, Ack, PingReq, IndirectAck, JoinRequest, JoinResponse)]
     assert found == [22, 21, 25, 29, 29, 30]
 
 
 def test_what_lifeguard_adds_to_the_wire() -> None:
-    """F4: a field at the end of a PingReq, one at the end of a claim, one kind; plain messages are what they were."""
+    """A field at the end of a PingReq, one at the end of a claim, one kind; plain messages are what they were."""
     plain = encode(PingReq(sender=same(3), target=same(4), sequence=44))
     assert encode(PingReq(sender=same(3), target=same(4), sequence=44, nack=True)) == plain[:-1] + b',"nack":true}'
     claim = update_json(same(2), SUSPECT, 2)
@@ -105,7 +105,7 @@ def test_what_lifeguard_adds_to_the_wire() -> None:
 
 
 def test_the_smallest_cap_with_lifeguard_fits_any_accusation() -> None:
-    """F4: the largest PingReq with one claim of the largest size is no larger than the least cap."""
+    """The largest PingReq with one claim of the largest size is no larger than the least cap."""
     most = NodeId(bytes([255]) * 32)
     text = update_json(most, SUSPECT, 2**63 - 2, NodeId(b"\xff" * 32))
     request = PingReq(sender=most, target=most, sequence=2**64 - 1, piggyback=pack_updates([text]), nack=True)
@@ -291,5 +291,5 @@ def test_a_garbage_piggyback_is_an_error(blob: bytes) -> None:
     ],
 )
 def test_claims_beyond_refutation_are_malformed(state: MemberState, incarnation: int, good: bool) -> None:
-    """Ruling S3: no Suspect or Dead at 2**63-1, nothing above it."""
+    """No Suspect or Dead at 2**63-1, nothing above it."""
     assert (malformed_claim(Record(same(1), state, incarnation)) is None) == good

@@ -1,4 +1,4 @@
-"""Coverage counters show effects, not faults: each is zero when its effect is taken off the record (ruling K8)."""
+"""Coverage counters show effects, not faults: each is zero when its effect is taken off the record."""
 
 from collections import Counter
 from collections.abc import Callable
@@ -115,7 +115,7 @@ def test_every_counter_has_a_suppression() -> None:
 @pytest.mark.parametrize("name", EFFECTS)
 @pytest.mark.slow
 def test_no_effect_no_count(name: str) -> None:
-    """Rulings K8 and G12: the run raises the counter; the same records without its effect do not, though all faults are there."""
+    """The run raises the counter; the same records without its effect do not, though all faults are there."""
     shown = EFFECTS[name]
     run = tiny() if shown.run == "ring/kill/0" else seen(shown.run)
     events: list[Record] = list(run.ordered.events)

@@ -161,7 +161,7 @@ def test_no_library_chooses_an_order() -> None:
 
 
 def test_only_the_kernel_knows_numpy() -> None:
-    """Elsewhere a vector is bytes (T6)."""
+    """Elsewhere a vector is bytes."""
     for path in sorted(HERE.glob("*.py")):
         names = [
             alias.name

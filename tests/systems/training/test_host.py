@@ -316,7 +316,7 @@ def host(kind_tag: str, name: str, **fields: Any) -> TrainHost:
 
 
 def test_slow_scales_computing_only() -> None:
-    """Ruling K2: `SlowedDown` stretches what is computed from now on."""
+    """`SlowedDown` stretches what is computed from now on."""
     worker = host(WORKER_KIND, "a")
     params = Params(Header(0, 1, 0, 1, 0xFFFF), 0, bytes(16), (1, 2, 3), bytes(40))
     assert worker.recv(SlowedDown(250), 5) == ()
@@ -326,7 +326,7 @@ def test_slow_scales_computing_only() -> None:
 
 
 def test_a_lost_timer_is_made_up_for_by_a_tick() -> None:
-    """A preserved restart loses timers (E8); the deadline is state, so the first tick after it acts as the timer."""
+    """A preserved restart loses timers; the deadline is state, so the first tick after it acts as the timer."""
     worker = host(WORKER_KIND, "a")
     worker.recv(Received(Params(Header(0, 1, 0, 1, 0xFFFF), 0, bytes(16), (1, 2, 3), bytes(40))), 0)
     assert [type(action) for action in worker.tick(2_999_999)] == [Send]
@@ -338,7 +338,7 @@ def test_a_lost_timer_is_made_up_for_by_a_tick() -> None:
 
 
 def test_guards_end_the_run() -> None:
-    """Ruling G8: what cannot be stops the process: an abort that names the guard, the host and the time."""
+    """What cannot be stops the process: an abort that names the guard, the host and the time."""
     worker = host(WORKER_KIND, "a", strategy="ring")
     members = (Member(0, 1),)
     start = worker.process.replica.digest  # type: ignore[union-attr]
@@ -351,7 +351,7 @@ def test_guards_end_the_run() -> None:
 
 
 def test_swim_needs_no_numpy(tmp_path: Path) -> None:
-    """Ruling K4, architecture 1: neither checking nor running a SWIM scenario imports numpy or the training system."""
+    """Neither checking nor running a SWIM scenario imports numpy or the training system."""
     code = (
         "import sys\nfrom simharness.cli.main import main\n"
         f"main(['check', {str(ROOT / 'scenarios/smoke/mesh3.toml')!r}])\n"

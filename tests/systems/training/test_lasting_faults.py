@@ -50,7 +50,7 @@ def passing(scenario: Scenario) -> Run:
     [("crash_loop", "w2"), ("hung_worker", "w2"), ("healthy_workers_evicted", "w3"), ("no_final_checkpoint", "")],
 )
 def test_a_reported_failure(name: str, faulty: str, strategy: str) -> None:
-    """Ruling G22: commits are within the bound of each other, and no healthy worker is evicted."""
+    """Commits are within the bound of each other, and no healthy worker is evicted."""
     scenario = case(name, strategy)
     run = passing(scenario)
     assert {event["peer"] for _, event in events(run, "TrainEvict")} <= {faulty}
@@ -76,7 +76,7 @@ def test_each_case_fails_with_its_bug(name: str, bug: str, strategy: str) -> Non
 
 @each_strategy
 def test_a_member_whose_results_are_lost_is_evicted(strategy: str) -> None:
-    """Ruling G4: its heartbeats arrive and it follows the hub, but the step still waits for it."""
+    """Its heartbeats arrive and it follows the hub, but the step still waits for it."""
     world = World(job(3, strategy=strategy, pace_ns=50 * MS))
     world.cut = lambda source, _target, message: source == "w01" and isinstance(message, Ready | Push)
     world.run(600 * MS)
@@ -88,7 +88,7 @@ def test_a_member_whose_results_are_lost_is_evicted(strategy: str) -> None:
 
 @each_strategy
 def test_the_timeout_grows_for_a_slow_job(strategy: str) -> None:
-    """Ruling G4: all workers need more than the timeout. None is evicted, and only the first step is repeated."""
+    """All workers need more than the timeout. None is evicted, and only the first step is repeated."""
     world = World(job(3, strategy=strategy, step_timeout_ns=100 * MS, shard_sizes=[40, 40, 41]))
     for process in world.processes.values():
         if isinstance(process, Worker):
@@ -101,7 +101,7 @@ def test_the_timeout_grows_for_a_slow_job(strategy: str) -> None:
 
 @each_strategy
 def test_a_needed_worker_that_hangs_is_reported_and_tried_again(strategy: str) -> None:
-    """Ruling G4: the job needs all workers. One computation hangs, and the next one does not."""
+    """The job needs all workers. One computation hangs, and the next one does not."""
     table = {"strategy": strategy, "min_workers": 3, "pace_ns": 50 * MS}
     hang = PeerSlow(at_ns=0, peer="w1", factor_x100=100_000_000, duration_ns=100 * MS)
     run = passing(replace(training_job(table, workers=3, duration_ns=500 * MS), mutations=(hang,)))
@@ -113,7 +113,7 @@ def test_a_needed_worker_that_hangs_is_reported_and_tried_again(strategy: str) -
 
 
 def test_the_hold_off_doubles_up_to_a_limit_and_is_forgotten() -> None:
-    """Ruling G20. The first failure here is a crash, which has no hold-off."""
+    """The first failure here is a crash, which has no hold-off."""
     admission, now_ns, waits = Admission(10), 0, []
     for pause_ns in (0, 0, 0, 0, 0, 0, 0, 640):
         now_ns += pause_ns
@@ -125,7 +125,7 @@ def test_the_hold_off_doubles_up_to_a_limit_and_is_forgotten() -> None:
 
 @each_strategy
 def test_a_repeated_offender_returns_later_each_time(strategy: str) -> None:
-    """Ruling G20: the times between an eviction and the next view with the worker grow."""
+    """The times between an eviction and the next view with the worker grow."""
     views = events(passing(case("hung_worker", strategy)), "TrainView")
     absences = [back_ns - out_ns for (out_ns, view), (back_ns, _) in pairwise(views) if len(view["members"]) == 2]
     assert len(absences) >= 3
@@ -138,7 +138,7 @@ def majority(workers: Sequence[int]) -> bool:
 
 
 def test_a_worker_that_is_held_off_is_admitted_only_if_needed() -> None:
-    """Ruling G20."""
+    """A hold-off does not apply to a worker that the job needs."""
     admission = Admission(10)
     for worker in (0, 1):
         admission.hold_off(worker, 0, crashed=False)
@@ -148,7 +148,7 @@ def test_a_worker_that_is_held_off_is_admitted_only_if_needed() -> None:
 
 @pytest.mark.parametrize("faulty", list(combinations(range(5), 2)), ids=str)
 def test_every_order_of_reports_ends_in_a_healthy_view(faulty: tuple[int, int]) -> None:
-    """Ruling G19: two of five workers break any one of their links in each view, after false reports about all others."""
+    """Two of five workers break any one of their links in each view, after false reports about all others."""
 
     def longest(reports: list[tuple[int, ...]], seen: dict[Any, int]) -> int:
         admission = Admission(0)
@@ -172,7 +172,7 @@ def test_every_order_of_reports_ends_in_a_healthy_view(faulty: tuple[int, int]) 
 @pytest.mark.parametrize("hub_too", [False, True])
 @pytest.mark.parametrize("bugs", [[], ["STOP_UNSAVED"]], ids=str)
 def test_an_orderly_stop_is_saved(strategy: str, bugs: list[str], hub_too: bool) -> None:
-    """Rulings G21 and G5: after SIGTERM and a restart of all machines, the job continues at the step where it stopped."""
+    """After SIGTERM and a restart of all machines, the job continues at the step where it stopped."""
     table = {"strategy": strategy, "pace_ns": 40 * MS, "checkpoint_every": 1_000, "bugs": bugs}
     peers = ("w0", "w1", "w2", "hub")
     faults: list[Mutation] = [ProcessSignal(at_ns=130 * MS, peer=peer) for peer in peers[: 3 + hub_too]]
@@ -184,7 +184,7 @@ def test_an_orderly_stop_is_saved(strategy: str, bugs: list[str], hub_too: bool)
 
 
 def test_a_worker_stays_until_it_has_the_last_commit() -> None:
-    """Ruling G21: the commit is lost once, and the only worker still saves its step."""
+    """The commit is lost once, and the only worker still saves its step."""
     world = World(job(1, pace_ns=50 * MS, checkpoint_every=1_000))
     world.run(120 * MS)
     worker, lost = world.processes["w00"], list[Message]()
@@ -202,7 +202,7 @@ def test_a_worker_stays_until_it_has_the_last_commit() -> None:
 
 
 def test_a_new_process_that_stops_keeps_the_checkpoint() -> None:
-    """Ruling G21: it has only state 0 in memory."""
+    """It has only state 0 in memory."""
     faults: tuple[Mutation, ...] = (
         *(PeerKill(at_ns=150 * MS, peer="hub"), PeerKill(at_ns=150 * MS, peer="w0")),
         *(PeerResurrect(at_ns=160 * MS, peer="w0"), ProcessSignal(at_ns=170 * MS, peer="w0")),

@@ -57,7 +57,7 @@ def test_a_restart_within_the_lease_is_noticed() -> None:
 
 
 def test_a_cut_between_two_workers_breaks_only_the_ring() -> None:
-    """Ruling G3: the successor names its silent predecessor, which is put out; a server does not notice."""
+    """The successor names its silent predecessor, which is put out; a server does not notice."""
     for strategy in STRATEGIES:
         world = World(job(4, strategy=strategy))
         world.run(200 * MS)
@@ -71,7 +71,7 @@ def test_a_cut_between_two_workers_breaks_only_the_ring() -> None:
 
 
 def test_a_slow_worker_is_waited_for() -> None:
-    """Ruling G3: nobody is suspected of computing: heartbeats say where everybody is."""
+    """Nobody is suspected of computing: heartbeats say where everybody is."""
     world = World(job(4, compute_ns_per_sample=200 * MS, batch_size=[4, 1, 4, 3]))
     world.run(4000 * MS)
     all_claims(world)
@@ -82,7 +82,7 @@ def test_a_slow_worker_is_waited_for() -> None:
 
 @pytest.mark.slow
 def test_a_deaf_member_is_put_out() -> None:
-    """Ruling G4: a member that is heard but to which nothing comes through holds nobody up for long."""
+    """A member that is heard but to which nothing comes through holds nobody up for long."""
     for strategy in STRATEGIES:
         world = World(job(3, strategy=strategy))
         world.run(200 * MS)
@@ -134,7 +134,7 @@ def test_a_hub_crash(strategy: str, every: int) -> None:
 
 @pytest.mark.parametrize("at_ms", [35, 300])
 def test_total_loss(at_ms: int) -> None:
-    """Ruling G2: all memory is gone; the ring goes back to the newest state on a disk, or to state 0, which anybody can make."""
+    """All memory is gone; the ring goes back to the newest state on a disk, or to state 0, which anybody can make."""
     world = World(job(3))
     world.run(at_ms * MS)
     for name in world.config.workers:
@@ -206,7 +206,7 @@ def test_the_death_of_a_donor() -> None:
 
 
 def test_a_donor_out_of_reach() -> None:
-    """Ruling G3: a worker that cannot reach the donor reports it. The newcomer stays out, and the members go on."""
+    """A worker that cannot reach the donor reports it. The newcomer stays out, and the members go on."""
     for others in (3, 1):
         world = World(job(others + 1, min_workers=1))
         fresh = f"w{others:02}"
@@ -278,7 +278,7 @@ def test_backup_workers_drop_stragglers_and_starve_nobody() -> None:
 
 
 def test_the_newest_state_on_disk_is_not_lost() -> None:
-    """Ruling G5: if every disk holds the state that the hub stands at, a loss of all memory costs no step."""
+    """If every disk holds the state that the hub stands at, a loss of all memory costs no step."""
     world = World(job(3, checkpoint_every=1))
     world.run(205 * MS)
     for name in world.config.workers:
@@ -295,7 +295,7 @@ def test_the_newest_state_on_disk_is_not_lost() -> None:
 
 @pytest.mark.parametrize("strategy", STRATEGIES)
 def test_pace(strategy: str) -> None:
-    """Ruling G6: no step is opened before its time, under both strategies; nothing is refused meanwhile."""
+    """No step is opened before its time, under both strategies; nothing is refused meanwhile."""
     world = World(job(4, strategy=strategy, pace_ns=40 * MS))
     world.run(1000 * MS)
     all_claims(world)
@@ -309,7 +309,7 @@ def test_pace(strategy: str) -> None:
 
 
 def test_members_without_samples() -> None:
-    """Ruling G7: in a ring they contribute nothing under a number; at a server they push nothing."""
+    """In a ring they contribute nothing under a number; at a server they push nothing."""
     counts = {}
     for strategy in STRATEGIES:
         world = World(job(2, strategy=strategy, shard_sizes=[3, 9], steps=6))
@@ -320,7 +320,7 @@ def test_members_without_samples() -> None:
 
 
 def test_a_clock_that_goes_back_begins_every_wait_anew() -> None:
-    """T10: the hub still finds out about a death within a lease of its own, later, clock."""
+    """The hub still finds out about a death within a lease of its own, later, clock."""
     world = World(job(2, strategy="ps", min_workers=1))
     world.run(200 * MS)
     hub = world.processes["hub"]

@@ -44,7 +44,7 @@ def test_every_named_schedule_is_there_twice() -> None:
 
 @pytest.mark.parametrize("name", [name for name in SERVERS if name != BACKUP])
 def test_twins_differ_in_the_strategy_alone(name: str) -> None:
-    """T3: the same network, faults, pace and judgement; the file says so, and the resolved values do."""
+    """The same network, faults, pace and judgement; the file says so, and the resolved values do."""
     ring = name.replace("_ps.toml", ".toml")
     assert tomllib.loads(path_of(name).read_text("utf-8")) == {
         "base": {"extends": ring.removeprefix("training/")},

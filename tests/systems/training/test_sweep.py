@@ -51,7 +51,7 @@ def plain(case: JobSeed) -> dict[str, Any]:
 
 @pytest.mark.parametrize("seed", range(8))
 def test_a_seed_is_one_job_and_one_schedule(seed: int) -> None:
-    """Ruling G11: under both strategies and policies the same network, faults, batches and pace; and the same every time."""
+    """Under both strategies and policies the same network, faults, batches and pace; and the same every time."""
     cases = [JobSeed(seed, **case) for case in JOBS.cases]
     assert len(cases) == 4
     assert len({str(plain(case)) for case in cases}) == 1
@@ -123,7 +123,7 @@ def test_the_emitted_file_is_the_run(tmp_path: Path, capsys: pytest.CaptureFixtu
 
 @pytest.mark.slow
 def test_the_command_counts_and_goes_on(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
-    """Of few seeds coverage is not asked (G16); a sweep that was stopped goes on from its rows and ends in the same file."""
+    """Of few seeds coverage is not asked; a sweep that was stopped goes on from its rows and ends in the same file."""
     whole, parts = tmp_path / "whole.ndjson", tmp_path / "parts.ndjson"
     common = ["sweep", "training", "--jobs", "1", *OPTIONS]
     assert main([*common, "--seeds", "4..6", "--out", str(whole)]) == 0
@@ -162,7 +162,7 @@ def faked(strategy: str, **fields: Any) -> SweepRow:
 
 
 def test_coverage() -> None:
-    """Ruling G16: each strategy must reach each required counter, and four of five runs with several workers must discriminate."""
+    """Each strategy must reach each required counter, and four of five runs with several workers must discriminate."""
     totals = Totals(faked(strategy) for strategy in STRATEGIES for _ in range(4))
     for row in (faked("ring", discriminating=0), faked("ring", discriminating=0, workers=1, ratio_ppm=7)):
         totals.add(row)

@@ -1,4 +1,4 @@
-"""Counters are raised where an effect shows: with the effect taken away and every draw left as it is, each stays zero (K8)."""
+"""Counters are raised where an effect shows: with the effect taken away and every draw left as it is, each stays zero."""
 
 from collections.abc import Callable
 from typing import Any

@@ -1,4 +1,4 @@
-"""Each invariant, planted directly in record events and ground truth, is seen and named; the legal neighbour is not (K7)."""
+"""Each invariant, planted directly in record events and ground truth, is seen and named; the legal neighbour is not."""
 
 import ast
 from collections.abc import Callable
@@ -315,7 +315,7 @@ def test_a_legal_life_breaks_nothing() -> None:
 
 
 def test_the_checks_import_nothing_of_the_system() -> None:
-    """A check must not be computed by the code it checks (K7)."""
+    """A check must not be computed by the code it checks."""
     tree = ast.parse(Path(module.__file__).read_text("utf-8"))
     taken = [node.module or "" for node in ast.walk(tree) if isinstance(node, ast.ImportFrom)]
     taken += [alias.name for node in ast.walk(tree) if isinstance(node, ast.Import) for alias in node.names]

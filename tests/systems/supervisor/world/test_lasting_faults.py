@@ -1,4 +1,4 @@
-"""Faults that last: each leads to progress or to a question in time (R23, R24, rulings O18 to O21).
+"""Faults that last: each leads to progress or to a question in time (R23, R24).
 
 `SEEDS=20 pytest tests/systems/supervisor/world/test_lasting_faults.py` runs each case on 20 seeds.
 """

@@ -111,7 +111,7 @@ def test_a_lost_start_is_sent_once() -> None:
 
 
 def test_a_late_start_stays_blocked() -> None:
-    """What a Start creates after the clean-up is never opened, and the sweeper stops it (ruling O12)."""
+    """What a Start creates after the clean-up is never opened, and the sweeper stops it."""
     found = replayed("late_start_after_settle")
     (cleaned,) = lines(found, "cleanup_completed", "Committed")
     (landed,) = lines(found, "late ", "start:1/1")

@@ -79,7 +79,7 @@ def rows_of(*verdicts: bool) -> PairComparison:
 
 
 def test_the_verdict_of_a_pair() -> None:
-    """Ruling R19: one failure fails it; fewer than four judged metrics are inconclusive, never a pass."""
+    """One failure fails it; fewer than four judged metrics are inconclusive, never a pass."""
     assert rows_of(*[True] * MIN_JUDGED).verdict == "pass"
     assert rows_of(*[True] * (MIN_JUDGED - 1)).verdict == "inconclusive"
     assert rows_of(*[True] * MIN_JUDGED, False).verdict == "fail"

@@ -107,7 +107,7 @@ def test_production_cache_records_are_used() -> None:
 
 
 def test_opinions_in_time() -> None:
-    """Ruling R22 needs the shares. Of ten seconds a holds b Suspect for two, Dead for three; c, which says nothing of it, Alive."""
+    """End states are compared with time shares. Of ten seconds a holds b Suspect for two, Dead for three; c, which says nothing of it, Alive."""
     found = measured(
         (2, "a", turned("b", "Alive", "Suspect", "probe-timeout")),
         (4, "a", turned("b", "Suspect", "Dead", "suspicion-timeout")),
@@ -128,7 +128,7 @@ def test_opinions_in_time() -> None:
 
 
 def test_probes_at_a_suspicion() -> None:
-    """Ruling R21: both directions must have succeeded before: what completes in the instant of the transition does not count."""
+    """Both directions must have succeeded before: what completes in the instant of the transition does not count."""
     acked = {"kind": "SwimProbeAcked", "sequence": 1, "probe_kind": "direct"}
     failed = {"kind": "SwimProbeTimedOut", "sequence": 1, "probe_kind": "indirect", "budget_ticks": 1}
     history = [(1, "a", acked | {"target": "b"}), (2, "b", acked | {"target": "a"})]
@@ -229,7 +229,7 @@ def test_an_empty_run_has_counts_of_nothing() -> None:
 
 @pytest.mark.slow
 def test_the_terms_sum_to_the_delay(tmp_path: Path) -> None:
-    """§11.3, ruling R20: what a delivery took is attributed whole. The totals are those of a second reading, of an archive too."""
+    """§11.3: what a delivery took is attributed whole. The totals are those of a second reading, of an archive too."""
     loaded, parts = load(ROOT / "scenarios/reproduction/gossip_flap.toml", KINDS), DelayParts()
     done = run_to_bundle(loaded, tmp_path / "bundle", KINDS, observer=parts)
     assert len(parts.parts) > 100

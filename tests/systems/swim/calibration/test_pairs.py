@@ -112,7 +112,7 @@ def test_the_stall_is_as_long_as_published() -> None:
 
 
 def test_another_profile_is_refused(tmp_path: Path) -> None:
-    """Ruling K1: calibration accepts exactly the profile that the corpus names; nothing is run."""
+    """Calibration accepts exactly the profile that the corpus names; nothing is run."""
     text = file_of("n3_own_relay_stub").read_text("utf-8").replace('profile = "deployed", ', "")
     declared = load(file_of("n3_own_relay_stub"), KINDS)
     other = declared._replace(scenario=loads(text, KINDS))
@@ -125,6 +125,6 @@ def test_another_profile_is_refused(tmp_path: Path) -> None:
 
 
 def test_a_pair_is_named_in_the_opening_comment_alone() -> None:
-    """Ruling R19: the line counts where §11.1 wants it, and nowhere else."""
+    """The line counts where §11.1 wants it, and nowhere else."""
     assert paired_run("# x\n# pairs with: r-1\n# y\n\nname = 1\n") == "r-1"
     assert paired_run("# x\n\n# pairs with: r-1\n") is None

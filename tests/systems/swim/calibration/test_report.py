@@ -121,7 +121,7 @@ def test_json_says_the_same() -> None:
 
 
 def test_without_plotly_one_error_names_the_extra(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Ruling K4."""
+    """Plotly is an optional dependency."""
     monkeypatch.setitem(sys.modules, "plotly", None)
     with pytest.raises(OperationalError, match=re.escape("simharness[report]")):
         page("Calibration", [])

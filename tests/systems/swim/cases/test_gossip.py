@@ -61,7 +61,7 @@ def test_a13_the_deployed_form_breaks_the_cap() -> None:
 
 @pytest.mark.parametrize("peer", ["x" * 2_000, "\U0001f600" * 600], ids=["ascii", "astral"])
 def test_a15_an_id_that_no_probe_could_carry_is_refused(peer: str) -> None:
-    """A15, ruling L9: the loader names the field, in one error."""
+    """A15: the loader names the field, in one error."""
     with pytest.raises(ScenarioError) as refusal:
         parsed(base(["a", "b", peer], max_message_bytes=1_200))
     assert [problem.field for problem in refusal.value.problems] == ["peers[2].id"]

@@ -11,7 +11,7 @@ from tests.systems.swim.cases.base import MS, SECOND, Document, Run, at, base, b
 from tests.systems.swim.cases.claimant import Claim, kinds, with_claims
 
 TOP: Final = 2**63 - 1
-"""The largest incarnation on the wire (ruling S3)."""
+"""The largest incarnation on the wire."""
 
 A01_CLAIMS: Final = (TOP, TOP - 1, 2**31, 2**63)
 
@@ -33,7 +33,7 @@ def a01(told: str) -> Run:
 
 @pytest.mark.parametrize("told", ["b", "abc"])
 def test_a01_an_unbeatable_claim_is_malformed_and_the_largest_other_one_is_refuted(told: str) -> None:
-    """A01, ruling S3: whoever is told, b ends Alive at 2**63-1 everywhere, by exactly one bump, and nothing wraps."""
+    """A01: whoever is told, b ends Alive at 2**63-1 everywhere, by exactly one bump, and nothing wraps."""
     done = a01(told)
     assert done.outcomes == ["Pass", "Pass"]
     assert done.incarnations("b") == [0, TOP]
@@ -44,7 +44,7 @@ def test_a01_an_unbeatable_claim_is_malformed_and_the_largest_other_one_is_refut
 
 @pytest.mark.parametrize("told", ["b", "abc"])
 def test_a01_malformed_claims_leave_an_error_and_go_no_further(told: str) -> None:
-    """A01, ruling S3: each receiver writes one `Error` for each of the two malformed claims; no view ever holds one."""
+    """A01: each receiver writes one `Error` for each of the two malformed claims; no view ever holds one."""
     done = a01(told)
     errors = done.events("Error")
     assert [(event.host, event.at_ns // SECOND) for event in errors] == [

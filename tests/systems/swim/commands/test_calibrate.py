@@ -47,7 +47,7 @@ def test_a_pair_by_its_name(simharness: Terminal, corpus: Path) -> None:
 
 
 def test_text_says_what_runs_first(simharness: Terminal, corpus: Path) -> None:
-    """Ruling K1: the first line names the bugs; a table and the coverage follow; no page was asked for."""
+    """The first line names the bugs; a table and the coverage follow; no page was asked for."""
     shortened(corpus, "n3_own_relay_stub", 5)
     said = simharness("swim", "calibrate", f"{PLACE}/n3_own_relay_stub.toml", "--no-html", "--out", "c", "--seed", "9")
     lines = said.out.splitlines()
@@ -136,7 +136,7 @@ def test_figures_may_be_named(simharness: Terminal, corpus: Path) -> None:
 
 
 def test_without_plotly_the_extra_is_named(simharness: Terminal, corpus: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Ruling K4: one error, before anything is run."""
+    """One error, before anything is run."""
     monkeypatch.setitem(sys.modules, "plotly", None)
     said = simharness("swim", "calibrate", "n3_own_relay_stub", "--out", "c")
     assert said.code == 2

@@ -74,7 +74,7 @@ def test_our_form_of_a_production_run(tmp_path: Path) -> None:
 
 
 def test_times_of_a_real_clock_count_from_the_start(tmp_path: Path) -> None:
-    """Unix milliseconds become nanoseconds since the earliest thing known (ruling B18)."""
+    """Unix milliseconds become nanoseconds since the earliest thing known."""
     files = fixture_run.files()
     start = 1_779_000_000_000
     for path, value in files.items():
@@ -91,7 +91,7 @@ def test_times_of_a_real_clock_count_from_the_start(tmp_path: Path) -> None:
 
 
 def test_unknown_types_are_counted_never_fatal(tmp_path: Path) -> None:
-    """Production would refuse the whole bundle; here they have a name, a count, and a place (ruling B18)."""
+    """Production would refuse the whole bundle; here they have a name, a count, and a place."""
     files = fixture_run.files()
     head = {"node_id": [0x10] * 32, "wall_ms": 6000}
     files[EVENTS] += [

@@ -219,7 +219,7 @@ def test_reachability_follows_the_records(files: dict[str, Any]) -> None:
 
 
 def test_cache_records_stand_for_sends_and_dials(files: dict[str, Any]) -> None:
-    """Every send but one refused on sight has a hit or a miss before it; a miss for each dial of a host (ruling B14)."""
+    """Every send but one refused on sight has a hit or a miss before it; a miss for each dial of a host."""
     for label in ("o", "stage-0", "stage-1"):
         records = records_of(files, label)
         for before, record in pairwise(records):
@@ -306,7 +306,7 @@ def test_the_same_bytes_whenever_and_wherever(relayed: Path, tmp_path: Path) -> 
 
 
 def test_a_record_of_the_same_instant_counts_before_a_snapshot(tmp_path: Path) -> None:
-    """A bundle keeps no order between the two, so what happened at that instant is told (ruling B16)."""
+    """A bundle keeps no order between the two, so what happened at that instant is told."""
     sent = said(1, 1, "a", "swim", "MessageSent", peer="stage-0", message_kind="k", size=1)
     shots = [SnapshotRecord(at_ns, 2, "a", "swim", b"{}") for at_ns in (MS + 6, MS + 7)]
     capture = open_bundle(write_bundle(tmp_path / "out", [sent, *shots]))
@@ -355,7 +355,7 @@ def test_finalize_follows_kills_and_returns(tmp_path: Path) -> None:
     ],
 )
 def test_stage_indices(tmp_path: Path, ids: list[str], labels: list[str]) -> None:
-    """The numbers that stage ids end in, if they tell the stages apart; else the declared order (ruling B15)."""
+    """The numbers that stage ids end in, if they tell the stages apart; else the declared order."""
     scenario = "".join(f'[[peers]]\nid = "{peer}"\nkind = "stage"\n' for peer in ids)
     nodes = open_bundle(write_bundle(tmp_path / "out", [], scenario=scenario)).nodes
     assert [node.label for node in nodes] == labels

@@ -1,4 +1,4 @@
-"""Export, read back, compare: nothing that a bundle says is lost, whatever it says (ruling B11)."""
+"""Export, read back, compare: nothing that a bundle says is lost, whatever it says."""
 
 import json
 from collections.abc import Sequence
@@ -100,7 +100,7 @@ def strict(value: Any) -> str:
 @settings(max_examples=60, deadline=None)
 @given(records=runs())
 def test_nothing_is_lost(records: Sequence[Record]) -> None:
-    """Every line comes back with its time to the nanosecond, its place, its host, its kind tag and its payload (ruling B11).
+    """Every line comes back with its time to the nanosecond, its place, its host, its kind tag and its payload.
 
     A bundle seen in production's form and the archive that was written of it are the same: nodes, records, snapshots.
     """
@@ -147,7 +147,7 @@ def test_what_has_a_type_in_production_travels_as_that_type(relayed: Path) -> No
 
 
 def test_stage_and_relay_kinds_pass_through_unchanged(relayed: Path) -> None:
-    """Inside `Custom` they have the fields that §6A.4 and §5A.3 give them (R5)."""
+    """Inside `Custom` they have the fields that §6A.4 and §5A.3 give them."""
     wanted = ("register_name", "worker_exited", "stage_lifecycle", "RelayEnqueue", "RelayDequeue", "RelayDrop")
     before = [line.event for line in Bundle(relayed).events() if line.event["kind"] in wanted]
     exported(relayed)

@@ -61,7 +61,7 @@ def probe(
 
 
 def test_probe_times(tmp_path: Path) -> None:
-    """Joined on target, sequence and kind; a fan-out is one probe; the bucket is that of the sending (ruling B17)."""
+    """Joined on target, sequence and kind; a fan-out is one probe; the bucket is that of the sending."""
     sections = summary(
         tmp_path,
         probe("orchestrator", 100, "Sent", 1),
@@ -250,7 +250,7 @@ def test_a_bundle_and_its_export_render_alike(relayed: Path, tmp_path: Path) -> 
 
 
 def test_a_real_run_agrees_with_its_bundle(relayed: Path, tmp_path: Path) -> None:
-    """Counts of the summary, found again by counting lines; stage and relay kinds stand there under their own names (R5)."""
+    """Counts of the summary, found again by counting lines; stage and relay kinds stand there under their own names."""
     text = render(open_capture(relayed), tmp_path / "out").directory.joinpath("summary.md").read_text("utf-8")
     kinds = [line.event["kind"] for line in Bundle(relayed).events()]
     for kind in ("MessageSent", "SwimProbeAcked", "SwimTransition", "GossipReceived"):

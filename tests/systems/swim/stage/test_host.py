@@ -88,7 +88,7 @@ def test_trait_conformance() -> None:
 @pytest.mark.spec("§6A.6", "Lifecycle linearity")
 @given(data=st.data())
 def test_lifecycle_linearity(data: st.DataObject) -> None:
-    """Cold, Registering, Running, Halted, one record each; only an exit before the first tick skips (ruling E16)."""
+    """Cold, Registering, Running, Halted, one record each; only an exit before the first tick skips."""
     suite = TestStage()
     steps = data.draw(suite.steps())
     said = [event for answer in suite.drive(suite.build(), steps) for event in events(answer)]
@@ -103,7 +103,7 @@ def test_lifecycle_linearity(data: st.DataObject) -> None:
 
 @pytest.mark.spec("§6A.6", "`register_name` exactly once")
 def test_register_name_exactly_once() -> None:
-    """The first tick registers, between its two transitions (ruling E17); no later call does."""
+    """The first tick registers, between its two transitions; no later call does."""
     first, *later = answers("tick", "tick", WorkerExited("crash"), "tick")
     assert events(first) == [
         {"kind": "stage_lifecycle", "from": "Cold", "to": "Registering"},
@@ -177,7 +177,7 @@ def test_exit_at_the_end_of_the_run(early_ns: int) -> None:
 
 @pytest.mark.spec("§6A.6", "`WorkerExit` against SWIM aborts")
 def test_worker_exit_against_swim_aborts() -> None:
-    """The loader refuses it; past the loader the run aborts, naming kind and index, before any record (ruling E15)."""
+    """The loader refuses it; past the loader the run aborts, naming kind and index, before any record."""
     with pytest.raises(ScenarioError) as refused:
         scenario(swim("n"), stage("s"), duration_ns=S, mutations=[exits("s", 1), exits("n", 2)])
     [problem] = refused.value.problems
@@ -231,7 +231,7 @@ def test_determinism(times: list[int], seed: int) -> None:
     assert one.sink.events_digest() == two.sink.events_digest()
 
 
-# --- the rest of §6A and the rulings -------------------------------------------------------------------------------
+# --- the rest of §6A -----------------------------------------------------------------------------------------------
 
 
 def test_phase_r3() -> None:
@@ -256,7 +256,7 @@ def test_phase_r3() -> None:
 
 
 def test_exit_before_the_first_tick() -> None:
-    """Ruling E16: Cold goes straight to Halted, no name is registered, and no tick follows."""
+    """Cold goes straight to Halted, no name is registered, and no tick follows."""
     run = Run(scenario(stage("s"), duration_ns=S, mutations=[exits("s", start_ns("s") - 1)], snapshots=at(S)))
     assert run.kinds("s") == ["worker_exited", "stage_lifecycle"]
     assert run.moves("s") == [("Cold", "Halted")]
@@ -264,7 +264,7 @@ def test_exit_before_the_first_tick() -> None:
 
 
 def test_second_exit_and_exit_of_the_dead_are_records_only() -> None:
-    """Ruling E15: a halted or a dead target gets a mutation record and nothing else."""
+    """A halted or a dead target gets a mutation record and nothing else."""
     run = Run(
         scenario(
             stage("s1"),
@@ -284,7 +284,7 @@ def test_second_exit_and_exit_of_the_dead_are_records_only() -> None:
 
 
 def test_killed_stage_says_nothing() -> None:
-    """Ruling E14: a killed process emits nothing and shows no snapshot; for the assertion its kill is the halt."""
+    """A killed process emits nothing and shows no snapshot; for the assertion its kill is the halt."""
     window = {"kind": "worker_alive_throughout", "peer": "s", "window_start_ns": 0}
     run = Run(
         scenario(
@@ -304,7 +304,7 @@ def test_killed_stage_says_nothing() -> None:
 @pytest.mark.parametrize("preserve_state", [True, False])
 @pytest.mark.parametrize("down", ["worker_exit", "peer_kill"])
 def test_resurrection_is_a_fresh_cold_instance(down: str, *, preserve_state: bool) -> None:
-    """Ruling E25: whatever `preserve_state` says, the new life starts Cold with an empty registry, one tick later."""
+    """Whatever `preserve_state` says, the new life starts Cold with an empty registry, one tick later."""
     fall = exits("s", 300 * MS) if down == "worker_exit" else {"kind": down, "at_ns": 300 * MS, "peer": "s"}
     rise = {"kind": "peer_resurrect", "at_ns": 500 * MS, "peer": "s", "preserve_state": preserve_state}
     run = Run(scenario(stage("s"), duration_ns=S, mutations=[fall, rise], snapshots=at(500 * MS, 600 * MS)))
@@ -313,11 +313,11 @@ def test_resurrection_is_a_fresh_cold_instance(down: str, *, preserve_state: boo
     assert run.events("register_name")[1][0] == 500 * MS + TICK
     states = run.snapshots("s")
     assert states[500 * MS] == {"state": "Cold", "name_registry": {}}
-    assert states[600 * MS]["state"] == "Cold"  # a snapshot sorts before the tick of its instant (ruling E1)
+    assert states[600 * MS]["state"] == "Cold"  # a snapshot sorts before the tick of its instant
 
 
 def test_old_worker_timer_dies_with_its_instance() -> None:
-    """Rulings E8, E25: the exit that the first life's worker had planned does not reach the second life."""
+    """The exit that the first life's worker had planned does not reach the second life."""
     run = Run(
         scenario(
             stage("s", subprocess={"exit_after_ns": 600 * MS}),
@@ -333,7 +333,7 @@ def test_old_worker_timer_dies_with_its_instance() -> None:
 
 
 def test_no_resurrection_of_a_live_stage() -> None:
-    """Ruling E9: resurrecting a stage that runs is a record and nothing else."""
+    """Resurrecting a stage that runs is a record and nothing else."""
     run = Run(
         scenario(stage("s"), duration_ns=S, mutations=[{"kind": "peer_resurrect", "at_ns": 500 * MS, "peer": "s"}])
     )
@@ -341,7 +341,7 @@ def test_no_resurrection_of_a_live_stage() -> None:
 
 
 def test_without_a_node_no_message_is_taken() -> None:
-    """§6A.5, rulings S2, W6: without `node` a stage sends nothing, and what is sent to it aborts the run, loudly."""
+    """§6A.5: without `node` a stage sends nothing, and what is sent to it aborts the run, loudly."""
     host = TestStage().build()
     host.tick(0)
     for message in (Received(b"anything"), SendFailed("b", "lossy")):

@@ -56,7 +56,7 @@ def server(**more: Any) -> Job:
 @settings(max_examples=40)
 @given(data=st.data())
 def test_legal_histories_pass(data: st.DataObject) -> None:
-    """Deaths, returns, aborts, dropped backups, late replicas and rollbacks violate nothing; streaming says the same (V6)."""
+    """Deaths, returns, aborts, dropped backups, late replicas and rollbacks violate nothing; streaming says the same."""
     job = Job(
         workers=data.draw(st.integers(1, 4)),
         strategy=data.draw(st.sampled_from(("ring", "ps"))),
@@ -98,7 +98,7 @@ def test_legal_histories_pass(data: st.DataObject) -> None:
 
 
 def test_nothing_committed_shows_nothing() -> None:
-    """Ruling V3: without a committed step every invariant is inconclusive, without a job too."""
+    """Without a committed step every invariant is inconclusive, without a job too."""
     assert {judged.outcome for judged, _ in verdicts(ring()).values()} == {"Inconclusive"}
     from simharness.simulator.checks.evaluation import StreamingEvaluator
 
@@ -133,7 +133,7 @@ def _state_before(job: Job, state: State) -> State:
 
 
 def test_discrimination() -> None:
-    """12.5: a run in which a wrong weighting would be right is inconclusive; one contributor throughout is not (V3)."""
+    """12.5: a run in which a wrong weighting would be right is inconclusive; one contributor throughout is not."""
     even = ring(shard_sizes=[3, 3, 3])
     judged, note = verdicts(steps(even, 4))[I1]
     assert judged.outcome == "Inconclusive"
@@ -205,7 +205,7 @@ def test_i1_names_the_apply() -> None:
 
 @pytest.mark.parametrize("text", ["", "00" * 8, "ff" * 24, "zz"])
 def test_i1_refuses_what_is_no_vector(text: str) -> None:
-    """Vectors of a wrong length are no update; numbers that are none, where the exact ones are small, are a wrong one (G15)."""
+    """Vectors of a wrong length are no update; numbers that are none, where the exact ones are small, are a wrong one."""
     job = steps(ring(), 1)
     job.step(twist=lambda _, state: state)
     for record in job.run.records:
@@ -643,7 +643,7 @@ def test_progress() -> None:
 
 
 def test_a_cut_run_shows_nothing() -> None:
-    """Ruling J7: what holds for a whole run is not shown by a part of it."""
+    """What holds for a whole run is not shown by a part of it."""
     from simharness.simulator.checks.evaluation import StreamingEvaluator
 
     job = steps(ring(), 3)

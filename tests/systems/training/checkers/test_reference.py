@@ -265,7 +265,7 @@ def test_shards() -> None:
 
 
 def test_it_shares_nothing_with_production() -> None:
-    """Ruling K7: no float, no `/`, no module but streams, fractions and itself; production cannot import it (test_layers)."""
+    """No float, no `/`, no module but streams, fractions and itself; production cannot import it (test_layers)."""
     allowed = {"simharness.simulator.rng.streams", "collections.abc", "typing", "itertools", "operator", "fractions"}
     for path in Path(training_oracle.__file__).parent.glob("*.py"):
         for node in ast.walk(ast.parse(path.read_text(encoding="utf-8"))):

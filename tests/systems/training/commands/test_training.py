@@ -205,7 +205,7 @@ def without_numpy(directory: Path, *words: str) -> subprocess.CompletedProcess[s
     ids=" ".join,
 )
 def test_without_numpy_the_extra_is_named(tmp_path: Path, words: tuple[str, ...]) -> None:
-    """One error names the missing extra (ruling K4)."""
+    """One error names the missing extra."""
     said = without_numpy(tmp_path, *words)
     assert said.returncode == 2, said
     assert said.stderr.count("numpy, which") == 1

@@ -61,7 +61,7 @@ def test_1_the_batch_shrinks_after_a_death(end: str) -> None:
 
 @both
 def test_2_an_aborted_step_is_tried_again(end: str) -> None:
-    """Entry 2: before its commit a step has changed nothing but buffers; gradients are used again. Chunks show it (G10)."""
+    """Entry 2: before its commit a step has changed nothing but buffers; gradients are used again. Chunks show it."""
     found = counts(f"death_mid_reduce{end}")
     assert found["gradient reused"] >= 3
     if not end:
@@ -109,7 +109,7 @@ def test_7_a_commit_is_applied_late() -> None:
 
 @both
 def test_8_a_dead_branch_is_held_for_a_while(end: str) -> None:
-    """Entry 8: who has not heard of a rollback takes a step of the generation before; the lineage is not touched (G14)."""
+    """Entry 8: who has not heard of a rollback takes a step of the generation before; the lineage is not touched."""
     found = counts(f"dead_branch{end}")
     assert found["dead branch"] >= 1
     assert found["rollback"] == 1

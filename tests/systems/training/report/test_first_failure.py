@@ -240,7 +240,7 @@ def test_the_command_goes_where_the_sweep_sends_you(
 
 @pytest.mark.slow
 def test_a_record_that_no_bundle_takes_is_an_abort(monkeypatch: pytest.MonkeyPatch) -> None:
-    """A float in an event (ruling B10) stops the run at once (E28). The row says so, and the sweep goes on."""
+    """A float in an event stops the run at once. The row says so, and the sweep goes on."""
     plain = TrainView.record
 
     def marred(self: TrainView) -> dict[str, Any]:

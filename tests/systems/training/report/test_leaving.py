@@ -122,7 +122,7 @@ def test_the_last_worker_with_samples_leaves(strategy: str, killed: bool) -> Non
 def test_a_rollback_after_a_worker_has_left(back_ms: int, preserve_state: bool) -> None:
     """A return before the signal changes nothing, so the hub cannot count on the worker's state when all others are lost.
 
-    A return while the worker leaves waits for its end (ruling M8).
+    A return while the worker leaves waits for its end.
     """
     signal = ProcessSignal(at_ns=LEAVE_MS * NS_PER_MS, peer="w1")
     back = PeerResurrect(at_ns=back_ms * NS_PER_MS, peer="w1", preserve_state=preserve_state)
