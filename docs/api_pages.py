@@ -16,7 +16,7 @@ from simharness.simulator.scenario.mutations import BaseMutation
 
 _OVERVIEW = "reference/api"
 _FULL_NAMES = {name.rpartition(".")[2]: f"simharness.{name}" for name in LISTED}
-_FOR_DEVELOPERS = re.compile(r"\s\((?:§|rulings? )[^)]*\)|\n +draw: Given by Hypothesis\.")
+_FOR_DEVELOPERS = re.compile(r"\s\(§[^)]*\)|\n +draw: Given by Hypothesis\.")
 _BUILT_BY_THE_HARNESS = (
     *(
         "World",
