@@ -1,4 +1,4 @@
-"""Every section and ruling that a text of this repository cites is in `docs/specification/`."""
+"""Code gives its reasons in words instead of citing rulings, and each cited section is in `docs/specification/`."""
 
 import re
 from collections import Counter
@@ -13,13 +13,17 @@ SPECIFICATION: Final = ROOT.joinpath("docs", "specification")
 PAGES: Final = {path.stem: path.read_text("utf-8") for path in sorted(SPECIFICATION.glob("*.md"))}
 
 SECTION: Final = r"\d+[A-Z]?(?:\.\d+)*"
-RULING: Final = r"[A-Z]\d+"
+RULING: Final = r"[A-Z]{1,2}\d+"
 AND: Final = r"(?:, and |, | and | to |-)"
 CITATION: Final = re.compile(
     rf"§(?P<paragraph>{SECTION})(?P<system> of the design)?"
-    rf"|\b[Rr]ulings? (?P<rulings>{RULING}(?:{AND}{RULING})*)\b"
     rf"|\bdesign, sections? (?P<sections>{SECTION}(?:{AND}{SECTION})*)"
     rf"|\b[Ss]ection (?P<section>{SECTION}) of the design"
+)
+# Bare ids count only in parentheses. R, B, X and I are exempt there: they also name protocol rules and invariants.
+RULING_CITATION: Final = re.compile(
+    rf"\b[Rr]ulings?[\s#]+{RULING}\b"
+    rf"|(?<= )\((?:§{SECTION}, )?(?:[CDEFGHJKLMNOPQSTVWZ]|EX|NW|PD|PG|SV)\d\d?(?:{AND}{RULING})*\)"
 )
 
 
@@ -39,18 +43,18 @@ def unresolved(path: str, text: str) -> Iterator[str]:
     """
     system = next((name for name in ("training", "supervisor") if name in path), "simulator")
     for number, line in enumerate(text.splitlines(), 1):
-        if not any(word in line for word in ("§", "uling", "ection")):  # ten times faster than the expression
+        if not any(word in line for word in ("§", "ection")):  # ten times faster than the expression
             continue
         for match in CITATION.finditer(line):
-            of_the_system = not match["rulings"] and (match["system"] or not match["paragraph"])
+            of_the_system = match["system"] or not match["paragraph"]
             known = DEFINED[system] if of_the_system else DEFINED[system] | DEFINED["simulator"]
-            if any(name not in known for name in re.findall(rf"{RULING}|{SECTION}", match[0])):
+            if any(name not in known for name in re.findall(SECTION, match[0])):
                 yield f"{path}:{number}: {match[0]}"
 
 
 def cited_files() -> Iterator[tuple[str, str]]:
     """Yield path and text of each file that may cite the specification."""
-    for folder in ("simharness", "tests", "properties", "scenarios", "docs"):
+    for folder in ("simharness", "tests", "properties", "examples", "scenarios", "docs"):
         for path in sorted(ROOT.joinpath(folder).rglob("*")):
             # The tests of other people's software cite the documents of that software.
             if path.suffix in {".py", ".md", ".toml"} and not path.is_relative_to(ROOT / "properties/real"):
@@ -58,8 +62,26 @@ def cited_files() -> Iterator[tuple[str, str]]:
 
 
 def test_every_citation_resolves() -> None:
-    """Each cited section is a heading and each cited ruling an entry."""
+    """Each cited section is a heading."""
     assert [line for path, text in cited_files() for line in unresolved(path, text)] == []
+
+
+def test_only_the_specification_cites_rulings() -> None:
+    """A reader should find the reason beside the code, without looking up an id."""
+    citations = [
+        f"{path}: {citation}"
+        for path, text in cited_files()
+        if not path.startswith("docs/specification/")
+        for citation in RULING_CITATION.findall(text)
+    ]
+    assert citations == []
+
+
+@pytest.mark.parametrize("template", ["ruling {}", "Rulings {} and N2", "ruling\n# {}", "so ({})", "so (§5.4, {})"])
+@pytest.mark.parametrize("ruling", ["L12", "SV3"])
+def test_a_cited_ruling_is_found(template: str, ruling: str) -> None:
+    """Named, wrapped and bare citations are all recognised."""
+    assert RULING_CITATION.search(template.format(ruling))
 
 
 @pytest.mark.parametrize("name", PAGES)
@@ -72,9 +94,6 @@ def test_each_number_is_defined_once(name: str) -> None:
     ("path", "text"),
     [
         ("simharness/simulator/engine/x.py", f"(§{99}.1)"),
-        ("simharness/simulator/engine/x.py", f"ruling {'N'}99"),
-        ("simharness/simulator/engine/x.py", f"rulings N1, {'N'}99"),
-        ("simharness/simulator/engine/x.py", f"ruling {'O'}5"),
         ("simharness/systems/training/x.py", f"(design, section {99})"),
         ("simharness/systems/training/x.py", f"(design, sections 7, {99} and 10)"),
         ("simharness/systems/supervisor/x.py", f"§{99} of the design"),
@@ -82,5 +101,5 @@ def test_each_number_is_defined_once(name: str) -> None:
     ],
 )
 def test_a_wrong_citation_is_found(path: str, text: str) -> None:
-    """Each form of citation is recognised, and a system's rulings are unknown outside it."""
+    """Each form of citation is recognised."""
     assert list(unresolved(path, text)) == [f"{path}:1: {text.strip('()')}"]
