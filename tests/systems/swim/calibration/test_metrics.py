@@ -107,7 +107,7 @@ def test_production_cache_records_are_used() -> None:
 
 
 def test_opinions_in_time() -> None:
-    """End states are compared with time shares. Of ten seconds a holds b Suspect for two, Dead for three; c, which says nothing of it, Alive."""
+    """Of ten seconds a holds b Suspect for two, Dead for three; c, which says nothing of it, Alive."""
     found = measured(
         (2, "a", turned("b", "Alive", "Suspect", "probe-timeout")),
         (4, "a", turned("b", "Suspect", "Dead", "suspicion-timeout")),
