@@ -1,4 +1,4 @@
-"""Chains of files: merge, provenance, containment (§8.4, cases L09)."""
+"""Chains of files: merge, provenance, containment (§8.4, cases L09 and L11)."""
 
 import os
 from collections.abc import Mapping
