@@ -18,7 +18,7 @@ from simharness.report.story.short_text import without_library_frames
 from simharness.search.program_report import IGNORED_KINDS, ignored_errors, ignored_lines, program_report
 from simharness.simulator.bundle.reader import Bundle
 from simharness.simulator.checks.claims import RULES_HOLD, default_claim, explanation_of, steps_of, suggests_hang
-from simharness.simulator.checks.typo_hint import bounded_kind, recordable, remark
+from simharness.simulator.checks.typo_hint import bounded_kind, recordable_event_kinds, remark
 from simharness.simulator.hosts.kind import Kind
 from simharness.simulator.plugins.registry import Kinds
 from simharness.simulator.process_formats.program_events import PROGRAM_FAILED
@@ -204,7 +204,7 @@ def _find_typo_hints(verdicts: Sequence[Verdict], bundle: Bundle) -> dict[str, s
     kinds = Kinds()
     peers = tomllib.loads(bundle.scenario_text).get("peers", [])
     host_kinds = dict.fromkeys(peer["kind"] for peer in peers)
-    declared, all_hosts_declare = recordable(_find_host_kind(kinds, name) for name in host_kinds)
+    declared, all_hosts_declare = recordable_event_kinds(_find_host_kind(kinds, name) for name in host_kinds)
     undeclared = [name for name in dict.fromkeys(asserted) if name not in declared]
     if not undeclared:
         return {}

@@ -2,7 +2,7 @@
 
 A property may declare plain assertions, check functions and templates. A template builds its
 assertions from `Facts` about one example, such as its peers, faults and end time. `Simulation` and
-the shrinker therefore call `bound` again whenever those facts change.
+the shrinker therefore call `bind_assertions` again whenever those facts change.
 """
 
 from collections.abc import Callable
@@ -20,7 +20,7 @@ Declared = AssertionTemplate | Assertion | Callable[..., CheckResult]
 """The items that a property may declare: templates, assertions as in a scenario, and checks."""
 
 
-def bound(declared: tuple[Declared, ...], facts: Facts) -> tuple[Assertion, ...]:
+def bind_assertions(declared: tuple[Declared, ...], facts: Facts) -> tuple[Assertion, ...]:
     """Bind the declarations to `facts`. Return their assertions in order, followed by the default assertions."""
     assertions: list[Assertion] = []
     for item in with_named_checks(declared):
@@ -34,7 +34,7 @@ def bound(declared: tuple[Declared, ...], facts: Facts) -> tuple[Assertion, ...]
 def with_named_checks(declared: tuple[Declared, ...]) -> tuple[AssertionTemplate | Assertion, ...]:
     """Replace each check function with an assertion that refers to it by name.
 
-    Looking up the name is slow, so do this once before calling `bound` repeatedly.
+    Looking up the name is slow, so do this once before calling `bind_assertions` repeatedly.
     """
     return tuple([with_parameters(item) if isinstance(item, FunctionType) else item for item in declared])  # type: ignore[misc]  # mypy cannot tell that no callable remains
 

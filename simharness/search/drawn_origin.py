@@ -24,7 +24,7 @@ from typing import Any, Final
 from hypothesis import strategies as st
 from msgspec import structs
 
-from simharness.search.declared_assertions import Declared, bound, deadline_ns
+from simharness.search.declared_assertions import Declared, bind_assertions, deadline_ns
 from simharness.search.draws._hypothesis import Draws, draw_from, encode_choices, shrink_choices
 from simharness.search.draws.numbers import POOL
 from simharness.search.example.step import Replayed
@@ -94,10 +94,10 @@ class DrawnOrigin(Origin):
 
     def start(self, scenario: Scenario) -> Scenario:
         """Mark the rule faults as removable, and restore any part of the base that the failure cut off."""
-        whole = self._on_base(scenario, self.base, self._of_rules(scenario))
+        whole = self._on_base(scenario, self.base, self._rule_faults(scenario))
         return structs.replace(whole, shrink=ShrinkLimits(faults=self.faults.kinds))
 
-    def _of_rules(self, scenario: Scenario) -> list[Mutation | Triggered]:
+    def _rule_faults(self, scenario: Scenario) -> list[Mutation | Triggered]:
         """Return the rule faults: those that come neither from the base nor from a user's step."""
         injected = list(faults_of(scenario))
         for fault in (*faults_of(self.base), *self.injected):
@@ -115,7 +115,7 @@ class DrawnOrigin(Origin):
         end_ns = timeout_ns(base, triggered) if self.is_whole and self.quiet_from_ns is None else scenario.duration_ns
         end_ns = max([end_ns, *[mutation.at_ns for mutation in mutations]])
         facts = Facts(scenario=base, end_ns=end_ns, quiet_from_ns=self.quiet_from_ns, mutations=tuple(mutations))
-        end_ns = max([end_ns, *map(deadline_ns, bound(self.declared, facts))])
+        end_ns = max([end_ns, *map(deadline_ns, bind_assertions(self.declared, facts))])
         added_snapshots = [snapshot for snapshot in scenario.snapshots if snapshot not in self.base.snapshots]
         return structs.replace(
             base,
@@ -133,7 +133,7 @@ class DrawnOrigin(Origin):
         end_ns = scenario.duration_ns
         mutations = scenario.mutations
         facts = Facts(scenario=self.base, end_ns=end_ns, quiet_from_ns=self.quiet_from_ns, mutations=mutations)
-        return bound(self.declared, facts)
+        return bind_assertions(self.declared, facts)
 
     def completed(self, scenario: Scenario, draws: Draws | None = None) -> Iterator[Candidate]:
         """Yield the scenario unchanged. Only the steps of a machine add commands and faults."""
@@ -205,7 +205,7 @@ class DrawnOrigin(Origin):
         """Yield each valid way to transfer the scenario's rule faults to a new base, with its origin."""
         if self.quiet_from_ns is not None and _timing(base) != _timing(self.base):
             return  # the quiet phase would begin at another time
-        injected = self._of_rules(scenario)
+        injected = self._rule_faults(scenario)
         for ids in self._renamings(scenario, injected, base):
             moved = self._on_base(scenario, base, passes.rename_peers(injected, ids))
             if not injected or self._rules_could_inject(moved):
@@ -272,7 +272,7 @@ class DrawnOrigin(Origin):
                 yield passes.with_mutations(scenario, [*injected[:index], changed, *injected[index + 1 :]])
         for nth in passes.event_numbers(scenario):
             for earlier in dict.fromkeys((1, (nth + 1) // 2, max(1, nth - 1))):
-                yield passes.after_events(scenario, {nth: earlier})
+                yield passes.renumber_triggers(scenario, {nth: earlier})
 
     def _milder_faults(self, fault: Any) -> Iterator[Mutation]:
         if kind_of(fault) not in self.faults.kinds or fault.is_end(self.base):

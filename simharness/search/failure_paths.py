@@ -4,7 +4,7 @@ import re
 from typing import Final
 
 from simharness.search.failures import Failure
-from simharness.search.session_options import Session, short
+from simharness.search.session_options import Session, short_hash
 
 VIEW: Final = "view.html"
 """The run page in a failure's folder."""
@@ -44,7 +44,7 @@ def file_name(test_id: str, property_name: str) -> str:
 
 
 def _unique_suffix(test: str, property_name: str) -> str:
-    return short(f"{test} {property_name}")
+    return short_hash(f"{test} {property_name}")
 
 
 def _safe_for_path(text: str) -> str:

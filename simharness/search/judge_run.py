@@ -23,7 +23,7 @@ from simharness.search.failures import SNAPSHOT_DIFFERS, Failure
 from simharness.search.faults.effects import Effects
 from simharness.search.result import SearchResult
 from simharness.search.shrink.signature import abort_label
-from simharness.search.verdict_failure import of_verdicts
+from simharness.search.verdict_failure import failure_from_verdicts
 from simharness.simulator.bundle.diff import first_divergence
 from simharness.simulator.bundle.digest import event_lines
 from simharness.simulator.engine.execution import BUDGET_RULES, DEFAULT_LIMITS, Limits
@@ -131,7 +131,9 @@ def judge_first_run(example: Example, kinds: KindRegistry, *, test_id: str = "")
         return ExampleResult(verdicts=(), counters=counters, goals={}, failure=failure, abort=abort)
 
     counters = count(run.records, scenario, run.verdicts, example.effects)
-    failure = of_verdicts(run.verdicts, run.records, property_name=scenario.name, scenario=scenario, test_id=test_id)
+    failure = failure_from_verdicts(
+        run.verdicts, run.records, property_name=scenario.name, scenario=scenario, test_id=test_id
+    )
     if failure is not None:
         failure = msgspec.structs.replace(failure, digest=run.digest, recording=recording)
     if example.step_error and failure is None:
@@ -210,7 +212,7 @@ def label_of_run(scenario: Scenario, kinds: KindRegistry, limits: Limits) -> str
     run = simulate(scenario, kinds, catch_abort=True, limits=limits)
     if (abort := run.abort or _abort_of_checkers(run)) is not None:
         return abort_label(abort, scenario)
-    failure = of_verdicts(run.verdicts, run.records, property_name=scenario.name, scenario=run.scenario)
+    failure = failure_from_verdicts(run.verdicts, run.records, property_name=scenario.name, scenario=run.scenario)
     return "" if failure is None else failure.label
 
 

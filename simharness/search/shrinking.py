@@ -18,7 +18,7 @@ from simharness.search.judge_run import abort_failure, rerun_and_diff
 from simharness.search.session_options import Session
 from simharness.search.shrink.origin import Origin
 from simharness.search.shrink.shrinker import NOT_CONFIRMED, Progress, Shrinker, Shrunk
-from simharness.search.verdict_failure import of_verdicts
+from simharness.search.verdict_failure import failure_from_verdicts
 from simharness.simulator.engine.execution import Limits
 from simharness.simulator.hosts.kind import KindRegistry
 from simharness.simulator.process_formats.program_events import EXECUTABLE_KIND
@@ -136,7 +136,7 @@ def _confirm_failure(scenario: Scenario, original: Failure, kinds: KindRegistry,
     if run.abort is not None:
         aborted = abort_failure(run.abort, scenario, test_id=original.test_id, limits=limits)
         return structs.replace(aborted, recording=recording)
-    failure = of_verdicts(
+    failure = failure_from_verdicts(
         run.verdicts, run.records, property_name=original.property_name, scenario=scenario, test_id=original.test_id
     )
     if failure is None:

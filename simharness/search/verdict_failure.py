@@ -42,7 +42,7 @@ _MAX_EVIDENCE_LINES: Final = 6
 _MAX_TITLE_LENGTH: Final = 150
 
 
-def of_verdicts(
+def failure_from_verdicts(
     verdicts: Sequence[Verdict], records: Sequence[Record], *, property_name: str, scenario: Scenario, test_id: str = ""
 ) -> Failure | None:
     """Return the failure of a judged run, or None if no verdict is a Fail. `verdicts` are in declared order."""

@@ -10,7 +10,7 @@ from collections.abc import Iterator, Sequence
 
 from msgspec.structs import replace
 
-from simharness.search.declared_assertions import bound
+from simharness.search.declared_assertions import bind_assertions
 from simharness.search.example.step import TEARDOWN, ErrorSignature
 from simharness.search.known_failure_update import OutdatedError, choices_of, nearest, redrawn
 from simharness.search.shrink import passes
@@ -47,7 +47,7 @@ def update_for_property(machine: Property, saved: Scenario, provenance: Provenan
     facts = Facts(
         scenario=base, end_ns=saved.duration_ns, quiet_from_ns=provenance.quiet_from_ns, mutations=scenario.mutations
     )
-    current_assertions = bound(machine.assertions, facts)
+    current_assertions = bind_assertions(machine.assertions, facts)
     assertions_changed = not set(provenance.assertions).issubset(map(fingerprint, current_assertions))
     if assertions_changed:
         successors = [new for old in saved.assertions for new in _successors(old, current_assertions, base)]

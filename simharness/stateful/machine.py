@@ -39,12 +39,19 @@ from simharness.search.judge import Judge
 from simharness.search.loop import EXAMPLE_DISPATCHES, EXAMPLE_PENDING
 from simharness.search.session_options import DEFAULT_MAX_EXAMPLES
 from simharness.search.settings import DEFAULT_MAX_STEPS
-from simharness.search.verdict_failure import of_verdicts
+from simharness.search.verdict_failure import failure_from_verdicts
 from simharness.simulator.hosts.host import Answer
 from simharness.simulator.hosts.kind import Kind
 from simharness.simulator.plugins import registry
 from simharness.simulator.run import load
-from simharness.simulator.scenario.mutations import FAULT_TYPES, GiveCommand, LastingFault, Mutation, Triggered, in_file
+from simharness.simulator.scenario.mutations import (
+    FAULT_TYPES,
+    GiveCommand,
+    LastingFault,
+    Mutation,
+    Triggered,
+    to_toml_value,
+)
 from simharness.simulator.scenario.scenario import Scenario
 from simharness.stateful import _hypothesis
 from simharness.stateful._hypothesis import Rules, rules_of
@@ -337,7 +344,9 @@ class SimulationMachine(RuleBasedStateMachine):
                 f"{reason}. Draw text, booleans, integers with bounds, lists and dictionaries; write bytes as `.hex()`"
             )
         else:
-            command = GiveCommand(at_ns=self.now_ns, peer=peer, call=call, key=in_file(key), argument=in_file(argument))
+            command = GiveCommand(
+                at_ns=self.now_ns, peer=peer, call=call, key=to_toml_value(key), argument=to_toml_value(argument)
+            )
             self._stepper.inject(command, by_step=bool(self._steps.running))
             return len(self.run.mutations) - 1
         raise ArgumentError(f"{self.name}.command", problem)
@@ -434,7 +443,7 @@ class SimulationMachine(RuleBasedStateMachine):
         if self.run.abort is not None:
             raise self.run.abort
         run = self.run.finish(self.name)
-        failure = of_verdicts(run.verdicts, run.records, property_name=self.name, scenario=run.scenario)
+        failure = failure_from_verdicts(run.verdicts, run.records, property_name=self.name, scenario=run.scenario)
         assert failure is None, failure.headline
 
     # --- the built-in rules ----------------------------------------------------------------------------------------

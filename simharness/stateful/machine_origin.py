@@ -67,7 +67,7 @@ class MachineOrigin(DrawnOrigin):
         if not (self.steps or self.injected):
             yield Candidate(scenario, replace(self, replayed=None, dispatches=0))
             return
-        without_step_mutations = self._on_base(scenario, self.base, self._of_rules(scenario))
+        without_step_mutations = self._on_base(scenario, self.base, self._rule_faults(scenario))
         try:
             result = replay(self.factory, without_step_mutations, self.steps, draws)
         except RefusedError:  # a rule names a peer that is gone, for example

@@ -136,7 +136,7 @@ class PlantedBug(msgspec.Struct, frozen=True, kw_only=True):
         if self.max_peers is not None and peers > self.max_peers:
             problems.append(f"{self.name} shrank to {peers} peers; {self.max_peers} are allowed")
         result = msgspec.structs.replace(result, size=file.faults, scenario=file.text, problems=tuple(problems))
-        return result if file.scenario is None else with_file(result)
+        return result if file.scenario is None else check_scenario_file(result)
 
     def problems(self, result: Detection) -> tuple[str, ...]:
         """Return a message for each expectation that a search result does not meet."""
@@ -188,7 +188,7 @@ def _failures(row: SweepRow) -> list[str]:
     return list(row.get("failed", ()))
 
 
-def with_file(result: Detection) -> Detection:
+def check_scenario_file(result: Detection) -> Detection:
     """Replay the scenario file with and without the bug, and update `problems` and `without_bug`."""
     faulty = loads(result.scenario, KINDS)
     correct = loads(result.scenario, KINDS, reconfigure=without_bugs)

@@ -5,7 +5,7 @@ from msgspec.structs import replace
 
 from simharness.search import session_options
 from simharness.simulator.plugins.registry import plugins
-from simharness.sweep.planted_bugs import bugs_of, with_file
+from simharness.sweep.planted_bugs import bugs_of, check_scenario_file
 from simharness.systems.supervisor.config import SupervisorBug
 from simharness.systems.swim.config import Bug
 from simharness.systems.training.config import TrainingBug
@@ -60,12 +60,12 @@ def test_a_wrong_search_result_is_reported() -> None:
     assert found.without_bug == "Pass"
     sound = replace(found, problems=())
     repaired = replace(sound, scenario=sound.scenario.replace(f'"{PAUSE.name}",', ""))
-    assert with_file(repaired).problems == (f"the shrunk file does not show {found.by}",)
+    assert check_scenario_file(repaired).problems == (f"the shrunk file does not show {found.by}",)
 
 
 def test_a_file_that_fails_without_its_bug_is_wrong() -> None:
     """The claim is about the shrunk file as it is written."""
     found = PAUSE.search(PAUSE.budget)
     always = 'assertions = [\n    { kind = "event_count", event_kind = "MessageSent", max = 0 },'
-    wrong = with_file(replace(found, scenario=found.scenario.replace("assertions = [", always)))
+    wrong = check_scenario_file(replace(found, scenario=found.scenario.replace("assertions = [", always)))
     assert PAUSE.problems(wrong) == (f"the shrunk file of {PAUSE.name} also fails without the bug",)

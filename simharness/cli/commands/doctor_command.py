@@ -33,7 +33,7 @@ from simharness.support.run_context.process_snapshots import (
     HOW_TO_TURN_OFF,
     NO_SNAPSHOTS,
     drop_snapshots,
-    end_start,
+    mark_startup_done,
     using_snapshots,
 )
 from simharness.support.safe_repr import printable
@@ -172,7 +172,7 @@ def _run_from_a_snapshot() -> None:
         with using_snapshots() as use:
             engine = engine_for(cold.scenario, KINDS, sink)
             engine.run_until(_SNAPSHOT_NS)
-            end_start()  # marks the end of startup, where the snapshot is taken
+            mark_startup_done()  # marks the end of startup, where the snapshot is taken
             copy = Run(cold.scenario, sink.records, engine.run())
     finally:
         drop_snapshots()

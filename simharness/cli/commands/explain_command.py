@@ -12,7 +12,7 @@ from simharness.cli.exit_codes import PASSED
 from simharness.cli.progress import ThrottledStatus, show_status
 from simharness.cli.view_files import page_path
 from simharness.report.html.run_page import draw_run, history_of
-from simharness.report.story.causes import certainty_of, needed_faults, seeds_of, unneeded_faults
+from simharness.report.story.causes import describe_certainty, describe_failing_seeds, needed_faults, unneeded_faults
 from simharness.report.story.failure_history import History, history_lines
 from simharness.report.story.run_report import record_run
 from simharness.search.shrink.causes import Explanation, explain
@@ -86,7 +86,7 @@ def _print_explanation(explanation: Explanation, history: History, page: str) ->
             print(f"  or         {printable(alternative)}")
     for fault in unneeded_faults(explanation):
         print(f"not needed   {printable(fault)}")
-    print(f"seeds        {seeds_of(explanation)}")
-    print(f"certainty    {certainty_of(explanation)}")
+    print(f"seeds        {describe_failing_seeds(explanation)}")
+    print(f"certainty    {describe_certainty(explanation)}")
     formatting.print_list("led to it", history_lines(history))
     print(f"view         {page}")

@@ -514,7 +514,7 @@ class PythonGuests:
                 if now_ns >= end_ns:
                     break
                 # The program may wait for an answer without a timeout. A reset lets it go on.
-                if not (resets_connections and machine.stack.reset_remote_connections()):
+                if not (resets_connections and machine.stack.fail_remote_connections()):
                     now_ns = end_ns if end.wake_ns is None else max(now_ns, min(end.wake_ns, end_ns))
         self.inspect("exit")
         return events + machine.log.take()

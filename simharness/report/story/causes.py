@@ -100,7 +100,7 @@ def unneeded_faults(explanation: Explanation) -> list[str]:
     return name_faults(cause for cause in explanation.others if cause not in replacements)
 
 
-def seeds_of(explanation: Explanation) -> str:
+def describe_failing_seeds(explanation: Explanation) -> str:
     """Say how many seeds fail when only the needed faults are injected."""
     failing_seeds = f"{explanation.failing} of {SEEDS} seeds fail."
     if not explanation.needed:
@@ -112,7 +112,7 @@ def seeds_of(explanation: Explanation) -> str:
     return f"With these faults alone, {failing_seeds} Without any one of them, none does."
 
 
-def certainty_of(explanation: Explanation) -> str:
+def describe_certainty(explanation: Explanation) -> str:
     """Say at what time the failure became certain, whatever random numbers were drawn afterwards."""
     if not explanation.over_time:
         return "It is not measured for the steps of a property."

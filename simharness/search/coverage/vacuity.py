@@ -20,7 +20,7 @@ from simharness.simulator.checks.counts import EventCount, EventRate
 from simharness.simulator.checks.histories.operations import INVOKE, read_operations
 from simharness.simulator.checks.named_check import NamedCheck
 from simharness.simulator.checks.templates import AssertionTemplate, Facts
-from simharness.simulator.checks.typo_hint import recordable
+from simharness.simulator.checks.typo_hint import recordable_event_kinds
 from simharness.simulator.engine.records import ENGINE_EVENTS, OPERATION, EventRecord
 from simharness.simulator.hosts.kind import KindRegistry
 from simharness.simulator.process_formats.service_test import EVENTS_READ
@@ -257,5 +257,7 @@ def _goals_of_bound(
 
 
 def _may_record(scenario: Scenario, kinds: KindRegistry, event_kind: str) -> bool:
-    known, is_complete = recordable(kinds.get(tag) for tag in dict.fromkeys(peer.kind for peer in scenario.peers))
+    known, is_complete = recordable_event_kinds(
+        kinds.get(tag) for tag in dict.fromkeys(peer.kind for peer in scenario.peers)
+    )
     return event_kind in known or not is_complete

@@ -7,7 +7,7 @@ one such sequence, which can come from:
 
 - the example that Hypothesis is running (`current_draws`);
 - a seed (`seeded_draws`, `draw_seeded`); or
-- choices that were recorded earlier (`aimed_draws`, `draw_from`, `shrink_choices`).
+- choices that were recorded earlier (`replayed_draws`, `draw_from`, `shrink_choices`).
 
 `tests/private_names.toml` lists each private name that we use, and `pyproject.toml` allows only
 tested versions of Hypothesis.
@@ -131,7 +131,7 @@ class Draws:
         return self(strategy), self.choices[first:]
 
     def aim(self, choices: Choices) -> None:
-        """Make the next draws use these choices. This only has an effect inside `aimed_draws`.
+        """Make the next draws use these choices. This only has an effect inside `replayed_draws`.
 
         A replay calls this before each step, so that a step which now draws more than before does
         not use up the choices of the next step.
@@ -183,7 +183,7 @@ def draw_seeded(draw: Callable[[Draws], _T], seed: str | None) -> _T | None:
 
 
 @contextmanager
-def aimed_draws(notes: list[str] | None = None) -> Iterator[Draws]:
+def replayed_draws(notes: list[str] | None = None) -> Iterator[Draws]:
     """Yield draws that replay the choices given to `Draws.aim`. `notes` collects calls of `hypothesis.note`."""
     data = ConjectureData.for_choices(_PADDING)
     verbosity = Verbosity.quiet if notes is None else Verbosity.normal
@@ -291,7 +291,7 @@ def loaded_profile() -> tuple[str, settings]:
 def draw_from(strategy: st.SearchStrategy[_T], choices: Choices) -> Iterator[tuple[_T, Choices]]:
     """Yield what a strategy draws with some choices, and the choices that it used. Yield nothing if it rejects them."""
     try:
-        with aimed_draws() as draws:
+        with replayed_draws() as draws:
             draws.aim(choices)
             value = draws(strategy)
     except (StopTest, Exception):  # noqa: BLE001  # `assume` and filters raise, and so may the code of the strategy

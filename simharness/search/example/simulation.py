@@ -18,7 +18,7 @@ import msgspec
 
 from simharness.search.coverage.goals import Goals
 from simharness.search.coverage.vacuity import goals_of_templates
-from simharness.search.declared_assertions import Declared, bound, deadline_ns, with_named_checks
+from simharness.search.declared_assertions import Declared, bind_assertions, deadline_ns, with_named_checks
 from simharness.search.example.safety_monitor import SafetyMonitor
 from simharness.search.faults.effects import Effects
 from simharness.search.faults.state import FaultState
@@ -79,7 +79,7 @@ class Simulation:
         triggered = base.triggered
         base = msgspec.structs.replace(base, mutations=(), triggered=())
         declared = with_named_checks(declared)
-        assertions = bound(declared, Facts(scenario=base))
+        assertions = bind_assertions(declared, Facts(scenario=base))
         self._base = msgspec.structs.replace(
             base, assertions=assertions, early_terminate_on_all_assertions_resolved=False
         )
@@ -230,7 +230,7 @@ class Simulation:
             duration_ns=self.now_ns,
             mutations=tuple(self.mutations),
             triggered=self.triggered,
-            assertions=bound(self._declared, facts),
+            assertions=bind_assertions(self._declared, facts),
         )
         try:
             failed = self._monitor.first_failed(prefix)
@@ -334,7 +334,7 @@ class Simulation:
         if isinstance(failed, EventCount):  # its maximum was exceeded; the minimum needs a full run
             failed = msgspec.structs.replace(failed, min=None)
         if failed is None:
-            claims = bound(self._declared, facts)
+            claims = bind_assertions(self._declared, facts)
         else:
             claims = cut_at(msgspec.structs.replace(self._base, assertions=(failed,)), facts.end_ns).assertions
         end_ns = max([facts.end_ns, *map(deadline_ns, claims)])
@@ -346,7 +346,7 @@ class Simulation:
             mutations=tuple(self.mutations),
             triggered=self.triggered,
             snapshots=(*declared, *self._snapshots),
-            assertions=bound(self._declared, self._facts(end_ns)),
+            assertions=bind_assertions(self._declared, self._facts(end_ns)),
         )
         return scenario if failed is None else with_assertions(scenario, claims, scenario.assertions)
 

@@ -239,12 +239,12 @@ def random_part(scenario: Scenario, random: Stream) -> Scenario:
         same_kind = [fault for fault, kind in zip(faults, kinds, strict=True) if kind == chosen_kind]
         kept = same_kind[: min(_MAX_OF_ONE_KIND, len(faults) - 1)]
         part = without(scenario, set(faults).difference(kept))
-        return after_events(part, {nth: rank for rank, nth in enumerate(event_numbers(part), 1)})
+        return renumber_triggers(part, {nth: rank for rank, nth in enumerate(event_numbers(part), 1)})
 
     remove_count = 1 + random.below(len(faults) - 1)
     removed = [faults.pop(random.below(len(faults))) for _ in range(remove_count)]
     part = without(scenario, removed)
-    return after_events(part, {nth: max(1, nth - random.below(2)) for nth in event_numbers(part)})
+    return renumber_triggers(part, {nth: max(1, nth - random.below(2)) for nth in event_numbers(part)})
 
 
 def event_numbers(scenario: Scenario) -> list[int]:
@@ -252,7 +252,7 @@ def event_numbers(scenario: Scenario) -> list[int]:
     return sorted({entry.after.nth for entry in scenario.triggered})
 
 
-def after_events(scenario: Scenario, numbers: Mapping[int, int]) -> Scenario:
+def renumber_triggers(scenario: Scenario, numbers: Mapping[int, int]) -> Scenario:
     """Move triggers to other occurrences of their events. `numbers` maps an old `nth` to a new one."""
     moved = [
         replace(entry, after=replace(entry.after, nth=numbers.get(entry.after.nth, entry.after.nth)))

@@ -405,7 +405,7 @@ class Shrinker:
             scenario, origin = smaller[random.below(len(smaller))]
             earlier = {nth: 1 + random.below(nth) for nth in passes.event_numbers(scenario)}
             choices = _vary_choices(origin.choices, random)
-            for candidate in origin.redrawn(passes.after_events(scenario, earlier), choices):
+            for candidate in origin.redrawn(passes.renumber_triggers(scenario, earlier), choices):
                 if len(candidate.scenario.peers) < len(self.best.scenario.peers):
                     yield candidate
 

@@ -32,7 +32,7 @@ from simharness.processes.guest.error_marks import ErrorMark, add_mark
 from simharness.processes.guest.failures import Failures
 from simharness.processes.guest.hooks import before
 from simharness.processes.guest.stall_gate import STALL_GATE
-from simharness.search.draws._hypothesis import aimed_draws
+from simharness.search.draws._hypothesis import replayed_draws
 from simharness.services.guest.peer_channel import call, ignore_mocks, record, record_return
 from simharness.services.guest.rejections import NothingToJudge, rejection_of
 from simharness.services.guest.world import World
@@ -198,9 +198,9 @@ def main() -> None:
     _watch_threads(world)
     CheckerResults.current = checker_results = CheckerResults(NothingToJudge)
     try:
-        # `aimed_draws` provides the Hypothesis context that `assume` and `note` need. `prepare` and
+        # `replayed_draws` provides the Hypothesis context that `assume` and `note` need. `prepare` and
         # the test share one event loop, because an async client is bound to its loop.
-        with aimed_draws(notes), closing(asyncio.Runner()) as loop:
+        with replayed_draws(notes), closing(asyncio.Runner()) as loop:
             if (prepare := test.system.prepare) is not None:
                 world.prepared = _await_if_needed(prepare(world), loop)
 

@@ -18,7 +18,7 @@ from simharness.simulator.engine.records import Record, SnapshotRecord
 _READ_BYTES = 2**20
 
 
-def in_time(record: Record) -> tuple[int, int]:
+def event_sort_key(record: Record) -> tuple[int, int]:
     """Return the key that sorts event records as in a bundle: by time, then by sequence."""
     return record.virtual_time_ns, record.sequence
 
@@ -26,7 +26,7 @@ def in_time(record: Record) -> tuple[int, int]:
 def event_lines(records: Iterable[Record]) -> Iterator[bytes]:
     """Yield the event lines of `records` in bundle order, newline included. `records` may come in any order."""
     events = [record for record in records if not isinstance(record, SnapshotRecord)]
-    events.sort(key=in_time)
+    events.sort(key=event_sort_key)
     reused_envelope: dict[str, object] = {}
     return map(encode_line, events, repeat(reused_envelope))
 

@@ -233,11 +233,11 @@ def convert(value: Any, form: type[_T], file: str) -> _T:
     try:
         return msgspec.convert(value, form)
     except msgspec.ValidationError as error:
-        field, rule = fault_of(error)
+        field, rule = parse_validation_error(error)
         raise InputError(file=file, field=field, rule=rule) from None
 
 
-def fault_of(error: msgspec.ValidationError) -> tuple[str, str]:
+def parse_validation_error(error: msgspec.ValidationError) -> tuple[str, str]:
     """Return the field that an error names, `(root)` for the whole value, and the rule that it breaks."""
     parts = re.fullmatch(_MSGSPEC_ERROR, str(error))
     assert parts is not None

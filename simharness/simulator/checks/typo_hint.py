@@ -1,7 +1,7 @@
 """Warn about a Pass that may be due to a misspelt event name.
 
 An assertion such as "at most 0 `Eror` events" always passes. Reports use `bounded_kind` to find such
-upper bounds, and print a `remark` if the event kind never occurred and is not `recordable`.
+upper bounds, and print a `remark` if the event kind never occurred and no host kind declares it.
 """
 
 from collections.abc import Iterable, Sequence
@@ -20,7 +20,7 @@ def bounded_kind(verdict: Verdict) -> str | None:
     return str(verdict.parameters["event_kind"]) if upper_only and verdict.outcome == "Pass" else None
 
 
-def recordable(kinds: Iterable[Kind | None]) -> tuple[tuple[str, ...], bool]:
+def recordable_event_kinds(kinds: Iterable[Kind | None]) -> tuple[tuple[str, ...], bool]:
     """Return the event kinds that these host kinds and the engine record, and whether the list is complete.
 
     The list is incomplete if a host kind does not declare its events, or could not be loaded (None).

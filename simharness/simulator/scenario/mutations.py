@@ -884,7 +884,7 @@ class GiveCommand(PeerMutation, frozen=True, kw_only=True, tag="command"):
 _NULL: Final = "$null"
 
 
-def in_file(value: Any) -> Any:
+def to_toml_value(value: Any) -> Any:
     """Convert a JSON value to its form in a scenario file, with sorted keys.
 
     TOML has no null, so a nested None becomes `{"$null": True}`. A top-level None is returned
@@ -892,7 +892,7 @@ def in_file(value: Any) -> Any:
     """
 
     def convert_nested(item: Any) -> Any:
-        return {_NULL: True} if item is None else in_file(item)
+        return {_NULL: True} if item is None else to_toml_value(item)
 
     if isinstance(value, Mapping):
         return {name: convert_nested(value[name]) for name in sorted(value)}
@@ -901,14 +901,14 @@ def in_file(value: Any) -> Any:
     return value
 
 
-def from_file(value: Any) -> Any:
-    """Undo `in_file`. The result is a deep copy."""
+def from_toml_value(value: Any) -> Any:
+    """Undo `to_toml_value`. The result is a deep copy."""
     if isinstance(value, dict):
         if value == {_NULL: True}:
             return None
-        return {name: from_file(item) for name, item in value.items()}
+        return {name: from_toml_value(item) for name, item in value.items()}
     if isinstance(value, list):
-        return [from_file(item) for item in value]
+        return [from_toml_value(item) for item in value]
     return value
 
 

@@ -20,7 +20,7 @@ from simharness.simulator.process_formats.interactions import Site
 from simharness.simulator.process_formats.service_test import PytestDecl
 from simharness.simulator.scenario.assertions import Assertion
 from simharness.simulator.scenario.links import LinkOverrides, LinkRef
-from simharness.simulator.scenario.mutations import MUTATION_TYPES, in_file
+from simharness.simulator.scenario.mutations import MUTATION_TYPES, to_toml_value
 from simharness.simulator.scenario.scenario import LinkDecl, MeshDecl
 from simharness.simulator.scenario_files.error_text import key_shown, type_word, unknown
 from simharness.support.canonical_json import unwritable
@@ -177,7 +177,7 @@ def _field_for(name: str, annotation: Any) -> Field:  # noqa: C901  # one case f
         first, *others = (part for part in get_args(annotation) if part is not type(None))
         annotation = annotation if others else first
     if annotation is Any:
-        return Field(name, _json_value, in_file)
+        return Field(name, _json_value, to_toml_value)
     if annotation is int:
         return Field(name, integer(*_bounds(name)))
     if annotation is str:

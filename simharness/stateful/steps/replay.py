@@ -14,7 +14,7 @@ from typing import Any, Final
 
 from msgspec.structs import replace
 
-from simharness.search.draws._hypothesis import REJECTED, Draws, aimed_draws
+from simharness.search.draws._hypothesis import REJECTED, Draws, replayed_draws
 from simharness.search.example.saved_step import SavedStep
 from simharness.search.example.step import CHECK, TEARDOWN, Replayed, Step, StepError, is_skip, is_step_error
 from simharness.simulator.scenario.scenario import Scenario
@@ -40,7 +40,7 @@ def replay(
         draws: The source of their arguments. None takes the choices or the saved values of each step, and collects notes.
     """
     notes: list[str] = []
-    with aimed_draws(notes) if draws is None else nullcontext(draws) as source, tracking_checkers():
+    with replayed_draws(notes) if draws is None else nullcontext(draws) as source, tracking_checkers():
         machine = factory()
         source.serve(machine)
         try:

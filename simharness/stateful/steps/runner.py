@@ -13,7 +13,7 @@ from typing import Any
 from hypothesis import strategies as st
 from hypothesis.errors import UnsatisfiedAssumption
 
-from simharness.search.draws._hypothesis import Draws, aimed_draws, current_draws
+from simharness.search.draws._hypothesis import Draws, current_draws, replayed_draws
 from simharness.search.draws.numbers import pick
 from simharness.search.example.simulation import Simulation
 from simharness.search.example.step import CHECK, TEARDOWN, Step, is_step_error
@@ -134,7 +134,7 @@ class StepRunner:
         step = partial(getattr(type(self.machine), name), self.machine, *args, **kwargs)
         if self.running:  # a rule calls another
             return step()
-        with aimed_draws():  # `note`, `event` and `assume` need a context
+        with replayed_draws():  # `note`, `event` and `assume` need a context
             self.running = name
             try:
                 result = step()

@@ -31,7 +31,7 @@ class ProcessSnapshotUse(msgspec.Struct):
     not_copied: str = ""
     """Why the started system could not be snapshotted, or an empty string."""
     ended_starts: int = 0
-    """How often `end_start` was called."""
+    """How often `mark_startup_done` was called."""
     slow_start: str = ""
     """Why a process had to repeat many imports, or an empty string. Snapshots do not speed up its restarts."""
 
@@ -74,7 +74,7 @@ def current_use() -> ProcessSnapshotUse | None:
     return _CURRENT.get()
 
 
-def end_start() -> None:
+def mark_startup_done() -> None:
     """Mark the end of the start-up that all examples share, which is the best moment for a snapshot."""
     if (use := _CURRENT.get()) is not None:
         use.ended_starts += 1

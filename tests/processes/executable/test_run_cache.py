@@ -22,7 +22,7 @@ from simharness.simulator.disk.interface import DiskFullError
 from simharness.support.run_context.process_snapshots import (
     ProcessSnapshotUse,
     drop_snapshots,
-    end_start,
+    mark_startup_done,
     using_snapshots,
 )
 
@@ -157,7 +157,7 @@ def run(
         try:
             for step in steps:
                 if isinstance(step, str):
-                    end_start()
+                    mark_startup_done()
                     continue
                 disk, what = step
                 if what == RESTART and disk in running:

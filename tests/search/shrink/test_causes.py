@@ -4,7 +4,13 @@ import pytest
 from msgspec.structs import replace
 
 import simharness as sim
-from simharness.report.story.causes import certainty_of, name_faults, needed_faults, seeds_of, unneeded_faults
+from simharness.report.story.causes import (
+    describe_certainty,
+    describe_failing_seeds,
+    name_faults,
+    needed_faults,
+    unneeded_faults,
+)
 from simharness.search.shrink.causes import Explanation, explain
 from simharness.simulator.checks.named_check import NamedCheck
 from simharness.simulator.plugins.overrides import Overrides
@@ -59,19 +65,19 @@ def test_a_forgotten_vote() -> None:
         ("network cut: a | b, c, at 0.570 s", []),
         ("b: down, at 0.580 s", []),
     ]
-    assert seeds_of(found).endswith("Without any one of them, none does.")
+    assert describe_failing_seeds(found).endswith("Without any one of them, none does.")
     assert unneeded_faults(found) == ["jitter: latency differs between messages"]
     assert found.is_complete
     assert found.certain_ns is not None
     assert 650 * NS_PER_MS <= found.certain_ns < 990 * NS_PER_MS
-    assert certainty_of(found).startswith("All 8 runs with other random numbers from 0.6")
+    assert describe_certainty(found).startswith("All 8 runs with other random numbers from 0.6")
 
 
 def test_faults_that_replace_each_other() -> None:
     """One of two faults is enough. What ends a fault is no fault."""
     needed, found = _explain(loads(TWO_CUTS, Kinds()))
     assert needed == [("network cut: a | b, at 0.300 s", ["network cut: a | b, at 0.600 s"])]
-    assert seeds_of(found) == "With this fault alone, 16 of 16 seeds fail. Without it, none does."
+    assert describe_failing_seeds(found) == "With this fault alone, 16 of 16 seeds fail. Without it, none does."
     assert "network cut: a | b, at 0.600 s" not in unneeded_faults(found)
     assert found.certain_ns == 0
 
@@ -86,7 +92,7 @@ def test_too_few_runs() -> None:
     """The result says that fewer faults may be enough."""
     _, found = _explain(loads(TWO_CUTS, Kinds()), 1)
     assert not found.is_complete
-    assert "Fewer may be enough" in seeds_of(found)
+    assert "Fewer may be enough" in describe_failing_seeds(found)
 
 
 def test_an_owner_of_a_name_dies() -> None:

@@ -14,7 +14,7 @@ from simharness.simulator.scenario.mutations import (
     DnsFailure,
     RelayCapacityChange,
     Stall,
-    in_file,
+    to_toml_value,
 )
 from simharness.simulator.scenario.scenario import LinkDecl, MeshDecl, PeerDecl, Scenario, SnapshotDecl
 from simharness.support.units import PPM, U64_MAX
@@ -190,7 +190,7 @@ def value_of(
             refs = st.sampled_from(legs).map(lambda pair: LinkRef(source=pair[0], target=pair[1]))
             return st.lists(refs, min_size=1, max_size=3).map(tuple)
         case "key" | "argument":
-            return (st.none() | TEXT | st.lists(st.none() | U64, max_size=2)).map(in_file)
+            return (st.none() | TEXT | st.lists(st.none() | U64, max_size=2)).map(to_toml_value)
         case "name":
             return st.text(min_size=1, max_size=8)
     if bool in (field.type, *get_args(field.type)):

@@ -12,7 +12,7 @@ from simharness.simulator.plugins.registry import KINDS
 from simharness.simulator.run import simulate
 from simharness.simulator.scenario_files.loader import loads
 from simharness.stateful.machine import property_named
-from simharness.sweep.planted_bugs import Detection, with_file
+from simharness.sweep.planted_bugs import Detection, check_scenario_file
 from simharness.systems.training.strategies import HUB, SIX_INVARIANTS, training_job, training_jobs, workers_named
 from tests.stateful.running import explore
 
@@ -37,7 +37,7 @@ def test_a_bug_is_found_and_its_file_replays(base: Any, strategy: str, bug: str,
     assert error is not None
     failure = error.failure
     assert failure.kind == caught_by
-    found = with_file(Detection(runs=1, by=caught_by, scenario=failure.toml()))
+    found = check_scenario_file(Detection(runs=1, by=caught_by, scenario=failure.toml()))
     assert simulate(loads(failure.toml(), KINDS), KINDS).digest == failure.digest
     assert found.problems == ()
     kept = tuple([one for one in failure.scenario.assertions if one.__struct_config__.tag == caught_by])

@@ -177,7 +177,7 @@ class Turns:
             return
         self.turns += 1
         # The program may be waiting for a reply without a timeout. A reset unblocks it.
-        has_reset = turn.resets_connections and self._stack.reset_remote_connections()
+        has_reset = turn.resets_connections and self._stack.fail_remote_connections()
         if not has_reset:
             wake_ns = turn.phase_end_ns if until_ns is None else min(until_ns, turn.phase_end_ns)
             passed_ns = max(0, wake_ns - self.now_ns)

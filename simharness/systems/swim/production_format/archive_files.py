@@ -21,7 +21,7 @@ from typing import Any, Final, NoReturn, Self, TypeVar
 
 import msgspec
 
-from simharness.simulator.bundle.files import MAX_FILE_BYTES, fault_of, read_regular, structured_io
+from simharness.simulator.bundle.files import MAX_FILE_BYTES, parse_validation_error, read_regular, structured_io
 from simharness.support import canonical_json
 from simharness.support.errors import InputError
 
@@ -94,7 +94,7 @@ class ArchiveFiles:
         try:
             return msgspec.convert(value, schema)
         except msgspec.ValidationError as error:
-            self.refuse(path, *fault_of(error))
+            self.refuse(path, *parse_validation_error(error))
 
     def refuse(self, path: str, field: str, rule: str) -> NoReturn:
         """Report an error in one of the files.

@@ -139,5 +139,5 @@ def _validate(value: Any, schema: type[msgspec.Struct]) -> tuple[str, str] | Non
     try:
         msgspec.convert(value, schema)
     except msgspec.ValidationError as error:
-        return files.fault_of(error)
+        return files.parse_validation_error(error)
     return None

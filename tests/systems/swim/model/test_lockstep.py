@@ -5,7 +5,7 @@ import pytest
 
 import simharness as sim
 from simharness.search.shrink.signature import first_failure
-from simharness.search.verdict_failure import of_verdicts
+from simharness.search.verdict_failure import failure_from_verdicts
 from simharness.simulator.plugins.registry import KINDS
 from simharness.stateful.machine import property_named
 from simharness.systems.swim.assertions import SwimRulesHold
@@ -77,7 +77,7 @@ def test_the_first_broken_rule_is_the_failure(monkeypatch: pytest.MonkeyPatch) -
     ):
         assert part in str(verdict.note)
     assert len(run.trace.of_kind("SwimRuleBroken")) == 3
-    failure = of_verdicts(run.verdicts, run.records, property_name="p", scenario=run.scenario)
+    failure = failure_from_verdicts(run.verdicts, run.records, property_name="p", scenario=run.scenario)
     assert failure is not None
     assert "broke the rule GOSSIP_IS_READABLE at " in failure.headline
     assert failure.evidence == tuple(str(verdict.note).splitlines()[1:])
