@@ -18,10 +18,9 @@ import msgspec
 
 from simharness.search.coverage.counters import count
 from simharness.search.coverage.goals import Goal, Goals
-from simharness.search.coverage.vacuity import add_goals, goals_of_run
+from simharness.search.coverage.vacuity import goals_of_run
 from simharness.search.failures import SNAPSHOT_DIFFERS, Failure
 from simharness.search.faults.effects import Effects
-from simharness.search.result import SearchResult
 from simharness.search.shrink.signature import abort_label
 from simharness.search.verdict_failure import failure_from_verdicts
 from simharness.simulator.bundle.diff import first_divergence
@@ -33,7 +32,6 @@ from simharness.simulator.scenario.assertions import Verdict, worst_outcome
 from simharness.simulator.scenario.scenario import Scenario, faults_of
 from simharness.simulator.scenario_files.emit import emit
 from simharness.simulator.scenario_files.loader import loads
-from simharness.support.canonical_json import compact
 from simharness.support.errors import EngineAbort
 from simharness.support.run_context.debugging import current_debugging, debugging
 from simharness.support.run_context.process_snapshots import HOW_TO_TURN_OFF, ProcessSnapshotUse, using_snapshots
@@ -254,16 +252,3 @@ def abort_failure(abort: EngineAbort, scenario: Scenario, *, test_id: str, limit
         limits=limits if abort.rule in BUDGET_RULES else DEFAULT_LIMITS,
         test_id=test_id,
     )
-
-
-def add_to_stats(stats: SearchResult, seed: int, result: ExampleResult) -> None:
-    """Add the verdicts, counters and goals of an example to the result of its search."""
-    for verdict in result.verdicts:
-        stats.counts.outcomes[verdict.outcome] += 1
-        stats.rows.append(compact({"example": stats.counts.examples, "seed": seed, **verdict.as_json()}))
-    stats.counters.update(result.counters)
-    add_goals(stats.goals, result.goals)
-    if result.failure is not None:
-        stats.counts.failing_examples += 1
-        if worst_outcome(result.verdicts) != "Fail":  # aborts and nondeterminism have no verdict
-            stats.counts.outcomes["Fail"] += 1
