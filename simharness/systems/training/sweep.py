@@ -88,7 +88,8 @@ class Jobs(ExampleTarget):
         for field in ("verdicts", "faults", "goals"):
             row.pop(field, None)
         undecided = [verdict.kind for verdict in result.verdicts if verdict.outcome == "Inconclusive"]
-        if result.outcome == "Inconclusive" and undecided == [_UPDATE_ASSERTION] and not row["discriminating"]:
+        only_weighting_undecided = undecided == [_UPDATE_ASSERTION] and _update_checker(run).judged_all_steps
+        if result.outcome == "Inconclusive" and only_weighting_undecided and not row["discriminating"]:
             # Some jobs have no discriminating step. `coverage_gaps` limits the share of such runs.
             row["outcome"] = "Pass"
         abort = abort_of(run)
@@ -141,6 +142,12 @@ def coverage_gaps(totals: Totals) -> list[str]:
     return gaps
 
 
+def _update_checker(run: Run) -> TrainUpdateMatchesReferenceChecker:
+    checkers = run.evaluation.checkers
+    (update,) = [checker for checker in checkers if isinstance(checker, TrainUpdateMatchesReferenceChecker)]
+    return update
+
+
 def figures_of(run: Run) -> SweepRow:
     """Return a run's figures and its nonzero coverage counters.
 
@@ -149,7 +156,7 @@ def figures_of(run: Run) -> SweepRow:
     """
     scenario = run.scenario
     checkers = run.evaluation.checkers
-    (update,) = [checker for checker in checkers if isinstance(checker, TrainUpdateMatchesReferenceChecker)]
+    update = _update_checker(run)
     discriminating = sum(step.discriminates for step in update.steps)
     facts = job_of(scenario)
     assert facts is not None, "a training job"

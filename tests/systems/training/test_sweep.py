@@ -8,6 +8,7 @@ from typing import Any, Final
 import msgspec
 import pytest
 
+from simharness import NS_PER_MS
 from simharness.cli.main import main
 from simharness.search.judge_run import ExampleResult
 from simharness.simulator.engine.records import EventRecord
@@ -19,15 +20,17 @@ from simharness.simulator.scenario_files.loader import load, loads
 from simharness.support.canonical_json import parse
 from simharness.sweep.target import SweepRow, Totals
 from simharness.systems.training import sweep
-from simharness.systems.training.assertions import TrainProgress
+from simharness.systems.training.assertions import TrainProgress, TrainUpdateMatchesReference
+from simharness.systems.training.checkers.common import JobRecord
 from simharness.systems.training.checkers.update import JudgedStep, TrainUpdateMatchesReferenceChecker
 from simharness.systems.training.config import STRATEGIES
 from simharness.systems.training.coverage import REQUIRED
-from simharness.systems.training.reference.update import Worst
+from simharness.systems.training.reference.update import Oracle, Worst
 from simharness.systems.training.report.report_schema import MAX_RATIO_PPM, TrainingRow
 from simharness.systems.training.report.step_table import step_of
 from simharness.systems.training.schedules import KINDS as FAULTS
 from simharness.systems.training.schedules import MAX_WORKERS, JobSeed, Mix, scenario_of
+from simharness.systems.training.strategies import training_job
 from simharness.systems.training.sweep import MIN_SEEDS, Jobs, coverage_gaps, with_figures
 from tests.cli.support import Terminal
 from tests.systems.training.sweep_rows import row_of
@@ -261,11 +264,26 @@ def test_vectors_that_are_no_state_are_a_row(vector: str) -> None:
     assert (row["outcome"], row["failed"][0]) == ("Diverged", "train_update_matches_reference")
 
 
-def test_an_undecided_weighting_passes_wherever_it_is_declared() -> None:
-    """A run without a discriminating step passes, unless another assertion is undecided too."""
-    scenario = scenario_of(JobSeed(0, "ps", "own"), Mix(kinds=("slow",), workers=(2,), horizon_ms=300))
-    run = simulate(msgspec.structs.replace(scenario, duration_ns=1, assertions=scenario.assertions[::-1]), KINDS)
-    update = run.verdicts[-1]
-    assert (update.kind, update.outcome) == ("train_update_matches_reference", "Inconclusive")
-    for verdicts, outcome in (((update,), "Pass"), (run.verdicts, "Inconclusive")):
-        assert JOBS.result_fields(run, ExampleResult(verdicts, Counter(), {}, None))["outcome"] == outcome
+@pytest.mark.parametrize(("unjudged", "outcome"), [((), "Pass"), ((3,), "Inconclusive"), ((1, 2, 3), "Inconclusive")])
+def test_an_undecided_weighting_passes_if_all_steps_were_judged(
+    unjudged: tuple[int, ...], outcome: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """A run without a discriminating step passes, unless a step or another assertion is undecided too."""
+    judge = Oracle.judge
+    on_apply = TrainUpdateMatchesReferenceChecker._on_apply
+
+    def hide_previous_state(checker: TrainUpdateMatchesReferenceChecker, record: JobRecord) -> None:
+        if record.step in unjudged:
+            record.event = {**record.event, "pre": None}
+        on_apply(checker, record)
+
+    monkeypatch.setattr(Oracle, "judge", lambda *args: (judge(*args)[0], False))
+    monkeypatch.setattr(TrainUpdateMatchesReferenceChecker, "_on_apply", hide_previous_state)
+    job = training_job({"strategy": "ps", "steps": 3, "batch_size": [2, 3]}, workers=2, duration_ns=300 * NS_PER_MS)
+    progress = TrainProgress(after_ns=0, within_ns=job.duration_ns, min_steps=1)
+    run = simulate(msgspec.structs.replace(job, assertions=(progress, TrainUpdateMatchesReference())), KINDS)
+    other, update = run.verdicts
+    assert update.outcome == "Inconclusive"
+    undecided = msgspec.structs.replace(other, outcome="Inconclusive")
+    for verdicts, expected in ((run.verdicts, outcome), ((undecided, update), "Inconclusive")):
+        assert JOBS.result_fields(run, ExampleResult(verdicts, Counter(), {}, None))["outcome"] == expected

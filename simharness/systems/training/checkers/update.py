@@ -165,6 +165,11 @@ class TrainUpdateMatchesReferenceChecker(TrainingChecker):
             where = f"step {step} of generation {record.generation}, {record.host}: {worst.vector}[{worst.coordinate}]"
             self.fail(f"{where} is {worst.shown} tolerances off", record.evidence)
 
+    @property
+    def judged_all_steps(self) -> bool:
+        """Whether steps were applied, and each was compared with the reference."""
+        return bool(self.steps) and not self._unjudged and not self._divergence_note
+
     def summary(self) -> tuple[bool, str]:
         """Require a step that could have shown a wrong weighting."""
         judged = len(self.steps)
