@@ -93,7 +93,8 @@ def refuse_with(args: argparse.Namespace, option: str, *names: str) -> None:
         UsageError: If one of them was given.
     """
     for name in names:
-        if getattr(args, name):
+        value = getattr(args, name)
+        if value or value == "":  # an option that is given without its optional value is ""
             # `names` is a positional argument, which the help shows as NAME.
             spelling = "NAME" if name == "names" else f"--{name.replace('_', '-')}"
             raise UsageError(spelling, f"does nothing with {option}")

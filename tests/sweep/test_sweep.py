@@ -337,3 +337,8 @@ def test_an_inconclusive_seed_is_named(
     said = capsys.readouterr().out
     assert said.startswith("inconclusive idle.toml")
     assert "undecided    seed " in said
+
+
+def test_merge_refuses_dask_without_an_address(capsys: pytest.CaptureFixture[str]) -> None:
+    assert sweep(SPACE, "--seeds", "0..3", "--merge", "rows", "--dask") == 2
+    assert "does nothing with --merge" in capsys.readouterr().err
