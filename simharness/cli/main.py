@@ -245,5 +245,5 @@ def _import_error(error: Exception) -> InputError:
     if isinstance(error, SyntaxError) and error.filename:
         return InputError(file=error.filename, field=f"line {error.lineno}", rule=rule)
     if frame is None:
-        return InputError(file="(code)", field="line None", rule=rule)
+        return InputError(file="(code)", field="(import)", rule=rule)
     return InputError(file=frame.filename, field=f"line {frame.lineno}", rule=rule)

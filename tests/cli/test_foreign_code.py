@@ -6,6 +6,7 @@ from pathlib import Path
 
 import pytest
 
+from simharness.cli.main import _import_error
 from simharness.simulator.plugins.registry import KINDS
 from simharness.sweep import run_seeds
 from tests.cli.support import HOLDS, Terminal
@@ -253,3 +254,7 @@ def test_a_module_of_another_folder_is_located(simharness: Terminal, monkeypatch
     assert said.code == 2
     assert "No module named 'elsewhere'" in said.err
     assert said.err.endswith(f"; run the command in {project}\n")
+
+
+def test_an_import_error_without_a_frame_names_no_line() -> None:
+    assert "line" not in _import_error(ImportError("broken")).problem.field
