@@ -398,7 +398,7 @@ def _keep_failure(copy: Path, failure: Path) -> str:
 def _note_unimported_module(copy: Path, patch: Path) -> str:
     """Return a note about the first patched module that no test imported, or "" if there is none."""
     for patched_path in _patched_paths(patch):
-        name = patched_path.removeprefix("b/")
+        name = "/".join(Path(patched_path).parts[_strip_count(patch) :])
         file = copy.joinpath(name)
         if name.endswith(".py") and file.exists():
             # The copy started without bytecode, so only imported modules have any.

@@ -199,3 +199,13 @@ def test_wrong_arguments(simharness: Terminal, project: Path, argv: tuple[str, .
     del project
     said = simharness("bugs", *argv)
     assert (said.code, said.err.splitlines()[1]) == (2, f"field: {field}")
+
+
+def test_an_unimported_module_is_noted_below_the_repository_root(
+    project: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    subprocess.run(["git", "init", "-q"], cwd=project, check=True)
+    patch = project / "unused.patch"
+    patch.write_text(PATCH.format(file="lib/unused.py", line="return x"), "utf-8")
+    monkeypatch.chdir(project / "lib")
+    assert patched_project._note_unimported_module(project / "lib", patch) == "no test imports unused.py"
