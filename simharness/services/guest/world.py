@@ -347,7 +347,10 @@ class World:
                 "world.faults", "a test without services has faults from its first line; remove the block"
             )
         all_peers = {**self._system.by_peer, TEST_PEER: self._system.test}
-        peers = self._peers(services) if services else [peer for peer, service in all_peers.items() if service.faults]
+        if services:
+            peers = self._peers(as_tuple(services, "services", "world.faults"))
+        else:
+            peers = [peer for peer, service in all_peers.items() if service.faults]
         if peers == [TEST_PEER] and not (services and set(kind_names).issubset(_TEST_PEER_FAULTS)):
             class_names = " and ".join(FAULT_TYPES[kind].__name__ for kind in _TEST_PEER_FAULTS)
             rule = f"name a service that faults may hit. `{TEST_PEER}` alone takes only {class_names}"
@@ -471,8 +474,9 @@ class World:
             >>> world.partition("api-1", ["api-2", "test"])
             >>> assert urlopen("http://api-2:8000").status == 200
         """
-        near = self._peers(side)
-        far = [peer for peer in (self._peers(other_side) or self._system.by_peer) if peer not in near]
+        near = self._peers(as_tuple(side, "side", "world.partition"))
+        others = self._peers(as_tuple(other_side, "other_side", "world.partition"))
+        far = [peer for peer in (others or self._system.by_peer) if peer not in near]
         if not (near and far):
             raise ArgumentError(f"world.partition({side!r})", "needs other peers on the other side")
         if self._has_open_block:
@@ -617,8 +621,8 @@ class World:
         if not self._system.services and self._system.test.faults:
             self._open_block(_TEST_PEER_FAULTS, [TEST_PEER])
 
-    def _peers(self, names: str | Sequence[str]) -> list[str]:
-        groups = [(name,) if name == TEST_PEER else self._system.peers(name) for name in as_tuple(names, "services")]
+    def _peers(self, names: Sequence[str]) -> list[str]:
+        groups = [(name,) if name == TEST_PEER else self._system.peers(name) for name in names]
         return [peer for group in groups for peer in group]
 
     def _start_all(self) -> None:

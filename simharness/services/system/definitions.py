@@ -458,9 +458,9 @@ def service_words(command: CommandLine) -> tuple[str, ...]:
     return "sh", "-c", f"{prefix}exec {match['last']}"
 
 
-def as_tuple(value: Any, field: str) -> tuple[Any, ...]:
+def as_tuple(value: Any, field: str, function: str = "sim.service") -> tuple[Any, ...]:
     """Normalize an option that takes either one string or a list."""
-    _require(isinstance(value, str | list | tuple), field, "a text or a list")
+    _require(isinstance(value, str | list | tuple), field, "a text or a list", function)
     return (value,) if isinstance(value, str) else tuple(value)
 
 
