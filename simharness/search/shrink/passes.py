@@ -25,6 +25,7 @@ from simharness.simulator.scenario.fault_ends import target_of
 from simharness.simulator.scenario.mutations import (
     OTHERS,
     RECORDER,
+    SAME_KIND,
     Mutation,
     ProcessSignal,
     Stall,
@@ -108,7 +109,7 @@ def is_presumed(entry: Mutation | Triggered, scenario: Scenario) -> bool:
             return True
         presumed_peer = assertion.presumed_peer()
         # A placeholder may turn out to be the presumed peer.
-        if presumed_peer is not None and target in (presumed_peer, RECORDER, OTHERS):
+        if presumed_peer is not None and target in (presumed_peer, RECORDER, OTHERS, SAME_KIND):
             return True
     return False
 

@@ -3,10 +3,11 @@
 import pytest
 from msgspec.structs import replace
 
-from simharness.search.shrink.passes import faults_with_ends, with_mutations, without
+from simharness.search.shrink.passes import faults_with_ends, removable, with_mutations, without
 from simharness.simulator.scenario.links import RelayDecl
 from simharness.simulator.scenario.mutations import (
     RECORDER,
+    SAME_KIND,
     After,
     ClockDrift,
     ClockOffset,
@@ -25,7 +26,9 @@ from simharness.simulator.scenario.mutations import (
     kinds_in,
 )
 from simharness.simulator.scenario.scenario import faults_of
+from simharness.systems.swim.assertions.convergence import PeerDetectedDeadWithin
 from tests.benchmarks.meshes import echo_text, loaded
+from tests.simulator.engine import scripted
 
 RELAY = RelayDecl(id="R", ingress_capacity_bps=1_000, egress_capacity_bps_per_link=1_000, queue_depth_bytes=500)
 BASE = replace(loaded(echo_text(2, 1_000, records=False)), relays=(RELAY,))
@@ -86,3 +89,11 @@ def test_a_fault_after_an_event_keeps_an_end_at_a_time() -> None:
     """The quiet phase of a property ends such faults."""
     kill = Triggered(after=After(event="Elected"), mutation=PeerKill(at_ns=0, peer=RECORDER))
     assert without_each(PeerResurrect(at_ns=9, peer="a"), PeerResurrect(at_ns=9, peer="b"), kill) == [()]
+
+
+def test_a_kill_of_the_same_kind_may_hit_the_presumed_peer() -> None:
+    crash = Triggered(after=After(event="Ready"), mutation=PeerKill(at_ns=0, peer=SAME_KIND))
+    crashing = replace(scripted.scenario("a", "b"), triggered=(crash,))
+    detected = PeerDetectedDeadWithin(peer="b", after_ns=0, within_ns=1)
+    assert removable(crashing)
+    assert not removable(replace(crashing, assertions=(detected,)))
