@@ -18,7 +18,7 @@ from simharness.simulator.scenario.mutations import (
     PeerResurrect,
 )
 from simharness.support.errors import EngineAbort
-from tests.simulator.engine.scripted import MS, ConstantNetwork, Log, ScriptedKind, scenario
+from tests.simulator.engine.scripted import MS, ConstantNetwork, Log, ScriptedHost, ScriptedKind, scenario
 
 
 def journal(host: Any, now_ns: int) -> Sequence[Action]:
@@ -185,3 +185,10 @@ def test_a_failed_sync_crashes_a_careless_host() -> None:
     log, _ = run(DiskSyncFailure(at_ns=25 * MS, peer="a", duration_ns=20 * MS))
     assert [event["reason"] for _, event in log.of_kind("DiskFault")] == ["sync_failed"]
     assert log.of_kind("Mutation")[-1][0] == 45 * MS
+
+
+def test_a_full_disk_in_close_is_not_a_broken_contract(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(ScriptedHost, "close", lambda host: append(host.disk, "journal", b"end"), raising=False)
+    with pytest.raises(EngineAbort, match="DiskFullError") as caught:
+        run(DiskFull(at_ns=0, peer="a", duration_ns=100 * MS), tick=lambda *_: ())
+    assert caught.value.rule == "host-raised"
