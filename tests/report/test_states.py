@@ -3,8 +3,9 @@
 from typing import Any
 
 import simharness as sim
+from simharness.report.html.charts import Palette
 from simharness.report.story.run_report import RunReport
-from simharness.report.story.states import SampledStates, states_of
+from simharness.report.story.states import SampledStates, StateSpan, states_of
 from simharness.simulator.plugins.registry import Kinds
 from simharness.simulator.scenario.checks import Event, Trace
 from tests.documents import ROOT
@@ -46,3 +47,13 @@ def test_events_that_alternate_are_states() -> None:
     used = ("a", {"kind": "Used"})
     events = [("a", {"kind": "Locked"}), used, used, used, ("a", {"kind": "Released"}), (None, kill), used]
     assert strips("scenarios/raft/healthy.toml", *events) == {"a": [(0, 4, "Locked"), (4, 5, "Released")]}
+
+
+def test_values_from_different_pictures_get_distinct_colours() -> None:
+    palette = Palette()
+    leader = StateSpan(0, 2, "leader")
+    follower = StateSpan(2, 3, "follower")
+    first = palette.colours_of([leader])
+    palette.colours_of([follower])
+    both = palette.colours_of([leader, follower])
+    assert first["leader"] == both["leader"] != both["follower"]

@@ -74,7 +74,7 @@ class TimeAxis(NamedTuple):
 
 
 class Palette:
-    """The colours of the values on one page. A value has the same colour in all pictures that have enough colours."""
+    """The colours of the values on one page. A value keeps its colour unless another value in a picture has it too."""
 
     def __init__(self) -> None:
         self._chosen: dict[str, str] = {}
@@ -93,10 +93,12 @@ class Palette:
         values = sorted(durations, key=lambda value: (-durations[value], value))
         used = {self._chosen[value] for value in values if value in self._chosen}
         free = (colour for colour in _COLOURS if colour not in used)
+        colours: dict[str, str] = {}
         for value in values:
-            if value not in self._chosen:
+            if value not in self._chosen or self._chosen[value] in colours.values():
                 self._chosen[value] = next(free)
-        return {value: self._chosen[value] for value in values}
+            colours[value] = self._chosen[value]
+        return colours
 
 
 class Bar(NamedTuple):
