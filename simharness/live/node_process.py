@@ -226,7 +226,7 @@ class NodeProcess(ABC):
         if len(datagram) > MAX_DATAGRAM:
             raise EngineAbort(rule="live-message-too-large", detail=f"{len(frame)} bytes", host_id=self.id)
         self._socket.send(datagram, self._addresses[hop])
-        if hop in self._dead_peers:
+        if hop in self._dead_peers and envelope.refusal is None:  # a refusal is not a message between peers
             self.at(envelope.due_ns, self._lose_at_dead_peer, envelope, hop)
 
     def _lose_at_dead_peer(self, envelope: Envelope, target: str) -> None:
