@@ -65,7 +65,7 @@ class HubConnectivity:
             case "clock_offset" if peer == self._hub:
                 # The jump may expire all of the hub's leases at once.
                 self._interrupt_until(peer, at_ns)
-            case "peer_pause" | "loss_burst" | "latency_spike" | "relay_buffer":
+            case "peer_pause" | "loss_burst" | "latency_spike" | "relay_buffer" | "bandwidth_drop":
                 self._apply_timed_fault(at_ns + int_field(mutation, "duration_ns"), mutation)
         return None
 
@@ -88,6 +88,12 @@ class HubConnectivity:
             case "loss_burst" if int_field(mutation, "prob_ppm"):
                 for worker in self._affected_workers(mutation):
                     self._interrupt_until(worker, until_ns)
+            case "bandwidth_drop" if int_field(mutation, "factor_x100") > _UNCHANGED_X100:
+                # Heartbeats queue behind the slowed messages. Assume that the link was fully used.
+                extra_x100 = int_field(mutation, "factor_x100") - _UNCHANGED_X100
+                backlog_ns = int_field(mutation, "duration_ns") * extra_x100 // _UNCHANGED_X100
+                for worker in self._affected_workers(mutation):
+                    self._interrupt_until(worker, until_ns + backlog_ns)
             case "latency_spike" | "relay_buffer":
                 factor_x100 = max(_UNCHANGED_X100, int_field(mutation, "factor_x100"))
                 effect = _ExtraDelay(until_ns, factor_x100, int_field(mutation, "floor_ns"))

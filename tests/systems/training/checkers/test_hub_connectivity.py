@@ -3,6 +3,7 @@
 import msgspec
 
 from simharness import NS_PER_MS, fault
+from simharness.scenario import LinkRef
 from simharness.simulator.plugins.registry import KINDS
 from simharness.simulator.run import simulate
 from simharness.systems.training.assertions import TrainStepOrder
@@ -10,12 +11,14 @@ from simharness.systems.training.checkers.hub_connectivity import HubConnectivit
 from simharness.systems.training.checkers.job_facts import job_of
 from simharness.systems.training.strategies import HUB, training_job
 
+TO_HUB = (LinkRef(source="w0", target=HUB),)
 
-def test_a_one_way_cut_towards_the_hub_justifies_a_rollback() -> None:
+
+def assert_justifies_a_rollback(*interruptions: fault.Mutation) -> None:
     table = {"strategy": "ring", "min_workers": 1, "checkpoint_every": 1_000, "pace_ns": 40 * NS_PER_MS}
     job = training_job(table, workers=2, duration_ns=800 * NS_PER_MS)
     faults = (
-        fault.OneWayCut(at_ns=190 * NS_PER_MS, peers_a=("w0",), peers_b=(HUB,)),
+        *interruptions,
         fault.PeerKill(at_ns=190 * NS_PER_MS, peer="w1"),
         fault.PeerResurrect(at_ns=350 * NS_PER_MS, peer="w1"),
     )
@@ -25,9 +28,18 @@ def test_a_one_way_cut_towards_the_hub_justifies_a_rollback() -> None:
     assert "1 rollbacks" in str(checker.note)
 
 
+def test_a_one_way_cut_towards_the_hub_justifies_a_rollback() -> None:
+    assert_justifies_a_rollback(fault.OneWayCut(at_ns=190 * NS_PER_MS, peers_a=("w0",), peers_b=(HUB,)))
+
+
 def test_the_hub_still_hears_a_worker_that_it_cannot_reach() -> None:
     facts = job_of(training_job({"strategy": "ring"}, workers=2))
     assert facts is not None
     connectivity = HubConnectivity(facts)
     connectivity.follow(0, {"kind": "one_way_cut", "peers_a": [HUB], "peers_b": ["w0"]})
     assert connectivity.known_before_ns("w0", 500 * NS_PER_MS) is not None
+
+
+def test_a_bandwidth_drop_justifies_a_rollback() -> None:
+    drop = fault.BandwidthDrop(at_ns=190 * NS_PER_MS, links=TO_HUB, factor_x100=10**9, duration_ns=50 * NS_PER_MS)
+    assert_justifies_a_rollback(drop)
