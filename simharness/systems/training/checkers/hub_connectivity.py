@@ -65,7 +65,7 @@ class HubConnectivity:
             case "clock_offset" if peer == self._hub:
                 # The jump may expire all of the hub's leases at once.
                 self._interrupt_until(peer, at_ns)
-            case "peer_pause" | "loss_burst" | "latency_spike" | "relay_buffer" | "bandwidth_drop":
+            case _ if "duration_ns" in mutation:
                 self._apply_timed_fault(at_ns + int_field(mutation, "duration_ns"), mutation)
         return None
 
@@ -85,6 +85,8 @@ class HubConnectivity:
         match mutation.get("kind"):
             case "peer_pause":
                 self._interrupt_until(str(mutation.get("peer")), until_ns)
+            case "message_loss" | "message_delay" if mutation.get("message_kind") == "HEARTBEAT":
+                self._interrupt_until(self._hub, until_ns)
             case "loss_burst" if int_field(mutation, "prob_ppm"):
                 for worker in self._affected_workers(mutation):
                     self._interrupt_until(worker, until_ns)

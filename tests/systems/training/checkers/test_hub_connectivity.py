@@ -1,6 +1,7 @@
 """A rollback is not needless if the hub could not hear the worker that has a later state."""
 
 import msgspec
+import pytest
 
 from simharness import NS_PER_MS, fault
 from simharness.scenario import LinkRef
@@ -43,3 +44,18 @@ def test_the_hub_still_hears_a_worker_that_it_cannot_reach() -> None:
 def test_a_bandwidth_drop_justifies_a_rollback() -> None:
     drop = fault.BandwidthDrop(at_ns=190 * NS_PER_MS, links=TO_HUB, factor_x100=10**9, duration_ns=50 * NS_PER_MS)
     assert_justifies_a_rollback(drop)
+
+
+@pytest.mark.parametrize(
+    "silence",
+    [
+        fault.MessageLoss(at_ns=190 * NS_PER_MS, message_kind="HEARTBEAT", duration_ns=210 * NS_PER_MS),
+        fault.MessageDelay(
+            at_ns=190 * NS_PER_MS, message_kind="HEARTBEAT", duration_ns=210 * NS_PER_MS, delay_ns=500 * NS_PER_MS
+        ),
+    ],
+)
+def test_a_fault_of_heartbeats_justifies_a_rollback(silence: fault.Mutation) -> None:
+    """After the silence, the hub hears the restarted worker first, because the other worker's link is slow."""
+    slow = fault.RelayBuffer(at_ns=190 * NS_PER_MS, links=TO_HUB, floor_ns=300 * NS_PER_MS, duration_ns=400 * NS_PER_MS)
+    assert_justifies_a_rollback(silence, slow)
