@@ -5,6 +5,12 @@ already imported the command's libraries. `command.py` calls `parse` and then `i
 
 A *launcher* is an installed program that loads the project, such as `gunicorn`. *Settings* are
 environment variables that name a project module, such as `DJANGO_SETTINGS_MODULE`.
+
+Preloading must not change what a program does. An import may read the environment, so preloading
+stops at the first module that changes the environment or `sys.path`. `module_search` finds imports by
+reading source code. It returns the installed modules up to that point as `packages`, and the module
+that stopped it as `changed_by`. If it is given a `settings` dictionary, it does not stop where the
+code assigns a settings variable, but adds the variable to that dictionary.
 """
 
 import os
@@ -21,8 +27,8 @@ from simharness.processes.tracer.shared.protocol import PythonStart, UnsharedImp
 
 _IMPLIED_OPTIONS: Final = ("-u", "-B")
 """Interpreter options that we can ignore, because every peer's environment has the same effect."""
-_INTERPRETER: Final = re.compile(rb"#!(?:/bin/sh\n'''exec' [\"']?|(/usr/bin/env ))?([^\n\"']+)")
-"""A shebang, with the interpreter in group 2. Installers go through `sh` if Python's path is too long for a shebang."""
+_INTERPRETER: Final = re.compile(rb"#!(?:/bin/sh\n'''exec' [\"']?|(/usr/bin/env ))?(?P<interpreter>[^\n\"']+)")
+"""A shebang. Installers go through `sh` if Python's path is too long for a shebang."""
 _HEAD_BYTES: Final = 1024
 _PATCHERS: Final = ("eventlet", "gevent")
 """Packages that monkey-patch sockets, threads and locks. A preloaded module would keep the originals."""
@@ -71,7 +77,7 @@ def _is_console_script(program: str) -> bool:
     except OSError:
         return False
     # The PATH of a peer begins with the directory of this Python.
-    return match is not None and is_this_python(str(python_directory() / os.fsdecode(match[2])))
+    return match is not None and is_this_python(str(python_directory() / os.fsdecode(match["interpreter"])))
 
 
 class SharedImports(NamedTuple):
@@ -87,7 +93,12 @@ class SharedImports(NamedTuple):
 
 @lru_cache(maxsize=256)
 def imports_for(start: PythonStart, env: tuple[tuple[str, str], ...], _search_path: tuple[str, ...]) -> SharedImports:
-    """Return the installed modules to preload for a command. `_search_path` only serves as part of the cache key."""
+    """Return the installed modules to preload for a command.
+
+    They are the imports of the command and of its launcher's main function, then of the project
+    modules in its arguments (`uvicorn shop:app`), then of its settings modules, and `_LAZY_IMPORTS`.
+    `_search_path` only serves as part of the cache key.
+    """
     imports = _imports_of(start)
     launchers = _launcher_functions(start, imports)
     if patcher := next(filter(_may_patch, launchers), None):
@@ -100,20 +111,33 @@ def imports_for(start: PythonStart, env: tuple[tuple[str, str], ...], _search_pa
         launcher_imports = [name for launcher in launchers for name in module_search.imports_of_function(launcher)]
         imports = imports._replace(packages=(*imports.packages, *launcher_imports))
     elif not launchers:
-        # A script such as `manage.py` may change nothing but a settings variable. Search again, allowing that.
-        changed_by = _imports_of(start, settings).changed_by
-        can_read_settings = all(name in env_settings for name, _ in env if name in settings)
-        if can_read_settings:
-            imports = imports._replace(changed_by=changed_by)
-        settings = {name: env_settings.get(name, module) for name, module in settings.items()}
+        imports, settings = _allow_assigned_settings(start, imports, dict(env), env_settings)
     imports = module_search.with_arguments(imports, start.arguments, settings)
     packages, changed_by, _ = module_search.with_settings(imports, settings)
     if changed_by:
         return SharedImports(packages, tuple(settings | env_settings), (_explain_change(start, changed_by),))
     if settings and not launchers:
-        packages += _imports_of(start, {}).packages
+        # Add what the script imports after assigning its settings, where the first search stopped.
+        packages += _imports_of(start, settings={}).packages
     lazy_modules = [module for name in packages for module in _LAZY_IMPORTS.get(name.partition(".")[0], ())]
     return SharedImports(tuple(dict.fromkeys((*packages, *lazy_modules))), tuple(settings | env_settings))
+
+
+def _allow_assigned_settings(
+    start: PythonStart, imports: module_search.ProgramImports, env: dict[str, str], env_settings: module_search.Settings
+) -> tuple[module_search.ProgramImports, module_search.Settings]:
+    """Search again for a script such as `manage.py`, which may change nothing but a settings variable.
+
+    Return `imports` with the new `changed_by`, and the variables that the script assigns. A module
+    that the peer's environment names takes precedence over the script's value.
+    """
+    assigned: module_search.Settings = {}
+    changed_by = _imports_of(start, assigned).changed_by
+    # If the environment gives such a variable a value that is not a project module, we cannot follow it.
+    can_read_settings = all(name in env_settings for name in env if name in assigned)
+    if can_read_settings:
+        imports = imports._replace(changed_by=changed_by)
+    return imports, {name: env_settings.get(name, module) for name, module in assigned.items()}
 
 
 def _launcher_functions(start: PythonStart, imports: module_search.ProgramImports) -> list[str]:

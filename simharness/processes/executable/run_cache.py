@@ -9,6 +9,15 @@ While a run's messages match a record, it gets the recorded replies and no proce
 first new message, the run opens a *branch* (a live copy) of the latest snapshot that it has passed.
 It *catches up* by resending the messages since that snapshot, and then continues for real. Without
 a snapshot, it catches up from the beginning on the *root* tracer. The entry point is `begin_run`.
+
+For example, with one letter per message:
+
+    run 1: a b | c d e    All steps run. The start ends after b, so a snapshot is taken there.
+    run 2: a b   c d x    a to d come from the record. At x, the run branches from the snapshot,
+                          resends c and d, checks their replies, and sends x.
+
+The base class `ColdRun` sends messages over `_connection`, and tracks that tracer's disks (`_disks`)
+and booted machines (`_running`). So these three fields must always be switched together.
 """
 
 import os
@@ -105,7 +114,7 @@ class _Cache:
 
     root: TracerProcess
     records: list[_Record] = field(default_factory=list)
-    frozen: list[_SnapshotRecord] = field(default_factory=list)
+    snapshots: list[_SnapshotRecord] = field(default_factory=list)
     open_runs: "WeakSet[CachedRun]" = field(default_factory=WeakSet)
     """The open run, if there is one."""
     versions: dict[str, object] = field(default_factory=dict)
@@ -117,15 +126,15 @@ class _Cache:
         kept = [record for record in self.records if not record.is_prefix_of(steps)]
         self.records = [*kept, _Record(steps)][-MAX_RECORDS:]
 
-    def touch(self, frozen: _SnapshotRecord) -> None:
+    def touch(self, record: _SnapshotRecord) -> None:
         """Add or refresh a snapshot. Over the limit, evict the least recently used with its descendants."""
-        needed = [frozen, *frozen.ancestors]
-        self.frozen = [other for other in self.frozen if other not in needed] + needed
-        same_kind = [other for other in self.frozen if other.is_start == frozen.is_start]
-        limit = MAX_STARTS if frozen.is_start else MAX_SNAPSHOTS
+        needed = [record, *record.ancestors]
+        self.snapshots = [other for other in self.snapshots if other not in needed] + needed
+        same_kind = [other for other in self.snapshots if other.is_start == record.is_start]
+        limit = MAX_STARTS if record.is_start else MAX_SNAPSHOTS
         oldest = same_kind[0]
         if len(same_kind) > limit and oldest not in needed:
-            self._evict([other for other in self.frozen if other is oldest or oldest in other.ancestors])
+            self._evict([other for other in self.snapshots if other is oldest or oldest in other.ancestors])
 
     def watch(self, paths: Iterable[str], project: tuple[str, ...]) -> None:
         """Add to `versions` those paths that lie in the project's directories."""
@@ -138,14 +147,14 @@ class _Cache:
                 self.versions[path] = stamp_of(os.fsencode(path))
 
     def clear(self) -> None:
-        self._evict(self.frozen)
+        self._evict(self.snapshots)
         self.records = []
         self.versions = {}
 
     def _evict(self, ended: list[_SnapshotRecord]) -> None:
-        self.frozen = [other for other in self.frozen if other not in ended]
-        for frozen in ended:
-            frozen.snapshot.close()
+        self.snapshots = [other for other in self.snapshots if other not in ended]
+        for record in ended:
+            record.snapshot.close()
 
 
 class CachedRun(ColdRun):
@@ -167,12 +176,14 @@ class CachedRun(ColdRun):
         self._use = use
         """Tells us when the start has ended, and collects statistics for the caller."""
         self._ended_starts = use.ended_starts
+        """The value of `use.ended_starts` that we saw last. It grows when a start ends."""
         self._steps: list[_Step] = []
-        self._matching: list[_Record] = [*cache.frozen, *cache.records]
+        self._matching: list[_Record] = [*cache.snapshots, *cache.records]
         """The records that begin with `_steps`."""
         self._base: _SnapshotRecord | None = None
         """The latest snapshot along `_steps`."""
         self._executed = 0
+        """How many of `_steps` the live processes, or the snapshot of a parked run, have executed."""
         self._recorded_bytes = 0
         """The estimated size of `_steps`. Recording stops beyond `_MAX_RECORD_BYTES`."""
         self._is_abandoned = False
@@ -190,7 +201,7 @@ class CachedRun(ColdRun):
         """
         if not self.is_alive:
             raise DisconnectedError
-        if self._recorded_bytes > _MAX_RECORD_BYTES and self._executed == len(self._steps) and not self._is_parked:
+        if self._has_outgrown_cache:
             if self._take_end_of_start():
                 sent_mib = _MAX_RECORD_BYTES // 2 // 2**20  # `_append` counts each packet twice
                 self._use.not_copied = f"the start sends more than {sent_mib} MiB"
@@ -210,6 +221,11 @@ class CachedRun(ColdRun):
             self._append(_Step(message, reply))
             self._executed += 1
         return reply
+
+    @property
+    def _has_outgrown_cache(self) -> bool:
+        """Whether the run is too large to record, and has live processes with nothing to catch up on."""
+        return self._recorded_bytes > _MAX_RECORD_BYTES and self._executed == len(self._steps) and not self._is_parked
 
     def _take_end_of_start(self) -> bool:
         """Return whether the start of the services has ended since the last call."""
@@ -232,7 +248,11 @@ class CachedRun(ColdRun):
         self._use.is_branched = True
         self._append(self._matching[0].steps[index])
         for record in self._matching:
-            if isinstance(record, _SnapshotRecord) and len(record.steps) == index + 1 and record in self._cache.frozen:
+            if (
+                isinstance(record, _SnapshotRecord)
+                and len(record.steps) == index + 1
+                and record in self._cache.snapshots
+            ):
                 self._park_at(record)
                 self._use.is_reused = True
         return self._steps[-1]
@@ -248,30 +268,44 @@ class CachedRun(ColdRun):
         if last_step.refusals >= len(_STEPS_BACK):
             return
         position = self._turn_start(wanted_at - _STEPS_BACK[last_step.refusals])
-        ancestors = [] if self._base is None else [self._base, *self._base.ancestors]
+        if not self._is_worth_snapshot(position, is_start=is_start):
+            return
+        refusal = self._take_snapshot(position, is_start=is_start)
+        if refusal is not None:
+            last_step.refusals += 1
+            if is_start:
+                self._use.not_copied = refusal.reason
+
+    def _base_and_ancestors(self) -> list[_SnapshotRecord]:
+        return [] if self._base is None else [self._base, *self._base.ancestors]
+
+    def _is_worth_snapshot(self, position: int, *, is_start: bool) -> bool:
+        """Tell whether a snapshot after `position` steps is possible, and would save later runs enough work."""
         base_position = 0 if self._base is None else len(self._base.steps)
         if position < self._executed or position == base_position:
-            return
+            return False
+        if is_start:
+            return True
         saved_calls = sum(step.calls for step in self._steps[self._executed : position])
-        if not is_start and (saved_calls < MIN_CALLS or len(ancestors) > MAX_SNAPSHOTS):
-            return
+        return saved_calls >= MIN_CALLS and len(self._base_and_ancestors()) <= MAX_SNAPSHOTS
 
+    def _take_snapshot(self, position: int, *, is_start: bool) -> NotCopied | None:
+        """Catch up to `position`, freeze the processes and park there. Return the tracer's refusal, if any."""
+        ancestors = self._base_and_ancestors()
         self._catch_up(position)
         if self._cache.disabled_reason:
-            return
+            return None
         for disk in self._running:
             self._watch_files(disk)
         snapshot = self._connection.freeze(list(self._disks.values()))
         if isinstance(snapshot, NotCopied):
-            last_step.refusals += 1
-            if is_start:
-                self._use.not_copied = snapshot.reason
-            return
-        frozen = _SnapshotRecord(self._steps[:position], snapshot, self._disks, self._running, is_start, ancestors)
+            return snapshot
+        record = _SnapshotRecord(self._steps[:position], snapshot, self._disks, self._running, is_start, ancestors)
         # The disks and machines belong to the snapshot now.
         self._disks = {}
         self._running = {}
-        self._park_at(frozen)
+        self._park_at(record)
+        return None
 
     def _turn_start(self, index: int) -> int:
         """Round a step count down to a point between two turns."""
@@ -279,12 +313,12 @@ class CachedRun(ColdRun):
             index -= 1
         return max(index, 0)
 
-    def _park_at(self, frozen: _SnapshotRecord) -> None:
+    def _park_at(self, record: _SnapshotRecord) -> None:
         """Let the next catch-up begin at a snapshot. Its branch is opened only then, because a later snapshot may follow."""
         self._disconnect()
-        self._base = frozen
-        self._executed = len(frozen.steps)
-        self._cache.touch(frozen)
+        self._base = record
+        self._executed = len(record.steps)
+        self._cache.touch(record)
 
     @property
     def _is_parked(self) -> bool:
@@ -293,18 +327,7 @@ class CachedRun(ColdRun):
     def _catch_up(self, count: int) -> None:
         """Execute steps until the first `count` are done, and check their replies against the record."""
         if self._base is not None and self._is_parked:
-            try:
-                self._connection = self._base.snapshot.branch()
-                self._disks = dict(self._base.disks)
-                self._running = dict(self._base.running)
-                self._use.is_branched = True
-            except DisconnectedError:
-                # The snapshot is gone, perhaps for lack of memory. Run all steps on the root instead.
-                self._cache.clear()
-                self._cache.disabled_reason = "the processes of a snapshot have ended, or could not be copied"
-                self._use.not_copied = self._cache.disabled_reason
-                self._base = None
-                self._executed = 0
+            self._open_branch(self._base)
         while self._executed < count:
             step = self._steps[self._executed]
             repeated = _Step(step.message, self._send(step.message))
@@ -313,12 +336,28 @@ class CachedRun(ColdRun):
                 raise ReplyDiffersError(_describe_difference(step, repeated))
             self._executed += 1
 
+    def _open_branch(self, base: _SnapshotRecord) -> None:
+        """Give a parked run live processes again, by copying those of its snapshot."""
+        try:
+            self._connection = base.snapshot.branch()
+            self._disks = dict(base.disks)
+            self._running = dict(base.running)
+            self._use.is_branched = True
+        except DisconnectedError:
+            # The snapshot is gone, perhaps for lack of memory. Run all steps on the root instead.
+            self._cache.clear()
+            self._cache.disabled_reason = "the processes of a snapshot have ended, or could not be copied"
+            self._use.not_copied = self._cache.disabled_reason
+            self._base = None
+            self._executed = 0
+
     def _send(self, message: TracerMessage) -> Reply:
         if isinstance(message, Stop):
             self._watch_files(message.disk)
         return super()._send(message)
 
     def _watch_files(self, disk: int) -> None:
+        """Ask which real files a machine has used. Call this before it is stopped or frozen."""
         self._cache.watch(self._send(AskPaths(disk)).real_paths, self._running[disk].template.project)
 
     def _disconnect(self) -> None:
