@@ -6,6 +6,17 @@ requests with replies. `_Reader` uses both during the run, and `_exchanges` uses
 
 Both ends send requests: a delivery counts as a request from the broker. A publisher confirm is the
 reply to a publish, and a consumer's ack gets no reply. See https://www.rabbitmq.com/amqp-0-9-1-reference.
+
+For example, a message passes through three requests. Their summaries omit ids, because saved faults
+use them to find the same request in later runs:
+
+    sender      summary                    reply
+    producer    basic.publish shop/paid    basic.ack, but only after confirm.select
+    broker      basic.deliver orders       none
+    consumer    basic.ack orders           none
+
+A delivery names only a consumer tag, and an ack only a delivery tag. So each channel remembers which
+queue these tags stand for.
 """
 
 import re
@@ -36,8 +47,14 @@ _LOGIN_REPLIES: Final = ("connection.start", "connection.secure", "connection.tu
 _HANDSHAKE: Final = (*_LOGIN, "connection.tune-ok", "connection.open")
 _CLOSES: Final = ("channel.close", "connection.close")
 _SUCCESS: Final = (0, 200)
+"""The values of `reply_code` that are not errors."""
 _PERSISTENT: Final = 2
-_ID_IN_NAME: Final = re.compile(r"(?<![^./])(?:amq\.(?:gen-|rabbitmq\.reply-to\.).*|(?!v\d(?![^./]))[^./]*[\d@][^./]*)")
+"""The `delivery_mode` of a message that the broker stores on disk."""
+_ID_IN_NAME: Final = re.compile(
+    r"(?<![^./])"  # at the start of a part; dots and slashes separate the parts
+    r"(?:amq\.(?:gen-|rabbitmq\.reply-to\.).*"  # amq.gen-Xa2b
+    r"|(?!v\d(?![^./]))[^./]*[\d@][^./]*)"  # worker7 or celery@host, but not v1
+)
 """A name that the broker generated, or a part of a name with a digit or `@`, except a version like `v1`."""
 _SHOWN_FLAGS: Final = ("redelivered", "multiple", "requeue", "no_ack", "mandatory", "passive", "durable", "exclusive")
 _SHOWN_PROPERTIES: Final = re.compile(r"^(message_id|correlation_id|expiration|task)$|idempoten|deduplication")
@@ -164,7 +181,11 @@ def _pop_answered_calls(channel: _ChannelState, method: Method) -> list[_Call]:
 
 
 class _Reader:
-    """The `TwoWayReader` for AMQP. It skips heartbeats."""
+    """The `TwoWayReader` for AMQP. It skips heartbeats.
+
+    Each method consumes one frame, and returns the request or reply that the frame completes (or None)
+    and its length in bytes. A length of 0 means that more data must arrive first.
+    """
 
     def __init__(self) -> None:
         self._session = _Session()

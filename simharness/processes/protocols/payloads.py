@@ -3,11 +3,11 @@
 `describe_payload` tries a list of decoders: text and JSON, zlib and gzip, pickle, and MessagePack.
 `cut_frames` splits a TCP stream of an unknown protocol into length-prefixed messages.
 
-Payloads are untrusted. A pickle is never loaded: its opcodes are interpreted on placeholder objects.
+For example, `{"op": "put", "keys": [1, 2]}` is described as `op=put keys=[1, 2]` in each of these
+formats. Payloads are untrusted, so a pickle is never loaded: `pickles.py` builds placeholders instead.
 """
 
 import json
-import pickletools
 import re
 import struct
 import zlib
@@ -18,10 +18,11 @@ from typing import Any, Final, NamedTuple
 
 import msgspec
 
+from simharness.processes.protocols.pickles import MAX_OBJECT_ARGUMENTS, PickledDict, PickledObject, read_pickle
 from simharness.support.safe_repr import shown
 
 Decoder = Callable[[bytes], str | None]
-"""Returns the text of a payload, or None if it has another format."""
+"""Returns the text of a payload, or None if it has another format. Raising `ValueError` means the same."""
 
 _WORDS: Final = re.compile(rb"[ -~]{4,}")
 _COMPRESSED: Final = (b"\x78\x01", b"\x78\x5e", b"\x78\x9c", b"\x78\xda", b"\x1f\x8b")
@@ -34,7 +35,6 @@ _MAX_SCANNED_BYTES: Final = 1_000
 # Limits that keep a description short.
 _MAX_TEXT_CHARS: Final = 40
 _MAX_DEPTH: Final = 4
-_MAX_OBJECT_ARGUMENTS: Final = 3
 _MAX_LIST_ITEMS: Final = 8
 _MAX_FIELDS: Final = 12
 _LENGTH_PREFIXES: Final = (struct.Struct(">I"), struct.Struct("<I"), struct.Struct(">H"), struct.Struct("<H"))
@@ -123,80 +123,13 @@ def _decode_msgpack(data: bytes) -> str | None:
     return _format_fields(value) if isinstance(value, dict | list) and value else None
 
 
-class _Pairs(list[Any]):
-    """A pickled dictionary as [key, value, key, value, ...], because placeholder keys may be unhashable."""
-
-
-class _Object(list[Any]):
-    """A placeholder for a pickled object: its class name, then its arguments, state and items."""
-
-
-_MARK: Final = pickletools.markobject
-_EMPTY_CONTAINER_OPCODES: Final = {"EMPTY_DICT": _Pairs, "EMPTY_LIST": list, "EMPTY_SET": list, "EMPTY_TUPLE": tuple}
-_CONSTANTS: Final = {"NONE": None, "NEWTRUE": True, "NEWFALSE": False}
-_APPEND_OPCODES: Final = ("APPEND", "APPENDS", "SETITEM", "SETITEMS", "ADDITEMS")
-_CONTAINER_OPCODES: Final = {"DICT": _Pairs, "LIST": list, "FROZENSET": tuple} | dict.fromkeys(
-    ("TUPLE", "TUPLE1", "TUPLE2", "TUPLE3"), tuple
-)
-
-
 def _decode_pickle(data: bytes) -> str | None:
-    """Describe a pickle by running its stack machine, using the stack effects that `pickletools` lists."""
     if not data.startswith(b"\x80") or not data.endswith(b"."):  # the opcodes PROTO and STOP
         return None
-    stack: list[Any] = []
-    memo: dict[Any, Any] = {}
     try:
-        for opcode, argument, _ in pickletools.genops(data):
-            if opcode.name == "MEMOIZE":
-                memo[len(memo)] = stack[-1]
-            elif opcode.name.endswith("PUT"):
-                memo[argument] = stack[-1]
-            elif opcode.name.endswith("GET"):
-                stack.append(memo[argument])
-            elif opcode.stack_after:
-                stack.append(_apply_opcode(opcode.name, argument, _pop_operands(stack, opcode.stack_before)))
-        return _format_fields(stack[-1])
+        return _format_fields(read_pickle(data))
     except (LookupError, AttributeError, TypeError):
         return None  # malformed
-
-
-def _pop_operands(stack: list[Any], before: Sequence[Any]) -> list[Any]:
-    """Pop the operands that `before` describes. If it has a mark, that includes all items above the mark."""
-    start = len(stack) - len(before)
-    if _MARK in before:
-        mark = len(stack) - 1 - stack[::-1].index(_MARK)
-        del stack[mark]
-        start = mark - before.index(_MARK)
-    if start < 0:
-        raise IndexError(start)
-    operands = stack[start:]
-    del stack[start:]
-    return operands
-
-
-def _apply_opcode(name: str, argument: Any, operands: list[Any]) -> Any:
-    """Return what an opcode puts on the stack."""
-    if name == "MARK":
-        return _MARK
-    if name in _CONSTANTS:
-        return _CONSTANTS[name]
-    if name in _EMPTY_CONTAINER_OPCODES:
-        return _EMPTY_CONTAINER_OPCODES[name]()
-    if name in _APPEND_OPCODES:
-        operands[0].extend(operands[1:])
-        return operands[0]
-    if name in _CONTAINER_OPCODES:
-        return _CONTAINER_OPCODES[name](operands)
-    if name == "REDUCE" and operands[0] == ["encode"]:
-        return operands[1][0].encode("latin-1")  # protocol 2 stores bytes as a call of `codecs.encode`
-    if name.endswith("GLOBAL"):
-        # Keep only the name. STACK_GLOBAL pops the module and the name, while GLOBAL has "module name".
-        return _Object(operands[1:] or [argument.rpartition(" ")[2]])
-    if operands and isinstance(operands[0], _Object):  # a call, or BUILD
-        # Keep the name, and one more argument than is shown, for the ellipsis.
-        return _Object([*operands[0], *operands[1:]][: _MAX_OBJECT_ARGUMENTS + 2])
-    return _Object(operands) if operands else argument
 
 
 def _format_fields(value: Any) -> str:
@@ -221,7 +154,7 @@ def _format_pairs(pairs: Sequence[tuple[Any, Any]], format_pair: Callable[[Any, 
 
 
 def _pairs_of(value: Any) -> Sequence[tuple[Any, Any]] | None:
-    if isinstance(value, _Pairs):
+    if isinstance(value, PickledDict):
         return list(zip(value[::2], value[1::2], strict=True))
     return list(value.items()) if isinstance(value, dict) else None
 
@@ -238,9 +171,9 @@ def _format_value(value: Any, depth: int) -> str:
     if pairs is not None:
         fields = _format_pairs(pairs, lambda *pair: ": ".join(_format_value(part, depth + 1) for part in pair))
         return "{" + ", ".join(fields) + "}"
-    if isinstance(value, _Object):
-        arguments = ", ".join(_format_value(item, depth + 1) for item in value[1 : _MAX_OBJECT_ARGUMENTS + 1])
-        if len(value) > _MAX_OBJECT_ARGUMENTS + 1:
+    if isinstance(value, PickledObject):
+        arguments = ", ".join(_format_value(item, depth + 1) for item in value[1 : MAX_OBJECT_ARGUMENTS + 1])
+        if len(value) > MAX_OBJECT_ARGUMENTS + 1:
             arguments += ", ..."
         return f"{_format_value(value[0], depth + 1)}({arguments})"
     if len(value) <= _MAX_LIST_ITEMS:

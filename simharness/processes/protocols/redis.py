@@ -5,6 +5,17 @@ with replies for a report, and hides credentials. `exchange.py` explains both pa
 
 A command is an array of strings, and the server replies in order. Pub/sub messages are *pushed*: they
 can arrive between replies. See https://redis.io/docs/latest/develop/reference/protocol-spec/.
+
+A summary omits values, because saved faults use it to find the same request in later runs. The
+effect tells searches and reports whether the request can change data:
+
+    command                          summary                 effect
+    PING                             PING                    ROUTINE (clients send it by themselves)
+    GET order:17                     GET order:*             READ
+    EVALSHA 9f3c 1 jobs:7 claim      EVALSHA jobs:* claim    MAY_WRITE
+    EXEC, after SET order:17 paid    EXEC of SET order:*     WRITE
+
+A command that no table below lists counts as a write, with its first argument as its key.
 """
 
 import re
@@ -28,19 +39,30 @@ _AGGREGATE_MARKERS: Final = b"*~>%|"  # array, set, push, map, attributes
 _MAP_MARKERS: Final = b"%|"
 
 _START: Final = re.compile(rb"\*\d+\r\n\$\d+\r\n")
+"""How a client begins: with an array whose first item is a bulk string."""
 _WORD: Final = re.compile(rb"[!#-&(-~]{1,80}")
 """A string that can be shown bare: printable ASCII without spaces or quotes."""
 _MAX_ITEMS: Final = 12
+"""How many items of an array a report shows."""
+
+# Classes of commands, by their upper-case name.
 _ROUTINE: Final = re.compile(r"AUTH|CLIENT|COMMAND|HELLO|INFO|PING|QUIT|REPLCONF|SCRIPT|SELECT|MULTI|UNWATCH")
 _READS: Final = re.compile(
-    r"[MH]?GET|H(MGET|GETALL|KEYS|VALS)|.?(EXISTS|SCAN|CARD|COUNT)|(.|STR)LEN|.(REV)?RANGE(BY.+)?|P?TTL|S(MEMBERS|M?ISMEMBER)"
-    r"|Z(SCORE|RANK)|X(READ|PENDING|INFO)|LINDEX|LPOS|KEYS|TYPE|TIME|WATCH|DBSIZE|ECHO|\w+_RO"
+    r"[MH]?GET|H(MGET|GETALL|KEYS|VALS)"  # strings and hashes
+    r"|.?(EXISTS|SCAN|CARD|COUNT)|(.|STR)LEN|.(REV)?RANGE(BY.+)?"  # `.` is the letter of a type, as in ZCARD
+    r"|S(MEMBERS|M?ISMEMBER)|Z(SCORE|RANK)"  # sets and sorted sets
+    r"|X(READ|PENDING|INFO)|LINDEX|LPOS"  # streams and lists
+    r"|P?TTL|KEYS|TYPE|TIME|WATCH|DBSIZE|ECHO"  # any key, or the server
+    r"|\w+_RO"  # read-only variants, such as EVAL_RO
 )
 _SUBSCRIPTION: Final = re.compile(r"[PS]?(UN)?SUBSCRIBE")
 _PUSHED: Final = re.compile(rb"[ps]?(message|(un)?subscribe)")
+"""The first item of a pushed array in RESP2."""
 _OTHER_PROTOCOL: Final = ("SYNC", "PSYNC", "MONITOR")
 """After these commands, replies no longer belong to requests."""
 _SCRIPTS: Final = ("EVAL", "EVALSHA", "FCALL", "EVAL_RO", "EVALSHA_RO", "FCALL_RO")
+_FIRST_SCRIPT_KEY: Final = 2
+"""The arguments of `_SCRIPTS` are the script, the number of keys, the keys, and then any others."""
 _KEY_POSITIONS: Final = (
     (re.compile(r"DEL|UNLINK|EXISTS|TOUCH|WATCH|MGET|S(DIFF|INTER|UNION)(STORE)?|[PS]?(UN)?SUBSCRIBE"), slice(None)),
     (re.compile(r"B[LR]POP|BZPOP(MIN|MAX)"), slice(-1)),  # the last argument is the timeout
@@ -56,10 +78,16 @@ _KEY_PREFIX: Final = re.compile(r"(?:[A-Za-z_.{}-]{1,40}:){1,3}")
 """The parts of a key that name its type, as in `shop:order:17:items`. The last part may be a value, even without a digit."""
 _OPERATION: Final = re.compile(rb"[a-z_]{3,20}")
 """A script that implements several operations usually takes the operation's name as its first argument."""
+
+# Where credentials occur.
 _WITH_CREDENTIALS: Final = ("AUTH", "HELLO", "MIGRATE", "CONFIG", "SENTINEL", "ACL")
 _BEFORE_CREDENTIAL: Final = re.compile(r"AUTH2?|REQUIREPASS|(MASTER|PRIMARY)AUTH|[A-Z-]+-PASS")
+"""An argument that a password follows, as in `CONFIG SET requirepass secret`."""
 _INLINE_CREDENTIALS: Final = re.compile(rb"^(?:HELLO \d )?AUTH ([^\r\n]*)", re.IGNORECASE | re.MULTILINE)
+"""A login that is sent as a plain line instead of an array."""
 _QUOTED: Final = re.compile(r"['`].*", re.DOTALL)
+"""The rest of an error message from its first quote, where it may repeat the arguments."""
+
 _MAX_QUEUED: Final = 3
 """How many distinct commands appear in the summary of a transaction."""
 
@@ -84,7 +112,11 @@ class _Reader:
         """
 
     def take(self, data: bytes) -> tuple[Intent | None, int]:
-        """Return the first command."""
+        """Return the intent and the byte length of the first command.
+
+        The length is 0 if the command is incomplete. The intent is None if a transaction only queues it.
+        `ValueError` tells the caller to stop using this reader.
+        """
         if self._has_left_protocol or not data.startswith(b"*"):
             raise ValueError("not a command of Redis")
         command = next(_split_values(data), None)
@@ -121,7 +153,7 @@ def _intent_of(name: str, arguments: list[Any]) -> Intent:
         words.append(f"{prefix[0]}*")
     if name in _SCRIPTS:
         # The script's hash is left out. Otherwise a saved fault would stop matching once the script is fixed.
-        match arguments[2 + len(keys) :]:
+        match arguments[_FIRST_SCRIPT_KEY + len(keys) :]:
             case [bytes(operation), *_] if _OPERATION.fullmatch(operation):
                 words.append(operation.decode())
     return Intent(" ".join(words), _effect(name))
@@ -158,16 +190,27 @@ def _exchanges(sent: bytes, received: bytes, describe: Describe) -> Iterator[Exc
             transaction_count += 1
             in_transaction = True
         reply = frame(value._replace(content=_shown_reply(name, arguments, value))) if value else None
-        # Clients expect two errors: an older server rejects `CLIENT SETINFO`, and NOSCRIPT makes them load the script.
-        is_probe = name == "CLIENT" or (reply is not None and reply.text.startswith("NOSCRIPT "))
-        is_error = value is not None and value.marker in _ERROR_MARKERS and not is_probe
-        effect = RequestEffect.ROUTINE if is_probe else _effect(name, reply)
-        if _creates_key_on_nil(name, arguments):
-            effect = RequestEffect.WRITE
+        effect, is_error = _classify_outcome(name, arguments, value, reply)
         yield Exchange(request, reply, effect, is_error, transaction_count if in_transaction else 0, touches=keys)
         if name in ("EXEC", "DISCARD"):
             in_transaction = False
     yield from (Exchange(None, frame(value)) for value in replies)
+
+
+class _Outcome(NamedTuple):
+    effect: RequestEffect
+    is_error: bool
+
+
+def _classify_outcome(name: str, arguments: list[Any], value: _Value | None, reply: PayloadFrame | None) -> _Outcome:
+    """Classify a command for a report. `value` and `reply` are its parsed and formatted reply, if it got one."""
+    # Clients expect two errors: an older server rejects `CLIENT SETINFO`, and NOSCRIPT makes them load the script.
+    is_probe = name == "CLIENT" or (reply is not None and reply.text.startswith("NOSCRIPT "))
+    is_error = value is not None and value.marker in _ERROR_MARKERS and not is_probe
+    effect = RequestEffect.ROUTINE if is_probe else _effect(name, reply)
+    if _creates_key_on_nil(name, arguments):
+        effect = RequestEffect.WRITE
+    return _Outcome(effect, is_error)
 
 
 def _is_pushed(value: _Value, *, has_subscribed: bool) -> bool:
@@ -182,9 +225,9 @@ def _find_keys(name: str, arguments: list[Any]) -> list[Any]:
     """Return the keys among the arguments of a command."""
     if _ROUTINE.fullmatch(name):
         return []
-    if name in _SCRIPTS:  # the script, the number of keys, the keys, and other arguments
+    if name in _SCRIPTS:
         count = _as_string(arguments[1]) if len(arguments) > 1 else ""
-        return arguments[2 : 2 + int(count)] if count.isdecimal() else []
+        return arguments[_FIRST_SCRIPT_KEY : _FIRST_SCRIPT_KEY + int(count)] if count.isdecimal() else []
     words = [_as_string(argument).upper() for argument in arguments] if name.startswith("XREAD") else []
     if "STREAMS" in words:  # the keys, then an id for each
         rest = arguments[words.index("STREAMS") + 1 :]
@@ -203,7 +246,12 @@ def _command_text(name: str, arguments: list[Any], describe: Describe) -> str:
     # The hash of a script tells a reader nothing.
     script = [] if name.startswith("EVALSHA") else _format_items(arguments[:1], describe)
     return " ".join(
-        (name, *script, _format_value(keys, describe), *_format_items(arguments[2 + len(keys) :], describe))
+        (
+            name,
+            *script,
+            _format_value(keys, describe),
+            *_format_items(arguments[_FIRST_SCRIPT_KEY + len(keys) :], describe),
+        )
     )
 
 
