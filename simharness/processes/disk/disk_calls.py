@@ -6,12 +6,18 @@ executables) stops the process before each call that changes or syncs a file, an
 
 1. The `before_change` callback gets the chance to inject a fault, by raising an exception.
 2. The `UndoLog` saves what the call will overwrite, so that a power loss can undo the call.
+
+Keep that order: a call that a fault refuses never runs, so it must not be logged as a change. A sync
+only tells the log that the saved state is no longer needed, so the kernel need not run it.
+
+`caller.arguments` are the raw arguments of the call, in the order of its manual page. An open file is
+reached through `/proc/PID/fd/N`, which works even after the file was renamed or deleted.
 """
 
 import os
 import stat
 import struct
-from collections.abc import Callable  # loaded anyway
+from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Final, NamedTuple
 
@@ -44,7 +50,9 @@ _COPIES: Final = {
 _DESCRIPTOR_INDEX: Final = {"mmap": 4} | {name: copy.target for name, copy in _COPIES.items()}
 """Which argument is the descriptor of the changed file, if it is not the first."""
 _ENTRY_CALLS: Final = ("rename", "link", "symlink", "unlink", "mkdir", "mknod")
+"""The calls that add or remove a directory entry."""
 _OPEN_FLAGS_INDEX: Final = {"open": 1, "openat": 2}
+_PWRITEV2_FLAGS_INDEX: Final = 5
 _NO_OFFSET: Final = 2**64 - 1
 """An offset of -1, with which `pwritev2` writes at the file position."""
 _RWF_SYNCS: Final = 0b110  # RWF_DSYNC | RWF_SYNC
@@ -53,6 +61,16 @@ _PROT_WRITE: Final = 2
 _IOVEC: Final = struct.Struct("=QQ")
 _MAX_VECTORS: Final = 1024
 _FDINFO_BYTES: Final = 128
+
+
+class _Mapping(NamedTuple):
+    """A memory-mapped file, whose byte at `file_offset` appears at `address`."""
+
+    path: Path
+    address: int
+    file_offset: int
+    is_shared: bool
+    """Whether stores to the memory reach the file."""
 
 
 class FileChange(NamedTuple):
@@ -114,12 +132,20 @@ class ProgramDisk:
             # No later process can open a deleted file, so a kill between its changes reveals nothing.
             real_path = ""
 
+        name = self._name_in_process(real_path)
+        self.before_change(FileChange(kind, name, self._is_scheduled, real_path in self.temporary_paths))
+
+    def _name_in_process(self, real_path: str) -> str:
+        """Convert a real path on the disk into a `FileChange.path`. An empty path stays empty.
+
+        If the disk is in `/d` and `home` is `/h`, then both `/d/h/log` and `/d/.project/log` become
+        `log`, `/d/h` becomes `.`, and `/d/var/log` becomes `/var/log`.
+        """
         disk_path = real_path[len(self._prefix) - 1 :]  # keeps the leading slash
         if self._home != "/" and f"{disk_path}/".startswith(f"{PROJECT_CHANGES}/"):
             disk_path = self._home[:-1] + disk_path.removeprefix(PROJECT_CHANGES)
         name = "." if real_path and f"{disk_path}/" == self._home else disk_path.removeprefix(self._home)
-        name = name.encode("ascii", "replace").decode()  # a name need not be UTF-8
-        self.before_change(FileChange(kind, name, self._is_scheduled, real_path in self.temporary_paths))
+        return name.encode("ascii", "replace").decode()  # a name need not be UTF-8
 
     def before_path_call(self, call: SystemCall, caller: CallingThread, paths: list[str]) -> None:
         """Prepare for a call with these paths, which have no symbolic links.
@@ -172,12 +198,7 @@ class ProgramDisk:
             self._sync_all(can_fail=name == "syncfs")
             return True
         if name == "msync":
-            mapped = self._mapped_file(caller)
-            if mapped is None:
-                return False
-            path, offset = mapped
-            length = caller.arguments[1]
-            return self._sync(path, path.stat(), byte_range=(offset, offset + length))
+            return self._sync_mapping(caller)
         descriptor = caller.integer(_DESCRIPTOR_INDEX.get(name, 0))
         path = Path(f"/proc/{caller.pid}/fd/{descriptor}")
         try:
@@ -197,14 +218,17 @@ class ProgramDisk:
 
     def before_writable(self, pid: int, start: int, end: int) -> None:
         """Prepare for an `mprotect` that lets a process write to the addresses [start, end)."""
+        for mapping in self._mappings_between(pid, start, end):
+            if mapping.is_shared and mapping.path.is_file():
+                self.log.inode(mapping.path.stat()).before_map(mapping.path)
+
+    def _mappings_between(self, pid: int, start: int, end: int) -> Iterator[_Mapping]:
+        """Yield a process's mappings of files on this disk that overlap the addresses [start, end)."""
         for line in Path(f"/proc/{pid}/maps").read_bytes().splitlines():
-            addresses, rights, *_, name = line.split(maxsplit=5)
+            addresses, rights, offset, *_, name = line.split(maxsplit=5)
             low, high = (int(address, 16) for address in addresses.split(b"-"))
-            overlaps = low < end and start < high
-            if overlaps and rights.endswith(b"s") and name.startswith(os.fsencode(self._prefix)):  # s: shared
-                path = Path(os.fsdecode(name))
-                if path.is_file():
-                    self.log.inode(path.stat()).before_map(path)
+            if low < end and start < high and name.startswith(os.fsencode(self._prefix)):
+                yield _Mapping(Path(os.fsdecode(name)), low, int(offset, 16), is_shared=rights.endswith(b"s"))
 
     def _before_content_change(
         self, name: str, caller: CallingThread, descriptor: int, path: Path, status: os.stat_result
@@ -220,13 +244,13 @@ class ProgramDisk:
             if protection & _PROT_WRITE:
                 self.log.inode(status).before_map(path)
         elif name == "ftruncate":
-            self._before_resize(path, caller.arguments[1])
+            self._before_resize(path, size=caller.arguments[1])
         else:
             self._before_write(name, caller, path, int(position), flags)
 
     def _before_write(self, name: str, caller: CallingThread, path: Path, position: int, flags: int) -> None:
         status = path.stat()
-        call_flags = caller.arguments[5] if name == "pwritev2" else 0
+        call_flags = caller.arguments[_PWRITEV2_FLAGS_INDEX] if name == "pwritev2" else 0
         start, length = _written_range(name, caller, position, status.st_size)
         is_empty = _is_empty_copy(_COPIES[name], caller) if name in _COPIES else length == 0
         if is_empty:
@@ -274,18 +298,14 @@ class ProgramDisk:
                 raise
         self.log.sync_all()
 
-    def _mapped_file(self, caller: CallingThread) -> tuple[Path, int] | None:
-        """Return the file and offset that are mapped at the address of an `msync`, if the file is on this disk."""
-        synced_address = caller.arguments[0]
-        for line in Path(f"/proc/{caller.pid}/maps").read_bytes().splitlines():
-            addresses, _, offset, *_, name = line.split(maxsplit=5)
-            start, end = (int(address, 16) for address in addresses.split(b"-"))
-            if start <= synced_address < end and os.fsdecode(name).startswith(self._prefix):
-                path = Path(os.fsdecode(name))
-                if not path.exists():
-                    return None
-                return path, int(offset, 16) + synced_address - start
-        return None
+    def _sync_mapping(self, caller: CallingThread) -> bool:
+        """Simulate an `msync`. Return False if no file of this disk is mapped at its address."""
+        address, length = caller.arguments[:2]
+        mapping = next(self._mappings_between(caller.pid, address, address + 1), None)
+        if mapping is None or not mapping.path.exists():
+            return False
+        offset = mapping.file_offset + address - mapping.address
+        return self._sync(mapping.path, mapping.path.stat(), byte_range=(offset, offset + length))
 
 
 def _is_empty_copy(copy: _CopyArguments, caller: CallingThread) -> bool:
