@@ -8,6 +8,10 @@ Operations are numbered in the order in which they ended, and those that never e
 of operations is a bit mask, so its lowest bit, `mask & -mask`, is the operation that ended first.
 An order must contain all *required* operations. The rest are *optional*, such as those that timed out.
 
+For example, `write(1)` runs from time 0 to 5, and `read() -> 1` from 2 to 3. The read ends first, so it
+is operation 0. The search goes from the node (0b00, None) through (0b10, 1) to (0b11, 1). It cannot
+begin with the read, because `model.step(state, operation)` returns no next state for a wrong result.
+
 Two optimisations prune the search:
 
 1. A node is skipped if an otherwise equal node was reached with a subset of its optional operations.
@@ -37,34 +41,20 @@ class GaveUpError(Exception):
     """The search has used up its step budget."""
 
 
-class Search:
-    """A search over one history. Set `steps_left`, then call `finds_order`; both may be repeated.
+class _RealTimeOrder:
+    """Numbers the operations, and knows which of them may precede which. It never changes during a search.
 
-    Args:
-        operations: The history.
-        by_client: Respect real-time order only within each client, as sequential consistency does.
-        model: The sequential object.
+    Within a *group*, an operation must precede all operations that start after its end.
     """
 
-    def __init__(self, operations: Sequence[Operation], *, by_client: bool, model: Model) -> None:
+    def __init__(self, operations: Sequence[Operation], *, by_client: bool) -> None:
         by_start = sorted(operations, key=lambda operation: (operation.start, _last_time(operation)))
         end_keys = [(operation.end is None, _last_time(operation)) for operation in by_start]
+        # For each operation number, the position of that operation in `by_start`.
         start_ranks = sorted(range(len(by_start)), key=end_keys.__getitem__)
         self.operations = [by_start[rank] for rank in start_ranks]
         """The history, indexed by operation number."""
-        self.completed_count = sum(operation.end is not None for operation in operations)
-        self.model = model
-        self.steps_left = 0
-        """How many more times the search may try to execute an operation."""
-        self.states: dict[ModelState, None] = {}
-        """Every state that any call of `finds_order` has expanded, as an ordered set."""
-        self.stuck_at = 0
-        """After a failed search, the number of the first operation that no order got past."""
-        self._eager = 0
-        """The operations that the current exploration has executed eagerly."""
-        self._mutating_calls: set[str] = set()
-        """Call names, such as `write`, that have proved unsafe to execute eagerly."""
-        self._tied_predecessors = [0] * len(operations)
+        self.tied_predecessors = [0] * len(operations)
         """For each operation, the same client's operations that ended just as it started. They must precede it."""
 
         groups: dict[Hashable, int] = {}
@@ -74,7 +64,7 @@ class Search:
             operation = self.operations[number]
             group_key = operation.client if by_client else None
             groups[group_key] = groups.get(group_key, 0) | (1 << number)
-            self._tied_predecessors[number] = by_client_and_end.get((operation.client, operation.start), 0)
+            self.tied_predecessors[number] = by_client_and_end.get((operation.client, operation.start), 0)
             end_key = (operation.client, operation.end)
             by_client_and_end[end_key] = by_client_and_end.get(end_key, 0) | (1 << number)
         self._groups = list(groups.values())
@@ -93,6 +83,56 @@ class Search:
             end = self.operations[number].end
             if end is not None:
                 yield number, prefix_masks[bisect_right(starts, end)]
+
+    def postponable(self, candidates: int, done: int) -> Iterator[int]:
+        """Yield the candidates that real-time order allows to come after everything in `done`."""
+        for group in self._groups:
+            remaining = candidates & group
+            while remaining:
+                last_to_end = remaining.bit_length() - 1
+                if done & group & ~self._started_by_end[last_to_end]:
+                    break  # the other candidates ended even earlier
+                yield last_to_end
+                remaining ^= 1 << last_to_end
+
+    def ready_operations(self, done: int, required: int) -> int:
+        """Return the operations that may come next, because no waiting operation ended before they started."""
+        possible = 0
+        for group in self._groups:
+            waiting = group & required & ~done
+            if waiting:
+                first_to_end = (waiting & -waiting).bit_length() - 1
+                possible |= self._started_by_end[first_to_end]
+            else:
+                possible |= group
+        return possible & ~done
+
+
+class Search:
+    """A search over one history. Set `steps_left`, then call `finds_order`; both may be repeated.
+
+    Args:
+        operations: The history.
+        by_client: Respect real-time order only within each client, as sequential consistency does.
+        model: The sequential object.
+    """
+
+    def __init__(self, operations: Sequence[Operation], *, by_client: bool, model: Model) -> None:
+        self._order = _RealTimeOrder(operations, by_client=by_client)
+        self.operations = self._order.operations
+        """The history, indexed by operation number."""
+        self.completed_count = sum(operation.end is not None for operation in operations)
+        self.model = model
+        self.steps_left = 0
+        """How many more times the search may try to execute an operation."""
+        self.states: dict[ModelState, None] = {}
+        """Every state that any call of `finds_order` has expanded, as an ordered set."""
+        self.stuck_at = 0
+        """After a failed search, the number of the first operation that no order got past."""
+        self._eager = 0
+        """The operations that the current exploration has executed eagerly."""
+        self._mutating_calls: set[str] = set()
+        """Call names, such as `write`, that have proved unsafe to execute eagerly."""
 
     def ended_before(self, numbers: int) -> int:
         """Return the operations that ended before any operation in `numbers` started."""
@@ -126,22 +166,11 @@ class Search:
         checked: dict[ModelState, int] = {}
         for done, state in visited:
             unchecked = done & self._eager & ~checked.get(state, 0)
-            for number in self._postponable(unchecked, done & ~self._eager):
+            for number in self._order.postponable(unchecked, done & ~self._eager):
                 checked[state] = checked.get(state, 0) | (1 << number)
                 if any(after != state for after in self._step(state, number)):
                     return self.operations[number].call
         return None
-
-    def _postponable(self, candidates: int, done: int) -> Iterator[int]:
-        """Yield the candidates that real-time order allows to come after everything in `done`."""
-        for group in self._groups:
-            remaining = candidates & group
-            while remaining:
-                last_to_end = remaining.bit_length() - 1
-                if done & group & ~self._started_by_end[last_to_end]:
-                    break  # the other candidates ended even earlier
-                yield last_to_end
-                remaining ^= 1 << last_to_end
 
     def _step(self, state: ModelState, number: int) -> Sequence[ModelState]:
         if self.steps_left <= 0:
@@ -185,8 +214,8 @@ class Search:
         """
         candidates = []
         next_operation = self.operations[next_to_end.bit_length() - 1]
-        for number in bits(self._ready_operations(done, required)):
-            if self._tied_predecessors[number] & required & ~done:
+        for number in bits(self._order.ready_operations(done, required)):
+            if self._order.tied_predecessors[number] & required & ~done:
                 continue
             bit = 1 << number
             next_states = self._step(state, number)
@@ -206,18 +235,6 @@ class Search:
 
             candidates.sort(key=makes_no_progress)
         return candidates
-
-    def _ready_operations(self, done: int, required: int) -> int:
-        """Return the operations that may come next, because no waiting operation ended before they started."""
-        possible = 0
-        for group in self._groups:
-            waiting = group & required & ~done
-            if waiting:
-                first_to_end = (waiting & -waiting).bit_length() - 1
-                possible |= self._started_by_end[first_to_end]
-            else:
-                possible |= group
-        return possible & ~done
 
 
 def _last_time(operation: Operation) -> Time:
