@@ -3,6 +3,11 @@
 A request is one query or one execution of a prepared statement. `MysqlSession` parses the packets
 and pairs commands with replies. This module turns its commands into an `Intent` during the run
 (`_Reader`), and into an `Exchange` for a report (`_exchanges`). `exchange.py` explains both passes.
+
+For `UPDATE orders SET paid = ? WHERE id = ?`, the intent is a write with the summary `UPDATE orders`,
+at which faults can be aimed. The exchange has the statement with its values, and a reply such as
+`OK, 1 row affected`. A command has a `name` only if it runs no SQL, like `ping` or `prepare`. Such
+commands are *routine*: drivers send them by themselves.
 """
 
 import re
@@ -33,15 +38,21 @@ from simharness.simulator.process_formats.interactions import RequestEffect
 _START: Final = re.compile(rb"..\0\0\x0a\d+\.\d+\.\d", re.DOTALL)
 """The start of the server's greeting: a packet header, protocol version 10, and the server version."""
 _QUOTED: Final = r"""'(?:[^'\\]++|\\.|'')*+'?|"(?:[^"\\]++|\\.|"")*+"?|`[^`]*+`?"""
+"""A string in single or double quotes, or a name in backticks. The closing quote may be missing."""
 _SPACE: Final = re.compile(rf"({_QUOTED})|(?:\s|(?:--(?=\s)|#)[^\n]*|/\*M?!\d*|/\*.*?(?:\*/|$)|\*/)+", re.DOTALL)
 """Spaces and comments outside of quotes. The text inside `/*! */` stays, because the server runs it."""
 _QUOTED_OR_PARAMETER: Final = re.compile(rf"{_QUOTED}|\?", re.DOTALL)
+"""A `?` placeholder. Quoted text matches too, so that question marks inside it are skipped."""
 _ESCAPE: Final = re.compile(r"\\.|''|'", re.DOTALL)
 _CHANGES_ROWS: Final = re.compile(r"(INSERT|UPDATE|DELETE|REPLACE)\b", re.IGNORECASE)
 
 
 class _Reader:
-    """A `TwoWayReader`. It needs the replies because the server assigns the ids of prepared statements."""
+    """A `TwoWayReader`. It needs the replies because the server assigns the ids of prepared statements.
+
+    Each method consumes one packet, and returns the request or reply that it completes (or None) and
+    its length in bytes. A length of 0 means that more data must arrive first.
+    """
 
     def __init__(self) -> None:
         self._session = MysqlSession()
@@ -125,11 +136,7 @@ def _exchanges(sent: bytes, received: bytes, describe: Describe) -> Iterator[Exc
         effect = _effect(sql, command)
         is_error = any(result.error for result in command.results)
 
-        # Only a successful reply carries the status flags. Otherwise, infer the transaction state.
-        if (is_error or reply is None) and _begins_transaction_implicitly(effect, session.status):
-            session.status |= SessionStatus.IN_TRANSACTION
-        is_unanswered_end = effect is RequestEffect.END and reply is None
-        is_open = SessionStatus.IN_TRANSACTION in session.status and not is_unanswered_end
+        is_open = _update_transaction_status(session, effect, is_error=is_error, has_reply=reply is not None)
         if is_open and not was_open:
             transaction_count += 1
 
@@ -145,6 +152,20 @@ def _exchanges(sent: bytes, received: bytes, describe: Describe) -> Iterator[Exc
         )
     if closing_error := next(replies, None):
         yield Exchange(None, closing_error)
+
+
+def _update_transaction_status(
+    session: MysqlSession, effect: RequestEffect, *, is_error: bool, has_reply: bool
+) -> bool:
+    """Return whether a transaction is open after a command.
+
+    Only a successful reply carries the status flags. Otherwise we infer the state from the command,
+    and note in `session.status` if it has begun a transaction.
+    """
+    if (is_error or not has_reply) and _begins_transaction_implicitly(effect, session.status):
+        session.status |= SessionStatus.IN_TRANSACTION
+    is_unanswered_end = effect is RequestEffect.END and not has_reply
+    return SessionStatus.IN_TRANSACTION in session.status and not is_unanswered_end
 
 
 def _begins_transaction_implicitly(effect: RequestEffect, status: SessionStatus) -> bool:
