@@ -1,5 +1,9 @@
 """Cache the disk after each `setup` step, for as long as the real files that the step read are unchanged.
 
+A *step* is one command, such as `initdb`. Its *inputs* are the real files and directory listings that
+it read. A result is reused only if the step's key, its inputs and the *version* of its starting disk
+are all unchanged. Running a step again gives it a new version, which invalidates all later steps.
+
 `set_up.py` calls `cached_step`. A *result* is a directory `.simharness/setup/KEY.DIGEST` that holds
 `disk` and `record`; its path without the digest is the *stem*. The digest covers the record, and
 the record has the disk's digests, so a damaged result is a cache miss. As in Git's index, a file is
@@ -75,6 +79,7 @@ class _Record(msgspec.Struct, frozen=True):
     """The `_fingerprint` of each input, except for those that changed during the step."""
     end_ns: int
     disk_stamp: str
+    """A cheap digest of the saved disk's metadata. Only if it differs are `disk_digests` compared."""
     disk_digests: _DiskDigests
 
 
@@ -89,7 +94,12 @@ class _HeldResult(NamedTuple):
     """The modification times of `_PACKAGES` at the last validation."""
 
 
-_checked: Final[dict[Path, _HeldResult]] = {}
+class _Miss(NamedTuple):
+    changed_input: str
+    """The path that invalidated a result, for the progress message. Empty if there is none."""
+
+
+_held_results: Final[dict[Path, _HeldResult]] = {}
 """The results that this process holds, by stem."""
 
 
@@ -108,13 +118,13 @@ def cached_step(key: str, version: str, make: Make) -> SetupResult:
     """
     stem = (_CACHE / key).absolute()
     installed_ns = tuple([path.stat().st_mtime_ns for path in map(Path, _PACKAGES) if path.exists()])
-    held = _checked.get(stem)
+    held = _held_results.get(stem)
     if held is not None and not _is_still_valid(held, version, installed_ns):
-        os.close(_checked.pop(stem).lock)
+        os.close(_held_results.pop(stem).lock)
         held = None
     if held is None:
         held = _find_or_make(stem, version, make)
-    _checked[stem] = held._replace(installed_ns=installed_ns)
+    _held_results[stem] = held._replace(installed_ns=installed_ns)
 
     # The image's digest appears in an event, so it must depend only on the contents. The record's
     # digest covers input paths, which differ between pytest and `run`.
@@ -128,19 +138,18 @@ def _is_still_valid(held: _HeldResult, version: str, installed_ns: tuple[int, ..
 
 
 def _find_or_make(stem: Path, version: str, make: Make) -> _HeldResult:
-    held, _ = _look_up(stem, version)
-    if held is not None:
-        return held
+    cached = _look_up(stem, version)
+    if isinstance(cached, _HeldResult):
+        return cached
     with _lock_cache(stem.parent):
-        held, changed_path = _look_up(stem, version)  # another process may have made it meanwhile
-        if held is None:
-            held = _store(stem, version, make, changed_path)
+        cached = _look_up(stem, version)  # another process may have made it meanwhile
+        held = _store(stem, version, make, cached.changed_input) if isinstance(cached, _Miss) else cached
         _prune(stem.parent)
     return held
 
 
-def _look_up(stem: Path, version: str) -> tuple[_HeldResult | None, str]:
-    """Find and lock a valid result. On a miss, return None and the input that invalidated a result, if any."""
+def _look_up(stem: Path, version: str) -> _HeldResult | _Miss:
+    """Find and lock a valid result."""
     changed = ""
     for result in sorted(stem.parent.glob(f"{stem.name}.*")):
         with suppress(OSError, msgspec.DecodeError):  # it is damaged, or has just been pruned
@@ -157,9 +166,9 @@ def _look_up(stem: Path, version: str) -> tuple[_HeldResult | None, str]:
             if record.disk_stamp == _disk_stamp(disk) or record.disk_digests == _disk_digests(disk):
                 lock = _lock_result(result)
                 if result.is_dir():  # else it was pruned before the lock was granted
-                    return _HeldResult(result, record, lock), ""
+                    return _HeldResult(result, record, lock)
                 os.close(lock)
-    return None, changed
+    return _Miss(changed)
 
 
 def _lock_result(result: Path) -> int:

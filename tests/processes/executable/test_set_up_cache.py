@@ -45,8 +45,8 @@ def reading(paths: list[str], reasons: list[str]) -> Make:
 
 def forget() -> None:
     """Act as a new process from now on."""
-    while set_up_cache._checked:
-        os.close(set_up_cache._checked.popitem()[1].lock)
+    while set_up_cache._held_results:
+        os.close(set_up_cache._held_results.popitem()[1].lock)
 
 
 def steps_of(config: dict[str, Any], peer: str = "a") -> tuple[str, str, list[str]]:
@@ -169,7 +169,7 @@ def test_a_result_replaces_the_earlier_ones_unless_they_are_in_use(tmp_path: Pat
     (tmp_path / "NOTES.md").touch()
     cached_step("key", "", make)
     assert cached_keys() == ["key"]
-    _, of_another_process = set_up_cache._checked.popitem()
+    _, of_another_process = set_up_cache._held_results.popitem()
     cached_step("key", "second", make)
     assert cached_keys() == ["key", "key"]
     os.close(of_another_process.lock)
@@ -182,7 +182,7 @@ def test_the_results_of_other_systems_stay_until_they_are_old() -> None:
     reasons: list[str] = []
     for key in "abcdefghij" * 2:
         cached_step(key, "", reading(["/"], reasons))
-        os.close(set_up_cache._checked.popitem()[1].lock)
+        os.close(set_up_cache._held_results.popitem()[1].lock)
     assert len(reasons) == 10
     for seconds, path in enumerate(sorted(Path(".simharness/setup").glob("*/"))):
         os.utime(path, (seconds, seconds))
