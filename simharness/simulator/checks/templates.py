@@ -2,6 +2,10 @@
 
 Assertions make them in static methods, such as `RelayQueueDepthBounded.each_relay()`. A template is used twice. During a run it
 creates assertions with open windows, so that a failure shows at once. After the run, all open windows end with the run.
+
+A *property* is a test that generates many scenarios, called *examples*. Its assertions cannot name peers
+or times, because those differ between examples. A *window* is the period that an assertion covers. It is
+*open* if it lasts until the end of the run, which is not known while the example is being generated.
 """
 
 from collections.abc import Callable, Iterator

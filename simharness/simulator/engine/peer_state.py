@@ -106,6 +106,9 @@ class PeerState:
     - `halt`: the host has stopped itself. It gets no ticks, and perhaps no input, until `resurrect`.
     - `kill`: the machine is off, and its host is not called until `resurrect`.
 
+    A graceful shutdown combines these. The engine sets `ended` and tells the host, which runs on until
+    it halts. A restart that is requested meanwhile sets `restarts_at_halt`, and happens at the halt.
+
     The hot loop reads this state from two derived fields, `no_ticks_before_ns` and
     `no_calls_before_ns`. Each is 0, `NEVER` or the end of a pause. Call `_update_call_times` after
     changing `dead`, `halted`, `recv_halted` or `paused_until_ns`.
@@ -154,9 +157,9 @@ class PeerState:
         self._slowdowns: list[_Slowdown] = []  # oldest first
 
         self.clock = ACCURATE_CLOCK
-        self.accepts = accepted_mutations(kind)
-        self.evidence = kind.evidence_tags
-        self.sizes_wanted = records_sizes(scenario, kind)
+        self.accepts = accepted_mutations(kind)  # the kinds of mutations that may be aimed at this peer
+        self.evidence = kind.evidence_tags  # the message types whose deliveries are recorded
+        self.sizes_wanted = records_sizes(scenario, kind)  # whether the engine records each send
         self._observer = observer
         self._read_now = read_now
         self._wanted_events = wanted_events
@@ -164,7 +167,7 @@ class PeerState:
         self._root = root
         self.disk = disk
         self.disk_faults: DiskFaults | None = None
-        self.host_faults: list[Mutation] = []
+        self.host_faults: list[Mutation] = []  # the engine appends, and hosts read them as `context.faults`
 
         self.closed = False  # whether `close` was called on the current instance
         self.bare_host = self._build_host(0)
