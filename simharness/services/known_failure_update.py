@@ -7,6 +7,13 @@ test, and keep the saved seeds and faults.
 
 Only a run shows which faults the test's `world.faults` blocks still allow. The caller,
 `search/known_failures.py`, removes the others.
+
+For example, suppose that a test failed with `count=5` when `api-3` crashed. If `api` now has two
+replicas, the replay crashes `api-1` instead. It keeps `count=5` if the strategy can still draw 5.
+
+A scenario's `test` table holds the services and arguments. Its `triggered` entries are the faults
+that follow an event, usually a message. *Choices* are the random decisions from which Hypothesis
+built the example; `nearest` and `redrawn` feed them, and similar ones, to a current strategy.
 """
 
 from collections.abc import Mapping
@@ -21,7 +28,7 @@ from simharness.search.loop import EXAMPLE_DISPATCHES, EXAMPLE_PENDING
 from simharness.search.service_rules.fault_blocks import forbidden_faults
 from simharness.search.service_rules.long_faults import timeout_ns
 from simharness.search.shrink import passes
-from simharness.search.shrink.origin import Provenance
+from simharness.search.shrink.origin import Choices, Provenance
 from simharness.simulator.engine.execution import Limits
 from simharness.simulator.process_formats.service_test import ServiceTestDecl
 from simharness.simulator.scenario.mutations import RECORDER, ProcessSignal, Triggered
@@ -52,13 +59,7 @@ def update_for_test(
     if saved.test is None or current.test is None:
         raise OutdatedError("it is not a service test's file")
 
-    arguments = dict(current.test.arguments)
-    for name, source in saved.test.arguments.items():
-        if name not in drawn:
-            continue
-        # Keep a value that its strategy can still draw. Without choices, we cannot check that.
-        if not choices or source in redrawn(drawn[name], choices):
-            arguments[name] = source
+    arguments = current.test.arguments | _still_drawable(saved.test.arguments, drawn, choices)
     test = replace(
         current.test,
         seed=saved.test.seed,
@@ -69,11 +70,24 @@ def update_for_test(
 
     scenario = _retarget_faults(saved, saved.test, test)
     triggered = tuple([_update_grace(entry, saved.test, test) for entry in scenario.triggered])
-    duration_ns = timeout_ns(replace(current, test=test), triggered)
+    duration_ns = timeout_ns(replace(current, test=test), triggered)  # long faults extend the timeout
     updated = passes.cut_at(replace(scenario, peers=current.peers, test=test, triggered=triggered), duration_ns)
     if triggered != scenario.triggered:  # a grace period has changed
         return _without_forbidden_kills(updated)
     return updated
+
+
+def _still_drawable(
+    saved_arguments: Mapping[str, str], drawn: Mapping[str, st.SearchStrategy[str]], choices: Choices
+) -> dict[str, str]:
+    """Return the saved arguments that their strategies can still draw. Without choices, we assume they can."""
+    kept = {}
+    for name, source in saved_arguments.items():
+        if name not in drawn:
+            continue  # the parameter is gone, or pytest supplies its value
+        if not choices or source in redrawn(drawn[name], choices):
+            kept[name] = source
+    return kept
 
 
 def _without_forbidden_kills(scenario: Scenario) -> Scenario:
@@ -106,6 +120,8 @@ def _retarget_faults(scenario: Scenario, saved: ServiceTestDecl, current: Servic
         for peer, service in saved.service_by_peer().items()
         if peer not in current_services
     }
+    # `rename_peers` drops a fault whose target maps to None. We remove those faults first, with
+    # `without_each`, so that their repairs go too.
     orphaned = [fault for fault in faults_of(scenario) if not passes.rename_peers([fault], replacements)]
     scenario = passes.without_each(scenario, orphaned)
     return passes.with_mutations(scenario, passes.rename_peers(faults_of(scenario), replacements))
@@ -117,6 +133,7 @@ def _update_grace(entry: Triggered, saved: ServiceTestDecl, current: ServiceTest
     site = entry.after.site
     if not isinstance(fault, ProcessSignal):
         return entry
+    # `RECORDER` stands for the sender of the triggering message, which belongs to `site.service`.
     name = site.service if site and fault.peer == RECORDER else current.service_by_peer().get(fault.peer, "")
     old_service = saved.services.get(name)
     new_service = current.services.get(name)

@@ -1,9 +1,23 @@
 """Adapt the saved scenario of a known failure to the current version of its property.
 
-A failure from an earlier session is replayed before the next search. If the user has edited the
-property since, the old scenario could fail for a reason that no longer applies. So we draw its
-*base* (the scenario from the property's strategy) again, and add the saved faults and steps that
-are still allowed. The saved `Provenance` tells what the property looked like at the time.
+A property is a `SimulationMachine` subclass. Before it searches, `search/known_failures.py` replays
+its failures from earlier sessions. The user may have edited the property since, and a replay must
+not fail for a scenario that the property can no longer produce.
+
+A saved scenario has three parts, which we update in turn:
+
+1. The *base* is what the property's `scenarios` strategy drew: peers, links and any *scripted*
+   faults. We draw it again, so that it has the current settings.
+2. Rules then added faults and commands. We keep them, apart from faults that are now forbidden.
+3. The assertions that failed are replaced with their current versions.
+
+For example, suppose that a partition and a restart violated `EventCount(max=4)`. If the user then
+removes `Restart` from `faults` and raises the bound to 6, the replay has only the partition, and
+checks `max=6`.
+
+We detect edits through the `Provenance` that `MachineOrigin.provenance` saved with the failure. It
+holds Hypothesis' random choices for the base, the fault settings and durations of that time, and
+fingerprints (hashes) of the base, its scripted faults and the assertions.
 """
 
 from collections.abc import Iterator, Sequence
@@ -12,6 +26,7 @@ from msgspec.structs import replace
 
 from simharness.search.declared_assertions import bind_assertions
 from simharness.search.example.step import TEARDOWN, ErrorSignature
+from simharness.search.faults.allowed import Faults
 from simharness.search.known_failure_update import OutdatedError, choices_of, nearest, redrawn
 from simharness.search.shrink import passes
 from simharness.search.shrink.origin import Provenance, fingerprint
@@ -39,25 +54,25 @@ def update_for_property(machine: Property, saved: Scenario, provenance: Provenan
     base = _redraw_base(machine, provenance)
     _check_compatible(machine, base, saved, provenance)
 
-    saved_fields = ("name", "duration_ns", "mutations", "triggered", "snapshots", "assertions", "shrink")
-    scenario = replace(base, **{field: getattr(saved, field) for field in saved_fields})
-    ruled_out = [fault for fault in faults_of(saved) if _is_ruled_out(fault, machine, base, provenance)]
-    scenario = passes.without_each(scenario, ruled_out)
-
-    facts = Facts(
-        scenario=base, end_ns=saved.duration_ns, quiet_from_ns=provenance.quiet_from_ns, mutations=scenario.mutations
+    scenario = replace(
+        base,
+        name=saved.name,
+        duration_ns=saved.duration_ns,
+        mutations=saved.mutations,
+        triggered=saved.triggered,
+        snapshots=saved.snapshots,
+        assertions=saved.assertions,
+        shrink=saved.shrink,
     )
-    current_assertions = bind_assertions(machine.assertions, facts)
-    assertions_changed = not set(provenance.assertions).issubset(map(fingerprint, current_assertions))
-    if assertions_changed:
-        successors = [new for old in saved.assertions for new in _successors(old, current_assertions, base)]
-        scenario = passes.cut_at(passes.with_assertions(scenario, successors, current_assertions), saved.duration_ns)
-    return scenario
+    forbidden = [fault for fault in faults_of(saved) if _is_forbidden(fault, machine.faults, base, provenance)]
+    scenario = passes.without_each(scenario, forbidden)  # this also removes their repairs
+    return _update_assertions(scenario, machine, base, provenance)
 
 
 def _redraw_base(machine: Property, provenance: Provenance) -> Scenario:
     """Return the original base if the strategy still draws it, or else the nearest one."""
     choices = choices_of(provenance)
+    # Editing a strategy can shift the meaning of the choices, so `redrawn` tries similar choices too.
     for base in redrawn(machine.scenarios, choices):
         if fingerprint(emit(base)) == provenance.base:
             return base
@@ -70,52 +85,96 @@ def _check_compatible(machine: Property, base: Scenario, saved: Scenario, proven
     if not has_same_peers or fingerprint(faults_of(base)) != provenance.scripted:
         raise OutdatedError("the property now has different peers or scripted faults")
 
-    duration_matters = provenance.quiet_from_ns is not None or any(map(_is_decided_at_end, saved.assertions))
-    if duration_matters and provenance.durations != (base.duration_ns, machine.max_duration_ms, machine.quiet_ms):
-        raise OutdatedError("the property now has a different duration")
+    # The quiet phase is the time without faults at the end of a run, in which the system recovers.
+    had_quiet_phase = provenance.quiet_from_ns is not None
+    if had_quiet_phase or any(map(_could_pass_in_longer_run, saved.assertions)):
+        current_durations = (base.duration_ns, machine.max_duration_ms, machine.quiet_ms)
+        if current_durations != provenance.durations:
+            raise OutdatedError("the property now has a different duration")
 
 
-def _is_decided_at_end(assertion: Assertion) -> bool:
-    """Tell whether a longer run could satisfy an assertion that has failed."""
-    if isinstance(assertion, RulesHold):
-        return ErrorSignature.parse(assertion.error or "").function == TEARDOWN
-    return bool(assertion.min) if isinstance(assertion, EventCount) else not assertion.is_safety
+def _could_pass_in_longer_run(failed: Assertion) -> bool:
+    """Return whether an assertion may have failed only because the run ended too soon."""
+    if isinstance(failed, RulesHold):
+        # This stands for an exception in the user's code. `teardown` checks the final state.
+        return ErrorSignature.parse(failed.error or "").function == TEARDOWN
+    if isinstance(failed, EventCount):
+        return bool(failed.min)  # further events can satisfy only a lower bound
+    return not failed.is_safety
 
 
-def _is_ruled_out(entry: Mutation | Triggered, machine: Property, base: Scenario, provenance: Provenance) -> bool:
-    """Tell whether the built-in rules have injected a fault whose kind or target the property no longer allows."""
+def _is_forbidden(entry: Mutation | Triggered, allowed: Faults, base: Scenario, provenance: Provenance) -> bool:
+    """Return whether the property's current `faults` setting, `allowed`, excludes a saved fault."""
     fault = mutation_of(entry)
-    allowed = machine.faults
-    if kind_of(fault) not in provenance.fault_kinds or fault.is_end(base):
-        return False
+    is_from_built_in_rule = kind_of(fault) in provenance.fault_kinds
+    if not is_from_built_in_rule:
+        return False  # the setting does not limit scripted faults or the user's own rules
+    if fault.is_end(base):
+        return False  # a repair, such as `Heal`, is removed only together with its fault
     if kind_of(fault) not in allowed.kinds:
         return True
-    if allowed.peers in ((), provenance.fault_peers) or not fault.peers_hit():
+
+    allows_all_peers = not allowed.peers
+    if allows_all_peers or allowed.peers == provenance.fault_peers:
         return False
-    exposed = [peer.id for peer in base.peers if peer.id in allowed.peers or peer.kind in allowed.peers]
+    return not _has_allowed_target(entry, allowed, base)
+
+
+def _has_allowed_target(entry: Mutation | Triggered, allowed: Faults, base: Scenario) -> bool:
+    """Return whether a fault keeps to `allowed.peers`, which lists peer ids and host kinds."""
+    targets = mutation_of(entry).peers_hit()
+    if not targets:
+        return True
+    allowed_ids = [peer.id for peer in base.peers if peer.id in allowed.peers or peer.kind in allowed.peers]
     if isinstance(entry, Triggered):
-        # The target depends on which peer records the event, so all of them must be allowed.
-        recorders = entry.after.peers or [peer.id for peer in base.peers]
-        return not set(recorders).issubset(exposed)
-    if isinstance(fault, Restart):
-        return not all(peer in exposed for peer in fault.peers_hit())
+        # The fault follows an event, and its target depends on which peer records that event.
+        possible_recorders = entry.after.peers or [peer.id for peer in base.peers]
+        return all(peer in allowed_ids for peer in possible_recorders)
+    if isinstance(entry, Restart):  # it can take down several peers
+        return all(peer in allowed_ids for peer in targets)
     # A network fault needs only one allowed end.
-    return not any(peer in exposed for peer in fault.peers_hit())
+    return any(peer in allowed_ids for peer in targets)
 
 
-def _successors(old: Assertion, current_assertions: Sequence[Assertion], base: Scenario) -> Iterator[Assertion]:
-    """Yield the current versions of a saved assertion.
+def _update_assertions(scenario: Scenario, machine: Property, base: Scenario, provenance: Provenance) -> Scenario:
+    """Replace the saved assertions with their current versions, if any was edited or removed.
 
-    Shrinking may have cut the run short, so correct code could fail the property's other
-    assertions, or a lower bound that the saved assertion lacks.
+    We never add the property's other assertions. Shrinking may have cut the run short, so correct
+    code could fail them.
     """
-    if isinstance(old, RulesHold | Applies):
-        yield old
-    for new in current_assertions:
-        if isinstance(old, EventCount) and isinstance(new, EventCount) and old.min is None:
-            if new.event_kind == old.event_kind and new.max is not None:
-                yield replace(new, min=None)
-        elif kind_of(new) == kind_of(old) and (
-            isinstance(old, NamedCheck) or identity_of(new, base) == identity_of(old, base)
-        ):
-            yield new
+    # A property can declare templates, whose deadlines and peers depend on these facts.
+    facts = Facts(
+        scenario=base, end_ns=scenario.duration_ns, quiet_from_ns=provenance.quiet_from_ns, mutations=scenario.mutations
+    )
+    current_assertions = bind_assertions(machine.assertions, facts)
+    if set(provenance.assertions).issubset(map(fingerprint, current_assertions)):
+        return scenario
+
+    updated: list[Assertion] = []
+    for saved in scenario.assertions:
+        updated += _current_versions(saved, current_assertions, base)
+    # `before` supplies any assertions by which the property tolerates failing programs.
+    scenario = passes.with_assertions(scenario, updated, before=current_assertions)
+    return passes.cut_at(scenario, scenario.duration_ns)  # clips the new assertions' time windows
+
+
+def _current_versions(saved: Assertion, current_assertions: Sequence[Assertion], base: Scenario) -> Iterator[Assertion]:
+    """Yield the assertions that replace `saved`, or nothing if the user has removed it."""
+    if isinstance(saved, RulesHold | Applies):
+        yield saved  # the harness adds these itself, so the property need not declare them
+    for current in current_assertions:
+        if isinstance(saved, EventCount) and isinstance(current, EventCount) and saved.min is None:
+            # Take over only the upper bound, because a shortened run could miss a lower bound.
+            if current.event_kind == saved.event_kind and current.max is not None:
+                yield replace(current, min=None)
+        elif _makes_same_claim(saved, current, base):
+            yield current
+
+
+def _makes_same_claim(saved: Assertion, current: Assertion, base: Scenario) -> bool:
+    """Compare two assertions, ignoring the parameters that depend on the scenario."""
+    if kind_of(current) != kind_of(saved):
+        return False
+    if isinstance(saved, NamedCheck):
+        return True  # its kind names the user's check function, whose parameters may have been edited
+    return identity_of(current, base) == identity_of(saved, base)
