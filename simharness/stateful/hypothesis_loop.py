@@ -3,9 +3,14 @@
 A state machine draws values while it runs, so Hypothesis has to drive it. `search/runner.py` calls
 `SearchableProperty.loop`, and each finished example goes to the `Judge` through `hand_over`.
 
-Errors take two routes. The judge reproduces and shrinks failures of the simulated system itself, so
-those bypass Hypothesis. Any other error, such as a bug in a strategy, goes to Hypothesis, which
-repeats the example and reports the error as usual.
+Hypothesis repeats an example that raises an exception, and then reports it. We want that only for
+unexpected errors, so exceptions take different routes:
+
+- A failure of the simulated system bypasses Hypothesis, because the judge has already reproduced
+  and shrunk it. So does an interrupt, such as `pytest.exit`.
+- A rejection, such as a failed `assume`, goes to Hypothesis, which draws another example.
+- Any other error, such as a bug in a strategy, goes to Hypothesis. From then on, neither the time
+  limit nor a skip may end the search, or that error would never be reported.
 """
 
 from collections.abc import Callable

@@ -3,6 +3,14 @@
 `SimulationMachine` delegates the start and the end of each example to `MachineExample`. The *base*
 is the scenario that the property's strategy draws, before rules add faults and commands. *Goals*
 record what the example has exercised, so that the search can detect a vacuous Pass.
+
+A *step* is a call of the user's rules, invariants or `teardown`. The *judge* counts a finished
+example, and shrinks and reports it if it failed. What the judge gets depends on how the steps end:
+
+- Normally: the run continues through its *quiet phase*, in which all faults are healed.
+- A declared assertion fails, or the engine aborts: the judge gets the run so far.
+- A step raises an exception: the judge gets a new run whose only assertion replays the steps.
+- An `assume` fails, or the error is not from a step: the example is not judged.
 """
 
 from collections.abc import Sequence
@@ -103,6 +111,7 @@ class MachineExample:
         self.last_ns = self.base.duration_ns if max_ms is None else max_ms * NS_PER_MS
         """The latest time for rules."""
         self.goals: Goals = {}
+        """Whether this example has reached each goal. False still declares the goal to the search."""
         self._scripted_kinds = [kind_of(mutation_of(fault)) for fault in faults_of(self.base)]
         """The kinds of the mutations that the base already contains."""
         self._effects = Effects()
@@ -124,17 +133,19 @@ class MachineExample:
     def start(self, stepper: TimeStepper, draws: Draws) -> None:
         """Give a new run of `base` its fault injector."""
         self._stepper = stepper
-        faults = self._machine.faults
-        claims = self._setup.claims
         self._steps.start_recording()
-        self.goals = goals_of_faults(faults, stepper.run.fault_state)
-        if any(kind in FAULTS for kind in self._scripted_kinds):
-            self.goals[EFFECT] = False
-        for name in claims:
-            self.goals[Goal(GoalKind.STEP, name)] = False
-        self.goals[CLAIM] = bool(claims)
-        stepper.allowed_ends = faults.kinds
+        self.goals = self._initial_goals(stepper.run.fault_state)
+        stepper.allowed_ends = self._machine.faults.kinds
         stepper.injector, self.pace = self._policy.start(draws, stepper.run, self.last_ns)
+
+    def _initial_goals(self, state: FaultState) -> Goals:
+        goals = goals_of_faults(self._machine.faults, state)
+        if any(kind in FAULTS for kind in self._scripted_kinds):
+            goals[EFFECT] = False  # some fault must disturb the system
+        for name in self._setup.claims:
+            goals[Goal(GoalKind.STEP, name)] = False  # each function that can fail must run
+        goals[CLAIM] = bool(self._setup.claims)  # the property must check something
+        return goals
 
     def end(self, error: BaseException | None, judge: Judge | Keep) -> None:
         """Finish, judge and close the run. `error` is the exception that ended the steps, if any."""
@@ -186,6 +197,7 @@ class MachineExample:
                 judge.abandon()
             return
 
+        # A safety assertion stops the steps when it fails, so later events must not change its verdict.
         must_fail = run.abort is None and isinstance(error, AssertionFailedError)
         if must_fail and worst_outcome(example.run.verdicts) != "Fail":
             rule = (

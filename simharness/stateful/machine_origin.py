@@ -4,8 +4,15 @@ A *step* is a recorded call of the user's code. The commands in a scenario come 
 may depend on earlier answers, so the shrinker cannot edit them directly. Instead it edits the steps
 or the faults, and `completed` replays the steps to get the new commands.
 
-`search/shrink/origin.py` explains origins. The base class `DrawnOrigin` handles the base scenario
-and the faults of the built-in rules.
+An *origin* describes how a scenario was drawn, and a `Candidate` pairs a simpler scenario with its
+origin. For example, to drop the first of the steps `put(1)`, `put(2)` and `get()`:
+
+1. `with_fewer_steps` yields the unchanged scenario, with an origin that has only two steps.
+2. The shrinker calls that origin's `completed`, which removes the three old commands and replays
+   the two steps.
+3. The shrinker runs the resulting scenario, and keeps the candidate if it still fails.
+
+Besides rules, a step can be `CHECK`, which runs only the invariants, or the final `TEARDOWN`.
 """
 
 from collections.abc import Iterator
@@ -34,7 +41,15 @@ from simharness.support.units import NS_PER_MS
 
 @dataclass(frozen=True, kw_only=True)
 class MachineOrigin(DrawnOrigin):
-    """The origin of a state machine's example. It is immutable, and each candidate has its own copy."""
+    """The origin of a state machine's example. It is immutable, and each candidate has its own copy.
+
+    These fields come from `DrawnOrigin`, which shrinks everything apart from the steps:
+
+    - `base` is the scenario that the strategy drew, and `choices` are Hypothesis' choices for it.
+    - `faults` says what the built-in rules could inject.
+    - `injected` lists the commands and faults that the steps added.
+    - `quiet_from_ns` is the start of the *quiet phase*, the final period without faults or rules.
+    """
 
     durations_ms: tuple[int | None, ...] = ()
     """`max_duration_ms` and `quiet_ms` of the property."""
@@ -46,6 +61,7 @@ class MachineOrigin(DrawnOrigin):
     initial: tuple[str, ...] = ()
     """The names of the `@initialize` rules, whose steps must not be removed."""
     dispatches: int = 0
+    """The engine's work in the latest replay, which counts against the shrinker's budget."""
     replayed: Replayed | None = None
     """The result of the latest replay by `completed`, if any."""
 
@@ -59,6 +75,7 @@ class MachineOrigin(DrawnOrigin):
         result = self.replayed
         if result is not None and result.error is not None:
             # The error cut the run short, so correct code could fail the other assertions.
+            # `RulesHold` asserts only that these steps raise no exception.
             return (RulesHold.of(reference_to(self.factory), result.steps, result.injected, result.error),)
         return super().assertions(scenario)
 
@@ -67,21 +84,22 @@ class MachineOrigin(DrawnOrigin):
         if not (self.steps or self.injected):
             yield Candidate(scenario, replace(self, replayed=None, dispatches=0))
             return
+        # Keep only the base and the built-in rules' faults. The replay adds the rest again.
         without_step_mutations = self._on_base(scenario, self.base, self._rule_faults(scenario))
         try:
             result = replay(self.factory, without_step_mutations, self.steps, draws)
         except RefusedError:  # a rule names a peer that is gone, for example
             return
-        quiet_ns = self.quiet_from_ns
-        runs_into_quiet_phase = quiet_ns is not None and any(
-            step.at_ns < quiet_ns < step.end_ns for step in result.steps
+        if not result.is_valid or any(map(self._runs_into_quiet_phase, result.steps)):
+            return  # a search could not produce this example
+        origin = replace(
+            self, steps=result.steps, injected=result.injected, dispatches=result.dispatches, replayed=result
         )
-        if result.is_valid and not runs_into_quiet_phase:
-            origin = replace(
-                self, steps=result.steps, injected=result.injected, dispatches=result.dispatches, replayed=result
-            )
-            assertions = scenario.assertions if result.error is None else origin.assertions(scenario)
-            yield Candidate(structs.replace(result.scenario, assertions=assertions), origin)
+        assertions = scenario.assertions if result.error is None else origin.assertions(scenario)
+        yield Candidate(structs.replace(result.scenario, assertions=assertions), origin)
+
+    def _runs_into_quiet_phase(self, step: Step) -> bool:
+        return self.quiet_from_ns is not None and step.at_ns < self.quiet_from_ns < step.end_ns
 
     def replayed_in(self, scenario: Scenario) -> Replayed | None:
         """Run the steps in a scenario, for a report. None if there are none, or if they cannot run there."""
@@ -95,7 +113,8 @@ class MachineOrigin(DrawnOrigin):
             for steps in without_steps(self.steps, set(removable).difference(kept)):
                 yield Candidate(scenario, replace(self, steps=steps))
         # The last step may only let time pass until an invariant sees the failure.
-        if removable and removable[-1] == len(self.steps) - 1 and self.steps[-1].rule not in (CHECK, TEARDOWN):
+        is_last_removable = len(self.steps) - 1 in removable
+        if is_last_removable and self.steps[-1].rule not in (CHECK, TEARDOWN):
             check = Step(self.steps[-1].end_ns, CHECK)
             yield Candidate(scenario, replace(self, steps=(*self.steps[:-1], check)))
 
@@ -103,13 +122,18 @@ class MachineOrigin(DrawnOrigin):
         """Yield a candidate with no pauses between steps, then candidates with one step moved earlier."""
         # `teardown` follows the quiet phase, so it stays.
         movable = [index for index, step in enumerate(self.steps) if step.rule != TEARDOWN]
-        single_moves = [{index: at_ns} for index in movable for at_ns in self._earlier_times(index, scenario)]
+        # Each move maps the indices of some steps to their new times.
+        single_moves: list[dict[int, int]] = []
+        for index in movable:
+            single_moves += [{index: at_ns} for at_ns in self._earlier_times(index, scenario)]
         if not single_moves:
             return
         # A step at time 0 runs as soon as the previous step has ended.
         without_pauses = dict.fromkeys(movable, 0)
         for move in (without_pauses, *single_moves):
-            steps = [step._replace(at_ns=move.get(index, step.at_ns)) for index, step in enumerate(self.steps)]
+            steps = list(self.steps)
+            for index, at_ns in move.items():
+                steps[index] = steps[index]._replace(at_ns=at_ns)
             yield Candidate(scenario, replace(self, steps=tuple(steps)))
 
     def _earlier_times(self, index: int, scenario: Scenario) -> list[int]:
@@ -122,14 +146,16 @@ class MachineOrigin(DrawnOrigin):
         return [at_ns for at_ns in times if earliest_ns <= at_ns < current_ns]
 
     def provenance(self, scenario: Scenario) -> Provenance:
-        """Return what a later session needs to draw a scenario again."""
+        """Return what `known_failure_update.py` needs to detect later edits of the property."""
         choices = encode_choices(self.choices or self.fixed_choices)
+        declared_assertions = super().assertions(scenario)
+        step_kinds = [kind_of(mutation) for mutation in self.injected]
         return Provenance(
             choices=choices,
             base=fingerprint(emit(self.base)),
             scripted=fingerprint(faults_of(self.base)),
-            assertions=tuple(map(fingerprint, replace(self, replayed=None).assertions(scenario))),
-            fault_kinds=tuple([kind for kind in self.faults.kinds if kind not in map(kind_of, self.injected)]),
+            assertions=tuple(map(fingerprint, declared_assertions)),
+            fault_kinds=tuple([kind for kind in self.faults.kinds if kind not in step_kinds]),
             fault_peers=self.faults.peers,
             durations=(self.base.duration_ns, *self.durations_ms),
             quiet_from_ns=self.quiet_from_ns,

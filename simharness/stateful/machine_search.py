@@ -6,6 +6,13 @@ Hypothesis' `run_state_machine_as_test`, and `test_case_of` replaces its `TestCa
 Settings passed to one search override those of the class, which come from attributes such as
 `max_examples` or from `@settings`. Machines are typed as `Any` because `machine.py` imports this
 module.
+
+This module shares four private attributes with `SimulationMachine`:
+
+- `_judge`, set here on each instance, receives the finished example.
+- `_factory`, also set here, builds a fresh machine on which the shrinker replays the rules.
+- `_own_settings` stores those values of `@settings` that have no public class attribute.
+- `_is_scripted` is true if the drawn scenario is the whole example, so rules only advance time.
 """
 
 from collections.abc import Callable
@@ -77,12 +84,12 @@ def searchable_machine(
     def runner(judge: Judge | Keep, search_settings: SearchSettings) -> ExampleRunner:
         def build() -> Any:
             instance = prebuilt.pop() if prebuilt else new_machine()
-            instance._judge = judge  # noqa: SLF001  # kept for this module
-            instance._factory = rebuild  # noqa: SLF001  # kept for this module
+            instance._judge = judge  # noqa: SLF001  # see the module docstring
+            instance._factory = rebuild  # noqa: SLF001  # see the module docstring
             return instance
 
         hypothesis_settings = search_settings.hypothesis
-        if machine._is_scripted:  # noqa: SLF001  # kept for this module
+        if machine._is_scripted:  # noqa: SLF001  # see the module docstring
             # One step starts the run, and the others only advance time.
             hypothesis_settings = settings(hypothesis_settings, stateful_step_count=1 + MIN_STEPS)
         run_steps = _hypothesis.example_runner(build, hypothesis_settings, **options)
@@ -130,23 +137,29 @@ def _named_factory(cls: Any, factory: Callable[[], Any]) -> "partial[Any]":
 
 def _own_settings(machine: Any, factory: object = None, given: settings | None = None) -> OwnSettings:
     """Merge the settings that the user has chosen. `given` overrides those of the class."""
-    owners = dict.fromkeys((machine, *_class_of(machine).__mro__))
-    # `SimulationMachine` defines each default, so a second definition must be the user's.
     attributes = {
         name: getattr(machine, attribute)
         for name, attribute in _ATTRIBUTE_BY_SETTING.items()
-        if sum(attribute in owner.__dict__ for owner in owners) > 1
+        if _is_set_by_user(machine, attribute)
     }
     search_overrides = {} if given is None else _explicit_settings(given, machine)
 
     def decorator_value(attribute: str) -> Any:
+        """Return what a decorator such as `@seed` has stored on the factory, or else on the machine."""
         return getattr(factory, attribute, getattr(machine, attribute, None))
 
     return OwnSettings(
-        values={**machine._own_settings, **attributes, **search_overrides},  # noqa: SLF001  # kept for this module
+        values={**machine._own_settings, **attributes, **search_overrides},  # noqa: SLF001  # see the module docstring
         seed=decorator_value(SEED),
         reproduce_failure=decorator_value(REPRODUCE_FAILURE),
     )
+
+
+def _is_set_by_user(machine: Any, attribute: str) -> bool:
+    # `SimulationMachine` defines each default, so a second definition must be the user's.
+    owners = dict.fromkeys((machine, *_class_of(machine).__mro__))
+    definition_count = sum(attribute in owner.__dict__ for owner in owners)
+    return definition_count > 1
 
 
 def _explicit_settings(given: settings, machine: Any) -> dict[str, Any]:
@@ -156,7 +169,10 @@ def _explicit_settings(given: settings, machine: Any) -> dict[str, Any]:
 
 
 class _TestCaseType(type):
-    """A metaclass that forwards `TestCase.settings`, which `@settings` assigns, to the machine class."""
+    """A metaclass that forwards `TestCase.settings`, which `@settings` assigns, to the machine class.
+
+    `@settings(max_examples=5)` thus has the same effect as `max_examples = 5` in the class body.
+    """
 
     machine: Any
 
@@ -173,7 +189,7 @@ class _TestCaseType(type):
         for name, attribute in _ATTRIBUTE_BY_SETTING.items():
             if name in changes:
                 setattr(machine, attribute, changes.pop(name))
-        machine._own_settings = {**machine._own_settings, **changes}  # noqa: SLF001  # kept for this module
+        machine._own_settings = {**machine._own_settings, **changes}  # noqa: SLF001  # see the module docstring
 
 
 def test_case_of(machine: Any) -> type[TestCase]:

@@ -10,6 +10,10 @@ not. Rounds cover both gaps. Each round:
 
 Of these two servers, the *hub* is the one that looks like a leader, and the other is the *spoke*.
 `Policy` draws a `Schedule` at the start of an example, and `RoundsInjector` carries it out.
+
+In Raft, for example, a round may wait for `b` to vote for `a`, restart the voter `b` (the spoke),
+and cut the new leader `a` (the hub) off from `b` and `c`. If `b` has forgotten its vote, `c` can
+now become a second leader.
 """
 
 from collections import Counter
@@ -35,11 +39,15 @@ Long rounds outlast timeouts, whereas short rounds interrupt recovery.
 """
 _MAX_WAIT_NS: Final = 500 * NS_PER_MS
 """How long a round waits for its kind of message. Then it takes the latest message of any kind."""
+_FIRST_WAIT_DIVISOR: Final = 8
+"""The first round starts to wait within the first eighth of the time available for faults."""
 _MIN_PEERS: Final = 3
 _ROUNDS_PER_CYCLE: Final = 5
 """A schedule has this many rounds, and then starts over."""
 _VARIES: Final = st.sampled_from((False, False, False, True))
+"""Whether a parameter differs between rounds. In these strategies, repeated values are more likely."""
 _INDEX: Final = st.sampled_from(range(POOL))
+"""An index into a list whose length is not known yet, or a mask of `_INDEX_BITS` bits."""
 _INDEX_BITS: Final = (POOL - 1).bit_length()
 
 
@@ -127,6 +135,37 @@ def schedules(draw: st.DrawFn, allowed: Faults, last_ns: int) -> Schedule:
     )
 
 
+class _Traffic:
+    """Follows the messages between servers. The run's observer keeps appending to `deliveries`."""
+
+    def __init__(self, deliveries: Sequence[Delivery]) -> None:
+        self._deliveries = deliveries
+        self._deliveries_read = 0
+        self._counts_by_kind: Counter[str] = Counter()
+        self.recent: list[Delivery] = []
+        """The message that began the latest round, and all later ones. It never becomes empty again."""
+
+    def read_arrivals(self, servers: Sequence[str]) -> list[Delivery]:
+        """Record and return the messages between `servers` since the previous call."""
+        unread = self._deliveries[self._deliveries_read :]
+        self._deliveries_read = len(self._deliveries)
+        arrived = [delivery for delivery in unread if delivery.source in servers and delivery.target in servers]
+        self.recent += arrived
+        self._counts_by_kind.update(delivery.message_kind for delivery in arrived)
+        return arrived
+
+    def kind_at_rank(self, rank: int) -> str | None:
+        """Return a message kind, where rank 0 is the rarest so far. Return None before the first message."""
+        if not self._counts_by_kind:
+            return None
+        rarest_first = sorted(self._counts_by_kind, key=lambda kind: (self._counts_by_kind[kind], kind))
+        return rarest_first[rank % len(rarest_first)]
+
+    def begin_round(self, message: Delivery) -> None:
+        """Forget the traffic under the previous cut, apart from the message that begins the new round."""
+        self.recent = [message]
+
+
 class RoundsInjector(FaultInjector):
     """Injects rounds whenever time advances, even while a rule is waiting for an answer.
 
@@ -146,49 +185,49 @@ class RoundsInjector(FaultInjector):
         super().__init__(run)
         self._schedule = schedule
         self._last_ns = last_ns
-        self._deliveries = run.delays.deliveries
-        """All deliveries so far. The run's observer appends to this list."""
+        self._traffic = _Traffic(run.delays.deliveries)
         self._fallback = fallback
         self._rounds = cycle(schedule.rounds)
         self._round = next(self._rounds)
         """The round that begins next."""
-        self._waits_from_ns = min(schedule.length_ms, last_ns // 8 // NS_PER_MS) * NS_PER_MS
+        self._waits_from_ns = min(schedule.length_ms, last_ns // _FIRST_WAIT_DIVISOR // NS_PER_MS) * NS_PER_MS
         self._awaited_kind: str | None = None
-        self._deliveries_read = 0
-        self._message_counts: Counter[str] = Counter()
-        self._recent: list[Delivery] = []
-        """The messages between servers since the last round began, and the message of that round."""
-        self.has_begun = False
+        self._has_begun = False
 
     def advance(self, to_ns: int) -> None:
         """Let time pass until `to_ns`, and begin the rounds that are due."""
         run = self._run
         while run.now_ns < min(to_ns, self._last_ns):
-            is_waiting = run.now_ns >= self._waits_from_ns
-            # Stop just after the engine's next entry. Whole milliseconds read better in a file.
-            next_ns = (max(run.now_ns, run.next_ns) // NS_PER_MS + 1) * NS_PER_MS
-            run.advance(min(to_ns, next_ns if is_waiting else self._waits_from_ns))
-            servers = self._servers()
-            unread = self._deliveries[self._deliveries_read :]
-            self._deliveries_read = len(self._deliveries)
-            arrived = [delivery for delivery in unread if delivery.source in servers and delivery.target in servers]
-            self._recent += arrived
+            if run.now_ns < self._waits_from_ns:
+                stop_ns = self._waits_from_ns
+            else:
+                # Stop just after the engine's next entry. Whole milliseconds read better in a file.
+                stop_ns = (max(run.now_ns, run.next_ns) // NS_PER_MS + 1) * NS_PER_MS
+                if self._awaited_kind is None:
+                    # Choose only once per round, because every arrival can change the ranking.
+                    self._awaited_kind = self._traffic.kind_at_rank(self._round.rank)
+            run.advance(min(to_ns, stop_ns))
 
-            if is_waiting and self._message_counts and self._awaited_kind is None:
-                # Choose only once per round, because every arrival can change the ranking.
-                rarest_first = sorted(self._message_counts, key=lambda kind: (self._message_counts[kind], kind))
-                self._awaited_kind = rarest_first[self._round.rank % len(rarest_first)]
-            self._message_counts.update(delivery.message_kind for delivery in arrived)
-            if self._awaited_kind is not None:
-                awaited = [delivery for delivery in arrived if delivery.message_kind == self._awaited_kind]
-                if awaited or run.now_ns >= self._waits_from_ns + _MAX_WAIT_NS:
-                    messages = awaited or self._recent[-1:]
-                    self._try_to_begin_round(messages[self._round.message % len(messages)], servers)
+            servers = self._servers()
+            message = self._choose_trigger(self._traffic.read_arrivals(servers))
+            if message is not None:
+                self._try_to_begin_round(message, servers)
         run.advance(max(run.now_ns, to_ns))
+
+    def _choose_trigger(self, arrived: Sequence[Delivery]) -> Delivery | None:
+        """Return the message with which the next round begins, or None if the round is not due yet."""
+        if self._awaited_kind is None:
+            return None
+        awaited = [delivery for delivery in arrived if delivery.message_kind == self._awaited_kind]
+        if awaited:
+            return awaited[self._round.message % len(awaited)]
+        if self._run.now_ns >= self._waits_from_ns + _MAX_WAIT_NS:
+            return self._traffic.recent[-1]
+        return None
 
     def or_fallback(self) -> FaultInjector:
         """Fall back if no round has begun by half-time, as when servers never talk to each other."""
-        return self._fallback if self._run.now_ns >= self._last_ns // 2 and not self.has_begun else self
+        return self._fallback if self._run.now_ns >= self._last_ns // 2 and not self._has_begun else self
 
     def _servers(self) -> tuple[str, ...]:
         """Return the peers that are not clients, or all peers if that would leave fewer than two."""
@@ -199,8 +238,8 @@ class RoundsInjector(FaultInjector):
     def _try_to_begin_round(self, message: Delivery, servers: Sequence[str]) -> None:
         """Inject the next round's faults, unless it is too late or the message allows no cut."""
         run = self._run
-        exposed = run.fault_state.exposed
-        hub, spoke = _hub_first(message, self._recent)
+        exposed = run.fault_state.exposed  # the peers that faults may hit
+        hub, spoke = _hub_first(message, self._traffic.recent)
         by_preference = (hub, spoke) if self._round.cuts_hub else (spoke, hub)
         isolated = next((peer for peer in by_preference if peer in exposed), None)
         cut_ns = run.now_ns + self._round.cut_later_ms * NS_PER_MS
@@ -208,14 +247,14 @@ class RoundsInjector(FaultInjector):
             return
 
         length_ms = self._inject_peer_faults(hub, spoke)
-        if self.has_begun:
+        if self._has_begun:
             run.inject(Heal(at_ns=cut_ns))
         opposite = spoke if isolated == hub else hub
         run.inject(_build_cut(self._round, cut_ns, isolated, opposite, servers, exposed))
 
-        self.has_begun = True
+        self._has_begun = True
         self._round = next(self._rounds)
-        self._recent = [message]
+        self._traffic.begin_round(message)
         self._awaited_kind = None
         self._waits_from_ns = cut_ns + length_ms * NS_PER_MS
 
@@ -260,9 +299,16 @@ def _build_cut(
 ) -> Partition:
     """Return a round's partition. Its near side has only `exposed` peers, which faults may hit."""
     others = [peer for peer in servers if peer not in (isolated, opposite)]
-    far = [opposite, *[peer for index, peer in enumerate(others) if round_.far & (1 << (index % _INDEX_BITS))]]
-    near = [] if round_.has_bridge else [peer for peer in others if peer not in far and peer in exposed]
+    near = [isolated]
+    far = [opposite]
+    for index, peer in enumerate(others):
+        peer_bit = 1 << (index % _INDEX_BITS)
+        if round_.far & peer_bit:
+            far.append(peer)
+        elif peer in exposed and not round_.has_bridge:
+            near.append(peer)
+        # A peer on neither side can still reach both.
     clients = [peer for peer in exposed if peer not in servers and peer != isolated]
     if round_.has_client and clients:
         near.append(clients[round_.message % len(clients)])
-    return Partition(at_ns=at_ns, peers_a=(isolated, *near), peers_b=tuple(far))
+    return Partition(at_ns=at_ns, peers_a=tuple(near), peers_b=tuple(far))

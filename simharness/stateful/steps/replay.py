@@ -6,6 +6,14 @@ hold the drawn values.
 
 The code or the scenario may have changed since the steps were recorded, so a step may now be
 impossible or draw other values. The first such *deviation* is reported in `Replayed.left_out`.
+
+A replay can end in four ways:
+
+- All steps run, apart from impossible ones, which are skipped as deviations.
+- The user's code raises an exception, which becomes `Replayed.error`.
+- The engine aborts, or a saved value cannot be built. Both count as deviations.
+- A step skips the test or fails an `assume`. A search would discard such an example, so
+  `Replayed.is_valid` is False and the shrinker discards it too.
 """
 
 from collections.abc import Callable, Sequence
@@ -18,7 +26,6 @@ from simharness.search.draws._hypothesis import REJECTED, Draws, replayed_draws
 from simharness.search.example.saved_step import SavedStep
 from simharness.search.example.step import CHECK, TEARDOWN, Replayed, Step, StepError, is_skip, is_step_error
 from simharness.simulator.scenario.scenario import Scenario
-from simharness.stateful._hypothesis import is_possible
 from simharness.stateful.steps.runner import StepRunner, tracking_checkers
 from simharness.stateful.steps.values import MissingValueError, StepValues
 from simharness.stateful.time_stepper import TimeStepper
@@ -69,13 +76,7 @@ class _Replay:
         error = None
         is_valid = True
         try:
-            self._check_between_steps()
-            for number, step in enumerate(steps, 1):
-                stepper.advance(step.at_ns)
-                if step.rule != CHECK:
-                    self._check_between_steps()
-                if step.rule != CHECK or runner.checked_at_ns < run.now_ns:
-                    deviations += self._replay_step(step, is_last=number == len(steps))
+            self._replay_steps(steps, deviations)
             stepper.advance(scenario.duration_ns)
         except EngineAbort as abort:
             deviations.append(_ABORTED.format(abort))
@@ -107,6 +108,17 @@ class _Replay:
             dispatches=run.dispatches,
         )
 
+    def _replay_steps(self, steps: Sequence[Step | SavedStep], deviations: list[str]) -> None:
+        """Run each step at its time. `deviations` is extended in place, so that it survives an exception."""
+        self._check_between_steps()
+        for number, step in enumerate(steps, 1):
+            self._stepper.advance(step.at_ns)
+            if step.rule != CHECK:
+                self._check_between_steps()
+            elif self._runner.checked_at_ns >= self._stepper.run.now_ns:
+                continue  # the invariants have already been checked at this instant
+            deviations.extend(self._replay_step(step, is_last=number == len(steps)))
+
     def _check_between_steps(self) -> None:
         """Check the invariants at the start and after each pause.
 
@@ -121,10 +133,8 @@ class _Replay:
         runner = self._runner
         machine = self._machine
         values = self._values
-        # All `@initialize` rules must run before any other rule.
-        candidates = runner.initializers or runner.parts.rules
-        rule = next((item for item in candidates if item.function.__name__ == step.rule), None)
-        if step.rule not in (CHECK, TEARDOWN) and (rule is None or not is_possible(machine, rule)):
+        rule = runner.find_possible_rule(step.rule)
+        if rule is None and step.rule not in (CHECK, TEARDOWN):
             return [
                 f"the step {step.rule} is left out: the property has no such rule now, or its precondition is false"
             ]
@@ -132,20 +142,12 @@ class _Replay:
         values.begin(step)
         arguments = {} if rule is None else values.draw_arguments(rule)
         try:
-            runner.running = step.rule
-            if rule is not None:
-                runner.initializers = [item for item in runner.initializers if item is not rule]
-                values.add_result(rule, rule.function(machine, **arguments))
-            if step.rule == TEARDOWN:
-                runner.tear_down()
-            else:
-                machine.check_invariants()
+            runner.run_replayed(step.rule, rule, arguments, on_result=values.add_result)
         finally:
+            # Record a failing step too, since it is needed to reproduce the failure.
             taken = values.end(Step(at_ns, step.rule, end_ns=machine.now_ns, notes=tuple(self._notes)))
             runner.taken.append(taken)
             self._notes.clear()
-        # Not in the `finally`: after an exception, `run` needs the name of the function that raised.
-        runner.running = ""
         return self._describe_deviations(step, taken, is_last=is_last)
 
     def _describe_deviations(self, step: Step | SavedStep, taken: Step, *, is_last: bool) -> list[str]:

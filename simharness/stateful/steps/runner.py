@@ -3,12 +3,17 @@
 Each such call is recorded as a `Step`, with its time and the random *choices* that Hypothesis made
 for it, so that a failure can be replayed and shrunk. Built-in rules need no steps, because
 everything they do ends up in the scenario.
+
+There are three kinds of step. Most consist of a user's rule and the invariants after it. If a
+built-in rule lets time pass, the user's invariants form a step of their own, named `CHECK`. The
+user's `teardown` is the last step. So the rules `put`, `advance` and `get` give the steps `put`,
+`CHECK` and `get`.
 """
 
 from collections.abc import Callable, Coroutine, Generator, Sequence
 from contextlib import AbstractContextManager, suppress
 from functools import partial
-from typing import Any
+from typing import Any, NamedTuple
 
 from hypothesis import strategies as st
 from hypothesis.errors import UnsatisfiedAssumption
@@ -25,8 +30,16 @@ from simharness.support.safe_repr import shown
 
 
 def tracking_checkers() -> AbstractContextManager[object]:
-    """Track the results of the checkers that the steps of one example call."""
+    """Track the checker functions that an example's steps call, so that an ignored result is an error."""
     return CheckerResults(UnsatisfiedAssumption, may_inspect=True).tracking()
+
+
+class _OpenStep(NamedTuple):
+    """A step that a search has begun but not recorded yet."""
+
+    step: Step
+    first_choice: int
+    """The index of its first choice among all choices of the example."""
 
 
 class StepRunner:
@@ -37,8 +50,8 @@ class StepRunner:
     from the choice of its rule until the invariants have passed. After an exception, the step stays
     open and `running` names the function that raised, until `close_step`.
 
-    A replay does not record here, but updates `running`, `taken` and `initializers` itself. A
-    machine from `from_file` goes through `run_by_hand`.
+    Outside a search, no step is ever open. A replay calls `run_replayed` for each step, and adds the
+    step to `taken` itself. A machine from `from_file` goes through `run_by_hand`, and keeps no steps.
 
     Args:
         machine: A `SimulationMachine`.
@@ -50,7 +63,7 @@ class StepRunner:
         self.machine = machine
         self.parts = parts
         self.user_functions = user_functions
-        self.initializers = [rule for rule in parts.initializers if rule.function in user_functions]
+        self._pending_initializers = [rule for rule in parts.initializers if rule.function in user_functions]
         """The user's rules with `@initialize` that have not run yet."""
         self.running = ""
         """The name of the user's function that is running or has raised. Empty if there is none."""
@@ -61,9 +74,10 @@ class StepRunner:
         self.checked_at_ns = -1
         """When the invariants were last checked."""
         self._enabled_rules = parts.rules
-        self._is_recording = self._is_torn_down = False
-        self._open_step: tuple[Step, int] | None = None
-        """The running step, and the index of its first choice."""
+        self._is_recording = False
+        """True only in a search."""
+        self._is_torn_down = False
+        self._open_step: _OpenStep | None = None
 
     # --- a search --------------------------------------------------------------------------------------------------
 
@@ -88,9 +102,9 @@ class StepRunner:
 
     def choose_rule(self, draws: Draws) -> tuple[Any, dict[str, Any]]:
         """Draw the next rule and its arguments. Hypothesis' loop then calls it."""
-        if self.initializers:
-            chosen = draws.pick(self.initializers)
-            self.initializers.remove(chosen)
+        if self._pending_initializers:
+            chosen = draws.pick(self._pending_initializers)
+            self._pending_initializers.remove(chosen)
         else:
             possible = [rule for rule in self._enabled_rules if is_possible(self.machine, rule)]
             # `idle` does nothing, so it is the last resort.
@@ -103,16 +117,18 @@ class StepRunner:
         return chosen, arguments
 
     def _begin_step(self, name: str, first_choice: int | None = None) -> None:
-        first = len(current_draws().choices) if first_choice is None else first_choice
-        self._open_step = Step(self.machine.now_ns, name), first
+        """Open a step. Pass `first_choice` if the step has already drawn its arguments."""
+        if first_choice is None:
+            first_choice = len(current_draws().choices)
+        self._open_step = _OpenStep(Step(self.machine.now_ns, name), first_choice)
         self.running = name
         self.called[name] = None
 
     def close_step(self) -> None:
         """Record the step that is running. It includes the invariants after it, because they may draw too."""
         if self._open_step is not None:
-            step, first = self._open_step
-            choices = current_draws().choices[first:]
+            step, first_choice = self._open_step
+            choices = current_draws().choices[first_choice:]
             self.taken.append(step._replace(choices=choices, end_ns=self.machine.now_ns))
         self._open_step = None
         self.running = ""
@@ -127,7 +143,33 @@ class StepRunner:
         if problem := current_results().problem:
             raise ArgumentError(self.machine.name, problem)
 
-    # --- every run -------------------------------------------------------------------------------------------------
+    # --- outside a search ------------------------------------------------------------------------------------------
+
+    def find_possible_rule(self, name: str) -> Any | None:
+        """Return the rule with this name, or None if there is none or it cannot run now."""
+        # All `@initialize` rules must run before any other rule.
+        for rule in self._pending_initializers or self.parts.rules:
+            if rule.function.__name__ == name:
+                return rule if is_possible(self.machine, rule) else None
+        return None
+
+    def run_replayed(
+        self, name: str, rule: Any | None, arguments: dict[str, Any], on_result: Callable[[Any, object], None]
+    ) -> None:
+        """Run one step of a replay. After an exception, `running` names the function that raised.
+
+        `rule` is None for `CHECK` and `TEARDOWN`. Otherwise `on_result` gets the rule and its return
+        value, before the invariants are checked.
+        """
+        self.running = name
+        if rule is not None:
+            self._pending_initializers = [other for other in self._pending_initializers if other is not rule]
+            on_result(rule, rule.function(self.machine, **arguments))
+        if name == TEARDOWN:
+            self.tear_down()
+        else:
+            self.machine.check_invariants()
+        self.running = ""
 
     def run_by_hand(self, name: str, /, *args: Any, **kwargs: Any) -> Any:
         """Run a rule and then the invariants, as a search does."""
@@ -138,11 +180,15 @@ class StepRunner:
             self.running = name
             try:
                 result = step()
-                self.initializers = [rule for rule in self.initializers if rule.function.__name__ != name]
+                self._pending_initializers = [
+                    rule for rule in self._pending_initializers if rule.function.__name__ != name
+                ]
                 self.machine.check_invariants()
             finally:
                 self.running = ""
         return result
+
+    # --- every run -------------------------------------------------------------------------------------------------
 
     def check_invariants(self) -> None:
         """Check the invariants whose preconditions hold, and end the step.
@@ -158,7 +204,7 @@ class StepRunner:
             is_user_code = invariant.function in self.user_functions
             if is_user_code and not may_have_changed:
                 continue
-            if self.initializers and not invariant.check_during_init:
+            if self._pending_initializers and not invariant.check_during_init:
                 continue
             if is_user_code and self._is_recording and self._open_step is None:
                 self._begin_step(CHECK)

@@ -7,6 +7,12 @@ of three forms:
 - `Plain`: as source text, which stays valid if the strategy changes.
 - `FromBundle`: as the name of an earlier step's result, such as `keys_0`.
 - `Chosen`: as its choices, if only the strategy can rebuild it.
+
+A *bundle* is Hypothesis' pool of earlier results. This saved step has one argument of each form:
+
+    state.put(value=7, key=keys_0, socket=drawn('<Socket>', 'QQE='))
+
+`replay.py` runs the steps, and gets their values from `StepValues`.
 """
 
 import gc
@@ -25,6 +31,7 @@ from hypothesis import strategies as st
 from simharness.search.draws._hypothesis import Draws
 from simharness.search.example.saved_step import DATA, Chosen, FromBundle, Plain, SavedStep, Target, Value
 from simharness.search.example.step import Step
+from simharness.search.shrink.origin import Choices
 from simharness.simulator.rng.streams import siphash
 from simharness.stateful import _hypothesis
 from simharness.support.plain_values import NotPlainError, decode, encode
@@ -36,6 +43,49 @@ _GLOBAL_TYPES: Final = (type, ModuleType, FunctionType, FrameType, Enum)
 
 class MissingValueError(BaseException):
     """A saved value can no longer be built. As a `BaseException`, it escapes a rule's `except Exception`."""
+
+
+class _StepChoices:
+    """Feeds one step's choices to Hypothesis, and tracks which of them belong to no saved value.
+
+    `Draws.choices` lists all choices of the replay so far, and `Draws.aim` sets the next ones. A
+    `Step` has a single sequence, which we queue once. A `SavedStep` has a sequence for each `Chosen`
+    value, and `other_choices` for any draws that bypass `StepValues`. There we switch sequences
+    before and after each value.
+    """
+
+    def __init__(self, draws: Draws, step: Step | SavedStep) -> None:
+        self._draws = draws
+        self._step = step
+        # Indices into `draws.choices`: the step's first choice, and the end of its latest value.
+        self._step_start = len(draws.choices)
+        self._value_end = self._step_start
+        self._between_values: list[Any] = []
+        self.is_inside_value = False
+        """True from `begin_value` until `end_value`."""
+        draws.aim(step.choices if isinstance(step, Step) else step.other_choices)
+
+    def begin_value(self, expected: Value | None) -> None:
+        """Switch to the choices of the saved value `expected`."""
+        self._between_values += self._draws.choices[self._value_end :]
+        if isinstance(self._step, SavedStep):
+            self._draws.aim(expected.choices if isinstance(expected, Chosen) else ())
+        self.is_inside_value = True
+
+    def end_value(self) -> None:
+        """Switch back to the step's remaining `other_choices`."""
+        self.is_inside_value = False
+        self._value_end = len(self._draws.choices)
+        if isinstance(self._step, SavedStep):
+            self._draws.aim(self._step.other_choices[len(self._between_values) :])
+
+    def made_so_far(self) -> Choices:
+        """Return all choices that the step has made."""
+        return self._draws.choices[self._step_start :]
+
+    def made_outside_values(self) -> Choices:
+        """Return the choices that the step has made before, between and after its values."""
+        return (*self._between_values, *self._draws.choices[self._value_end :])
 
 
 class StepValues:
@@ -59,26 +109,21 @@ class StepValues:
 
         The names differ if a step now returns more or fewer values.
         """
-        self._is_drawing = False
-        self.begin(Step(0, ""))
+        self.begin(Step(at_ns=0, rule=""))  # a placeholder until the first step
 
     def begin(self, step: Step | SavedStep) -> None:
         """Reset the per-step state, and queue the step's choices for the next draws."""
         self._saved_step = step if isinstance(step, SavedStep) else None
         self._arguments: list[tuple[str, Value]] = []
         self._targets: list[Target] = []
+        """The names of the step's results, for each bundle that its rule adds to."""
         self._drawn: list[Value] = []
-        self._other_choices: list[Any] = []
-        """The choices that the step has made between its values, without going through this class."""
-        self._step_start = len(self._draws.choices)
-        """The index of the step's first choice."""
-        self._value_end = self._step_start
-        """The index just after the choices of the most recent value."""
+        """The values drawn through `st.data()`."""
+        self._choices = _StepChoices(self._draws, step)
         self._bundle_choices: list[tuple[int, str]] = []
         """For each value from a bundle: the index of its choice within the step, and its name."""
         self.differences: list[str] = []
         """How the values of the step differ from the saved ones."""
-        self._draws.aim(step.choices if isinstance(step, Step) else step.other_choices)
 
     def draw_arguments(self, rule: Any) -> dict[str, Any]:
         """Return the arguments of the step.
@@ -103,7 +148,7 @@ class StepValues:
         Raises:
             MissingValueError: If a saved value cannot be built.
         """
-        if self._is_drawing:  # a nested draw is saved as part of the outer value
+        if self._choices.is_inside_value:  # a nested draw is saved as part of the outer value
             return self._draws(strategy)
         remaining = self._saved_step.draws[len(self._drawn) :] if self._saved_step else ()
         value, saved = self._supply_value(strategy, remaining[0] if remaining else None)
@@ -130,23 +175,19 @@ class StepValues:
 
     def end(self, step: Step) -> Step:
         """Return a step with all that it has drawn since `begin`."""
-        choices = self._draws.choices
         saved = SavedStep(
             step.at_ns,
             step.rule,
             arguments=tuple(self._arguments),
             targets=tuple(self._targets),
             draws=tuple(self._drawn),
-            other_choices=(*self._other_choices, *choices[self._value_end :]),
+            other_choices=self._choices.made_outside_values(),
         )
-        return step._replace(choices=choices[self._step_start :], used=tuple(self._bundle_choices), saved=saved)
+        return step._replace(choices=self._choices.made_so_far(), used=tuple(self._bundle_choices), saved=saved)
 
     def _supply_value(self, strategy: st.SearchStrategy[Any], expected: Value | None) -> tuple[Any, Value]:
         """Return a value and its saved form. `expected` is what the file has for this draw, if anything."""
-        self._other_choices += self._draws.choices[self._value_end :]
-        if self._saved_step:
-            self._draws.aim(expected.choices if isinstance(expected, Chosen) else ())
-        self._is_drawing = True
+        self._choices.begin_value(expected)
         try:
             if isinstance(expected, Plain):
                 return self._decode(expected), expected
@@ -157,11 +198,7 @@ class StepValues:
                 self.differences.append(f"{expected.text} is now {saved.text}")
             return value, saved
         finally:
-            self._is_drawing = False
-            self._value_end = len(self._draws.choices)
-            if self._saved_step:
-                # Switch back from this value's choices to the step's remaining ones.
-                self._draws.aim(self._saved_step.other_choices[len(self._other_choices) :])
+            self._choices.end_value()
 
     def _decode(self, expected: Plain) -> Any:
         try:
@@ -186,12 +223,14 @@ class StepValues:
         name, value = _hypothesis.resolve_reference(self._machine, value)
         if name:
             if choices:
-                self._bundle_choices.append((len(self._draws.choices) - 1 - self._step_start, name))
+                last_index = len(self._choices.made_so_far()) - 1
+                self._bundle_choices.append((last_index, name))
             return value, FromBundle(name)
         if isinstance(value, st.DataObject):
             return value, DATA
         if bundles:
-            # The value is built from the results of earlier steps, which a fix may change.
+            # The value is built from the results of earlier steps, which a fix may change. The hash
+            # lets `_is_same` tell changed results from a changed strategy.
             bundles_hash = siphash(_describe(bundles).encode()) & 0xFFFFFFFF
             return value, Chosen(_describe(value), choices, f"{bundles_hash:08x}")
         with suppress(NotPlainError):
