@@ -4,6 +4,9 @@ A soft assertion stores its failure, and a pytest hook fails the test later. Hoo
 test peer, so the test would pass wrongly. Before a search, we therefore follow the names in the
 test function and refuse it if they lead to a plugin whose hooks can change a verdict. A
 module-level import alone is fine, because other tests in the module may need it.
+
+For example, in a test that calls `check.equal(a, b)`, the global `check` leads to code in the package
+`pytest_check`. That package registers a plugin with the hook `pytest_runtest_makereport`.
 """
 
 import inspect
@@ -32,7 +35,7 @@ _REQUIRES_PYTEST: Final = re.compile(r"pytest(?![\w.-])(?!.*extra)")
 
 def refuse_soft_assertions(*functions: Any) -> None:
     """Raise `ArgumentError` if a function or its helpers use such a plugin. None is ignored."""
-    set_project(project_packages())
+    set_project(project_packages())  # tells `SourceLine.is_own` which code is the user's
     for function in filter(None, functions):
         if plugin := verdict_plugin_among(list(_modules_used_by(function))):
             rule = f"uses {plugin}, whose hooks do not run in the peer of the test, so a failure would be lost. Use `assert`"
@@ -53,6 +56,9 @@ def verdict_plugin_among(modules: Collection[str]) -> str:
 def _modules_used_by(function: object) -> Iterator[str]:
     """Yield the names of the modules that a function may use, directly or through the project's code.
 
+    This is a graph search over live objects. A wrapper leads to its function, an instance to its
+    class, a class to its bases and members, and a project function to everything that it names.
+
     Bytecode keeps imported modules in the same table as other names, so some results are not
     modules.
     """
@@ -71,17 +77,25 @@ def _modules_used_by(function: object) -> Iterator[str]:
             if isinstance(value, type):
                 yield str(value.__module__)
                 pending += [*value.__bases__, *vars(value).values()]
-                continue
-            module = value.__globals__.get("__name__", "")
-            yield module
-            pending.append(inspect.unwrap(value))
-            is_project_code = SourceLine(value.__code__.co_filename, 0, "").is_own and not module.startswith(
-                "simharness."
-            )
-            if is_project_code or value is function:
-                names = _names_in(value.__code__)
-                yield from names  # including the names that it imports
-                pending += [*(value.__defaults__ or ()), *_values_of(names, value)]
+            else:
+                yield _module_of(value)
+                pending.append(inspect.unwrap(value))
+                # Of a library's function, only the module counts. We do not read its body.
+                if _is_project_function(value) or value is function:
+                    names = _names_in(value.__code__)
+                    yield from names  # including the names that it imports
+                    pending += [*(value.__defaults__ or ()), *_values_of(names, value)]
+
+
+def _module_of(function: FunctionType) -> str:
+    """Return the module that defines a function. `functools.wraps` would overwrite `__module__`."""
+    name: str = function.__globals__.get("__name__", "")
+    return name
+
+
+def _is_project_function(function: FunctionType) -> bool:
+    is_in_project = SourceLine(function.__code__.co_filename, 0, "").is_own
+    return is_in_project and not _module_of(function).startswith("simharness.")
 
 
 def _names_in(code: CodeType) -> list[str]:

@@ -4,6 +4,16 @@
 result. A *site* is a class of similar interactions, such as `POST /orders` from the test to `api`,
 and a *visit* is one occurrence of a site. A visit inside a `world.faults` block is a *fault point*.
 A *baseline* is a run without faults.
+
+A *variant* is a way in which a point can go wrong, such as a lost reply. A block is represented by
+its `FaultsBegan` event, which lists the allowed kinds (`faults`) and the peers they may hit (`peers`).
+
+Which points we report depends on the example:
+
+- A baseline reports all its points. The planner then tries each variant at each point.
+- A run with one planned fault reports each site's first visit after that fault, so that the planner
+  can aim a second fault at the recovery.
+- A run with two planned faults, or with random faults, reports no points.
 """
 
 from collections import Counter
@@ -37,7 +47,8 @@ def read_findings(planned: PlannedExample, run: Run, effects: Effects, without_f
     """
     scenario = run.scenario
     findings, timed_points = _scan_events(run)
-    # Counting also fills in `effects`, so every branch below depends on this call.
+    # A fault has an effect if it disturbed something, as when a partition drops a message. `count`
+    # counts these by kind. It also completes `effects`, so it must precede the call of `effect` below.
     counters = count(run.records, scenario, (), effects)
 
     if planned.faults:
@@ -46,7 +57,6 @@ def read_findings(planned: PlannedExample, run: Run, effects: Effects, without_f
             was_applied = fault.at_ns <= run.termination.at_ns
             findings.has_effect = was_applied and bool(FAULTS[kind_of(fault)].effect(fault, effects))
             if len(planned.faults) == 1:
-                # The planner may add a second fault, to hit the recovery from the first.
                 _add_points(findings, _first_visits_after(fault.at_ns, timed_points), scenario, without_files)
     else:
         findings.has_effect = any(counters[kind] for kind in world_requests.FAULTS)
@@ -98,9 +108,11 @@ def _resolve_fault(planned: PlannedFault, scenario: Scenario, timed_points: list
     """
     for at_ns, point in timed_points:
         if point.visit == planned.visit and point.nth == planned.nth:
-            entry = faults_for(*planned, scenario)[0]
+            entry, *_repairs = faults_for(planned.variant, planned.visit, planned.nth, planned.block, scenario)
             host_kinds = {peer.id: peer.kind for peer in scenario.peers}
-            return resolve_targets(entry.mutation, at_ns + entry.after.delay_ns, planned.visit.peer, host_kinds)[0]
+            fault_ns = at_ns + entry.after.delay_ns
+            # As the engine does, replace the placeholder for the visit's sender with the actual peer.
+            return resolve_targets(entry.mutation, fault_ns, planned.visit.peer, host_kinds)[0]
     return None
 
 
@@ -178,10 +190,20 @@ def _outages_ns(applied: list[Mutation], run: Run) -> Iterator[int]:
     events = [record for record in run.records if isinstance(record, EventRecord)]
     triggers_ns = {record.virtual_time_ns for record in events if record.event["kind"] in (INTERACTION, FAULTS_BEGAN)}
     for index, fault in enumerate(applied):
+        # The search's faults are the triggered ones. We recognise them by their class and their time.
         is_triggered = any(
             type(entry.mutation) is type(fault) and fault.at_ns - entry.after.delay_ns in triggers_ns
             for entry in run.scenario.triggered
         )
-        if is_triggered and kind_of(fault) in LISTED_KINDS and not isinstance(fault, LatencySpike):
-            repair_times_ns = (later.at_ns for later in applied[index + 1 :] if ends(later, fault, run.scenario))
-            yield min(next(repair_times_ns, fault.over_ns()), run.termination.at_ns) - fault.at_ns
+        is_outage = kind_of(fault) in LISTED_KINDS and not isinstance(fault, LatencySpike)
+        if is_triggered and is_outage:
+            end_ns = _fault_end_ns(fault, applied[index + 1 :], run.scenario)
+            yield min(end_ns, run.termination.at_ns) - fault.at_ns
+
+
+def _fault_end_ns(fault: Mutation, later_mutations: list[Mutation], scenario: Scenario) -> int:
+    """Return the time of a fault's first repair, or else the end of the fault's own duration."""
+    for mutation in later_mutations:
+        if ends(mutation, fault, scenario):
+            return mutation.at_ns
+    return fault.over_ns()

@@ -6,6 +6,11 @@ does, and `FunctionFaults` for other examples with random faults.
 
 The test peer is *alone* in a `world.faults` block that hits no service. Otherwise it is a *client*
 of the services, and gets only short stalls so that its own timeouts do not expire.
+
+A block starts with a `FaultsBegan` event. Its field `own_faults` lists the kinds that may hit the
+test peer, and `is_alone` tells the two cases apart. We inject a `Stall` in advance, and the peer
+applies it either at the `nth` visit of one `line`, or with the probability `prob_ppm` (parts per
+million) at each opportunity, until the delays add up to `total_ns`.
 """
 
 from collections.abc import Iterable, Mapping
@@ -59,6 +64,19 @@ def _events_of_test(records: Iterable[Record]) -> list[Mapping[str, Any]]:
     return [item.event for item in records if isinstance(item, EventRecord) and item.host_id == TEST_PEER]
 
 
+class _EventReader:
+    """Reads each event of the test peer once, while the run advances."""
+
+    def __init__(self, run: Simulation) -> None:
+        self._run = run
+        self._records_read = 0
+
+    def read_new(self) -> list[Mapping[str, Any]]:
+        new_records = self._run.records[self._records_read :]
+        self._records_read += len(new_records)
+        return _events_of_test(new_records)
+
+
 def _stall_from_now(run: Simulation, delay_ns: int, **fields: Any) -> None:
     """Inject a `Stall` that lasts until the run ends. The test peer ignores it outside its blocks."""
     remaining_ns = max(1, run.base.duration_ns - run.now_ns)
@@ -77,7 +95,7 @@ class FunctionFaults(FaultInjector):
         super().__init__(run)
         self._draws = draws
         self._service_injector = service_injector
-        self._records_read = 0
+        self._events = _EventReader(run)
         self._has_stalls = False
         self._pause_schedule: WorkSchedule | None = None
         """Decides when to pause. It is None unless the open block has drawn pauses."""
@@ -98,13 +116,11 @@ class FunctionFaults(FaultInjector):
 
     def _after_instant(self) -> None:
         run = self._run
-        new_records, self._records_read = run.records[self._records_read :], len(run.records)
         if run.has_ended:
             return
-        block_events = [
-            event for event in _events_of_test(new_records) if event["kind"] in (FAULTS_BEGAN, FAULTS_ENDED)
-        ]
+        block_events = [event for event in self._events.read_new() if event["kind"] in (FAULTS_BEGAN, FAULTS_ENDED)]
         if block_events:
+            # One block may end and another begin in the same instant, so only the last event counts.
             self._pause_schedule = None
             if block_events[-1]["kind"] == FAULTS_BEGAN:
                 self._begin_block(block_events[-1])
@@ -150,7 +166,7 @@ class StallsAtLines(FaultInjector):
         self._planned = planned
         self._max_stall_ns = max_stall_ns
         self._has_reached_block = False
-        self._records_read = 0
+        self._events = _EventReader(run)
 
     def advance(self, to_ns: int) -> None:
         """Run one instant at a time until the first block that allows stalls, and inject them all there.
@@ -161,7 +177,7 @@ class StallsAtLines(FaultInjector):
         run = self._run
         while not (self._has_reached_block or run.has_ended) and run.next_ns < to_ns:
             run.advance(run.next_ns + 1)
-            events, self._records_read = _events_of_test(run.records[self._records_read :]), len(run.records)
+            events = self._events.read_new()
             self._has_reached_block = any(
                 event["kind"] == FAULTS_BEGAN and Stall.kind in event["own_faults"] for event in events
             )

@@ -230,23 +230,34 @@ def _rank_visit(nth: int, total: int) -> int:
     return nth + 1
 
 
+class _ListedBaseline:
+    """The baseline that provides the fault list, with the progress through that list.
+
+    An entry moves from `queue` to `running_entries`, and gets its status when its result arrives.
+    """
+
+    def __init__(self, findings: Findings, start: str) -> None:
+        self.findings = findings
+        self.start = start
+        self.sites = frozenset(point.visit.site for point in findings.points)
+        self.queue = _Queue()
+        self.running_entries: dict[str, Entry] = {}
+        """The entries that await a result, by the `own_seed` of their example."""
+
+
 class BaselinePlanner(Planner):
     """The planner of a test with services.
 
     The first baseline that is not rejected provides the fault list. After it, each example takes
-    one turn of `_OPENING` and then of `_CYCLE`. A better baseline can replace the list, which
-    resets the `LIST` queue, the `_list_*` fields and `_running_entries` together.
+    one turn of `_OPENING` and then of `_CYCLE`. A better baseline can replace the list. The old
+    list's faults, including those that are still running, then count as `tried_elsewhere`.
     """
 
     def _set_up(self) -> None:
-        self._queues = {share: _Queue(_MAX_QUEUED) for share in (_Share.OTHER_LISTS, _Share.RECOVERY)}
+        self._other_queues = {share: _Queue(_MAX_QUEUED) for share in (_Share.OTHER_LISTS, _Share.RECOVERY)}
         self._opening = _OPENING if self._has_arguments else ()
         self._turns_taken = 0
-        self._list_baseline = Findings()
-        self._list_start = ""
-        self._list_sites = frozenset[Site]()
-        self._running_entries: dict[str, Entry] = {}
-        """The list entries that await a result, by the `own_seed` of their example."""
+        self._listed = _ListedBaseline(Findings(), start="")  # empty until the first result
 
     def _next_example(self, baseline: PlannedExample) -> PlannedExample | None:
         if not self.fault_list.examples:
@@ -260,27 +271,35 @@ class BaselinePlanner(Planner):
         if share is _Share.BASELINE:
             return baseline
         if share is not _Share.RANDOM:
-            waiting = self._queues[share].waiting
-            while waiting:
-                queued = waiting.popleft()
+            queued = self._take_fault(share, current_start=baseline.start)
+            if queued is not None:
                 if share is _Share.LIST:
-                    self._running_entries[baseline.own_seed] = queued.entry
-                # A worker keeps the snapshots of only two starts, so drop faults that need a third.
-                if queued.planned.start in (self._list_start, baseline.start):
-                    return replace(queued.planned, own_seed=baseline.own_seed)
+                    self._listed.running_entries[baseline.own_seed] = queued.entry
+                return replace(queued.planned, own_seed=baseline.own_seed)
+        # Random faults also take the turn of an empty queue.
         return replace(baseline, has_random_faults=True)
+
+    def _take_fault(self, share: _Share, current_start: str) -> _QueuedFault | None:
+        """Remove and return the cheapest usable fault of a share, or None if there is none."""
+        queue = self._listed.queue if share is _Share.LIST else self._other_queues[share]
+        while queue.waiting:
+            queued = queue.waiting.popleft()
+            # A worker keeps the snapshots of only two starts, so drop faults that need a third.
+            if queued.planned.start in (self._listed.start, current_start):
+                return queued
+        return None
 
     def _take_turn(self) -> _Share:
         cycle_turn = self._turns_taken - len(self._opening)  # negative during the opening
         share = self._opening[self._turns_taken] if cycle_turn < 0 else _CYCLE[cycle_turn % len(_CYCLE)]
         self._turns_taken += 1
-        if share is _Share.LIST and not self._queues[share].waiting:
+        if share is _Share.LIST and not self._listed.queue.waiting:
             return _AFTER_THE_LIST[cycle_turn % len(_AFTER_THE_LIST)]
         return share
 
     def _enter(self, planned: PlannedExample, findings: Findings, example: int) -> None:
         fault_list = self.fault_list
-        entry = self._running_entries.pop(planned.own_seed, None)
+        entry = self._listed.running_entries.pop(planned.own_seed, None)
         if entry:
             # `mark_tried` overrides this below if the fault had an effect.
             entry.status = EntryStatus.REJECTED if findings.is_rejected else EntryStatus.NO_EFFECT
@@ -295,33 +314,29 @@ class BaselinePlanner(Planner):
             if self._should_replace_list(findings):
                 self._replace_list(planned, findings)
             elif findings.has_returned:
-                self._queues[_Share.OTHER_LISTS].add(planned, findings, self._list_sites)
+                self._other_queues[_Share.OTHER_LISTS].add(planned, findings, self._listed.sites)
         elif planned.faults and findings.has_effect:
             if entry:
                 entry.mark_tried(example)
             else:
                 fault_list.tried_elsewhere += 1
             if findings.has_returned:
-                self._queues[_Share.RECOVERY].add(planned, findings, self._list_sites)
+                self._other_queues[_Share.RECOVERY].add(planned, findings, self._listed.sites)
 
     def _should_replace_list(self, baseline: Findings) -> bool:
         if self.fault_list.examples == 1:
-            return True
-        current = self._list_baseline
+            return True  # this is the first baseline
+        current = self._listed.findings
         if self._turns_taken > len(self._opening) and current.has_returned and current.points:
             return False  # keep a usable list after the opening, or it might never be finished
         return _rate_baseline(baseline) > _rate_baseline(current)
 
     def _replace_list(self, planned: PlannedExample, baseline: Findings) -> None:
-        self._list_baseline = baseline
-        self._list_start = planned.start
-        self._list_sites = frozenset(point.visit.site for point in baseline.points)
-        self._queues[_Share.LIST] = _Queue()
-        self._running_entries = {}
+        self._listed = _ListedBaseline(baseline, planned.start)
 
         fault_list = self.fault_list
         fault_list.tried_elsewhere += fault_list.count(EntryStatus.TRIED)
-        fault_list.entries = self._queues[_Share.LIST].add(planned, baseline)
+        fault_list.entries = self._listed.queue.add(planned, baseline)
         fault_list.arguments = baseline.arguments
         fault_list.idle = baseline.idle
         fault_list.unlisted_files = baseline.unlisted_files

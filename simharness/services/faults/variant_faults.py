@@ -11,11 +11,18 @@ not random, and does not depend on what a request seems to do.
 
 A `block` argument is the block's `FaultsBegan` event. It lists the allowed kinds (`faults`), the
 peers that they may hit (`peers`), and the length of long outages (`outage_ns`).
+
+A `visit` argument is the fault point itself. `visit.peer` sends the message and records the event,
+and `visit.other_peer` receives it. In a fault, the placeholder `RECORDER` stands for the sender.
+In a variant's name, the *caller* sent the request, and the *other* peer answers it.
+
+For example, the first cause of `REPLY_LOST` reads: at a reply, reset the connection at the reply's
+receiver. If the block forbids resets, the second cause partitions the sender from the receiver.
 """
 
 from collections.abc import Mapping
 from enum import Enum, auto
-from typing import Any, Final, NamedTuple
+from typing import Any, Final, Literal, NamedTuple
 
 from msgspec.structs import replace
 
@@ -53,10 +60,16 @@ child process would have no work to lose."""
 _BRIEF_NS: Final = 500 * NS_PER_MS
 """Long enough for another request to finish, but shorter than a one-second timeout."""
 _DOWN_NS: Final = 2 * NS_PER_S
+"""The time from a crash or stop signal to the restart that ends the fault."""
+_BLOCK_OUTAGE: Final = None
+"""In place of a duration: the variant lasts for the block's `outage_ns`."""
 _LATE_NS: Final = 3 * NS_PER_S
 """The caller has time to reconnect and to check, and the usual keep-alive timeout of five seconds does not expire."""
 _BEYOND_TIMEOUTS_NS: Final = MAX_SHORT_NS
 """TCP resends a lost message, so it is only lost if its sender gives up first. The usual timeout is five seconds."""
+
+
+_SiteType = Literal["connect", "request", "reply", "datagram", "statement", "change", "changed"]
 
 
 class _End(Enum):
@@ -69,7 +82,7 @@ class _End(Enum):
 class _Cause(NamedTuple):
     """A fault that begins while a message is in flight, or at a change of a file."""
 
-    site_type: str
+    site_type: _SiteType
     """Where the cause applies. "change" is just before a file change, and "changed" just after it."""
     fault: Mutation
     """A template, whose target and duration are filled in later."""
@@ -84,7 +97,7 @@ class _Row(NamedTuple):
     causes: tuple[_Cause, ...]
 
 
-def _row(duration_ns: int | None, *causes: tuple[str, Mutation, _End]) -> _Row:
+def _row(duration_ns: int | None, *causes: tuple[_SiteType, Mutation, _End]) -> _Row:
     return _Row(duration_ns, tuple([_Cause(*cause) for cause in causes]))
 
 
@@ -92,6 +105,7 @@ _DATAGRAM: Final = "datagram"
 """A pseudo site type that matches requests over UDP."""
 _SENDER = _End.SENDER
 _RECEIVER = _End.RECEIVER
+# Fault templates. `_aim_fault` fills in their targets, and `_with_duration` their durations.
 _RESET: Final = ConnectionReset(at_ns=0, peer="")
 _DROP: Final = ConnectionDrop(at_ns=0, peer="", duration_ns=0)
 _PARTITION: Final = Partition(at_ns=0, peers_a=(), peers_b=())
@@ -173,9 +187,9 @@ _TABLE: Final[Mapping[FaultVariant, _Row]] = {
     FaultVariant.CHILD_KILLED: _row(
         0, ("request", _KILL_CHILD, _SENDER), ("request", _KILL_CHILD, _RECEIVER), ("reply", _KILL_CHILD, _RECEIVER)
     ),
-    FaultVariant.LEASE_EXPIRES: _row(None, ("reply", _PAUSE, _RECEIVER)),
+    FaultVariant.LEASE_EXPIRES: _row(_BLOCK_OUTAGE, ("reply", _PAUSE, _RECEIVER)),
     FaultVariant.LONG_OUTAGE: _row(
-        None,
+        _BLOCK_OUTAGE,
         ("request", _EXIT, _RECEIVER),
         ("request", _RESTART, _RECEIVER),
         ("request", _PARTITION, _SENDER),
@@ -267,29 +281,45 @@ def _first_allowed_fault(
     variant: FaultVariant, visit: Interaction, block: Mapping[str, Any], scenario: Scenario
 ) -> Mutation | None:
     """Return the variant's first possible cause, aimed at the peers of `visit`, or None if there is none."""
-    if _TABLE[variant].duration_ns is None and block["outage_ns"] <= MAX_SHORT_NS:
-        return None  # the block has turned long outages off
-    caller = visit.other_peer if visit.site.type == "reply" else visit.peer
-    if variant is FaultVariant.CALLER_LOSES_POWER and not (
-        ProcessExit.kind in block["faults"] and caller in peers_with_power_loss(scenario)
-    ):
-        return None  # it would repeat `DIES_BEFORE` and `DIES_AFTER`
-    is_datagram = visit.site.type == "request" and visit.tcp_port is None
+    if not _is_worth_trying(variant, visit, block, scenario):
+        return None
     for cause in _TABLE[variant].causes:
-        fits = is_datagram if cause.site_type == _DATAGRAM else cause.site_type == visit.site.type
-        if not fits or kind_of(cause.fault) not in block["faults"]:
-            continue
-        if kills_child(cause.fault) and not _may_lose_child(cause.end, visit, scenario):
+        if kind_of(cause.fault) not in block["faults"] or not _can_strike_at(cause, visit, scenario):
             continue
         fault = _aim_fault(cause, visit)
-        needs_tcp = isinstance(fault, ConnectionFault) or getattr(fault, "loses_request", None)
-        if needs_tcp and visit.tcp_port is None:
-            continue
         targets = [visit.peer if peer == RECORDER else peer for peer in fault.peers_hit()]
         # A network fault has two ends, and the block needs to allow only one.
         if any(peer in block["peers"] for peer in targets):
             return fault
     return None
+
+
+def _is_worth_trying(variant: FaultVariant, visit: Interaction, block: Mapping[str, Any], scenario: Scenario) -> bool:
+    """Return False for a variant that the block has turned off, or that would repeat another variant."""
+    if _TABLE[variant].duration_ns is _BLOCK_OUTAGE:
+        outage_ns: int = block["outage_ns"]
+        return outage_ns > MAX_SHORT_NS  # the minimum length turns long outages off
+    if variant is FaultVariant.CALLER_LOSES_POWER:
+        # `DIES_BEFORE` and `DIES_AFTER` already use a restart if exits are forbidden. And a restart
+        # adds to an exit only if the peer loses unsynced data.
+        caller = visit.other_peer if visit.site.type == "reply" else visit.peer
+        return ProcessExit.kind in block["faults"] and caller in peers_with_power_loss(scenario)
+    return True
+
+
+def _can_strike_at(cause: _Cause, visit: Interaction, scenario: Scenario) -> bool:
+    """Return whether a cause is possible at a fault point, regardless of what the block allows."""
+    uses_tcp = visit.tcp_port is not None
+    if cause.site_type == _DATAGRAM:
+        matches_site = visit.site.type == "request" and not uses_tcp
+    else:
+        matches_site = visit.site.type == cause.site_type
+    if not matches_site:
+        return False
+    if kills_child(cause.fault):
+        return _may_lose_child(cause.end, visit, scenario)
+    needs_tcp = isinstance(cause.fault, ConnectionFault) or getattr(cause.fault, "loses_request", None)
+    return uses_tcp or not needs_tcp
 
 
 def _aim_fault(cause: _Cause, visit: Interaction) -> Mutation:

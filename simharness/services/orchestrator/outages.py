@@ -8,6 +8,12 @@ passes their failures to `Outages.judge`, which excuses a failure if all of thes
 - How: that kind of fault can cause this symptom.
 - When: the fault is active, or ended at most 30 seconds ago. A long fault counts as active until
   clients with exponential backoff have retried.
+
+For example, a refused connection in `api` is excused while `db` restarts. A `KeyError` is not, and
+neither is the same refused connection a minute later.
+
+A failure is a `ProgramFailed` event. Its field `symptom` is set only if the error looks like an
+outage. Otherwise, `unknown_class` may name an exception class that the user could declare as one.
 """
 
 from collections.abc import Mapping, Sequence
@@ -140,8 +146,9 @@ class Outages:
         return reachable
 
     def _is_recent(self, fault: Mutation, mutations: Sequence[Mutation], now_ns: int) -> bool:
+        """Return whether a fault is still active, or ended within `_RECOVERY_NS`."""
         end_ns = fault.over_ns()
-        if fault.is_lasting():
+        if fault.is_lasting():  # like a partition, it has no duration and stays until a repair
             repairs = [other for other in mutations if other is not fault and ends(other, fault, self._scenario)]
             end_ns = min([now_ns, *[other.at_ns for other in repairs]])
         if isinstance(fault, ProcessSignal):  # its restart waits for the shutdown
