@@ -6,6 +6,15 @@ sends an empty digest, so it always gets the state (see `anti_entropy.py`).
 
 The node is free to choose the exact time of a round, its partners and its hash function. The rules
 only bound how long a peer waits. All times are in ticks.
+
+An exchange between two nodes with different states looks like this:
+
+    a -> b  JoinRequest(digest of a)
+    b -> a  JoinResponse, names and metadata, JoinRequest(digest of b, final)
+    a -> b  JoinResponse, names and metadata, if the digests still differ
+
+*Seeds* are the nodes that a joining node is configured to contact. A *step* is one input of the node
+with its outputs. `report` raises, unless the rule is switched off.
 """
 
 from typing import Final
@@ -57,11 +66,50 @@ class ExchangeRule(Rule):
     STATE_IS_COMPLETE = "The state that a node sends has each name, tombstone and metadata that it holds, once."
 
 
+class _RoundTimer:
+    """Tracks the deadline of the next round, and counts the rounds that came early."""
+
+    def __init__(self, probe_interval: int, *, joining: bool) -> None:
+        self._probe_interval = probe_interval
+        self.period = SYNC_INTERVALS * probe_interval
+        """The normal delay between two rounds, once the node has joined."""
+        self.early_rounds = 0
+        """How many rounds came after less than half of the normal delay."""
+        self._started_at = 0
+        self._max_delay = probe_interval if joining else 2 * self.period
+
+    @property
+    def deadline(self) -> int:
+        return self._started_at + self._max_delay
+
+    def restart(self, tick: int) -> None:
+        """Count the current delay from `tick`."""
+        self._started_at = tick
+
+    def restart_with_longest_delay(self, tick: int) -> None:
+        self._started_at = tick
+        self._max_delay = 2 * self.period
+
+    def count_round(self, tick: int, *, joining: bool) -> int:
+        """Set the next deadline after a round, and return the delay that preceded the round."""
+        delay = tick - self._started_at
+        normal_delay = self._probe_interval if joining else self.period
+        if 2 * delay < normal_delay:
+            self.early_rounds += 1
+        if joining:
+            self._max_delay = min(_MAX_DELAY_GROWTH * max(delay, self._max_delay), 2 * self.period)
+            self.restart(tick)
+        else:
+            self.restart_with_longest_delay(tick)
+        return delay
+
+
 class Exchange(Rules):
     """Checks the JoinRequests that one process sends, and its answers to those that it receives.
 
     In each step, `NameRules` first updates the shared `Holdings`. It then calls `check_answer` if
-    the input is a JoinRequest, and `step` otherwise.
+    the input is a JoinRequest, and `step` otherwise. `Holdings` thus describes the node after the
+    step: its `entries` (names and metadata), those that `changed`, and whether each member `is_dead`.
     """
 
     def __init__(self, start: Start, holdings: Holdings) -> None:
@@ -71,11 +119,7 @@ class Exchange(Rules):
         """Whether requests must have an empty digest. True until the round after the first JoinResponse."""
         self._answered = not self.joining  # a node that does not join needs no JoinResponse
         self._last_round: Step | None = None  # for reports
-        self._period = SYNC_INTERVALS * start.config.probe_interval
-        # The next round is due by tick `_delay_start + _max_delay`.
-        self._delay_start = 0
-        self._max_delay = start.config.probe_interval if self.joining else 2 * self._period
-        self._early_rounds = 0  # rounds that came after less than half of the normal delay
+        self._timer = _RoundTimer(start.config.probe_interval, joining=self.joining)
         self._rounds_since_asked: dict[NodeId, int] = {}
         self._state_by_digest: dict[str, list[object]] = {}
 
@@ -86,18 +130,17 @@ class Exchange(Rules):
         if self._holdings.changed:
             self._read_digest()  # fails if the digest did not change with the state
         if step.now_ns < self.start.config.join_at_ns:
-            self._delay_start = step.tick
+            self._timer.restart(step.tick)
             if requests:
                 self.report(ExchangeRule.ROUNDS_KEEP_THEIR_TIME, "no request before the time to join", "a round")
         elif requests:
             self._check_round(step, requests)
         elif not self.start.seeds and all(self._holdings.is_dead.values()):
             # With no peer to ask, a round sends nothing. Any step may have been such a round.
-            self._delay_start = step.tick
-            self._max_delay = 2 * self._period
+            self._timer.restart_with_longest_delay(step.tick)
             self.joining = not self._answered
-        elif isinstance(step.input, Tick) and step.tick > self._delay_start + self._max_delay:
-            expected = f"a round by tick {self._delay_start + self._max_delay}"
+        elif isinstance(step.input, Tick) and step.tick > self._timer.deadline:
+            expected = f"a round by tick {self._timer.deadline}"
             self.report(ExchangeRule.ROUNDS_KEEP_THEIR_TIME, expected, "none", [self._last_round])
 
     def _check_round(self, step: Step, requests: dict[NodeId, JoinRequest]) -> None:
@@ -105,31 +148,22 @@ class Exchange(Rules):
         self._check_round_time(step)
         # If the state changed in this step, the node may have chosen its partners and computed its
         # digest before the change.
-        is_settled = not self._holdings.changed and not any(isinstance(event, Transition) for event in step.events)
-        self._check_partners(requests, is_settled=is_settled)
+        is_unchanged = not self._holdings.changed and not any(isinstance(event, Transition) for event in step.events)
+        self._check_partners(requests, is_unchanged=is_unchanged)
         for request in requests.values():
-            digest = self._read_digest() if is_settled else request.digest
+            digest = self._read_digest() if is_unchanged else request.digest
             self._check_request(request, "" if self.joining else digest, final=False)
 
     def _check_round_time(self, step: Step) -> None:
         """Check that rounds are not too frequent, and set the deadline for the next round."""
-        delay = step.tick - self._delay_start
-        normal_delay = self.start.config.probe_interval if self.joining else self._period
-        if 2 * delay < normal_delay:
-            self._early_rounds += 1
-        if self._early_rounds > _MAX_EARLY_ROUNDS:
-            expected = f"about {self._period} ticks between rounds"
-            seen = f"{delay}, in {self._early_rounds} early rounds"
+        delay = self._timer.count_round(step.tick, joining=self.joining)
+        if self._timer.early_rounds > _MAX_EARLY_ROUNDS:
+            expected = f"about {self._timer.period} ticks between rounds"
+            seen = f"{delay}, in {self._timer.early_rounds} early rounds"
             self.report(ExchangeRule.ROUNDS_KEEP_THEIR_TIME, expected, seen, [self._last_round])
-
-        if self.joining:
-            self._max_delay = min(_MAX_DELAY_GROWTH * max(delay, self._max_delay), 2 * self._period)
-        else:
-            self._max_delay = 2 * self._period
-        self._delay_start = step.tick
         self._last_round = step
 
-    def _check_partners(self, requests: dict[NodeId, JoinRequest], *, is_settled: bool) -> None:
+    def _check_partners(self, requests: dict[NodeId, JoinRequest], *, is_unchanged: bool) -> None:
         """Check that no seed or living member goes too many rounds without a request."""
         member_count = len(self._holdings.is_dead)
         max_rounds = dict.fromkeys(self.start.seeds, 2 * len(self.start.seeds))
@@ -138,7 +172,7 @@ class Exchange(Rules):
             peer: self._rounds_since_asked.get(peer, 0) + 1 for peer in max_rounds if peer not in requests
         }
         for peer, rounds in self._rounds_since_asked.items():
-            if is_settled and rounds >= max_rounds[peer]:
+            if is_unchanged and rounds >= max_rounds[peer]:
                 expected = f"a request to {self.show(peer)}"
                 self.report(ExchangeRule.ROUNDS_REACH_EACH_PEER, expected, f"none in {rounds} rounds")
 

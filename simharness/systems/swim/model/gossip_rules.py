@@ -7,10 +7,22 @@ number of messages that must then carry it.
 The node chooses which updates go into a message. The model counts how often each update was sent,
 and keeps that count between two bounds. No update can starve: a message with room must carry it,
 and the updates that fill up messages eventually run out of budget.
+
+For example, with `gossip_lambda` = 3 and 8 members the budget is 3 x log2(8) = 9. After the node
+suspects b, the next 9 carriers with room must contain Suspect(b), and at most 36 may. A failed send
+raises the 9 to 10. If the node accepts b's refutation, that replaces the suspicion and gets a new
+budget.
+
+A *refutation* is a node's Alive claim about itself, in answer to a claim against it. An *accusation*
+is a Suspect claim that names the node whose probe failed; each accuser makes a separate update. A
+*step* is one input of the node with its outputs. It does not show whether a message was built
+before or after a change in that step, so several checks accept both. `report` raises, unless the
+rule is switched off.
 """
 
 from collections import Counter
 from dataclasses import dataclass
+from enum import Enum, auto
 from typing import Final
 
 from simharness.systems.swim.diagnostics import ProbeAcked
@@ -52,6 +64,15 @@ MAX_BUDGETS: Final = 4
 """Further retransmissions are harmless, but gossip that exceeds its budget by this factor counts as endless."""
 
 
+class Receiver(Enum):
+    """What the node thought of a message's receiver when it built the message."""
+
+    NOT_DEAD = auto()
+    DEAD = auto()
+    UNCERTAIN = auto()
+    """The node's view of the receiver changed in this step. A Ping may carry gossip, but need not."""
+
+
 def budget(multiplier: int, cluster_size: int) -> int:
     """Return multiplier x ceil(log2 N), the number of sends that reaches all members with high probability."""
     return multiplier * max(1, (cluster_size - 1).bit_length())
@@ -73,6 +94,7 @@ class Congestion:
         self._next_window = self.window = max_piggyback
         """A message has room for at least this many updates."""
         self.stops_gossip = False
+        """Whether gossip is forbidden: from a full queue until the next direct or relayed Ack."""
         self.has_resumed = True
         """Whether gossip was seen since the congestion. If not, the congestion is the likely cause of missing gossip."""
 
@@ -120,12 +142,55 @@ class _News:
         """How many more sends are required. Negative once the node has exceeded the minimum."""
         return self.minimum + self.failed - self.sent
 
+    @property
+    def is_finished_duplicate(self) -> bool:
+        """Whether the node stopped sending this accusation, and also received a duplicate of it.
+
+        Sending it again would mean that the node mistook the duplicate for news.
+        """
+        return self.has_ended and self.repeated_in is not None
+
+
+class _FailedSends:
+    """Works out which updates a failed send has lost, and how many retries that allows.
+
+    A failure names only the receiver, so it is attributed to the latest message to that peer. Each
+    lost update allows one extra send of an update about the same node, even an outdated one.
+    """
+
+    def __init__(self) -> None:
+        # The updates in the last few messages to each peer, oldest message first.
+        self._carried: dict[NodeId, list[list[_News]]] = {}
+        self._retries = Counter[NodeId]()
+
+    def note_message(self, to: NodeId, carried: list[_News]) -> None:
+        self._carried[to] = [*self._carried.get(to, []), carried][-REFUNDABLE_MESSAGES:]
+
+    def fail_latest(self, to: NodeId) -> list[_News]:
+        """Mark the latest message to a peer as failed, and return its updates."""
+        if not self._carried.get(to):
+            return []
+        lost = self._carried[to].pop()
+        self._retries.update(news.update.node for news in lost)
+        return lost
+
+    def take_retry(self, about: NodeId) -> bool:
+        """Use up a retry of an update about a node. Return whether there was one."""
+        if not self._retries[about]:
+            return False
+        self._retries[about] -= 1
+        return True
+
 
 class PendingGossip(Rules):
     """The model of one node's gossip queue.
 
     In each step, `MembershipRules` first calls `step`, then `spread` and `repeat` for what the node
     learned, and finally `check` for each carrier that the node sent.
+
+    `_check_allowed` enforces the upper bound on the updates in a message, and `_check_missing_news`
+    the lower bound on those left out. Both use the counts from before the message, which
+    `_count_sends` then updates.
     """
 
     _step: Step
@@ -136,23 +201,23 @@ class PendingGossip(Rules):
         # News is kept after its budget is spent, until a stronger claim moves it to `_replaced_in`.
         self._news: dict[Claim, _News] = {}
         self._replaced_in: dict[Claim, Step] = {}
-        # The updates in the last few messages to each peer, oldest first, in case a send fails.
-        self._carried: dict[NodeId, list[list[_News]]] = {}
-        # Failed sends of updates about each node. Each allows one retry, even of an outdated update.
-        self._retries = Counter[NodeId]()
+        self._failed_sends = _FailedSends()
         self._largest_update_bytes = 0
 
     def step(self, step: Step) -> None:
         """Begin a step: follow a failed send, and check the size of each message."""
         self._step = step
-        config = self.start.config
         self._congestion.follow(step)
-        if isinstance(step.input, FailedSend) and self._carried.get(step.input.to):
-            for news in self._carried[step.input.to].pop():
-                self._retries[news.update.node] += 1
+        if isinstance(step.input, FailedSend):
+            for news in self._failed_sends.fail_latest(step.input.to):
                 # A spent update need not be retried if another accusation can stand in for it.
                 if news.remaining > 0 or self._news_about(news.update.node) == [news]:
                     news.failed += 1
+        self._check_message_sizes(step)
+
+    def _check_message_sizes(self, step: Step) -> None:
+        """Check both limits of each sent message. A `max_message_bytes` of 0 means no limit."""
+        config = self.start.config
         for _, message in step.sent:
             size = encoded_size(message)
             count = len(gossip_of(message).claims)
@@ -165,13 +230,14 @@ class PendingGossip(Rules):
             seen = f"a {type(message).__name__} of {size} bytes with {count} updates"
             self.report(GossipRule.MESSAGE_KEEPS_ITS_LIMITS, f"at most {limit}", seen)
 
-    def spread(self, update: Claim, cluster_sizes: tuple[int, int], *, is_required: bool) -> None:
+    def spread(self, update: Claim, *, min_cluster_size: int, max_cluster_size: int, is_required: bool) -> None:
         """Record that the node may gossip an update, or must do so if `is_required`.
 
-        `cluster_sizes` holds the smallest and the largest size that the node may have used for the
-        budget.
+        The node may have computed its budget from any cluster size within the two bounds. Weaker
+        updates about the same node become optional, or forbidden if the new update is required.
         """
-        minimum, maximum = (budget(self.start.config.gossip_lambda, size) for size in cluster_sizes)
+        minimum = budget(self.start.config.gossip_lambda, min_cluster_size)
+        maximum = MAX_BUDGETS * budget(self.start.config.gossip_lambda, max_cluster_size)
         inherited = None
         for old in self._news_about(update.node):
             if old.update == update:  # the node may still have it queued, and need not renew it
@@ -182,7 +248,9 @@ class PendingGossip(Rules):
                 if is_required:
                     del self._news[old.update]
                     self._replaced_in[old.update] = self._step
-        self._news[update] = _News(update, self._step, minimum if is_required else 0, MAX_BUDGETS * maximum, inherited)
+        self._news[update] = _News(
+            update, cause=self._step, minimum=minimum if is_required else 0, maximum=maximum, inherited=inherited
+        )
         self._largest_update_bytes = max(self._largest_update_bytes, nested_cost(update_json(*update)))
 
     def repeat(self, accusation: Claim) -> None:
@@ -191,7 +259,7 @@ class PendingGossip(Rules):
             self._news[accusation].repeated_in = self._step
 
     def check(
-        self, to: NodeId, message: Carrier, required: Record | None, exempt: list[Record], *, is_dead: bool | None
+        self, to: NodeId, message: Carrier, *, required: Record | None, exempt: list[Record], receiver: Receiver
     ) -> None:
         """Check the updates in a sent message, and charge them to their budgets.
 
@@ -200,8 +268,7 @@ class PendingGossip(Rules):
             message: The message.
             required: A claim that the receiver must be told, if any.
             exempt: Claims that the message may carry whether or not they are news.
-            is_dead: Whether the node considers the receiver Dead. None if that is uncertain,
-                because the node's opinion changed during this step.
+            receiver: Whether the node considers the receiver Dead.
         """
         updates = gossip_of(message).claims
         records = [update.without_accuser() for update in updates]
@@ -214,7 +281,7 @@ class PendingGossip(Rules):
         if required is not None and not has_required and not (is_full and has_refutation):
             expected = f"{self.show(required)} to {self.show(to)}"
             self.report(GossipRule.RECEIVER_IS_TOLD_THE_CLAIM, expected, self.show(message))
-        if gossip and isinstance(message, Ping) and is_dead:
+        if gossip and isinstance(message, Ping) and receiver is Receiver.DEAD:
             self.report(GossipRule.NO_GOSSIP_FOR_THE_DEAD, f"no gossip to {self.show(to)}", self.show(gossip))
         if gossip and self._congestion.stops_gossip:
             self.report(GossipRule.CONGESTION_STOPS_GOSSIP, "no gossip", self.show(gossip))
@@ -222,7 +289,7 @@ class PendingGossip(Rules):
             self._congestion.has_resumed = True
             self._check_allowed(update)
 
-        may_be_ping_to_dead = isinstance(message, Ping) and is_dead is not False
+        may_be_ping_to_dead = isinstance(message, Ping) and receiver is not Receiver.NOT_DEAD
         if not may_be_ping_to_dead:
             must_refute = False
             if isinstance(message, Ack) and self._congestion.is_over and not has_refutation:
@@ -230,12 +297,16 @@ class PendingGossip(Rules):
                 must_refute = has_required or any(update.node != to for update in updates)
             self._check_missing_news(to, message, updates, is_full=is_full, must_refute=must_refute)
 
+        self._count_sends(to, updates, gossip)
+
+    def _count_sends(self, to: NodeId, updates: tuple[Claim, ...], gossip: list[Claim]) -> None:
+        """Count one send of each update in a message. `gossip` lists those that are not exempt."""
         carried = [self._news.get(update) or _News(update, self._step) for update in updates]
         for news in carried:
             news.sent += 1
             if news.update not in gossip:
                 news.maximum += 1  # exempt claims may be sent any number of times
-        self._carried[to] = [*self._carried.get(to, []), carried][-REFUNDABLE_MESSAGES:]
+        self._failed_sends.note_message(to, carried)
 
     def _is_full(self, message: Carrier, update_count: int) -> bool:
         if update_count >= self._congestion.window:
@@ -269,20 +340,26 @@ class PendingGossip(Rules):
         replaced = self._replaced_in.get(update)
         if replaced is self._step:
             return  # the message may have been built before the update was replaced
-        # The node had stopped sending this accusation, and a duplicate has restarted it.
-        is_revived = news is not None and news.has_ended and news.repeated_in is not None
-        if news is not None and news.sent < news.maximum and not is_revived:
+        if news is not None and news.sent < news.maximum and not news.is_finished_duplicate:
             return
-
-        if self._retries[update.node] and (news or replaced):
-            self._retries[update.node] -= 1
+        was_ever_news = news is not None or replaced is not None
+        if was_ever_news and self._failed_sends.take_retry(update.node):
             # This retry may have displaced the retries of other updates about the same node.
             for other in self._news_about(update.node):
                 other.failed = 0
-        elif news is None:
+            return
+        self._report_forbidden_send(update)
+
+    def _report_forbidden_send(self, update: Claim) -> None:
+        """Report an update that must not be sent, under the rule that best explains the mistake."""
+        news = self._news.get(update)
+        if news is None:
             latest = self.show([other.update for other in self._news_about(update.node)] or "no update about that node")
-            self.report(GossipRule.GOSSIP_IS_NEWS, latest, self.show(update), [replaced])
-        elif is_revived or (news.repeated_in and any(other.sent and other.has_ended for other in self._news.values())):
+            self.report(GossipRule.GOSSIP_IS_NEWS, latest, self.show(update), [self._replaced_in.get(update)])
+            return
+        # If some gossip does end, a duplicate is a likelier cause than a missing limit.
+        some_gossip_ends = any(other.sent and other.has_ended for other in self._news.values())
+        if news.is_finished_duplicate or (news.repeated_in is not None and some_gossip_ends):
             seen = f"{self.show(update)} again, after {news.sent} sends"
             self.report(
                 GossipRule.ACCUSER_COUNTS_ONCE,
@@ -306,15 +383,16 @@ class PendingGossip(Rules):
             return
         repeats = [other.repeated_in for other in self._news_about(news.update.node) if other.repeated_in]
         if news.sent >= news.minimum:
-            rule = GossipRule.FAILED_SEND_SPENDS_NO_GOSSIP
+            rule = GossipRule.FAILED_SEND_SPENDS_NO_GOSSIP  # only the repeats of failed sends are missing
         elif repeats and not news.sent:
-            rule = GossipRule.ACCUSER_COUNTS_ONCE
+            rule = GossipRule.ACCUSER_COUNTS_ONCE  # a duplicate took the place of this accusation
         elif not self._congestion.has_resumed:
-            rule = GossipRule.CONGESTION_STOPS_GOSSIP
+            rule = GossipRule.CONGESTION_STOPS_GOSSIP  # gossip never restarted after a full queue
         elif news.sent - news.failed == news.inherited:
-            rule = GossipRule.NEWER_UPDATE_RENEWS_BUDGET
+            rule = GossipRule.NEWER_UPDATE_RENEWS_BUDGET  # it got only what the replaced update had left
         else:
             rule = GossipRule.UPDATE_IS_SENT_ITS_BUDGET
         expected = f"{self.show(news.update)}, which was sent {news.sent - news.failed} of {news.minimum} times"
         self.report(rule, expected, f"room for it in {self.show(message)}", [news.cause, *repeats])
+        # Only reached if the rule is switched off. Waive the rest of the budget.
         news.minimum = news.failed = 0

@@ -8,6 +8,12 @@ are no longer true.
 The model reads the node's entries after a step, and checks that the input justifies each change.
 The node is thus free to choose its timestamps and generations, how it breaks ties, and when it
 deletes an old tombstone.
+
+Names are versioned by a logical *timestamp*, and metadata by a *generation*. For example, node a
+registers "db" at timestamp 7 and restarts without that name. When gossip brings the old entry back,
+a must write a tombstone with a timestamp above 7. Any other node must simply keep the later entry.
+
+A *step* is one input of the node with its outputs. `report` raises, unless the rule is switched off.
 """
 
 from collections.abc import Sequence
@@ -143,26 +149,39 @@ class Holdings(Rules):
         self.entries = {key_of(entry): entry for entry in self.start.entries()}
         self.changed = [entry for key, entry in self.entries.items() if entry != before.get(key)]
         deleted = [key for key in before if key not in self.entries]
-        for key in dict.fromkeys([*written, *deleted, *map(key_of, [*received, *self.changed])]):
+        affected_keys = [*written, *deleted, *map(key_of, received), *map(key_of, self.changed)]
+        for key in dict.fromkeys(affected_keys):
             candidates = [entry for entry in (before.get(key), *received) if entry and key_of(entry) == key]
-            stored = self.entries.get(key)
-            winner = max(candidates, key=_precedence, default=None)
-            owner, name = key
-            if key in deleted:
-                if winner not in self._collectable or key in written:
-                    rule = HoldingRule.ONLY_OLD_TOMBSTONES_ARE_DELETED
-                    self.report(rule, self.show(winner), "no entry", [self.causes.get(key)])
-            elif owner == self.start.node and name is None:
-                self._check_own_metadata(stored, before.get(key), candidates, is_written=key in written)
-            elif owner == self.start.node:
-                self._check_own_name(key, winner, is_written=key in written)
-            elif stored != winner:
-                rule = HoldingRule.LATEST_METADATA_WINS if name is None else HoldingRule.LATEST_NAME_ENTRY_WINS
-                self.report(
-                    rule, self.show(winner or "no entry"), self.show(stored or "no entry"), [self.causes.get(key)]
-                )
-
+            self._check_key(key, before.get(key), candidates, is_written=key in written)
         self.causes.update({key_of(entry): step for entry in self.changed})
+        self._update_tombstone_ages()
+
+    def _check_key(self, key: Key, before: Entry | None, candidates: list[Entry], *, is_written: bool) -> None:
+        """Check what the node now stores under one key.
+
+        Args:
+            key: The owner and the name.
+            before: The entry before this step.
+            candidates: That entry, followed by the received ones. The first wins a tie.
+            is_written: Whether the application's request requires a new entry.
+        """
+        stored = self.entries.get(key)
+        winner = max(candidates, key=_precedence, default=None)
+        owner, name = key
+        if before is not None and stored is None:
+            if winner not in self._collectable or is_written:
+                rule = HoldingRule.ONLY_OLD_TOMBSTONES_ARE_DELETED
+                self.report(rule, self.show(winner), "no entry", [self.causes.get(key)])
+        elif owner == self.start.node and name is None:
+            self._check_own_metadata(stored, before, candidates, is_written=is_written)
+        elif owner == self.start.node:
+            self._check_own_name(key, winner, is_written=is_written)
+        elif stored != winner:
+            rule = HoldingRule.LATEST_METADATA_WINS if name is None else HoldingRule.LATEST_NAME_ENTRY_WINS
+            self.report(rule, self.show(winner or "no entry"), self.show(stored or "no entry"), [self.causes.get(key)])
+
+    def _update_tombstone_ages(self) -> None:
+        """Advance the logical clock, and work out which tombstones a later step may delete."""
         names = self._name_entries()
         self._latest_timestamp = max([self._latest_timestamp, *[entry.timestamp for entry in names]])
         # The clock of the node may be ahead of the latest timestamp, so half the age is enough.

@@ -8,9 +8,20 @@ against itself by raising its incarnation.
 For each step, the model works out which changes the input requires, and crosses them off the list
 of changes that the node reported. A change that is missing or left over breaks a rule. Each change
 is also passed to `gossip_rules.py`, which checks that the node spreads it.
+
+Claims are ranked by `strength`: first by incarnation, then Alive < Suspect < Dead. For example,
+suppose that the opinion is Alive(b, 2), and a Ping from c carries one of these claims:
+
+- Suspect(b, 1) is weaker, so nothing may change.
+- Suspect(b, 2) requires a `Transition` event, unless b answered recently. In that case it is held.
+- Dead(b, 2) is always held. An Ack from b then *disproves* it, and the node must drop it.
+
+A *step* is one input of the node, with the events and messages that it caused. `report` raises,
+unless the rule is switched off, so the code after it must cope with what the node actually did.
 """
 
-from typing import Final
+from enum import Enum, auto
+from typing import Final, NamedTuple
 
 from simharness.systems.swim.config import MAX_INCARNATION
 from simharness.systems.swim.diagnostics import (
@@ -26,7 +37,7 @@ from simharness.systems.swim.ids import NodeId
 from simharness.systems.swim.members import STATE_NAMES, MemberState
 from simharness.systems.swim.messages import Ack, IndirectAck, JoinRequest, JoinResponse, Ping, Record
 from simharness.systems.swim.model.gossip import Claim, gossip_of, piggyback_error
-from simharness.systems.swim.model.gossip_rules import Carrier, PendingGossip, strength
+from simharness.systems.swim.model.gossip_rules import Carrier, PendingGossip, Receiver, strength
 from simharness.systems.swim.model.rules import Rule, Rules
 from simharness.systems.swim.model.steps import Start, Step, Tick, leaves
 from simharness.systems.swim.model.suspicions import SuspicionRule
@@ -69,12 +80,82 @@ DEAD: Final = MemberState.DEAD
 _Change = Transition | IncarnationBumped | InputRefused
 
 
+class _UnexplainedChanges(list[_Change]):
+    """The changes that the node reported in one step, in order, minus those already accounted for."""
+
+    def transition_of(self, peer: NodeId) -> Transition | None:
+        return next((change for change in self if isinstance(change, Transition) and change.peer == peer), None)
+
+    def refusal_of(self, peer: NodeId) -> InputRefused | None:
+        return next((change for change in self if isinstance(change, InputRefused) and change.peer == peer), None)
+
+    def incarnation_bump(self) -> IncarnationBumped | None:
+        return next((change for change in self if isinstance(change, IncarnationBumped)), None)
+
+
+class _Accusation(Enum):
+    """What an accusation adds to the known ones."""
+
+    NEW = auto()
+    REPEATED = auto()
+    IGNORED = auto()  # it is outdated, or there are enough accusers
+
+
+class _Accused(NamedTuple):
+    incarnation: int = 0
+    accusers: tuple[NodeId, ...] = ()
+
+
+class _Accusers:
+    """For each peer, the nodes whose probes of it failed, at its highest accused incarnation.
+
+    Only the Lifeguard extension names accusers. It gossips one Suspect claim per accuser, because
+    independent confirmations shorten the suspicion timeout.
+    """
+
+    def __init__(self) -> None:
+        self._by_peer: dict[NodeId, _Accused] = {}
+
+    def add(self, claim: Record, accuser: NodeId, *, limit: int) -> _Accusation:
+        """Count an accuser, keeping at most `limit`. A higher incarnation starts a new count."""
+        known = self._by_peer.get(claim.node, _Accused())
+        if claim.incarnation < known.incarnation:
+            return _Accusation.IGNORED
+        accusers = known.accusers if claim.incarnation == known.incarnation else ()
+        if accuser in accusers:
+            return _Accusation.REPEATED
+        if len(accusers) >= limit:
+            return _Accusation.IGNORED
+        self._by_peer[claim.node] = _Accused(claim.incarnation, (*accusers, accuser))
+        return _Accusation.NEW
+
+    def forget_if_settled(self, opinion: Record) -> None:
+        """Forget a peer's accusers once it is Alive or Dead at the accused incarnation or a later one."""
+        known = self._by_peer.get(opinion.node)
+        if known is not None and opinion.state is not SUSPECT and opinion.incarnation >= known.incarnation:
+            del self._by_peer[opinion.node]
+
+    def supporting(self, opinion: Record) -> tuple[NodeId, ...]:
+        """Return the accusers of the peer at exactly the opinion's incarnation."""
+        known = self._by_peer.get(opinion.node, _Accused())
+        return known.accusers if known.incarnation == opinion.incarnation else ()
+
+
 class MembershipRules(Rules):
     """Derives one process's opinions from its inputs, and compares them with the changes it reports.
 
     The timing of failed probes and expired suspicions is trusted here; `probes.py` and
     `suspicions.py` check it. Opinions change only in `_adopt`, which follows the node even after a
     violation, so that the other rules still work when one is switched off.
+
+    A rumour enters `_held` only in `_receive_claim`. It leaves in one of three ways:
+
+    - It is accepted, after a timeout or a failed probe (`_expect_held_merge`).
+    - The peer answers (`_receive_answer`).
+    - The node adopts an opinion that is at least as strong (`_adopt`).
+
+    `_causes` and `_forbidding_rules` never decide whether a change is wrong. They only select the
+    steps and the rule that its report names.
     """
 
     _step: Step
@@ -86,32 +167,34 @@ class MembershipRules(Rules):
         self._opinions = {peer: Record(peer, ALIVE, incarnation) for peer, incarnation in start.members}
         self._incarnation = start.incarnation
         self._gossip = PendingGossip(start)
+        self._accusers = _Accusers()
         self._has_left = False
 
         # By peer:
         self._held: dict[NodeId, Record] = {}  # the strongest rumour that awaits verification
         self._disproved: dict[NodeId, Record] = {}  # the last held rumour that an Ack disproved
         self._answered_at: dict[NodeId, int] = {}  # the tick of the last direct or relayed Ack
-        self._accusers: dict[NodeId, tuple[int, list[NodeId]]] = {}  # the accused incarnation and its accusers
         self._causes: dict[NodeId, Step] = {}  # the last step with a claim or an Ack, for reports
 
         # By sequence number: the target's incarnation when the Ping was sent.
         self._probed_incarnations: dict[int, int] = {}
 
         # For the current step only:
-        self._unexplained: list[_Change] = []  # reported changes that no rule has accounted for yet
+        self._unexplained = _UnexplainedChanges()
         self._forbidding_rules: dict[NodeId, Rule] = {}  # the rule to report if this peer's state changes
 
     def step(self, step: Step) -> None:
         """Check the changes of opinion in one step, and then its messages."""
         self._step = step
         self._forbidding_rules = {}
-        self._unexplained = [event for event in step.events if isinstance(event, _Change)]
+        self._unexplained = _UnexplainedChanges([event for event in step.events if isinstance(event, _Change)])
         # Note the claims against each receiver now, before this step changes them.
         carriers = [
             (to, message, self._claims_against(to)) for to, message in step.sent if isinstance(message, Carrier)
         ]
         self._gossip.step(step)
+
+        # Cross off the changes that have a cause, and report the rest.
         if leaves(self.start, step):
             self._has_left = True
             self._spread(Record(self._id, DEAD, self._incarnation))
@@ -121,6 +204,8 @@ class MembershipRules(Rules):
         self._follow_probes()
         while self._unexplained:
             self._reject(self._unexplained[0])
+
+        # Messages come last, because they may carry the news of this step.
         for to, message, before in carriers:
             self._check_gossip(to, message, before)
         self._check_join_response()
@@ -132,8 +217,8 @@ class MembershipRules(Rules):
         for peer, claim in list(self._held.items()):
             if claim.state is SUSPECT and not self._answered_recently(peer):
                 delay = self._step.tick - self._answered_at[peer] - self._config.suspicion_timeout
-                if self._transition_of(peer) or delay >= self._config.probe_interval:
-                    self._expect_merge(self._held.pop(peer), "gossip", ClaimRule.HELD_SUSPICION_EXPIRES)
+                if self._unexplained.transition_of(peer) or delay >= self._config.probe_interval:
+                    self._expect_held_merge(peer, ClaimRule.HELD_SUSPICION_EXPIRES)
 
     def _follow_probes(self) -> None:
         """Account for the changes that failed probes and expired suspicion timers cause."""
@@ -143,23 +228,26 @@ class MembershipRules(Rules):
             elif isinstance(event, ProbeTimedOut) and event.probe_kind == "indirect":
                 self._probe_failed(event)
             elif isinstance(event, Transition) and event in self._unexplained and isinstance(self._step.input, Tick):
-                held = self._held.get(event.peer)
-                opinion = self._opinions.get(event.peer)
-                if event.reason == "suspicion-timeout" and opinion is not None and opinion.state is SUSPECT:
-                    self._expect_merge(opinion._replace(state=DEAD), "suspicion-timeout", ClaimRule.CHANGE_HAS_A_CAUSE)
-                elif held is not None and held.state is DEAD:
-                    self._expect_merge(self._held.pop(event.peer), "gossip", ClaimRule.RUMOUR_IS_VERIFIED_FIRST)
+                self._explain_timer_expiry(event)
+
+    def _explain_timer_expiry(self, change: Transition) -> None:
+        """Accept a death during a tick if the peer was Suspect, or if a rumour of its death was held."""
+        held = self._held.get(change.peer)
+        opinion = self._opinions.get(change.peer)
+        if change.reason == "suspicion-timeout" and opinion is not None and opinion.state is SUSPECT:
+            self._expect_merge(opinion._replace(state=DEAD), "suspicion-timeout", ClaimRule.CHANGE_HAS_A_CAUSE)
+        elif held is not None and held.state is DEAD:
+            self._expect_held_merge(change.peer, ClaimRule.RUMOUR_IS_VERIFIED_FIRST)
 
     def _probe_failed(self, probe: ProbeTimedOut) -> None:
         """Expect the target to become Suspect, unless it has raised its incarnation since the Ping."""
         peer = probe.target
-        if peer not in self._opinions or self._highest_incarnation(peer) > self._probed_incarnations.get(
-            probe.sequence, 0
-        ):
+        probed_incarnation = self._probed_incarnations.get(probe.sequence, 0)
+        if peer not in self._opinions or self._highest_incarnation(peer) > probed_incarnation:
             self._forbidding_rules[peer] = SuspicionRule.FAILED_PROBE_SUSPECTS
             return
         if peer in self._held and self._held[peer].state is SUSPECT:
-            self._expect_merge(self._held.pop(peer), "gossip", SuspicionRule.FAILED_PROBE_SUSPECTS)
+            self._expect_held_merge(peer, SuspicionRule.FAILED_PROBE_SUSPECTS)
         opinion = self._opinions[peer]
         is_new_accuser = self._count_accusation(opinion, self._id)
         if opinion.state is ALIVE and opinion.incarnation < MAX_INCARNATION:
@@ -170,6 +258,11 @@ class MembershipRules(Rules):
     # --- messages ---------------------------------------------------------------------------------------------------
 
     def _receive(self, message: object) -> None:
+        """Expect the changes that a message causes.
+
+        A first contact counts as Alive at incarnation 0. That is the weakest possible claim, so it
+        adds an unknown peer but never changes a known one.
+        """
         if isinstance(message, Carrier):
             source = message.target if isinstance(message, IndirectAck) else message.sender
             self._receive_gossip(message, source)
@@ -178,16 +271,20 @@ class MembershipRules(Rules):
                     Record(source, ALIVE, 0), "ping-received", ClaimRule.FIRST_CONTACT_ADDS_MEMBER, is_news=False
                 )
             elif isinstance(message, Ack | IndirectAck):
-                self._answered_at[source] = self._step.tick
-                self._causes[source] = self._step
-                if source in self._held:
-                    self._disproved[source] = self._held.pop(source)
+                self._receive_answer(source)
         elif isinstance(message, JoinRequest):
             self._expect_merge(Record(message.sender, ALIVE, 0), "join-request", ClaimRule.FIRST_CONTACT_ADDS_MEMBER)
         elif isinstance(message, JoinResponse):
             for claim in message.members:
                 # The last record of a JoinResponse identifies its sender.
                 self._receive_listed_member(claim, message.members[-1].node)
+
+    def _receive_answer(self, peer: NodeId) -> None:
+        """Note a direct or relayed Ack, which disproves any held rumour about the peer."""
+        self._answered_at[peer] = self._step.tick
+        self._causes[peer] = self._step
+        if peer in self._held:
+            self._disproved[peer] = self._held.pop(peer)
 
     def _receive_gossip(self, message: Carrier, source: NodeId) -> None:
         if piggyback_error(message):
@@ -196,7 +293,9 @@ class MembershipRules(Rules):
         updates = gossip_of(message).claims
         reports = [event for event in self._step.events if isinstance(event, GossipReceived)]
         expected = [GossipReceived(source, len(message.piggyback), len(updates))] if message.piggyback else []
-        if reports != expected and not message.piggyback.startswith(b"{"):  # the deployed version wraps its gossip
+        # The deployed version wraps its claims in a JSON object, together with names and metadata.
+        is_wrapped = message.piggyback.startswith(b"{")
+        if reports != expected and not is_wrapped:
             self.report(ClaimRule.GOSSIP_IS_REPORTED, self.show(expected), self.show(reports))
         for node, state, incarnation, accuser in updates:
             claim = Record(node, state, incarnation)
@@ -246,7 +345,7 @@ class MembershipRules(Rules):
         if claim.state is ALIVE or self._has_left:
             return
         if claim.incarnation >= self._incarnation:
-            bump = next((change for change in self._unexplained if isinstance(change, IncarnationBumped)), None)
+            bump = self._unexplained.incarnation_bump()
             after = max(claim.incarnation + 1, bump.after if bump else 0)
             expected = IncarnationBumped(self._incarnation, after, STATE_NAMES[claim.state], claim.incarnation, source)
             if bump != expected:
@@ -285,18 +384,16 @@ class MembershipRules(Rules):
         opinion = self._opinions.get(claim.node)
         if lifeguard is None or accuser is None or opinion is None:
             return False
-        incarnation, accusers = self._accusers.get(claim.node, (0, []))
-        if claim.incarnation < max(incarnation, opinion.incarnation):
+        if claim.incarnation < opinion.incarnation:
             return False
-        if claim.incarnation > incarnation:
-            accusers = []
-        if accuser in accusers:
+        accusation = self._accusers.add(claim, accuser, limit=1 + lifeguard.confirmations)
+        if accusation is _Accusation.REPEATED:
             self._gossip.repeat(Claim(*claim, accuser))
-            return False
-        if len(accusers) > lifeguard.confirmations:
-            return False
-        self._accusers[claim.node] = claim.incarnation, [*accusers, accuser]
-        return True
+        return accusation is _Accusation.NEW
+
+    def _expect_held_merge(self, peer: NodeId, rule: Rule) -> None:
+        """Stop holding the rumour about a peer, and expect the node to accept it now."""
+        self._expect_merge(self._held.pop(peer), "gossip", rule)
 
     def _expect_merge(self, claim: Record, reason: Reason, rule: Rule, *, is_news: bool = True) -> None:
         """Expect a transition exactly if the claim is stronger than the opinion. A missing one breaks `rule`."""
@@ -306,7 +403,7 @@ class MembershipRules(Rules):
             return
         prior = "Unknown" if opinion is None else STATE_NAMES[opinion.state]
         expected = Transition(claim.node, prior, STATE_NAMES[claim.state], reason, claim.incarnation)
-        seen = self._transition_of(claim.node)
+        seen = self._unexplained.transition_of(claim.node)
         if seen != expected:
             if seen is not None:
                 rule = self._forbidding_rules.get(claim.node, rule)
@@ -322,16 +419,14 @@ class MembershipRules(Rules):
         if not isinstance(change, Transition):
             return
         claim = _opinion_after(change)
-        peer, state, incarnation = claim
+        peer = claim.node
         self._opinions[peer] = claim
         self._causes[peer] = self._step
         if peer in self._held and strength(claim) >= strength(self._held[peer]):
             del self._held[peer]
-        accused_incarnation, accusers = self._accusers.get(peer, (0, []))
-        if state is not SUSPECT and incarnation >= accused_incarnation:
-            self._accusers.pop(peer, None)
-            accusers = []
-        if accusers and accused_incarnation == incarnation:
+        self._accusers.forget_if_settled(claim)
+        accusers = self._accusers.supporting(claim)
+        if accusers:
             for accuser in accusers:
                 self._spread(claim, accuser, is_required=is_news)
         else:
@@ -345,22 +440,19 @@ class MembershipRules(Rules):
         changes = [event for event in self._step.events if isinstance(event, Transition)]
         unsure = {change.peer for change in changes if change.before in ("Unknown", "Dead") or change.after == "Dead"}
         living = [peer for peer, opinion in self._opinions.items() if opinion.state is not DEAD and peer not in unsure]
-        sizes = 1 + len(living), 1 + len(unsure.union(self._opinions))
-        self._gossip.spread(Claim(*claim, accuser), sizes, is_required=is_required)
+        self._gossip.spread(
+            Claim(*claim, accuser),
+            min_cluster_size=1 + len(living),
+            max_cluster_size=1 + len(unsure.union(self._opinions)),
+            is_required=is_required,
+        )
 
     # --- what the node did ------------------------------------------------------------------------------------------
 
-    def _transition_of(self, peer: NodeId) -> Transition | None:
-        return next(
-            (change for change in self._unexplained if isinstance(change, Transition) and change.peer == peer), None
-        )
-
     def _expect_refusal(self, source: NodeId) -> None:
-        refusals = [
-            change for change in self._unexplained if isinstance(change, InputRefused) and change.peer == source
-        ]
-        if refusals:
-            self._adopt(refusals[0])
+        refusal = self._unexplained.refusal_of(source)
+        if refusal is not None:
+            self._adopt(refusal)
         else:
             self.report(ClaimRule.MALFORMED_CLAIM_IS_REFUSED, f"a refusal of a claim from {self.show(source)}", "none")
 
@@ -398,13 +490,13 @@ class MembershipRules(Rules):
         """
         updates = gossip_of(message).claims
         opinion = self._opinions.get(to)
-        is_dead: bool | None = opinion is not None and opinion.state is DEAD
+        receiver = Receiver.DEAD if opinion is not None and opinion.state is DEAD else Receiver.NOT_DEAD
         allowed = self._claims_against(to)
         required = None
         if allowed != claims_before and not isinstance(message, Ack):
             # The message may have been built before or after the change, so accept both.
             allowed += claims_before
-            is_dead = None
+            receiver = Receiver.UNCERTAIN
         elif isinstance(message, Ping) and allowed:
             required = allowed[-1]  # the held rumour if there is one, otherwise the opinion
         elif isinstance(message, Ack) and opinion in allowed:
@@ -426,7 +518,7 @@ class MembershipRules(Rules):
                 # If that rule is switched off, the same claim must not break a gossip rule instead.
                 allowed.append(disproved)
                 required = None
-        self._gossip.check(to, message, required, allowed, is_dead=is_dead)
+        self._gossip.check(to, message, required=required, exempt=allowed, receiver=receiver)
 
     def _check_join_response(self) -> None:
         parts = [message.members for _, message in self._step.sent if isinstance(message, JoinResponse)]

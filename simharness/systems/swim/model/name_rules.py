@@ -4,6 +4,12 @@ These *entries* travel in two ways. A new entry rides on a limited number of Pin
 is its *budget*. Entries are also *pushed* in messages of their own (RegistryGossip and
 MetadataGossip) when a node answers a JoinRequest, or withdraws its names as it leaves. The node
 chooses the order of the entries, and how it divides them into messages.
+
+For example, after `Register("db")` the node holds a new entry. Until its budget is spent, every Ping
+or Ack with room must carry some entry. After `MAX_BUDGETS` times the budget, none may carry "db".
+
+A *step* is one input of the node with its outputs, and a *probe* here is a Ping or Ack. `report`
+raises, unless the rule is switched off.
 """
 
 from collections import Counter
@@ -13,7 +19,7 @@ from simharness.systems.swim.ids import NodeId
 from simharness.systems.swim.messages import Ack, JoinRequest, MetadataGossip, NameEntry, Ping, RegistryGossip
 from simharness.systems.swim.model.exchange_rules import Exchange, ExchangeRule
 from simharness.systems.swim.model.gossip import gossip_of
-from simharness.systems.swim.model.gossip_rules import MAX_BUDGETS, Congestion, GossipRule, budget
+from simharness.systems.swim.model.gossip_rules import MAX_BUDGETS, Congestion, GossipRule, Receiver, budget
 from simharness.systems.swim.model.holdings import Entry, Holdings, Key, key_of
 from simharness.systems.swim.model.rules import Rule, Rules
 from simharness.systems.swim.model.steps import Start, Step, leaves
@@ -40,8 +46,12 @@ class NameRule(Rule):
 class NameRules(Rules):
     """Compares the entries that a node sends with those that it stores.
 
-    This group also drives `Holdings` and `Exchange`, because all three need the same view of the
-    stored entries.
+    This group drives three helpers, and relies on them as follows:
+
+    - `Holdings` mirrors the stored entries, one per `Key` (owner and name). Its `step` must run
+      first. It replaces the dict `entries`, and lists the newly stored ones in `changed`.
+    - `Exchange` checks when the node sends its full state. This class checks the entries in it.
+    - `Congestion` forbids gossip after a full send queue, and leaves it optional until `is_over`.
     """
 
     def __init__(self, start: Start) -> None:
@@ -71,6 +81,28 @@ class NameRules(Rules):
             is_pushed = isinstance(received, RegistryGossip | MetadataGossip) and entry in received.entries
             self._grant_budget(entry, 1 + len(living), is_pushed=is_pushed)
 
+        self._check_exchange_and_pushes(step, living)
+
+        for to, probe in step.sent:
+            if not isinstance(probe, Ping | Ack):
+                continue
+            if isinstance(probe, Ack):
+                receiver = Receiver.NOT_DEAD  # only Pings withhold gossip from Dead members
+            elif to in changing:
+                receiver = Receiver.UNCERTAIN
+            else:
+                receiver = Receiver.DEAD if holdings.is_dead.get(to) else Receiver.NOT_DEAD
+            gossip = gossip_of(probe)
+            carried: list[Entry] = [*gossip.metadata, *gossip.names]
+            if carried:
+                self._check_carried(probe, carried, entries_before, receiver)
+            elif receiver is Receiver.NOT_DEAD and self._congestion.is_over and self._has_room(probe):
+                self._check_nothing_is_due(probe, entries_before)
+
+    def _check_exchange_and_pushes(self, step: Step, living: list[NodeId]) -> None:
+        """Check the two reasons for a push: withdrawals for the `living` peers, or a JoinRequest."""
+        received = step.input
+        holdings = self._holdings
         self._has_left = self._has_left or leaves(self.start, step)
         if not isinstance(received, JoinRequest):
             self._exchange.step(step)
@@ -78,13 +110,6 @@ class NameRules(Rules):
             self._check_pushed(step, living, withdrawn, NameRule.LEAVING_PUSHES_WITHDRAWALS)
         elif self._exchange.check_answer(step, received, has_left=self._has_left):
             self._check_pushed(step, [received.sender], list(holdings.entries.values()), ExchangeRule.STATE_IS_COMPLETE)
-
-        for to, probe in step.sent:
-            if isinstance(probe, Ack):
-                self._check_probe(probe, entries_before, pings_dead_peer=False)
-            elif isinstance(probe, Ping):
-                is_dead = None if to in changing else holdings.is_dead.get(to, False)
-                self._check_probe(probe, entries_before, pings_dead_peer=is_dead)
 
     def _grant_budget(self, entry: Entry, cluster_size: int, *, is_pushed: bool) -> None:
         """Set how often a newly stored entry must and may be passed on."""
@@ -112,19 +137,20 @@ class NameRules(Rules):
                 difference = f"missing {self.show(missing)}, surplus {self.show(surplus)}"
                 self.report(rule, f"{len(due)} entries to {self.show(peer)}", difference)
 
-    def _check_probe(
-        self, probe: Ping | Ack, entries_before: dict[Key, Entry], *, pings_dead_peer: bool | None
+    def _check_carried(
+        self, probe: Ping | Ack, carried: list[Entry], entries_before: dict[Key, Entry], receiver: Receiver
     ) -> None:
-        """Check the entries in a Ping or Ack. `pings_dead_peer` is None if the receiver's state is uncertain."""
+        """Check that a probe may carry these entries, and charge them to their budgets.
+
+        The probe may predate this step's changes, so the versions in `entries_before` are valid too.
+        """
         holdings = self._holdings
-        gossip = gossip_of(probe)
         size = encoded_size(probe)
-        carried: list[Entry] = [*gossip.metadata, *gossip.names]
-        if carried and pings_dead_peer:
+        if receiver is Receiver.DEAD:
             self.report(GossipRule.NO_GOSSIP_FOR_THE_DEAD, "no names or metadata", self.show(probe))
-        if carried and self._congestion.stops_gossip:
+        if self._congestion.stops_gossip:
             self.report(GossipRule.CONGESTION_STOPS_GOSSIP, "no names or metadata", self.show(probe))
-        if carried and size > PACKET_BYTES:
+        if size > PACKET_BYTES:
             self.report(NameRule.NAMES_FIT_THE_PACKET, f"at most {PACKET_BYTES} bytes", f"{size} in {self.show(probe)}")
         for entry in carried:
             key = key_of(entry)
@@ -135,12 +161,17 @@ class NameRules(Rules):
             self._allowed_sends[key] -= 1
             self._required_sends[key] -= 1
 
+    def _has_room(self, probe: Ping | Ack) -> bool:
         max_bytes = min(self.start.config.max_message_bytes or PACKET_BYTES, PACKET_BYTES)
         # The node need not pack tightly, so a probe has room only if two entries would fit.
-        has_room = max_bytes - size - RECORDS_BASE > 2 * self._largest_entry_bytes
-        if carried or not has_room or pings_dead_peer is not False or not self._congestion.is_over:
-            return
-        # The probe could have carried an entry but has none, so no entry may have budget left.
+        return max_bytes - encoded_size(probe) - RECORDS_BASE > 2 * self._largest_entry_bytes
+
+    def _check_nothing_is_due(self, probe: Ping | Ack, entries_before: dict[Key, Entry]) -> None:
+        """Check that no entry has budget left, given that a probe with room carried none.
+
+        Entries that this step stored are exempt, because the probe may have been built earlier.
+        """
+        holdings = self._holdings
         rule = NameRule.PROBES_CARRY_THE_NEWS if self._congestion.has_resumed else GossipRule.CONGESTION_STOPS_GOSSIP
         for key, count in self._required_sends.items():
             if count <= 0 or key not in entries_before:

@@ -7,6 +7,16 @@ checks a doubtful peer out of turn. Not every Ping opens a probe: a node also pi
 
 The node chooses targets, relays and times, and the rules check that each choice is allowed.
 Predicting the choices would reject every change to the node, right or wrong. Times are in ticks.
+
+For example, with a probe timeout of 5, a Ping at tick 10 needs either an Ack, or a `ProbeTimedOut`
+event and PingReqs at tick 15 or 16. The indirect phase then ends in the same way.
+
+A *step* is one input of the node with its outputs. `DetectorRules` provides the node's failure
+detector before and after the step (`before`, `now`), and its opinion of each member
+(`states_before`, `states`). `fail` replaces `{}` with the peer's name and raises, unless the rule is
+switched off. The detector's `suspects` are the peers with a running suspicion timer, which is not
+the same as having the state Suspect. Its `rumours` are other nodes' claims that await verification,
+and its `factor` stretches the timers while Acks are late or the node seems unhealthy.
 """
 
 from collections import defaultdict, deque
@@ -64,7 +74,11 @@ class ProbeRule(Rule):
 
 @dataclass
 class _Ping:
-    """A Ping that waits for its Ack."""
+    """A Ping that waits for its Ack.
+
+    The node does not say why it sent a Ping. So any Ping *may* end with a reported Ack or timeout,
+    but only one that is certainly a probe *must*. The others are forgotten once they are too old.
+    """
 
     phase_start: int
     next_probe_due: int
@@ -86,33 +100,65 @@ class _Turns:
     """
 
     def __init__(self) -> None:
-        self.waiting_since: dict[NodeId, int] = {}
+        self._waiting_since: dict[NodeId, int] = {}
         # The ticks of each member's latest turns, oldest first.
         self._turns: defaultdict[NodeId, deque[int]] = defaultdict(
             lambda: deque([_NO_TURN] * _UNFAIR_TURNS, maxlen=_UNFAIR_TURNS)
         )
 
+    def stop_waiting(self, peer: NodeId) -> None:
+        """End a member's wait without counting a turn."""
+        self._waiting_since.pop(peer, None)
+
     def take(self, peer: NodeId, members: list[NodeId], tick: int) -> list[NodeId]:
         """Give `peer` a turn, and return the members that have waited through three of its turns."""
-        self.waiting_since = {other: self.waiting_since.get(other, tick) for other in members if other != peer}
+        self._waiting_since = {other: self._waiting_since.get(other, tick) for other in members if other != peer}
         self._turns[peer].append(tick)
-        return [other for other, since in self.waiting_since.items() if since <= self._turns[peer][0]]
+        return [other for other, since in self._waiting_since.items() if since <= self._turns[peer][0]]
+
+
+class _RegularSchedule:
+    """The window for the next regular probe, and the members that wait for one."""
+
+    def __init__(self, deadline: int) -> None:
+        self.earliest = 0
+        self.deadline = deadline
+        self.turns = _Turns()
+
+    def extend_deadline(self, tick: int) -> None:
+        """Allow the next probe to come as late as `tick`. The deadline never moves back."""
+        self.deadline = max(self.deadline, tick)
+
+
+@dataclass
+class _ReprobeSchedule:
+    """The window for the next reprobe, and the Dead members that wait for one."""
+
+    turns: _Turns
+    earliest: int = 0
+    waiting_since: int = 0
+    """The last tick at which a Dead member was pinged or none had to be. The deadline counts from it."""
+
+
+def _latest_next_probe(tick: int, interval: int) -> int:
+    """Return the tick 1.5 probe intervals after `tick`."""
+    return tick + interval * 3 // 2
 
 
 class ProbeRules(DetectorRules):
-    """Tracks each Ping that the node sends on its own behalf, until it is answered or times out."""
+    """Tracks each Ping that the node sends on its own behalf, until it is answered or times out.
+
+    `_check_ping` adds a Ping to `_open`. `_check_ack` and `_check_timeouts` remove it when the node
+    reports its end. These three catch what the node does too early or without cause, whereas
+    `_check_deadlines` catches what it fails to do. A tick is *late* if it comes more than one tick
+    period after the previous one, as after a pause of the process.
+    """
 
     def __init__(self, start: Start) -> None:
         super().__init__(start)
         self._open: dict[_PingKey, _Ping] = {}
-        # The window for the next regular probe. The deadline only ever moves forward.
-        self._earliest_probe = 0
-        self._probe_deadline = 2 * self.config.probe_interval
-        self._round = _Turns()
-        # The same for reprobes. Their deadline counts from `_reprobed_at`.
-        self._earliest_reprobe = 0
-        self._reprobed_at = 0
-        self._dead_round = _Turns()
+        self._regular = _RegularSchedule(deadline=2 * self.config.probe_interval)
+        self._reprobes = _ReprobeSchedule(_Turns())
         self._doubted: set[NodeId] = set()  # peers that may be probed out of turn
         self._demanded_at: dict[NodeId, int] = {}  # peers that must be probed out of turn, and since when
 
@@ -126,13 +172,7 @@ class ProbeRules(DetectorRules):
             if isinstance(sent, Ping) and (sent.sequence, to) not in relayed
         ]
         requests = [(to, sent) for to, sent in step.sent if isinstance(sent, PingReq)]
-        sent = [(target, sequence, "direct") for target, sequence in pings]
-        sent += [(request.target, request.sequence, "indirect") for _, request in requests]
-        reported = [
-            (event.target, event.sequence, event.probe_kind) for event in step.events if isinstance(event, ProbeSent)
-        ]
-        if sorted(sent) != sorted(reported):
-            self.report(ProbeRule.PROBES_ARE_REPORTED, self.show(sent), self.show(reported))
+        self._check_reported(step, pings, requests)
 
         # Settle the Pings that were already open before adding those of this step.
         gap_ns = step.tick_gap_ns
@@ -142,15 +182,29 @@ class ProbeRules(DetectorRules):
         timed_out = self._check_timeouts(step)
         self._check_relays(requests, timed_out, pings)
         self._follow_doubts(step)
-        if self.states is not self.states_before:
+        if self.states is not self.states_before:  # the dict is copied on each change
             self._follow_deaths_and_returns()
         for peer, sequence in pings:
             self._check_ping(step, peer, sequence, follows_pause=is_late, is_repeat=peer in repeated)
         if isinstance(step.input, Tick):
             self._check_deadlines(step.tick)
 
+    def _check_reported(self, step: Step, pings: list[_PingKey], requests: list[tuple[NodeId, PingReq]]) -> None:
+        """Check that the `ProbeSent` events match the node's own Pings and PingReqs."""
+        sent = [(target, sequence, "direct") for target, sequence in pings]
+        sent += [(request.target, request.sequence, "indirect") for _, request in requests]
+        reported = [
+            (event.target, event.sequence, event.probe_kind) for event in step.events if isinstance(event, ProbeSent)
+        ]
+        if sorted(sent) != sorted(reported):
+            self.report(ProbeRule.PROBES_ARE_REPORTED, self.show(sent), self.show(reported))
+
     def _timeout(self, peer: NodeId, state: DetectorState) -> int:
         return self.config.probe_timeout * max(state.factor, state.backoff_of.get(peer, 1))
+
+    def _must_end(self, peer: NodeId, ping: _Ping) -> bool:
+        """Return whether the node must report this Ping's Ack or timeout."""
+        return ping.is_probe and self.states.get(peer) is not DEAD
 
     def _regular_targets(self) -> list[NodeId]:
         return [peer for peer in self.members(ALIVE, SUSPECT) if peer not in self.now.suspects]
@@ -158,18 +212,18 @@ class ProbeRules(DetectorRules):
     def _check_pause(self, gap_ns: int, pinged: list[NodeId]) -> list[NodeId]:
         """Check that a pause restarts the open probe once. Return the targets that were certainly pinged for that reason."""
         repeated = []
+        rule = ProbeRule.PAUSE_REPEATS_THE_PROBE
         for (peer, _), ping in self._open.items():
-            if ping.is_probe and self.states.get(peer) is not DEAD:
-                if peer not in pinged and not ping.follows_pause and self.is_long_pause(gap_ns):
-                    self.fail(ProbeRule.PAUSE_REPEATS_THE_PROBE, peer, "a new Ping to {}")
-                if peer in pinged and ping.phase == "direct" and peer not in self.before.suspects:
-                    repeated.append(peer)
-                    if ping.is_repeat:
-                        self.fail(
-                            ProbeRule.PAUSE_REPEATS_THE_PROBE, peer, "one repeat of the probe of {}", "a second one"
-                        )
-            if peer in pinged:
-                ping.is_probe = False  # the new Ping takes over
+            must_end = self._must_end(peer, ping)
+            if peer not in pinged:
+                if must_end and not ping.follows_pause and self.is_long_pause(gap_ns):
+                    self.fail(rule, peer, "a new Ping to {}")
+                continue
+            if must_end and ping.phase == "direct" and peer not in self.before.suspects:
+                repeated.append(peer)
+                if ping.is_repeat:
+                    self.fail(rule, peer, "one repeat of the probe of {}", "a second one")
+            ping.is_probe = False  # the new Ping takes over
         return repeated
 
     def _check_ack(self, step: Step) -> None:
@@ -185,8 +239,8 @@ class ProbeRules(DetectorRules):
                 del self._open[peer, ack.sequence]
                 allowed = [ProbeAcked(peer, ack.sequence, ping.phase)]
                 if seen:
-                    self._probe_deadline = max(self._probe_deadline, ping.next_probe_due)
-                elif ping.is_probe and self.states.get(peer) is not DEAD:
+                    self._regular.extend_deadline(ping.next_probe_due)
+                elif self._must_end(peer, ping):
                     self.fail(rule, peer, f"the end of probe {ack.sequence} of {{}}")
         if seen and seen != allowed:
             acked = seen[0]
@@ -216,7 +270,7 @@ class ProbeRules(DetectorRules):
             if not timeout <= event.budget_ticks <= step.tick - ping.phase_start:
                 expected = f"{timeout} ticks for {{}} (backoff {self.before.backoff}, health score {self.before.score})"
                 self.fail(rule, peer, expected, f"{self.show(event)} after {step.tick - ping.phase_start} ticks")
-            self._probe_deadline = max(self._probe_deadline, ping.next_probe_due)
+            self._regular.extend_deadline(ping.next_probe_due)
             if event.probe_kind == "direct":
                 ping.phase_start = step.tick
                 ping.phase = "indirect"
@@ -282,14 +336,18 @@ class ProbeRules(DetectorRules):
             was_dead = self.states_before.get(peer) is DEAD
             if (state is DEAD) == was_dead:
                 continue
-            self._dead_round = _Turns()
-            self._round.waiting_since.pop(peer, None)
+            self._reprobes.turns = _Turns()
+            self._regular.turns.stop_waiting(peer)
             for (target, _), ping in self._open.items():
                 if target == peer:
                     ping.is_probe = False  # the node may give up the probe of a Dead peer
 
     def _check_ping(self, step: Step, peer: NodeId, sequence: int, *, follows_pause: bool, is_repeat: bool) -> None:
-        """Work out why the node sent a Ping, check that it was allowed to, and start tracking the Ping."""
+        """Work out why the node sent a Ping, check that it was allowed to, and start tracking the Ping.
+
+        Pace and fairness apply only to a Ping with no other explanation. A suspect, a late tick, and
+        for living peers a doubt or news about this node, each justify a Ping out of turn.
+        """
         tick = step.tick
         interval = self.config.probe_interval * self.now.factor
         is_suspect = peer in self.before.suspects or peer in self.now.suspects
@@ -299,13 +357,18 @@ class ProbeRules(DetectorRules):
         is_probe = not (is_suspect or is_dead or has_news)
         # Between two ticks, part of the current one has passed. So the timeout counts from the next.
         phase_start = tick if isinstance(step.input, Tick) else tick + 1
-        next_probe_due = tick + interval * 3 // 2
-        ping = _Ping(phase_start, next_probe_due, is_probe, follows_pause, is_repeat)
+        ping = _Ping(
+            phase_start=phase_start,
+            next_probe_due=_latest_next_probe(tick, interval),
+            is_probe=is_probe,
+            follows_pause=follows_pause,
+            is_repeat=is_repeat,
+        )
 
         if is_dead:
-            self._reprobed_at = tick
+            self._reprobes.waiting_since = tick
         if is_probe:
-            self._probe_deadline = max(self._probe_deadline, ping.next_probe_due)
+            self._regular.extend_deadline(ping.next_probe_due)
         if is_dead and not is_suspect and not follows_pause:
             self._check_reprobe(peer, tick)
         elif is_probe and not follows_pause:
@@ -313,52 +376,64 @@ class ProbeRules(DetectorRules):
                 self._check_regular_probe(peer, tick, interval)
             self._doubted.discard(peer)
         self._open[peer, sequence] = ping
-        for waiting in (self._demanded_at, self._round.waiting_since, self._dead_round.waiting_since):
-            waiting.pop(peer, None)
+        # Whatever its reason, the Ping ends the peer's wait.
+        self._demanded_at.pop(peer, None)
+        self._regular.turns.stop_waiting(peer)
+        self._reprobes.turns.stop_waiting(peer)
         self.history[peer].append(step)
 
     def _check_regular_probe(self, peer: NodeId, tick: int, interval: int) -> None:
         for other in self._demanded_at:
             self.fail(ProbeRule.DOUBT_DEMANDS_A_PROBE, other, "a Ping to {}", f"a regular probe of {self.show(peer)}")
-        if tick < self._earliest_probe:
-            expected = f"no regular probe of {{}} before tick {self._earliest_probe}"
+        if tick < self._regular.earliest:
+            expected = f"no regular probe of {{}} before tick {self._regular.earliest}"
             self.fail(ProbeRule.PROBES_KEEP_THEIR_PACE, peer, expected, f"one at tick {tick}")
-        self._earliest_probe = tick + interval // 2 + 1
-        for other in self._round.take(peer, self._regular_targets(), tick):
+        self._regular.earliest = tick + interval // 2 + 1
+        for other in self._regular.turns.take(peer, self._regular_targets(), tick):
             self.fail(ProbeRule.PROBES_GO_ROUND, other, "a Ping to {}", f"a third probe of {self.show(peer)} meanwhile")
 
     def _check_reprobe(self, peer: NodeId, tick: int) -> None:
         rule = ProbeRule.DEAD_ARE_REPROBED
         interval = self.config.dead_reprobe_interval
-        if not interval or tick < self._earliest_reprobe:
+        if not interval or tick < self._reprobes.earliest:
             self.fail(rule, peer, "no Ping to {}, which is not a living member, until a reprobe is due", "a Ping")
-        self._earliest_reprobe = tick + interval // 2
-        for other in self._dead_round.take(peer, self.members(DEAD), tick):
+        self._reprobes.earliest = tick + interval // 2
+        for other in self._reprobes.turns.take(peer, self.members(DEAD), tick):
             self.fail(rule, other, "a Ping to {}", f"a third one to {self.show(peer)} meanwhile")
 
     def _check_deadlines(self, tick: int) -> None:
         """Check that no timeout, demanded probe, regular probe or reprobe is overdue."""
+        self._expire_pings(tick)
+        self._check_probe_deadlines(tick)
+        self._check_reprobe_deadline(tick)
+
+    def _expire_pings(self, tick: int) -> None:
+        """Report probes whose timeout is overdue, and forget other Pings of that age."""
         for (peer, sequence), ping in list(self._open.items()):
             due = ping.phase_start + self._timeout(peer, self.now)
             if tick > due:
-                if ping.is_probe and self.states.get(peer) is not DEAD:
+                if self._must_end(peer, ping):
                     expected = f"the {ping.phase} timeout of probe {sequence} of {{}} at tick {due}"
                     self.fail(ProbeRule.PROBE_TIMES_OUT_ON_TIME, peer, expected)
                 else:
                     del self._open[peer, sequence]
+
+    def _check_probe_deadlines(self, tick: int) -> None:
+        """Check for overdue demanded and regular probes. Any open Ping excuses the delay."""
         for peer, since in self._demanded_at.items():
             if not self._open and tick > since + 1:
                 self.fail(ProbeRule.DOUBT_DEMANDS_A_PROBE, peer, f"a Ping to {{}}, demanded at tick {since}")
 
-        # The deadlines for regular probes and reprobes do not run while there is no peer to ping.
+        # The deadline does not run while there is no peer to ping.
         if all(state is DEAD or peer in self.now.suspects for peer, state in self.states.items()):
-            self._probe_deadline = max(
-                self._probe_deadline, tick + self.config.probe_interval * self.now.factor * 3 // 2
-            )
-        if tick > self._probe_deadline and not self._open:
-            self.report(ProbeRule.PROBES_KEEP_THEIR_PACE, f"a probe by tick {self._probe_deadline}", "nothing")
+            self._regular.extend_deadline(_latest_next_probe(tick, self.config.probe_interval * self.now.factor))
+        if tick > self._regular.deadline and not self._open:
+            self.report(ProbeRule.PROBES_KEEP_THEIR_PACE, f"a probe by tick {self._regular.deadline}", "nothing")
+
+    def _check_reprobe_deadline(self, tick: int) -> None:
+        """Check for an overdue reprobe. An interval of 0 turns reprobes off."""
         if not self.config.dead_reprobe_interval or DEAD not in self.states_before.values():
-            self._reprobed_at = tick
-        due = self._reprobed_at + 2 * self.config.dead_reprobe_interval
+            self._reprobes.waiting_since = tick
+        due = self._reprobes.waiting_since + 2 * self.config.dead_reprobe_interval
         if tick > due:
             self.report(ProbeRule.DEAD_ARE_REPROBED, f"a Ping to a Dead member by tick {due}", "nothing")

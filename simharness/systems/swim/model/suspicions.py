@@ -7,12 +7,23 @@ at all, which suggests that this node is the one that is cut off (*isolated*).
 
 A death must fall within a window. The start of the window is strict, because an early death may hit
 a living peer. Its end leaves room for the last calls. Times are in ticks.
+
+For example, a probe of b fails at tick 100, with a suspicion timeout of 50 and a probe timeout of 5.
+Then b may be Dead from tick 150 on. A Ping from b at tick 110 makes the timer count from 120, so the
+window opens at 170. An Ack from b stops the timer.
+
+A *step* is one input of the node with its outputs. `DetectorRules` provides the node's failure
+detector before and after the step (`before`, `now`), and its opinion of each member
+(`states_before`, `states`). `fail` replaces `{}` with the peer's name and raises, unless the rule is
+switched off. The detector's `suspects` are the peers with a running suspicion timer, which is not
+the same as having the state Suspect. Its `rumours` are other nodes' claims that await verification,
+and its `factor` stretches the timers while Acks are late or the node seems unhealthy.
 """
 
 from dataclasses import dataclass
 
 from simharness.systems.swim import probe
-from simharness.systems.swim.config import MAX_INCARNATION
+from simharness.systems.swim.config import MAX_INCARNATION, SwimConfig
 from simharness.systems.swim.diagnostics import ProbeSent, ProbeTimedOut, Transition
 from simharness.systems.swim.ids import NodeId
 from simharness.systems.swim.messages import Ping, PingReq
@@ -46,7 +57,12 @@ class SuspicionRule(Rule):
 
 @dataclass
 class _Suspicion:
-    """One timer. Times are in ticks."""
+    """One timer. Times are in ticks.
+
+    A delay that the node *must* grant moves the start of the window (`postpone`). A delay that it
+    *may* take only moves the end (`extra_ticks`). `counts_from` never decreases, and stays within
+    one suspicion timeout of `began`.
+    """
 
     incarnation: int
     began: int
@@ -66,9 +82,50 @@ class _Suspicion:
     may_be_isolated: bool = False
     """Whether all members were silent for so long that the node may have postponed the timer."""
 
+    def postpone(self, new_start: int, tick: int, config: SwimConfig) -> None:
+        """Count the timeout from `new_start`, but from no later than one suspicion timeout after it began."""
+        new_start = min(new_start, self.began + config.suspicion_timeout)
+        if new_start <= self.counts_from:
+            return
+        self.counts_from = new_start
+        self.overdue_since = None
+        # The last calls must be repeated, unless an isolated node may have postponed its timer already.
+        if self.last_calls and not self.may_be_isolated:
+            self.last_calls = 0
+            self.relayed_at = None
+            self.pinged_at = tick
+
+    def note_last_call(self, tick: int, *, counts_as_relayed: bool) -> None:
+        self.last_calls += 1
+        if counts_as_relayed and self.relayed_at is None:
+            self.relayed_at = tick
+
+    def note_pause(self, *, is_long: bool) -> None:
+        """Require the relayed last call again, once, if a long pause may have lost its answer."""
+        if self.last_calls and not self.was_paused:
+            self.was_paused = True
+            if is_long:
+                self.relayed_at = None
+
+    def extra_ticks(self, config: SwimConfig) -> int:
+        """Return by how much a pause and possible isolation extend the end of the window."""
+        ticks = 0
+        if self.was_paused:
+            ticks += config.probe_timeout
+        if self.may_be_isolated:
+            ticks += config.suspicion_timeout
+        return ticks
+
 
 class SuspicionRules(DetectorRules):
-    """Mirrors the node's suspicion timers. After each step, `_suspicions` has exactly the node's suspects."""
+    """Mirrors the node's suspicion timers. After each step, `_suspicions` has exactly the node's suspects.
+
+    A step is checked in this order:
+
+    1. `_check_verdicts` judges deaths and failed probes, while the timers that ended still exist.
+    2. `_check_timers` adds and removes timers to match the node.
+    3. `_follow_answer` and `_advance_timers` postpone the remaining timers and check their deadlines.
+    """
 
     def __init__(self, start: Start) -> None:
         super().__init__(start)
@@ -84,16 +141,24 @@ class SuspicionRules(DetectorRules):
         """Check one step."""
         super().step(step)
         if step.tick_gap_ns > self.config.tick_period_ns:
-            self._follow_pause(step.tick_gap_ns)
+            for suspicion in self._suspicions.values():
+                suspicion.note_pause(is_long=self.is_long_pause(step.tick_gap_ns))
         answered = answering_peer(step)
         refuted = self._check_verdicts(step)
         self._check_timers(step, refuted, answered)
-
         if answered is not None:
-            for peer in self._suspicions:
-                self._excuse_isolation(peer, step.tick)
-            self._answered_at = step.tick
-            self._answered_factor = self.before.factor
+            self._follow_answer(step.tick)
+        self._advance_timers(step, answered)
+
+    def _follow_answer(self, tick: int) -> None:
+        """End a period of silence, and postpone every timer if it was long enough to mean isolation."""
+        for peer in self._suspicions:
+            self._excuse_isolation(peer, tick)
+        self._answered_at = tick
+        self._answered_factor = self.before.factor
+
+    def _advance_timers(self, step: Step, answered: NodeId | None) -> None:
+        """Apply confirmations and signs of life to the timers. At a tick, also check their deadlines."""
         heard = step.input.sender if isinstance(step.input, Ping | PingReq) else answered
         if heard is not None and heard in self.states:
             self._heard_at[heard] = step.tick
@@ -103,23 +168,16 @@ class SuspicionRules(DetectorRules):
             is_new_or_heard = suspicion.began == step.tick or peer == heard
             if is_new_or_heard and peer in self._heard_at and peer not in self._death_reported_at:
                 # Count as if both phases of the failed probe had followed the peer's last message.
-                self._postpone(suspicion, self._heard_at[peer] + 2 * self.config.probe_timeout, step.tick)
+                suspicion.postpone(self._heard_at[peer] + 2 * self.config.probe_timeout, step.tick, self.config)
             if isinstance(step.input, Tick):
                 self._check_progress(peer, suspicion, step)
-
-    def _follow_pause(self, gap_ns: int) -> None:
-        """Require the relayed last call again, once, if a long pause may have lost its answer."""
-        for suspicion in self._suspicions.values():
-            if suspicion.last_calls and not suspicion.was_paused:
-                suspicion.was_paused = True
-                if self.is_long_pause(gap_ns):
-                    suspicion.relayed_at = None
 
     def _highest_incarnation(self, peer: NodeId) -> int:
         rumour = self.now.rumours.get(peer)
         return max(self.incarnations.get(peer, 0), rumour.incarnation if rumour else 0)
 
     def _is_in_doubt(self, peer: NodeId) -> bool:
+        """Return whether the node has a reason to run a timer for the peer."""
         return self.states.get(peer) is SUSPECT or peer in self._death_reported_at
 
     def _start_timer(self, peer: NodeId, step: Step) -> None:
@@ -137,7 +195,8 @@ class SuspicionRules(DetectorRules):
                 self._pinged_incarnations[event.sequence] = self._highest_incarnation(event.target)
             elif isinstance(event, ProbeTimedOut) and event.probe_kind == "indirect":
                 peer = event.target
-                if self._highest_incarnation(peer) <= self._pinged_incarnations.get(event.sequence, -1):
+                pinged_incarnation = self._pinged_incarnations.get(event.sequence)
+                if pinged_incarnation is not None and self._highest_incarnation(peer) <= pinged_incarnation:
                     failed.append(peer)
                     self._check_failed_probe(peer, step)
             elif isinstance(event, Transition):
@@ -180,19 +239,6 @@ class SuspicionRules(DetectorRules):
             if peer != answered and self._is_in_doubt(peer):
                 self.fail(rule, peer, "a running timer for {}")
 
-    def _postpone(self, suspicion: _Suspicion, new_start: int, tick: int) -> None:
-        """Count the timeout from `new_start`, but from no later than one suspicion timeout after it began."""
-        new_start = min(new_start, suspicion.began + self.config.suspicion_timeout)
-        if new_start <= suspicion.counts_from:
-            return
-        suspicion.counts_from = new_start
-        suspicion.overdue_since = None
-        # The last calls must be repeated, unless an isolated node may have postponed its timer already.
-        if suspicion.last_calls and not suspicion.may_be_isolated:
-            suspicion.last_calls = 0
-            suspicion.relayed_at = None
-            suspicion.pinged_at = tick
-
     def _excuse_isolation(self, peer: NodeId, tick: int) -> None:
         """Postpone a timer if no member has answered for unusually long.
 
@@ -205,7 +251,7 @@ class SuspicionRules(DetectorRules):
         silence = tick - max(self._answered_at, suspicion.counts_from)
         excess = silence - factor * (2 * config.probe_interval + config.probe_timeout)
         if excess > 0 and self.members(ALIVE, SUSPECT, but=peer):
-            self._postpone(suspicion, suspicion.counts_from + excess, tick)
+            suspicion.postpone(suspicion.counts_from + excess, tick, self.config)
 
     def _earliest_death(self, peer: NodeId) -> int:
         """Return the earliest tick of the death. After a reported death, only the last calls remain."""
@@ -240,11 +286,7 @@ class SuspicionRules(DetectorRules):
         # from when the node could know about it.
         if suspicion.overdue_since is None:
             suspicion.overdue_since = step.tick
-        deadline = suspicion.overdue_since + last_calls_ticks
-        if suspicion.was_paused:
-            deadline += config.probe_timeout
-        if suspicion.may_be_isolated:
-            deadline += config.suspicion_timeout
+        deadline = suspicion.overdue_since + last_calls_ticks + suspicion.extra_ticks(config)
         if step.tick > deadline:
             expected = f"{{}} Dead by tick {deadline} ({self._describe(peer)})"
             self.fail(SuspicionRule.SUSPICION_ENDS_ON_TIME, peer, expected)
@@ -256,11 +298,9 @@ class SuspicionRules(DetectorRules):
             self.history[peer].append(step)
             suspicion.pinged_at = step.tick
             if step.tick >= last_calls_from:
-                suspicion.last_calls += 1
                 relays = set(self.members(ALIVE)).difference(self.now.suspects)
                 can_relay = self.config.indirect_ping_fanout > 0 and bool(relays)
-                if suspicion.relayed_at is None and ("indirect" in kinds or not can_relay):
-                    suspicion.relayed_at = step.tick
+                suspicion.note_last_call(step.tick, counts_as_relayed="indirect" in kinds or not can_relay)
         ping_due = suspicion.pinged_at + 2 * self.config.probe_interval * self.now.backoff
         if step.tick > ping_due and suspicion.last_calls < probe.LAST_CALLS and self._is_in_doubt(peer):
             self.fail(SuspicionRule.SUSPECT_IS_PINGED, peer, f"a Ping to {{}} by tick {ping_due}")
