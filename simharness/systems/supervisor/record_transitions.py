@@ -3,8 +3,24 @@
 The record is the job's append-only log of event batches. Supervisors replay it with `extend` to get
 a `JobState`, and operator commands are validated with `apply`. Each event type has one function,
 registered in `TRANSITIONS`, which checks the preconditions and returns a new state. The strings passed to
-`_require` state what must be true, and appear in error messages. `events.py` explains the events,
-and `state.py` the terms.
+`_require` state what must be true, and appear in error messages.
+
+A job that succeeds at once has roughly this record:
+
+    JobDeclared
+    SubmissionAuthorised  a *submission* is one try at running the job
+    AttemptAuthorised     an *attempt* is one Start call for it
+    ObjectSeen            the Start created an *object* in the scheduler, which cannot run yet
+    ObjectChosen          that object is *canonical*; duplicates would be *retired*
+    OpenAuthorised        it may run
+    SubmissionEnded       the submission is *over*, so its object is *condemned* (may be stopped)
+    OutcomeDecided
+    StopVerified          the object is *verified*: it has ended for good
+    Settled               the record is closed
+
+A submission is *fenced* when it is given up because its node is lost. A Hold, Release or Requeue
+call is *open* while it can still take effect. The state is *clean* when every attempt has a result,
+no call is open, and every object is verified.
 
 A planted bug also relaxes the matching precondition here. Otherwise this module would reject the
 bad event, and we would not learn whether the simulation's invariants can detect the damage.

@@ -7,6 +7,17 @@ nothing to do.
 We do not trust replies, and retry until a Find shows the effect. The first retry marks the call as
 *stalled* in the job's record, so the timer survives a restart. After `esc_age_ns`, the operator is
 asked. A refusal, a lost call and an `Ok` without effect thus all lead to the same question.
+
+For example, the operator ends a hold, but the scheduler keeps dropping the Release of object 1/1/7:
+
+1. `reconcile` sees that the object is still held, and records `CallAuthorised`.
+2. Once that call is closed, it authorises another, and records `CallStalled("release:1/1/7")`.
+3. `review_stalls` raises the question `call_stuck` when the stall is `esc_age_ns` old.
+4. When a Find finally shows the object released, `review_stalls` records `StallEnded`.
+
+Rules change nothing themselves. The caller performs the returned decision, rereads the record and
+decides again. `context.evidence` is the latest Find result, or None if the record has changed since,
+and a `View` is one object in it. Open removes the *gate* that keeps a new object from running.
 """
 
 from typing import Final, Literal
@@ -15,7 +26,7 @@ from simharness.systems.supervisor import events as ev
 from simharness.systems.supervisor.config import SupervisorBug
 from simharness.systems.supervisor.effects import ClearBit, Open, View
 from simharness.systems.supervisor.events import Batch, CallKind
-from simharness.systems.supervisor.state import JobState, blocking_calls
+from simharness.systems.supervisor.state import Call, JobState, blocking_calls
 from simharness.systems.supervisor.steps import (
     CommitBatch,
     Decision,
@@ -59,7 +70,7 @@ def review_stalls(context: DecisionContext) -> Decision | None:
 
 
 def _stall_is_over(context: DecisionContext, stall_name: str) -> bool:
-    """Return whether the evidence shows that a stalled call is no longer needed."""
+    """Return whether the evidence shows that a stalled call is no longer needed. Requires evidence."""
     if stall_name == FIND:
         return not context.local_view.failed_finds
     operation, _, obj = stall_name.partition(":")
@@ -139,12 +150,8 @@ def _authorise(context: DecisionContext, kind: CallKind, view: View) -> Decision
     timing = context.timing
     stall_name = f"{kind}:{obj}"
     stall_events: Batch = ()
-    previous_call = next((call for call in reversed([*state.calls.values()]) if call.obj == obj), None)
-    if (
-        previous_call is not None
-        and previous_call.kind == kind
-        and (kind != "requeue" or previous_call.runs == view.runs)
-    ):
+    previous_call = _retried_call(state, kind, view)
+    if previous_call is not None:
         # This is a retry, which must wait for the previous call's deadline.
         paused_until = previous_call.deadline
         if _has_open_question(state, stall_name):
@@ -164,6 +171,18 @@ def _authorise(context: DecisionContext, kind: CallKind, view: View) -> Decision
     if SupervisorBug.DEADLINE_AFTER_SEND in context.bugs:
         return SendCall(bounded_call(state, call), (call, *stall_events))
     return CommitBatch((call, *stall_events))
+
+
+def _retried_call(state: JobState, kind: CallKind, view: View) -> Call | None:
+    """Return the object's latest bounded call if a new call of this kind would be a retry of it."""
+    calls = [call for call in state.calls.values() if call.obj == view.obj]
+    if not calls or calls[-1].kind != kind:
+        return None
+    latest = calls[-1]
+    # `runs` counts requeues, so a different value means that the call targeted another execution.
+    if kind == "requeue" and latest.runs != view.runs:
+        return None
+    return latest
 
 
 def _stall_events(context: DecisionContext, stall_name: str) -> Batch:

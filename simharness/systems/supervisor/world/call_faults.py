@@ -5,6 +5,19 @@ Randomly timed faults rarely hit these short windows. `ProcessTable` therefore c
 may freeze the process so that its decision goes stale, crash it, or cut the power to the checkpoint
 disk. Each fault is drawn only if the seed enables its kind. Probabilities are in parts per million
 (ppm).
+
+    kind                  strikes when                                      effect
+    slow_publish          a checkpoint is visible but not yet durable       freeze
+    stall_call            a scheduler call other than Find is to be sent    freeze
+    call_past_deadline    that call has a deadline                          freeze
+    freeze_before_settle  a commit relies on objects having ended           freeze
+    freeze_mid_commit     any commit is under way                           freeze
+    ckpt_cut_at_resolve   a commit names the checkpoint to resume from      power cut
+    crash_at_call_commit  a commit authorises a Hold, Release or Requeue    crash
+
+A *commit* appends a batch of events to the job's shared log, and `process.watch.batch` holds the
+batch meanwhile. It is one `MemCommit` call, or several file calls. A draw is a hash of the seed and
+an address string, so adding a draw affects no other, but changing an address changes existing runs.
 """
 
 from typing import Final

@@ -1,32 +1,32 @@
-"""Execute the calls that simulated processes yield, injecting faults into them.
+"""Execute the calls that simulated processes yield, and apply their faults.
 
-When `World` runs a process, it passes the process to `Calls.execute`. That routes the pending call
-(see `effects.py`) to the batch scheduler, the lock, the job's record or the checkpoint disk.
+A simulated process is a generator that yields a call (see `effects.py`) and waits for the reply.
+`World` passes the waiting process to `Calls.execute`, which routes its call to one of:
 
-A call's *fault mode*, such as `ok`, `refused` or `reply_lost`, is either given by the schedule or
-drawn. The draw is a hash of the process's name and call number, so asking twice gives the same
-mode.
+- the batch scheduler, which runs the job. A Find call lists what the scheduler has of the job;
+- the lock that the job's supervisors compete for;
+- the job's *record*, an append-only log of event batches that is kept in memory or on a disk;
+- the disk with the job's checkpoints.
+
+A call's *fault mode* says what goes wrong. Either the schedule prescribes it, or `ModeChooser` draws
+it. For example, the schedule entry `0 run sup0 reply_lost` executes the commit at which `sup0`
+waits: the batch is appended, but `sup0` gets `Unknown`. With `fails`, it gets the same reply and
+nothing is appended. The scheduler applies the modes of its own calls. Calls to the lock and to the
+checkpoint disk have no modes.
+
+The invariant checker judges a process by what was true when its call executed, so the handlers
+notify it at that moment. `coverage` collects the names of the rare situations that a run reaches.
 """
 
-from collections.abc import Iterable
-from typing import TYPE_CHECKING, Any, Final
+from collections.abc import Callable, Iterable
+from typing import Any, Final
 
-from simharness.support.units import NS_PER_S, PPM
 from simharness.systems.supervisor import effects
 from simharness.systems.supervisor.store.codec import TOMBSTONE
-from simharness.systems.supervisor.store.memory import MemoryRecord
-from simharness.systems.supervisor.world.fault_modes import OUTAGE_NS, POSSIBLE_MODES, CallFaults, LastingFault
-from simharness.systems.supervisor.world.files import Files
-from simharness.systems.supervisor.world.invariants import InvariantChecker
-from simharness.systems.supervisor.world.processes import LockTable, SimProcess
-from simharness.systems.supervisor.world.record import Ledger
-from simharness.systems.supervisor.world.schedule_source import Draws
-from simharness.systems.supervisor.world.scheduler_model import SchedulerModel
+from simharness.systems.supervisor.world.mode_chooser import ModeChooser
+from simharness.systems.supervisor.world.processes import SimProcess
+from simharness.systems.supervisor.world.world_state import WorldState
 
-if TYPE_CHECKING:
-    from collections.abc import Callable
-
-_REPLY_DELAY_RANGE_NS: Final = (1 * NS_PER_S, 40 * NS_PER_S)
 _OPERATION_BY_KIND: Final = {"hold": "Hold", "release": "Release", "requeue": "Requeue"}
 _OK: Final = effects.Ok()
 _CHECKPOINT_DIGITS: Final = 8
@@ -37,40 +37,21 @@ class UnknownCallError(Exception):
 
 
 class Calls:
-    """Dispatches calls to the components of a world, which `WorldState` describes."""
+    """Routes calls to the components in a `WorldState`. It has no changing state of its own.
 
-    def __init__(
-        self,
-        *,
-        draws: Draws,
-        scheduler: SchedulerModel,
-        checker: InvariantChecker,
-        ledger: Ledger,
-        memory: MemoryRecord,
-        record: Files,
-        checkpoints: Files,
-        lock: LockTable,
-        coverage: set[str],
-        faults: dict[str, CallFaults],
-        lasting: LastingFault | None,
-        log_decision: "Callable[[str, str, str], None]",
-    ) -> None:
-        self._draws = draws
-        self._scheduler = scheduler
-        self._checker = checker
-        self._ledger = ledger
-        self._memory = memory
-        self._record = record
-        self._checkpoints = checkpoints
-        self._lock = lock
-        self._coverage = coverage
-        """The run's coverage counters."""
-        self._log_decision = log_decision
-        """Logs a drawn fault as a schedule entry, for the minimiser."""
-        self.faults = faults
-        """The random faults by operation name. Emptied when the fault-free phase begins."""
-        self.lasting = lasting
-        """The operation that fails every time, if any. Takes precedence over `faults`."""
+    Every handler takes the process, its call and the scheduled mode, and returns the reply.
+    """
+
+    def __init__(self, state: WorldState, modes: ModeChooser) -> None:
+        self.modes = modes
+        self._scheduler = state.scheduler
+        self._lock = state.lock
+        self._memory = state.memory
+        self._record_disk = state.record
+        self._checkpoints = state.checkpoints
+        self._checker = state.checker
+        self._ledger = state.ledger
+        self._coverage = state.coverage
         self._handlers: dict[type, Callable[[SimProcess, Any, str | None], Any]] = {
             effects.Sleep: self._sleep,
             effects.AcquireLock: self._acquire,
@@ -86,48 +67,12 @@ class Calls:
         """The call types that a process may yield."""
 
     def execute(self, process: SimProcess, mode: str | None) -> Any:
-        """Execute the parked call now.
+        """Execute the call at which a process waits, and return the reply without resuming it.
 
-        Args:
-            process: The process.
-            mode: The fault mode, or None for a keyed draw.
-
-        Returns:
-            The reply.
+        `mode` is the fault mode that the schedule prescribes, or None to draw one.
         """
         call = process.call
         return self._handlers[type(call)](process, call, mode)
-
-    def delay_ns(self, process: SimProcess, reply: Any, mode: str | None) -> int:
-        """Return how long to delay the reply to a Find, or 0 to deliver it immediately."""
-        if not process.is_supervisor or not isinstance(reply, effects.Found):
-            return 0
-        if self.mode_of(process, "Find", mode) != "reply_late":
-            return 0
-        return self._draws.span_ns(*_REPLY_DELAY_RANGE_NS, f"reply/{process.name}/{process.call_count}")
-
-    def mode_of(self, process: SimProcess, operation: str, scheduled_mode: str | None) -> str:
-        """Return the fault mode of a process's pending call. Only supervisors get random faults."""
-        if scheduled_mode is not None:
-            return scheduled_mode if scheduled_mode in POSSIBLE_MODES.get(operation, ()) else "ok"
-        if not process.is_supervisor:
-            return "ok"
-        lasting = self.lasting
-        if lasting is not None and lasting.call == operation and self._scheduler.now >= lasting.since_ns:
-            self._log_decision("run", process.pid, lasting.mode)
-            return lasting.mode
-        faults = self.faults.get(operation)
-        if faults is None:
-            return "ok"
-        # Of 64 random bits, the upper half decides whether a fault strikes and the lower half which.
-        bits = self._draws.key(f"mode/{process.name}/{process.call_count}")
-        roll_ppm = ((bits >> 32) * PPM) >> 32
-        if roll_ppm < PPM - faults.ppm:
-            return "ok"
-        mode_index = ((bits & 0xFFFFFFFF) * len(faults.modes)) >> 32
-        mode = faults.modes[mode_index]
-        self._log_decision("run", process.pid, mode)
-        return mode
 
     def _sleep(self, _process: SimProcess, _call: effects.Sleep, _mode: str | None) -> effects.Ok:
         return _OK
@@ -141,68 +86,80 @@ class Calls:
         self, process: SimProcess, call: effects.BackendCall, scheduled_mode: str | None
     ) -> effects.BackendReply:
         operation = _OPERATION_BY_KIND[call.kind] if isinstance(call, effects.BoundedCall) else type(call).__name__
-        mode = self.mode_of(process, operation, scheduled_mode)
-        if mode == "crash" and not (isinstance(call, effects.BoundedCall) and call.kind == "requeue"):
-            mode = "ok"
-        return self._scheduler.call(call, mode, f"{process.name}/{process.call_count}")
+        mode = self.modes.mode_of(process, operation, scheduled_mode)
+        return self._scheduler.call(call, mode, address=f"{process.name}/{process.call_count}")
 
     def _find(self, process: SimProcess, call: effects.Find, scheduled_mode: str | None) -> effects.BackendReply:
-        if process.is_supervisor and self._is_out():
+        if process.is_supervisor and self.modes.hits_outage(process):
             self._coverage.add("outage")
-            self._log_decision("run", process.pid, "fails")
             return effects.Unknown()
-        mode = self.mode_of(process, "Find", scheduled_mode)
-        # With `reply_late`, the Find itself succeeds now. `delay_ns` handles the delay.
-        return self._scheduler.call(call, "fails" if mode == "fails" else "ok", "")
-
-    def _is_out(self) -> bool:
-        """Return whether the scheduler has an outage. This is drawn once per period of `OUTAGE_NS`."""
-        outages = self.faults.get("outage")
-        return outages is not None and self._draws.ppm(outages.ppm, f"outage/{self._scheduler.now // OUTAGE_NS}")
+        mode = self.modes.mode_of(process, "Find", scheduled_mode)
+        # With `reply_late`, the Find itself succeeds now. `World` holds the reply back.
+        return self._scheduler.call(call, "fails" if mode == "fails" else "ok", address="")
 
     # --- the record --------------------------------------------------------------------------------------------------
 
     def _mem_read(self, process: SimProcess, call: effects.MemRead, _mode: str | None) -> effects.ReadReply:
+        """Read the in-memory record, which never fails."""
         self._checker.read_begins(process.name)
         return self._memory.read(call)
 
     def _mem_commit(
         self, process: SimProcess, call: effects.MemCommit, scheduled_mode: str | None
     ) -> effects.CommitReply:
-        mode = self.mode_of(process, "MemCommit", scheduled_mode)
+        mode = self.modes.mode_of(process, "MemCommit", scheduled_mode)
         if mode == "fails":
             self._coverage.add("commit_failed")
             return effects.Unknown()
         reply = self._memory.commit(call)
         if isinstance(reply, effects.Committed):
+            # The batch is now in the record for good, so check it even if the reply is lost.
             self._ledger.acknowledge(reply.version, call.batch)
             if mode == "reply_lost":
                 self._coverage.add("commit_reply_lost")
         return effects.Unknown() if mode == "reply_lost" else reply
 
     def _call_disk(self, process: SimProcess, call: effects.FsCall, scheduled_mode: str | None) -> effects.FsReply:
+        """Execute a file call. The record's disk is handled inline, since it gets most of them."""
         if call.fs == "checkpoint":
             return self._call_checkpoint_disk(process, call)
         if isinstance(call, effects.FsList):
+            # A read begins with this listing, and must detect any corruption that precedes it.
             self._checker.read_begins(process.name)
-            return self._record.listing()
-        reply = self._record.execute(call)
+            return self._record_disk.listing()
+        reply = self._record_disk.execute(call)
         if isinstance(call, effects.FsLink) and call.new == TOMBSTONE and isinstance(reply, effects.FsDone):
             self._coverage.add("tombstoned")
 
-        # A commit takes effect when its file is linked. From then on, we can simulate a lost reply
-        # with `FsStale`, which makes the store report an unknown result.
+        is_committing = process.watch.batch is not None
+        if is_committing and isinstance(call, effects.FsLink | effects.FsSyncDir):
+            return self._maybe_lose_commit_reply(process, call, reply, scheduled_mode)
+        return reply
+
+    def _maybe_lose_commit_reply(
+        self, process: SimProcess, call: effects.FsCall, reply: effects.FsReply, scheduled_mode: str | None
+    ) -> effects.FsReply:
+        """Return the reply to a commit's link or directory sync, or pretend that the call failed.
+
+        The file store commits by writing a file, linking it to its final name, and syncing the
+        directory. The commit takes effect with the link. From then on, the reply `FsStale` acts as
+        a lost reply, because it makes the store report an unknown result. `WatchedStore` resets
+        `watch.linked` at the start of each commit.
+        """
         watch = process.watch
-        if watch.batch is None or not isinstance(call, effects.FsLink | effects.FsSyncDir):
-            return reply
         if isinstance(call, effects.FsLink):
             watch.linked = isinstance(reply, effects.FsDone)
-        if watch.linked and self.mode_of(process, "FileCommit", scheduled_mode) == "reply_lost":
+        if watch.linked and self.modes.mode_of(process, "FileCommit", scheduled_mode) == "reply_lost":
             self._coverage.add("commit_reply_lost")
             return effects.FsStale()
         return reply
 
     def _call_checkpoint_disk(self, process: SimProcess, call: effects.FsCall) -> effects.FsReply:
+        """Execute a file call, and keep the checker informed about checkpoints.
+
+        A supervisor lists this disk to choose where the job resumes. The checker requires it to
+        find every checkpoint that was durable at that moment, so it must also hear of each sync.
+        """
         disk = self._checkpoints
         if isinstance(call, effects.FsList):
             if process.is_supervisor:
@@ -215,7 +172,7 @@ class Calls:
 
 
 def checkpoint_steps(names: Iterable[str]) -> list[int]:
-    """Return the steps of the checkpoints among file names `%08d.<trainer>`."""
+    """Return the steps of the checkpoints among file names: `00000042.<trainer>` has step 42."""
     steps = []
     for name in names:
         digits, dot, _ = name.partition(".")

@@ -5,13 +5,13 @@
 - A fault *mode*, such as `late`, is what happens to an individual call.
 - A *seed class* biases a run towards one hard situation, such as a storm of requeues.
 
-`params.py` draws the kinds and the class, and `calls.py` draws each call's mode. Draws select by
-position, so reordering these tables changes existing runs. Rates are in parts per million (ppm).
-*Bounded* calls are the scheduler calls with a deadline: Hold, Release and Requeue.
+`params.py` draws the kinds and the class, and `mode_chooser.py` draws each call's mode. Draws
+select by position, so reordering these tables changes existing runs. Rates are in parts per million
+(ppm). *Bounded* calls are the scheduler calls with a deadline: Hold, Release and Requeue.
 """
 
 from collections.abc import Mapping
-from typing import Final, NamedTuple
+from typing import Final, Literal, NamedTuple
 
 from simharness.systems.supervisor.config import SECOND
 
@@ -225,5 +225,6 @@ def _fault_rate_ppm(call: str, seed_class: SeedClass, default_ppm: int) -> int:
 #   slow     90 seconds
 #   outcome  the job's outcome
 #   settled  the closing of the job's record
-STYLES_BOUNDED: Final = ("any", "window", "window", "edge", "edge", "end")
-STYLES_UNBOUNDED: Final = ("any", "any", "slow", "outcome", "settled")
+LateStyle = Literal["any", "window", "edge", "end", "slow", "outcome", "settled"]
+STYLES_BOUNDED: Final[tuple[LateStyle, ...]] = ("any", "window", "window", "edge", "edge", "end")
+STYLES_UNBOUNDED: Final[tuple[LateStyle, ...]] = ("any", "any", "slow", "outcome", "settled")

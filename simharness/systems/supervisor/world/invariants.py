@@ -2,7 +2,7 @@
 
 The world notifies `InvariantChecker` of acknowledged events in the job's record (its event log), of
 changes in the scheduler, and of the supervisors' calls. Each invariant is checked at the transition
-that can break it. §12 of the design lists the invariants by number.
+that can break it. `Invariant` lists them.
 
 This module deliberately imports nothing from the supervisor. It derives its own state from raw JSON
 events, so a bug in the supervisor's transition rules cannot hide a violation. In those events, "n"
@@ -10,6 +10,10 @@ is the number of a *submission* (one try at running the job), and "a" the number
 (one Start call for it). A Start creates a *gated* scheduler object, which cannot run until it is
 opened. Only a submission's *canonical* object may be opened, and the others are *retired*. An
 *incarnation* is one start of a process.
+
+A batch of events is *proposed* when a process tries to commit it, and *acknowledged* once a commit
+or a read has confirmed it. Its *version* is its position in the record, from 1. The job is *settled*
+when its record is closed. *Trainers* are the job's own processes, which write its checkpoints.
 """
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
@@ -40,6 +44,31 @@ _AFTER_CANCEL: Final = frozenset(
 """The events that are illegal once the job is cancelled."""
 
 
+class Invariant:
+    """The ids of the invariants, as numbered in §12 of the design. Reports and saved files contain them."""
+
+    SINGLE_OUTCOME: Final = "1"
+    NOTHING_AFTER_CANCEL: Final = "2"
+    RECORD_IS_DURABLE: Final = "3"
+    RUNS_ONLY_IF_OPENED: Final = "4"
+    CANONICAL_NOT_STOPPED: Final = "5"
+    RETIRED_NEVER_RUNS: Final = "6"
+    IDLE_AFTER_SETTLEMENT: Final = "7"
+    TAMPERING_IS_REFUSED: Final = "8"
+    BATCHES_ARE_LEGAL: Final = "9"
+    RESUMES_FROM_NEWEST: Final = "10"
+    ONE_OBJECT_RUNS: Final = "11"
+    CANONICAL_IS_FINAL: Final = "12"
+    NO_OPEN_AFTER_CANCEL: Final = "13"
+    ONE_START_PER_ATTEMPT: Final = "14"
+    HOLD_IS_KEPT: Final = "15"
+    CLEANUP_IS_COMPLETE: Final = "16"
+    VERIFIED_STAYS_ENDED: Final = "X1"
+    CESSATION_IS_FINAL: Final = "X2"
+    NO_LAUNCH_WHILE_HELD: Final = "X3"
+    LIVENESS: Final = "L"
+
+
 class _Proposal(NamedTuple):
     """What a process could have known when it proposed a batch."""
 
@@ -53,7 +82,7 @@ class _Proposal(NamedTuple):
 
 
 class Violation(Exception):  # noqa: N818  # what the design calls it
-    """An invariant is broken. `invariant` is its number, "X1" to "X3" or "L"."""
+    """An invariant is broken. `invariant` is one of the ids in `Invariant`."""
 
     def __init__(self, invariant: str, message: str) -> None:
         super().__init__(f"invariant {invariant}: {message}")
@@ -62,7 +91,15 @@ class Violation(Exception):  # noqa: N818  # what the design calls it
 
 
 class ObjectMirror:
-    """The checker's copy of a scheduler object. `BackendObject` explains the fields."""
+    """The checker's copy of a scheduler object. Its name is `<submission>/<attempt>/<id>`.
+
+    Attributes:
+        alive: It is pending, running or stopping.
+        opened: It has been without its gate at some time.
+        held: A Hold call keeps it in the queue.
+        bit: The scheduler has permission to requeue it, even after its end.
+        revived: It was requeued after its end, which removes the gate without an Open.
+    """
 
     __slots__ = ("alive", "bit", "gated", "held", "name", "opened", "revived", "running", "submission")
 
@@ -83,11 +120,46 @@ class ObjectMirror:
         return self.alive and (self.opened or not self.gated)
 
 
+class _StartChecker:
+    """Checks that each Start is authorised, within the retry bound, and sent only once."""
+
+    def __init__(self, fail: Callable[[str, str], None]) -> None:
+        self._fail = fail
+        self.retry_bound = 3
+        """The maximum number of attempts per submission. The job's declaration sets it."""
+        # Both hold (submission, attempt) pairs.
+        self._authorised: set[tuple[int, int]] = set()
+        self._sent: set[tuple[int, int]] = set()
+
+    def authorise(self, *, submission: int, attempt: int) -> None:
+        self._authorised.add((submission, attempt))
+
+    def check_sent(self, subject: str) -> None:
+        """Check the Start of the attempt `<submission>/<attempt>`."""
+        submission, attempt = map(int, subject.split("/"))
+        if (submission, attempt) in self._sent:
+            self._fail(Invariant.ONE_START_PER_ATTEMPT, f"a second Start of attempt {subject}")
+        if (submission, attempt) not in self._authorised:
+            self._fail(Invariant.ONE_START_PER_ATTEMPT, f"Start of attempt {subject}, which is not authorised")
+        if attempt > self.retry_bound:
+            self._fail(
+                Invariant.ONE_START_PER_ATTEMPT, f"Start of attempt {subject}, beyond the bound of {self.retry_bound}"
+            )
+        self._sent.add((submission, attempt))
+
+
 class InvariantChecker:
     """Mirrors the acknowledged record and the scheduler, and raises `Violation` on a broken invariant.
 
     Notifications must arrive in the order in which things happen: `proposed` before `acknowledge`,
     `created` before `changed`, and `read_begins` before `read_ends`.
+
+    The state has three parts. Only `acknowledge` and its `_on_*` handlers change the mirror of the
+    record. The "ground truth" methods change the mirror of the scheduler and the checkpoints, and
+    the remaining methods track what each process has sent and seen. An invariant that relates the
+    record to an object can break from either side, so both sides call `_check_object`.
+
+    A run reports only its first violation, so the order of the checks matters.
 
     Args:
         plain: Gives a batch as plain JSON values.
@@ -110,10 +182,7 @@ class InvariantChecker:
         """Whether only the operator may abandon an attempt."""
         self.any_abandon = False
         self._cancel_version: int | None = None
-        self._retry_bound = 3
         self._current_submission = 0
-        self._attempts: set[tuple[int, int]] = set()
-        """The authorised attempts, as (submission, attempt)."""
         self._canonical_by_submission: dict[int, str] = {}
         self._retired: set[str] = set()
         self._verified: set[str] = set()
@@ -135,7 +204,7 @@ class InvariantChecker:
         self.greatest_durable = 0
 
         # What the processes have sent and seen.
-        self._started_attempts: set[tuple[int, int]] = set()
+        self._starts = _StartChecker(self.fail)
         self._opens_sent: set[str] = set()
         self._last_listing: dict[str, tuple[str, ...]] = {}
         """The objects that each incarnation's latest Find listed."""
@@ -202,18 +271,23 @@ class InvariantChecker:
         known = self.acknowledged
         if version <= len(known):
             if known[version - 1] is not batch and known[version - 1] != batch:
-                self.fail("3", f"version {version} was acknowledged with another content before")
+                self.fail(
+                    Invariant.RECORD_IS_DURABLE, f"version {version} was acknowledged with another content before"
+                )
             return
         if version != len(known) + 1:
-            self.fail("3", f"version {version} is acknowledged, but {len(known) + 1} never was")
+            self.fail(Invariant.RECORD_IS_DURABLE, f"version {version} is acknowledged, but {len(known) + 1} never was")
         known.append(batch)
         handlers = self._event_handlers
         for event in self._plain(batch):
             kind = event[KIND]
             if self._cancel_version is not None and kind in _AFTER_CANCEL:
-                self.fail("2", f"{kind} at version {version}, after the cancel at {self._cancel_version}")
+                self.fail(
+                    Invariant.NOTHING_AFTER_CANCEL,
+                    f"{kind} at version {version}, after the cancel at {self._cancel_version}",
+                )
             if self.held and kind in _LAUNCHES:
-                self.fail("X3", f"{kind} at version {version}, while the record says held")
+                self.fail(Invariant.NO_LAUNCH_WHILE_HELD, f"{kind} at version {version}, while the record says held")
             handler = handlers.get(kind)
             if handler is not None:
                 handler(event, version)
@@ -224,7 +298,9 @@ class InvariantChecker:
             return
         for index, batch in enumerate(self.acknowledged):
             if index >= len(batches) or batches[index] != batch:
-                self.fail("3", f"version {index + 1} was acknowledged and is lost after a power cut")
+                self.fail(
+                    Invariant.RECORD_IS_DURABLE, f"version {index + 1} was acknowledged and is lost after a power cut"
+                )
 
     def _matching_proposals(self, version: int) -> list[_Proposal]:
         """Return the proposals that match an acknowledged batch.
@@ -236,35 +312,43 @@ class InvariantChecker:
 
     def _on_declared(self, event: PlainEvent, _version: int) -> None:
         self.manual = event["abandon"] == "manual"
-        self._retry_bound = event["timing"]["retry_bound"]
+        self._starts.retry_bound = event["timing"]["retry_bound"]
 
     def _on_submission(self, event: PlainEvent, version: int) -> None:
         submission = event["n"]
-        resume = event["resume"]
         self._current_submission = submission
         if submission > 1:
-            durable_at_lookup = min(
-                [proposal.durable_at_lookup for proposal in self._matching_proposals(version)], default=0
+            self._check_resume_point(submission, event["resume"], version)
+
+    def _check_resume_point(self, submission: int, resume: int, version: int) -> None:
+        """Check that a submission resumes from a durable checkpoint step, and overlooks no newer one.
+
+        We cannot tell which of several identical proposals won, so the weakest requirement applies.
+        """
+        durable_at_lookup = min(
+            [proposal.durable_at_lookup for proposal in self._matching_proposals(version)], default=0
+        )
+        if resume < durable_at_lookup:
+            self.fail(
+                Invariant.RESUMES_FROM_NEWEST,
+                f"submission {submission} resumes at {resume}, below the durable publication {durable_at_lookup}",
             )
-            if resume < durable_at_lookup:
-                self.fail(
-                    "10",
-                    f"submission {submission} resumes at {resume}, below the durable publication {durable_at_lookup}",
-                )
-            # This catches a supervisor that reuses an old lookup, which the check above would accept.
-            durable_earlier = min(
-                [proposal.durable_at_proposal for proposal in self._matching_proposals(version - 1)], default=0
+        # This catches a supervisor that reuses an old lookup, which the check above would accept.
+        durable_earlier = min(
+            [proposal.durable_at_proposal for proposal in self._matching_proposals(version - 1)], default=0
+        )
+        if resume < durable_earlier:
+            self.fail(
+                Invariant.RESUMES_FROM_NEWEST,
+                f"submission {submission} resumes at {resume}, {durable_earlier} was durable before version {version - 1}",
             )
-            if resume < durable_earlier:
-                self.fail(
-                    "10",
-                    f"submission {submission} resumes at {resume}, {durable_earlier} was durable before version {version - 1}",
-                )
-            if resume not in self._durable_steps:
-                self.fail("10", f"submission {submission} resumes at {resume}, which is not durable")
+        if resume not in self._durable_steps:
+            self.fail(
+                Invariant.RESUMES_FROM_NEWEST, f"submission {submission} resumes at {resume}, which is not durable"
+            )
 
     def _on_attempt(self, event: PlainEvent, _version: int) -> None:
-        self._attempts.add((event["n"], event["a"]))
+        self._starts.authorise(submission=event["n"], attempt=event["a"])
 
     def _on_abandoned(self, _event: PlainEvent, _version: int) -> None:
         self.any_abandon = True
@@ -277,7 +361,7 @@ class InvariantChecker:
         obj = event["obj"]
         if self._canonical_by_submission.setdefault(submission, obj) != obj:
             self.fail(
-                "12",
+                Invariant.CANONICAL_IS_FINAL,
                 f"submission {submission} had the canonical object {self._canonical_by_submission[submission]} and now has {obj}",
             )
 
@@ -296,7 +380,7 @@ class InvariantChecker:
         self._verified.add(obj)
         job_object = self.objects.get(obj)
         if job_object is not None and job_object.bit and event[KIND] == "stop_verified":
-            self.fail("X1", f"{obj} is recorded as stopped while its requeue bit is set")
+            self.fail(Invariant.VERIFIED_STAYS_ENDED, f"{obj} is recorded as stopped while its requeue bit is set")
         self._check_object(obj)
 
     def _on_hold(self, _event: PlainEvent, _version: int) -> None:
@@ -306,7 +390,10 @@ class InvariantChecker:
         self.held = False
         if event["by"] == "cessation":
             if self._trainers:
-                self.fail("X2", f"released by cessation while {', '.join(sorted(self._trainers))} is alive")
+                self.fail(
+                    Invariant.CESSATION_IS_FINAL,
+                    f"released by cessation while {', '.join(sorted(self._trainers))} is alive",
+                )
             self._ceased.add(self._current_submission)
 
     def _on_resubmit(self, _event: PlainEvent, _version: int) -> None:
@@ -319,7 +406,9 @@ class InvariantChecker:
     def _on_outcome(self, event: PlainEvent, version: int) -> None:
         outcome = "gave_up" if event[KIND] == "give_up" else event["state"]
         if self.outcome is not None:
-            self.fail("1", f"outcome {outcome} at version {version}; it was {self.outcome} already")
+            self.fail(
+                Invariant.SINGLE_OUTCOME, f"outcome {outcome} at version {version}; it was {self.outcome} already"
+            )
         self.outcome = outcome
 
     def _on_cleanup(self, _event: PlainEvent, version: int) -> None:
@@ -329,7 +418,7 @@ class InvariantChecker:
         ):
             job_object = self.objects.get(obj)
             if job_object is not None and job_object.alive:
-                self.fail("16", f"clean-up is complete while {obj} is alive")
+                self.fail(Invariant.CLEANUP_IS_COMPLETE, f"clean-up is complete while {obj} is alive")
         self._check_runnable_objects()
 
     def _on_settled(self, _event: PlainEvent, _version: int) -> None:
@@ -357,12 +446,14 @@ class InvariantChecker:
             alive = new != "ended"
             revives_or_runs = alive and (not job_object.alive or job_object.running)
             if job_object.submission in self._ceased and revives_or_runs and old != "stopping":
-                self.fail("X2", f"{obj} lives on after its submission was released by cessation")
+                self.fail(
+                    Invariant.CESSATION_IS_FINAL, f"{obj} lives on after its submission was released by cessation"
+                )
             job_object.alive = alive
         elif field == "held":
             must_stay_held = self.held and self._cancel_version is None and self.outcome is None
             if job_object.alive and old and must_stay_held:
-                self.fail("15", f"the hold of {obj} is undone while the record says held")
+                self.fail(Invariant.HOLD_IS_KEPT, f"the hold of {obj} is undone while the record says held")
             job_object.held = new
             return
         else:
@@ -386,13 +477,19 @@ class InvariantChecker:
     def listed(self, steps: Iterable[int]) -> None:
         """Check that the checkpoints left after a power cut include the newest durable one."""
         if self.greatest_durable and self.greatest_durable not in steps:
-            self.fail("10", f"the durable publication {self.greatest_durable} is lost after a power cut")
+            self.fail(
+                Invariant.RESUMES_FROM_NEWEST,
+                f"the durable publication {self.greatest_durable} is lost after a power cut",
+            )
 
     def stop_landed(self, obj: str) -> None:
         """Check that a Stop does not hit the object that is supposed to be running."""
         job_object = self.objects.get(obj)
         if job_object is not None and job_object.alive and self.running_canonical() == obj:
-            self.fail("5", f"a Stop lands on {obj}, the canonical object of the running submission")
+            self.fail(
+                Invariant.CANONICAL_NOT_STOPPED,
+                f"a Stop lands on {obj}, the canonical object of the running submission",
+            )
 
     def running_canonical(self) -> str | None:
         """Return the canonical object of the running submission, if there is one."""
@@ -411,20 +508,16 @@ class InvariantChecker:
     def issued(self, incarnation: str, version: int, call: str, subject: str) -> None:
         """Check a scheduler call that a supervisor decided on after reading the record at `version`."""
         if incarnation in self._refused:
-            self.fail("8", f"{incarnation} sends {call} after it refused the record")
+            self.fail(Invariant.TAMPERING_IS_REFUSED, f"{incarnation} sends {call} after it refused the record")
         if call == "Open":
             self._opens_sent.add(subject)
             if self._cancel_version is not None and self._cancel_version <= version:
-                self.fail("13", f"Open of {subject} from version {version}, the cancel is at {self._cancel_version}")
+                self.fail(
+                    Invariant.NO_OPEN_AFTER_CANCEL,
+                    f"Open of {subject} from version {version}, the cancel is at {self._cancel_version}",
+                )
         elif call == "Start":
-            submission, attempt = map(int, subject.split("/"))
-            if (submission, attempt) in self._started_attempts:
-                self.fail("14", f"a second Start of attempt {subject}")
-            if (submission, attempt) not in self._attempts:
-                self.fail("14", f"Start of attempt {subject}, which is not authorised")
-            if attempt > self._retry_bound:
-                self.fail("14", f"Start of attempt {subject}, beyond the bound of {self._retry_bound}")
-            self._started_attempts.add((submission, attempt))
+            self._starts.check_sent(subject)
 
     def found(self, incarnation: str, objs: Sequence[str]) -> None:
         """A Find of the incarnation has listed these objects."""
@@ -448,9 +541,9 @@ class InvariantChecker:
         if refused:
             self._refused.add(incarnation)
             if not self._tampered:
-                self.fail("3", f"{incarnation} refuses a record that nobody has touched")
+                self.fail(Invariant.RECORD_IS_DURABLE, f"{incarnation} refuses a record that nobody has touched")
         elif incarnation in self._reads_after_tampering:
-            self.fail("8", f"{incarnation} accepts a record that was tampered with")
+            self.fail(Invariant.TAMPERING_IS_REFUSED, f"{incarnation} accepts a record that was tampered with")
         self._reads_after_tampering.discard(incarnation)
 
     # --- what must hold at any time ------------------------------------------------------------------------------
@@ -460,27 +553,28 @@ class InvariantChecker:
         job_object = self.objects.get(obj)
         if job_object is None:
             return
-        if not job_object.can_run:
-            self._runnable_objects.discard(obj)
-            if job_object.opened:
-                self._check_opened(job_object)
-            if job_object.alive:
-                if obj in self._verified:
-                    self.fail("X1", f"{obj} is alive, but is recorded as stopped")
-                if self.settled:
-                    self._check_nothing_alive()
+        if job_object.can_run:
+            self._check_not_verified(obj)
+            self._check_opened(job_object)
+            self._runnable_objects.add(obj)
+            self._check_runnable_objects()
             return
-        if obj in self._verified:
-            self.fail("X1", f"{obj} is alive, but is recorded as stopped")
-        self._check_opened(job_object)
-        self._runnable_objects.add(obj)
-        self._check_runnable_objects()
+        self._runnable_objects.discard(obj)
+        if job_object.opened:
+            self._check_opened(job_object)
+        if job_object.alive:  # It is still gated.
+            self._check_not_verified(obj)
+            self._check_nothing_alive()
+
+    def _check_not_verified(self, live_obj: str) -> None:
+        if live_obj in self._verified:
+            self.fail(Invariant.VERIFIED_STAYS_ENDED, f"{live_obj} is alive, but is recorded as stopped")
 
     def _check_opened(self, job_object: ObjectMirror) -> None:
         if job_object.name not in self._opens_sent and not job_object.revived:
-            self.fail("4", f"{job_object.name} is open, but no Open was ever sent for it")
+            self.fail(Invariant.RUNS_ONLY_IF_OPENED, f"{job_object.name} is open, but no Open was ever sent for it")
         if job_object.name in self._retired:
-            self.fail("6", f"{job_object.name} is retired and opened")
+            self.fail(Invariant.RETIRED_NEVER_RUNS, f"{job_object.name} is retired and opened")
 
     def _check_runnable_objects(self) -> None:
         """Check that at most one object can run, and none after settlement or clean-up."""
@@ -488,11 +582,11 @@ class InvariantChecker:
         if not runnable:
             return
         if len(runnable) > 1:
-            self.fail("11", f"{' and '.join(sorted(runnable))} are opened and alive at once")
+            self.fail(Invariant.ONE_OBJECT_RUNS, f"{' and '.join(sorted(runnable))} are opened and alive at once")
         if self.settled:
-            self.fail("7", f"{min(runnable)} is alive and not gated after settlement")
+            self.fail(Invariant.IDLE_AFTER_SETTLEMENT, f"{min(runnable)} is alive and not gated after settlement")
         if self.cleaned:
-            self.fail("16", f"{min(runnable)} is opened and alive after clean-up was complete")
+            self.fail(Invariant.CLEANUP_IS_COMPLETE, f"{min(runnable)} is opened and alive after clean-up was complete")
 
     def _check_nothing_alive(self) -> None:
         """Check that not even a gated object outlives the settlement, under the manual policy.
@@ -502,7 +596,10 @@ class InvariantChecker:
         if self.settled and self.manual and not self.any_abandon:
             for job_object in self.objects.values():
                 if job_object.alive:
-                    self.fail("7", f"{job_object.name} is alive after settlement, manual and without an Abandon")
+                    self.fail(
+                        Invariant.IDLE_AFTER_SETTLEMENT,
+                        f"{job_object.name} is alive after settlement, manual and without an Abandon",
+                    )
 
     def everything(self) -> None:
         """Recheck all objects."""

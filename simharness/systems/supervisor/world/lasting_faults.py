@@ -4,6 +4,18 @@ The liveness property and the tests use `DrivenJob` to play both the scheduler a
 Within a time limit, the job must then be queued or running, be finished, or have an open question
 to the operator. Supervisors run as soon as they are ready, so a missed limit cannot be blamed on an
 unfair schedule.
+
+For example, this checks that the operator is asked if every Stop is dropped:
+
+    job = DrivenJob("slurm")
+    job.wait(30)
+    job.fail("Stop", "dropped")
+    job.act(NEEDS["Stop"])  # run the job, then cancel it
+    job.check_liveness()
+
+Everything is played as schedule entries of the form `<delay in ns> <verb> <arguments>`, in which
+`person` is the operator and `env` the scheduler. The *record* is the job's event log, and says what
+should be true. An *object* is the scheduler's entry for the job, and shows what is true.
 """
 
 from collections.abc import Iterable, Mapping
@@ -123,11 +135,11 @@ class DrivenJob:
 
     def fail(self, call: str, mode: str) -> None:
         """Let every call of one kind end in `mode` from now on."""
-        self.world.calls.lasting = LastingFault(call, mode)
+        self.world.calls.modes.lasting = LastingFault(call, mode)
 
     def heal(self) -> None:
         """End the lasting fault."""
-        self.world.calls.lasting = None
+        self.world.calls.modes.lasting = None
 
     def act(self, actions: Iterable[Action]) -> None:
         """Perform the actions in order, skipping any that are impossible.
@@ -136,31 +148,36 @@ class DrivenJob:
         requeue permission set.
         """
         for name, seconds in actions:
-            job_object = self.canonical
-            calls = self.world.calls
             if name == "crashed_requeue":
-                previous_fault = calls.lasting
-                calls.lasting = LastingFault("Requeue", "crash")
-                self.act([("requeue", 10)])
-                calls.lasting = previous_fault
+                self._crash_during_requeue()
+            elif name == "requeue":
+                self._request_requeue()
             elif name not in ENV:
                 self.play(f"0 person {name}")
-            elif job_object is not None:
-                self.play(f"0 env {job_object.obj} {name}")
-            if (
-                name == "requeue"
-                and self.record.requeue_requested
-                and job_object is not None
-                and job_object.state == "running"
-            ):
-                self._requeue = job_object.obj, job_object.runs
+            elif self.canonical is not None:
+                self.play(f"0 env {self.canonical.obj} {name}")
             self.wait(seconds)
+
+    def _crash_during_requeue(self) -> None:
+        modes = self.world.calls.modes
+        previous_fault = modes.lasting
+        self.fail("Requeue", "crash")
+        self._request_requeue()
+        self.wait(seconds=10)
+        modes.lasting = previous_fault
+
+    def _request_requeue(self) -> None:
+        """Request a requeue, and remember which execution it must replace, if any."""
+        job_object = self.canonical
+        self.play("0 person requeue")
+        if self.record.requeue_requested and job_object is not None and job_object.state == "running":
+            self._requeue = job_object.obj, job_object.runs
 
     def unfinished(self) -> str | None:
         """Describe what supervisors still have to do, or return None if the job is as its record demands."""
         record = self.record
         job_object = self.canonical
-        fault = self.world.calls.lasting
+        fault = self.world.calls.modes.lasting
         if record.settled:
             return None
         if job_object is None or not record.keeps(job_object.obj) or not job_object.alive or job_object.lost:
@@ -181,7 +198,7 @@ class DrivenJob:
             AssertionError: If neither comes, or if a job that is over runs on although Stops work.
         """
         bound_s = BOUND_S if self.lifetime_s is None else BOUND_WITH_RESTARTS_S
-        fault = self.world.calls.lasting
+        fault = self.world.calls.modes.lasting
         for _ in range(bound_s // _CHECK_INTERVAL_S):
             self.wait(_CHECK_INTERVAL_S)
             missing = None if self.questions() else self.unfinished()

@@ -7,6 +7,20 @@ acknowledged record and from the calls that supervisors make.
 Lateness is counted in *rounds* instead of seconds, so a frozen supervisor is not considered late. A
 round is a Find (a scheduler listing) that succeeds or fails while the record is unchanged, which
 gives the supervisor a chance to ask. An *incarnation* is one start of a supervisor.
+
+A question has a kind and a subject. Its wait begins as follows, and again after each answer:
+
+    kind              subject                 the wait begins
+    start_unresolved  <submission>/<attempt>  at the deadline of a Start with no known result
+    launch_exhausted  <submission>            when its Start attempts are used up
+    held              the time of the hold    when the job is put on hold
+    stop_stuck        a scheduler object      at its first Stop
+    object_missing    a scheduler object      when a Find first omits it
+    call_stuck        a repeated call         when the record marks it as stalled
+
+A hold that the job's policy imposed may be asked about at once. A late `call_stuck` is detected by
+`progress.py`. The record is *clean* when no call is outstanding and every known object is
+*verified*, that is, recorded as having ended for good.
 """
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
@@ -18,7 +32,7 @@ from simharness.systems.supervisor.backend import BackendObject
 from simharness.systems.supervisor.effects import Stop
 from simharness.systems.supervisor.events import CleanupCompleted, EscalationRaised, JobEvent
 from simharness.systems.supervisor.state import JobState, KnownObject, is_clean
-from simharness.systems.supervisor.world.invariants import InvariantChecker
+from simharness.systems.supervisor.world.invariants import Invariant, InvariantChecker
 
 MAX_ROUNDS: Final = 20
 """How many rounds a question may be overdue. Failed commits and more urgent work use up some."""
@@ -52,6 +66,31 @@ class _Absence(msgspec.Struct):
     """How many later replies have listed it."""
 
 
+class _Absences:
+    """Tracks which objects are missing from the listings, although replies can arrive out of order."""
+
+    def __init__(self) -> None:
+        self.by_object: dict[str, _Absence] = {}
+        self._listed_ns: dict[str, int] = {}
+        """The newest instant at which a Find listed each object."""
+
+    def note_listed(self, obj: str, executed_ns: int) -> None:
+        self._listed_ns[obj] = max(executed_ns, self._listed_ns.get(obj, 0))
+        absence = self.by_object.get(obj)
+        if absence is not None:
+            absence.listed += 1
+            if absence.listed >= _LISTINGS_TO_END_ABSENCE:
+                self.forget(obj)
+
+    def note_omitted(self, obj: str, executed_ns: int, now: int) -> None:
+        """Start an absence, unless this is a delayed reply that a newer listing has contradicted."""
+        if obj not in self.by_object and executed_ns >= self._listed_ns.get(obj, 0):
+            self.by_object[obj] = _Absence(since_ns=now)
+
+    def forget(self, obj: str) -> None:
+        self.by_object.pop(obj, None)
+
+
 class QuestionChecker:
     """Checks the timing of the questions in one run.
 
@@ -69,13 +108,11 @@ class QuestionChecker:
         self._objects = objects
         self.asked: list[Asked] = []
         """The timing of all questions so far, for tests and benchmarks."""
-        self._absent: dict[str, _Absence] = {}
+        self._absences = _Absences()
         self._clean_ns: int | None = None
         """When the first Find after a cancel was answered while the record was clean."""
         self._last_call_ns: dict[str, int] = {}
         """When each incarnation's latest call was executed. A delayed reply describes that moment."""
-        self._listed_ns: dict[str, int] = {}
-        """The newest instant at which a Find listed an object."""
         self._stopped_ns: dict[str, int] = {}
         """When the first Stop of each object was sent."""
         self._rounds: dict[Subject, int] = {}
@@ -96,9 +133,11 @@ class QuestionChecker:
         executed_ns = self._last_call_ns[incarnation]
         for known in state.objects.values():
             if known.verified:
-                self._absent.pop(known.obj, None)
+                self._absences.forget(known.obj)
+            elif known.obj in listed:
+                self._absences.note_listed(known.obj, executed_ns)
             else:
-                self._track_absence(known.obj, executed_ns, now, listed=known.obj in listed)
+                self._absences.note_omitted(known.obj, executed_ns, now)
         if state.cancelled_at is None or not is_clean(state):
             self._clean_ns = None
         elif self._clean_ns is None:
@@ -120,19 +159,9 @@ class QuestionChecker:
             self._rounds[kind, subject] = rounds
             self.most_rounds[kind] = max(rounds, self.most_rounds.get(kind, 0))
             if rounds > MAX_ROUNDS:
-                self._checker.fail("L", f"{kind} {subject} is due, and {rounds} Finds later it has not come")
-
-    def _track_absence(self, obj: str, executed_ns: int, now: int, *, listed: bool) -> None:
-        absence = self._absent.get(obj)
-        if listed:
-            self._listed_ns[obj] = max(executed_ns, self._listed_ns.get(obj, 0))
-            if absence is not None:
-                absence.listed += 1
-                if absence.listed >= _LISTINGS_TO_END_ABSENCE:
-                    del self._absent[obj]
-        elif absence is None and executed_ns >= self._listed_ns.get(obj, 0):
-            # The time check ignores a delayed reply that a newer listing has contradicted.
-            self._absent[obj] = _Absence(now)
+                self._checker.fail(
+                    Invariant.LIVENESS, f"{kind} {subject} is due, and {rounds} Finds later it has not come"
+                )
 
     # --- what the record says ----------------------------------------------------------------------------------------
 
@@ -151,9 +180,9 @@ class QuestionChecker:
         """Check that a clean-up report comes at least `settle_gap_ns` after the first clean Find."""
         since = at if self._clean_ns is None else self._clean_ns
         early_ns = since + state.declared.timing.settle_gap_ns - at
-        # Reporting an unfinished clean-up is a safety bug, which invariants 7, 9 and 16 catch.
+        # Reporting an unfinished clean-up is a safety bug, which other invariants catch.
         if early_ns > 0 and is_clean(state):
-            self._checker.fail("L", f"the clean-up is reported {early_ns} ns early")
+            self._checker.fail(Invariant.LIVENESS, f"the clean-up is reported {early_ns} ns early")
         self.asked.append(Asked(CLEANUP[0], at + early_ns, at))
 
     def _check_question(self, state: JobState, question: EscalationRaised) -> None:
@@ -163,12 +192,12 @@ class QuestionChecker:
         at = question.at
         since = self._wait_start(state, kind, subject)
         if since is None:
-            self._checker.fail("L", f"escalation {question.id} is raised, but its cause is not true")
+            self._checker.fail(Invariant.LIVENESS, f"escalation {question.id} is raised, but its cause is not true")
             return
         asked_at_once = kind == "held" and state.hold is not None and state.hold.by == "policy"
         due = since if asked_at_once else since + state.declared.timing.esc_age_ns
         if at < due:
-            self._checker.fail("L", f"escalation {question.id} is raised {due - at} ns early")
+            self._checker.fail(Invariant.LIVENESS, f"escalation {question.id} is raised {due - at} ns early")
         self.asked.append(Asked(kind, due, at))
 
     def _wait_start(self, state: JobState, kind: str, subject: str) -> int | None:
@@ -209,7 +238,7 @@ class QuestionChecker:
             observed_ns = self._stopped_ns.get(known.obj)
             recorded_ns = known.stopping_since
         else:
-            absence = self._absent.get(known.obj)
+            absence = self._absences.by_object.get(known.obj)
             recorded_ns = known.absent_since
             observed_ns = None if absence is None else absence.since_ns
         if known.verified or observed_ns is None:
@@ -235,10 +264,10 @@ class QuestionChecker:
         current = state.current
         for attempt in state.unresolved():
             yield "start_unresolved", f"{attempt.submission}/{attempt.number}"
-        for obj in self._absent:
+        for obj in self._absences.by_object:
             yield "object_missing", obj
         for job_object in self._objects():
-            if job_object.alive and job_object.obj in state.objects and job_object.obj not in self._absent:
+            if job_object.alive and job_object.obj in state.objects and job_object.obj not in self._absences.by_object:
                 yield "stop_stuck", job_object.obj
         if state.outcome is not None or state.cancelled_at is not None:
             return

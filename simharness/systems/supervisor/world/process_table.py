@@ -6,6 +6,15 @@ executes the pending call and passes the reply to `resume`.
 
 The processes are the supervisors (`sup0`, ...), the operator (`person`), and those in `actors.py`.
 Their spawn order matters, because the random schedule picks a process by index.
+
+`env` makes the batch scheduler's decisions and `chaos` injects faults. `sweeper` and `pruner` clean
+up after the job. A *trainer* is the job's own process, one for each time that the scheduler runs it.
+
+There are three ways for an incarnation to end:
+
+- After a crash or a graceful shutdown, the process stays in the table and starts again later.
+- After any other return it stays too, with its `ending` set, and is no longer runnable.
+- `finish` removes it from both `by_pid` and `ready`, which must always have the same keys.
 """
 
 from collections.abc import Callable, Sequence
@@ -19,6 +28,7 @@ from simharness.systems.supervisor.record_transitions import Illegal
 from simharness.systems.supervisor.world.actors import chaos, env, pruner, sweeper, trainer
 from simharness.systems.supervisor.world.call_faults import TargetedFaults
 from simharness.systems.supervisor.world.calls import Calls, UnknownCallError
+from simharness.systems.supervisor.world.invariants import Invariant
 from simharness.systems.supervisor.world.operator import Operator
 from simharness.systems.supervisor.world.process_faults import ProcessFaults
 from simharness.systems.supervisor.world.processes import Body, SimContext, SimProcess
@@ -134,7 +144,7 @@ class ProcessTable:
 
     # --- trainers ----------------------------------------------------------------------------------------------------
 
-    def _on_execution_changed(self, obj: str, runs: int, begins: bool) -> None:  # noqa: FBT001  # a callback has no keywords
+    def _on_execution_changed(self, obj: str, runs: int, *, begins: bool) -> None:
         """Spawn a trainer when an execution begins, and schedule its exit when the execution ends."""
         pid = f"trainer:{obj}:{runs}"
         if begins:
@@ -173,7 +183,7 @@ class ProcessTable:
             return
         except Illegal as illegal:
             message = f"{process.name} reads a record that does not fold: {illegal.rule}"
-            raise self._state.checker.broken("9", message) from None
+            raise self._state.checker.broken(Invariant.BATCHES_ARE_LEGAL, message) from None
         process.call = call
         process.call_count += 1
         if type(call) is effects.Sleep:

@@ -10,6 +10,12 @@ The liveness invariant "L" is violated if:
 The checks compare the supervisors' calls with the scheduler's true state. They count calls instead
 of seconds, so a frozen supervisor is not considered late. `lasting_faults.py` checks a bound in
 seconds. An *incarnation* is one start of a supervisor process.
+
+For example, if every Open of the object `1/1/7` is dropped, those calls form the *streak*
+`open:1/1/7`. After `esc_age_ns` the question is due, and more than `MAX_REPEATS` further Opens
+without it are a violation. Supervisors use the same name for the call in `JobState.stalled` and as
+the question's subject. `JobState` is what the job's event log says, whereas a `BackendObject` is the
+scheduler's actual entry for the job.
 """
 
 from collections.abc import Callable, Iterable
@@ -21,7 +27,7 @@ from simharness.systems.supervisor import effects
 from simharness.systems.supervisor import events as ev
 from simharness.systems.supervisor.backend import BackendObject
 from simharness.systems.supervisor.state import JobState
-from simharness.systems.supervisor.world.invariants import InvariantChecker
+from simharness.systems.supervisor.world.invariants import Invariant, InvariantChecker
 from simharness.systems.supervisor.world.operator_questions import MAX_ROUNDS
 from simharness.systems.supervisor.world.scheduler_model import late_name
 
@@ -117,13 +123,18 @@ class Progress:
             self._check_request(incarnation, state, now)
             return
         self._extend_streak(self._streaks.setdefault(_FIND, _Streak(_FIND, now)), state, now, MAX_ROUNDS)
+        self._check_stops_continue(state)
+
+    def _check_stops_continue(self, state: JobState) -> None:
+        """Count a failed Find against each known, live object of a job that is over."""
         for job_object in self._objects():
             if state.outcome is not None and job_object.alive and job_object.obj in state.objects:
                 finds = self._failed_finds_since_stop.get(job_object.obj, 0) + 1
                 self._failed_finds_since_stop[job_object.obj] = finds
                 if finds > MAX_ROUNDS:
                     self._checker.fail(
-                        "L", f"the job is over, but {job_object.obj} gets no Stop while {finds} Finds fail"
+                        Invariant.LIVENESS,
+                        f"the job is over, but {job_object.obj} gets no Stop while {finds} Finds fail",
                     )
 
     def _extend_streak(self, streak: _Streak, state: JobState, now: int, limit: int) -> None:
@@ -141,7 +152,7 @@ class Progress:
             streak.overdue = 0
         if streak.overdue > limit:
             self._checker.fail(
-                "L", f"call_stuck {streak.name} is due, and {streak.overdue} calls later it has not come"
+                Invariant.LIVENESS, f"call_stuck {streak.name} is due, and {streak.overdue} calls later it has not come"
             )
 
     def _check_request(self, incarnation: str, state: JobState, now: int) -> None:
@@ -163,7 +174,9 @@ class Progress:
         finds = request.finds.get(key, 0) + 1
         request.finds[key] = finds
         if finds > _MAX_IDLE_FINDS:
-            self._checker.fail("L", f"the requeue of {job_object.obj} is forgotten: {finds} Finds and no call")
+            self._checker.fail(
+                Invariant.LIVENESS, f"the requeue of {job_object.obj} is forgotten: {finds} Finds and no call"
+            )
 
     def recorded(self, state: JobState, event: ev.JobEvent) -> None:
         """Check an acknowledged event. `state` already includes the event."""
@@ -177,4 +190,6 @@ class Progress:
                 recent = state.submissions[-state.declared.timing.max_submissions :]
                 # A new checkpoint should have reset the retry count.
                 if recent[0].resume < recent[-1].resume:
-                    self._checker.fail("L", f"the retries are used up, but the job got to step {recent[-1].resume}")
+                    self._checker.fail(
+                        Invariant.LIVENESS, f"the retries are used up, but the job got to step {recent[-1].resume}"
+                    )

@@ -17,7 +17,7 @@ from simharness.systems.supervisor.config import Bugs
 from simharness.systems.supervisor.record_transitions import Illegal, extend
 from simharness.systems.supervisor.state import JobState
 from simharness.systems.supervisor.store.codec import RecordCorrupt
-from simharness.systems.supervisor.world.invariants import InvariantChecker
+from simharness.systems.supervisor.world.invariants import Invariant, InvariantChecker
 
 _COUNTER_BY_EVENT: Final[Mapping[type, str]] = {
     ev.AttemptAbandoned: "attempt_abandoned",
@@ -112,7 +112,7 @@ class Ledger:
             return extend(self._states[version], (batch,), self._bugs)
         except Illegal as illegal:
             message = f"version {version + 1}: {illegal.kind} is illegal: {illegal.rule}"
-            raise self._checker.broken("9", message) from None
+            raise self._checker.broken(Invariant.BATCHES_ARE_LEGAL, message) from None
 
     def _count(self, event: ev.JobEvent) -> None:
         coverage = self._coverage

@@ -7,21 +7,23 @@ they can land.
 
 The model also makes the backend's random decisions, using draws that are keyed by the object, and
 reports changes to the job's objects to the invariant checker.
+
+An *object* is the scheduler's entry for one Start call, named `<submission>/<attempt>/<id>`. Each
+period in which it runs is an *execution*, and *trainers* are the processes of an execution. A keyed
+draw is a hash of the seed and an address string, so changing an address changes existing runs.
+`coverage` only collects the names of rare situations, and never affects behaviour.
 """
 
-from typing import TYPE_CHECKING, Final
+from typing import Final, Protocol
 
 from simharness.support.units import NS_PER_S
 from simharness.systems.supervisor import effects
 from simharness.systems.supervisor.backend import REQUEUE_STEPS, Act, Adapter, BackendObject, Env, MemoryBackend
 from simharness.systems.supervisor.config import Bugs, Timing
-from simharness.systems.supervisor.world.fault_modes import STYLES_BOUNDED, STYLES_UNBOUNDED
+from simharness.systems.supervisor.world.fault_modes import STYLES_BOUNDED, STYLES_UNBOUNDED, LateStyle
 from simharness.systems.supervisor.world.invariants import InvariantChecker
 from simharness.systems.supervisor.world.params import WorldProfile
 from simharness.systems.supervisor.world.schedule_source import JOB, Draws
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
 
 OTHER_JOB: Final = "yesterday"
 """A finished job, which provides an object id for the scheduler to reuse."""
@@ -35,17 +37,26 @@ _CHECKED_FIELDS: Final = frozenset({"state", "gated", "opened", "held", "bit", "
 """The object fields that the invariant checker mirrors."""
 
 
+class ExecutionListener(Protocol):
+    """A callback for the start and end of executions."""
+
+    def __call__(self, obj: str, runs: int, /, *, begins: bool) -> None:
+        """Handle the execution of `obj` that follows `runs` requeues."""
+
+
 class LateCall:
     """A call that has been sent but has not taken effect yet."""
 
     __slots__ = ("bound_ns", "call", "late_id", "sent_ns", "style")
 
-    def __init__(self, late_id: str, call: effects.BackendCall, style: str, sent_ns: int, bound_ns: int | None) -> None:
+    def __init__(
+        self, late_id: str, call: effects.BackendCall, style: LateStyle, sent_ns: int, bound_ns: int | None
+    ) -> None:
         self.late_id = late_id
         """Identifies the call in schedules: its `late_name`, with `+2`, `+3` and so on for repeats."""
         self.call = call
         self.style = style
-        """The condition that the call waits for (see `fault_modes.STYLES_BOUNDED`)."""
+        """The condition that the call waits for (see `SchedulerModel._may_land`)."""
         self.sent_ns = sent_ns
         self.bound_ns = bound_ns
         """The last time at which the call can land, or None if there is no limit."""
@@ -80,9 +91,8 @@ class SchedulerModel:
         self._timing = timing
         self._checker = checker
         self._coverage = coverage
-        self.execution: Callable[[str, int, bool], None] = _ignore_execution
-        """Called with (object, run number, whether it begins) when an execution begins or ends.
-        `ProcessTable` sets this to start and stop trainers."""
+        self.execution: ExecutionListener = _ignore_execution
+        """`ProcessTable` sets this to start and stop trainers."""
         self.now = 0
         self.quiet = False
         """Whether the final, fault-free phase has begun."""
@@ -121,11 +131,9 @@ class SchedulerModel:
             for job_object in self.backend.objects
             if not job_object.purged and job_object.id not in taken_ids
         ]
-        return (
-            reusable_ids[self._draws.below(len(reusable_ids), f"reused/{submission}/{attempt}")]
-            if reusable_ids
-            else None
-        )
+        if not reusable_ids:
+            return None
+        return reusable_ids[self._draws.below(len(reusable_ids), f"reused/{submission}/{attempt}")]
 
     def visible_lag_ns(self, obj: str) -> int:
         """Return how long Finds omit a new object."""
@@ -178,7 +186,19 @@ class SchedulerModel:
     # --- calls -------------------------------------------------------------------------------------------------------
 
     def call(self, call: effects.BackendCall, mode: str, address: str) -> effects.BackendReply:
-        """Execute a call in a fault mode; `address` names the call in keyed draws."""
+        """Execute a call in a fault mode; `address` names the call in keyed draws.
+
+        A call that is past its deadline is refused in any mode. Otherwise:
+
+            mode            effect                      reply
+            ok              now                         the real one
+            refused         none                        Refused
+            ignored         none                        Ok
+            dropped, fails  none                        Unknown
+            reply_lost      now                         Unknown
+            late            in `settle_late`, or never  Unknown
+            crash           part of a Requeue           Unknown
+        """
         refused = self.adapter.admit(call, self.now)
         if refused is not None:
             self._coverage.add("call_past_deadline")
@@ -206,7 +226,11 @@ class SchedulerModel:
         return effects.Unknown()
 
     def _crash_in(self, call: effects.BackendCall) -> None:
-        """Let the scheduler crash between the steps of a requeue: the bit stays set."""
+        """Let the scheduler crash during a requeue.
+
+        A requeue sets the object's permission to be requeued (its `bit`), requeues it, and clears
+        the bit. Stopping after the first step lets the scheduler revive the object after its end.
+        """
         assert isinstance(call, effects.BoundedCall)
         self._land(call, steps=1)
         job_object = self.backend.get(JOB, call.obj)
@@ -214,7 +238,7 @@ class SchedulerModel:
             self._coverage.add("requeue_crashed")
 
     def _send_late(self, call: effects.BackendCall, address: str) -> None:
-        styles: tuple[str, ...] = STYLES_UNBOUNDED
+        styles = STYLES_UNBOUNDED
         bound = None
         if isinstance(call, effects.BoundedCall):
             styles = STYLES_BOUNDED
@@ -232,6 +256,10 @@ class SchedulerModel:
         return [late.late_id for late in self.late if self._may_land(late)]
 
     def _may_land(self, late: LateCall) -> bool:
+        """Return whether the moment has come that a late call is aimed at.
+
+        Without this wait, a drawn schedule would land most calls within seconds and miss the races.
+        """
         match late.style:
             case "any":
                 return True
@@ -241,6 +269,7 @@ class SchedulerModel:
                 return self._checker.outcome is not None
             case "settled":
                 return self._checker.settled
+        # The remaining styles are only drawn for calls with a bound.
         call = late.call
         assert isinstance(call, effects.BoundedCall)
         assert late.bound_ns is not None
@@ -335,9 +364,9 @@ class SchedulerModel:
             self._checker.changed(job_object.obj, field, old, new)
             if field == "state":
                 if new == "running":
-                    self.execution(job_object.obj, job_object.runs, True)  # noqa: FBT003  # a callback has no keywords
+                    self.execution(job_object.obj, job_object.runs, begins=True)
                 elif old in ("running", "stopping") and new != "stopping":
-                    self.execution(job_object.obj, job_object.runs, False)  # noqa: FBT003  # a callable without keywords
+                    self.execution(job_object.obj, job_object.runs, begins=False)
         elif field == "created":
             self._on_object_created(job_object)
         elif field == "purged":
@@ -366,5 +395,5 @@ def late_name(call: effects.BackendCall) -> str:
     return f"{type(call).__name__.lower()}:{call.obj}"
 
 
-def _ignore_execution(_obj: str, _run: int, _begins: bool) -> None:  # noqa: FBT001  # a callback has no keywords
-    return
+def _ignore_execution(_obj: str, _run: int, /, *, begins: bool) -> None:
+    del begins

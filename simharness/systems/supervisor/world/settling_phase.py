@@ -36,8 +36,7 @@ def begin(world: WorldParts) -> None:
     state = world.state
     processes = world.processes
     state.quiet = True
-    world.calls.faults = {}
-    world.calls.lasting = None
+    world.calls.modes.stop_faults()
     world.targeted.on = False
     state.scheduler.quiet = True
     for process in list(state.by_pid.values()):

@@ -9,6 +9,12 @@ must either land or be lost.
 A run has two phases. Faults occur in the main phase. In the *quiet phase* they stop, and the job
 must finish (see `settling_phase.py`). `runner.py` drives a world directly, and `host.py` drives it
 from the simulation engine.
+
+For example, the entry `5000 run sup0` moves the clock by 5000 ns, has `Calls` execute the call at
+which supervisor 0 is parked, and has `ProcessTable` resume it with the reply. Entries come from a
+`ScheduleSource`, which either draws them or replays a list. An entry that is impossible when its
+turn comes is skipped, so the minimiser can remove any entry from a schedule. Each step is hashed,
+and a replay must produce the same hash as the drawn run.
 """
 
 from collections.abc import Callable, Iterable
@@ -23,8 +29,9 @@ from simharness.systems.supervisor.world import settling_phase
 from simharness.systems.supervisor.world.call_faults import TargetedFaults
 from simharness.systems.supervisor.world.calls import Calls
 from simharness.systems.supervisor.world.causes import CauseLog
-from simharness.systems.supervisor.world.fault_modes import CLASSES, call_faults
-from simharness.systems.supervisor.world.params import WorldProfile, lasting_fault
+from simharness.systems.supervisor.world.invariants import Invariant
+from simharness.systems.supervisor.world.mode_chooser import ModeChooser
+from simharness.systems.supervisor.world.params import WorldProfile
 from simharness.systems.supervisor.world.process_faults import ProcessFaults
 from simharness.systems.supervisor.world.process_table import ProcessTable, subject_of
 from simharness.systems.supervisor.world.processes import NEVER, SimProcess
@@ -101,20 +108,7 @@ class World:
         self.by_pid = state.by_pid
         self.ready = state.ready
 
-        self.calls = Calls(
-            draws=draws,
-            scheduler=state.scheduler,
-            checker=state.checker,
-            ledger=state.ledger,
-            memory=state.memory,
-            record=state.record,
-            checkpoints=state.checkpoints,
-            lock=state.lock,
-            coverage=state.coverage,
-            faults=call_faults(frozenset(profile.kinds), CLASSES[profile.seed_class], profile.rate_ppm),
-            lasting=lasting_fault(draws, profile),
-            log_decision=state.log_decision,
-        )
+        self.calls = Calls(state, ModeChooser(state))
         faults = self.faults = ProcessFaults(state)
         self.targeted = TargetedFaults(state, faults)
         self.processes = ProcessTable(state, faults, self.targeted, self.calls, replaced_processes)
@@ -208,6 +202,9 @@ class World:
     def act(self) -> list[dict[str, Any]]:
         """Perform one step at the current time, and return its trace records if they are kept.
 
+        A late call at its bound goes first, because the clock cannot move on until it is settled.
+        Otherwise the step is idle during the quiet phase's clock jump, and else the schedule decides.
+
         Raises:
             Violation: If an invariant is broken.
         """
@@ -287,7 +284,9 @@ class World:
             if awaited is None:
                 self.done = True
             elif self.quiet_steps >= settling_phase.bound(self.state):
-                self.checker.fail("L", f"after {self.quiet_steps} quiet steps the run still waits for {awaited}")
+                self.checker.fail(
+                    Invariant.LIVENESS, f"after {self.quiet_steps} quiet steps the run still waits for {awaited}"
+                )
                 self.done = True
             return
 
@@ -328,7 +327,8 @@ class World:
     def _run_process(self, pid: str, mode: str | None) -> _StepTrace:
         """Execute a process's parked call, and resume the process until it yields again.
 
-        `mode` is the fault mode that the schedule prescribes for the call, or None to draw one.
+        `mode` is the fault mode that the schedule prescribes for the call, or None to draw one. A
+        process without a `body` has not started or has crashed, and spends this step on starting.
         """
         process = self.by_pid.get(pid)
         if process is None or self.ready[pid] > self.state.now or process.ending is not None:
@@ -343,26 +343,44 @@ class World:
         if type(call) is effects.Sleep:  # Fast path: half of all steps are sleeps, which cannot fail.
             self.processes.resume(process, _OK)
             return pid, "Sleep", "Ok"
-        if process.reply is not None:
-            # An earlier step executed this Find, and its delayed reply arrives now.
-            reply = process.reply
+        if type(call) is effects.Find:
+            return self._run_find(process, call, mode)
+        reply = self._execute(process, mode)
+        if process.crash_after and isinstance(call, _APPENDING_CALLS):
+            self.faults.crash(pid, "crash_at_call_commit")
+            return pid, describe(call), "crash"
+        self.processes.resume(process, reply)
+        return pid, describe(call), type(reply).__name__
+
+    def _run_find(self, process: SimProcess, call: effects.Find, mode: str | None) -> _StepTrace:
+        """Run a Find (a scheduler listing), the only call whose reply can be delayed.
+
+        A delayed Find takes two steps. The first executes it and stores the listing in
+        `process.reply`. The second delivers that listing, which may be out of date by then.
+        """
+        reply = process.reply
+        if reply is not None:
             process.reply = None
             self.coverage.add("find_reply_late")
         else:
             reply = self._execute(process, mode)
-            if type(call) is effects.Find and (delay_ns := self.calls.delay_ns(process, reply, mode)):
+            delay_ns = self.calls.modes.reply_delay_ns(process, reply, mode)
+            if delay_ns:
                 process.reply = reply
                 process.sleep_until(self.state.now + delay_ns)
-                return pid, describe(call), "late reply"
-            if process.crash_after and isinstance(call, _APPENDING_CALLS):
-                self.faults.crash(pid, "crash_at_call_commit")
-                return pid, describe(call), "crash"
-        if type(call) is effects.Find and type(reply) is effects.Found:
-            self._report_listing(process, call, reply)
-        elif type(call) is effects.Find and self.state.is_current_find(process, call):
+                return process.pid, describe(call), "late reply"
+
+        # The checks judge a process by what it has been told, so report the reply on delivery.
+        is_current = self.state.is_current_find(process, call)
+        if type(reply) is effects.Found:
+            listed = [view.obj for view in reply.views]
+            self.checker.found(process.name, listed)
+            if is_current:
+                self.state.questions.answered(process.name, listed, self.ledger.state, self.state.now)
+        elif is_current:
             self.state.questions.unanswered(self.ledger.state, self.state.now)
         self.processes.resume(process, reply)
-        return pid, describe(call), type(reply).__name__
+        return process.pid, describe(call), type(reply).__name__
 
     def _execute(self, process: SimProcess, mode: str | None) -> Any:
         """Execute the parked call, and report it to the liveness checks."""
@@ -376,13 +394,6 @@ class World:
         if is_judged and type(call) is effects.Find:
             state.progress.on_find(process.name, self.ledger.state, state.now, answered=type(reply) is effects.Found)
         return reply
-
-    def _report_listing(self, process: SimProcess, call: effects.Find, reply: effects.Found) -> None:
-        """Tell the checks what a Find has listed."""
-        listed = [view.obj for view in reply.views]
-        self.checker.found(process.name, listed)
-        if self.state.is_current_find(process, call):
-            self.state.questions.answered(process.name, listed, self.ledger.state, self.state.now)
 
 
 def describe(call: Any) -> str:

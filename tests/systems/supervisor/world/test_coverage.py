@@ -10,9 +10,9 @@ from simharness.systems.supervisor.backend import Adapter, Env, MemoryBackend
 from simharness.systems.supervisor.config import NO_BUGS
 from simharness.systems.supervisor.state import JobState
 from simharness.systems.supervisor.world import coverage, settling_phase
-from simharness.systems.supervisor.world.calls import Calls
 from simharness.systems.supervisor.world.files import Files
 from simharness.systems.supervisor.world.invariants import InvariantChecker
+from simharness.systems.supervisor.world.mode_chooser import ModeChooser
 from simharness.systems.supervisor.world.process_faults import ProcessFaults
 from simharness.systems.supervisor.world.processes import LockTable, SimProcess
 from simharness.systems.supervisor.world.record import Ledger
@@ -29,7 +29,7 @@ def replace(owner: type, name: str, value: Any) -> Patch:
     return lambda monkeypatch: monkeypatch.setattr(owner, name, value)
 
 
-def _undisturbed(self: Calls, process: SimProcess, operation: str, given: str | None) -> str:
+def _undisturbed(self: ModeChooser, process: SimProcess, operation: str, given: str | None) -> str:
     return "ok"
 
 
@@ -53,7 +53,7 @@ def _no_cut(self: Files, draw: Any) -> bool:
     return False
 
 
-MODES = replace(Calls, "mode_of", _undisturbed)
+MODES = replace(ModeChooser, "mode_of", _undisturbed)
 LANDING = replace(SchedulerModel, "settle_late", _never_lands)
 FREEZING = replace(SimProcess, "freeze", _nothing)
 CUTTING = replace(Files, "cut", _no_cut)
@@ -71,7 +71,7 @@ SUPPRESSED: dict[str, Patch] = {
     "bit_restored": REQUEUE,
     "auto_revived": ENV,
     **dict.fromkeys(("node_lost", "stop_on_lost_node"), ENV),
-    "outage": replace(Calls, "_is_out", lambda self: False),
+    "outage": replace(ModeChooser, "hits_outage", lambda self, process: False),
     "find_omitted": replace(SchedulerModel, "visible_lag_ns", lambda self, obj: 0),
     "object_purged": PURGING,
     "settled_after_purge": PURGING,

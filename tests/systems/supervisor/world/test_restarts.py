@@ -128,7 +128,7 @@ def test_a_question_needs_no_scheduler(cause: Callable[[], Driver], kind: str, e
     """Also in an outage, in which no Find is answered: the record shows the cause."""
     driver = cause()
     start_ns = driver.world.now
-    driver.world.calls.faults["outage"] = CallFaults(PPM, ("fails",))
+    driver.world.calls.modes.faults["outage"] = CallFaults(PPM, ("fails",))
     while not driver.world.ledger.state.escalations:
         assert driver.world.now < start_ns + 1_000 * SECOND, "never asked"
         driver.wait(every_s)
