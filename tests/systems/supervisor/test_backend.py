@@ -253,7 +253,7 @@ def test_b8_identity_is_job_labels_and_id(shape: Shape) -> None:
     assert (other.state, other.opened) == ("ended", False)
     assert scene.adapter.execute(effects.Stop(obj="2/1/42", version=1), NOW) == effects.Ok()
     assert scene.o.alive
-    with pytest.raises(AssertionError, match="B8"):
+    with pytest.raises(AssertionError, match="an identity is never given twice"):
         scene.adapter.execute(effects.Start(submission=1, attempt=2, version=1), NOW)
 
 
