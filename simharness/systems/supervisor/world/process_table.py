@@ -215,5 +215,4 @@ def subject_of(call: effects.BackendCall) -> str:
 
 def _empty_body() -> Body:
     """Return a generator that finishes immediately."""
-    return
-    yield
+    yield from ()
