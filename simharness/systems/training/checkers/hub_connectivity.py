@@ -3,6 +3,16 @@
 `TrainStepOrderChecker` calls a rollback needless only if the hub must have known of a later state. The
 hub's own account cannot be trusted for that, because the hub is under test. An
 interruption that this module overlooks can get a correct hub blamed.
+
+For example, with ticks of 10 ms and a latency of 1 ms, the hub must know at 500 ms what a worker held at
+459 ms. If a partition between them healed only at 470 ms, the hub need not know anything yet.
+
+A *mutation* is an injected fault or its repair, with the fields of its table in the scenario file. Each
+relevant fault has one of three effects:
+
+- It disconnects a worker until a later repair: `_dead`, `_leaving` and `_partitioned`.
+- It disconnects a worker until a known time: `_interrupt_until`. A repair calls this too.
+- It only makes heartbeats slower: `_extra_delays`.
 """
 
 from typing import Any, Final, NamedTuple
@@ -15,6 +25,7 @@ STEADY_TICKS: Final = 4
 _MAX_JITTER_STDDEVS: Final = 3
 """Jitter is bounded by 2.886 standard deviations (§5.4)."""
 _UNCHANGED_X100: Final = 100
+"""The factor 1. Faults give their factors in hundredths."""
 
 
 class _ExtraDelay(NamedTuple):
@@ -37,11 +48,10 @@ class HubConnectivity:
         self._facts = facts
         self._connected_since_ns = {worker: 0 for worker, link in facts.links.items() if not link.loss_prob_ppm}
         """When each worker's latest interruption ends, possibly in the future. Only reliable links appear."""
-        # The dictionaries of booleans serve as ordered sets.
-        self._dead: dict[str, bool] = {}
-        self._leaving: dict[str, bool] = {}
+        self._dead: set[str] = set()
+        self._leaving: set[str] = set()
         """Workers that were asked to stop. We cannot tell when they do, so a resurrection may be a no-op."""
-        self._partitioned: dict[str, bool] = {}
+        self._partitioned: list[str] = []
         self._extra_delays: dict[str, list[_ExtraDelay]] = {}
 
     def follow(self, at_ns: int, mutation: Payload) -> str | None:
@@ -55,11 +65,11 @@ class HubConnectivity:
                     self._interrupt_until(worker, at_ns)
                 self._partitioned.clear()
             case "peer_kill":
-                self._dead[peer] = True
+                self._dead.add(peer)
             case "process_signal" if peer == self._hub:
-                self._dead[peer] = True  # unlike a worker, the hub stops at once
+                self._dead.add(peer)  # unlike a worker, the hub stops at once
             case "process_signal" if peer not in self._dead:
-                self._leaving[peer] = True
+                self._leaving.add(peer)
             case "peer_resurrect":
                 return self._resurrect(peer, at_ns, preserve_state=mutation.get("preserve_state") is True)
             case "clock_offset" if peer == self._hub:
@@ -73,8 +83,8 @@ class HubConnectivity:
         """Apply a resurrection, and return the peer if it may have lost its memory."""
         may_have_lost_memory = peer in self._leaving
         if peer in self._dead:
-            del self._dead[peer]
-            self._leaving.pop(peer, None)
+            self._dead.remove(peer)
+            self._leaving.discard(peer)
             self._interrupt_until(peer, at_ns)
             if not preserve_state:
                 may_have_lost_memory = True
@@ -109,11 +119,8 @@ class HubConnectivity:
         connection has been interrupted since that time.
         """
         connected_ns = self._connected_since_ns.get(worker)
-        if (
-            connected_ns is None
-            or self._hub in self._dead
-            or worker in {*self._partitioned, *self._dead, *self._leaving}
-        ):
+        is_unreachable = worker in self._partitioned or worker in self._dead or worker in self._leaving
+        if connected_ns is None or is_unreachable or self._hub in self._dead:
             return None
         tick_ns = max(self._facts.ticks_ns[self._hub], self._facts.ticks_ns[worker])
         margin_ns = STEADY_TICKS * tick_ns
@@ -142,7 +149,7 @@ class HubConnectivity:
             directions.append((side_b, side_a))
         for senders, receivers in directions:
             if self._hub in receivers:
-                self._partitioned |= {worker: True for worker in senders if worker in self._connected_since_ns}
+                self._partitioned += [worker for worker in senders if worker in self._connected_since_ns]
 
     def _interrupt_until(self, peer: str, at_ns: int) -> None:
         """Note an interruption that lasts until `at_ns`. An interruption of the hub affects all workers."""

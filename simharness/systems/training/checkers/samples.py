@@ -6,6 +6,11 @@ and each gradient's record lists its samples. Sets of samples are bit masks, wit
 With the data policy `own`, each worker has a fixed shard. If a worker is not among the members (the
 view) when an epoch ends, its unused samples are skipped, and are called orphans. With `reshard`, the
 members share all samples. The lineage is the chain of committed steps that no rollback has undone.
+
+`TrainingChecker` passes each `TrainCommit` record to `_on_commit`, and so on, in trace order. For step n,
+the workers' gradients come first, then the commit, and then each replica's apply, which reports state
+n + 1. A *place* is (generation, number), where the generation counts rollbacks. An apply's
+`producing_step` is the place of its commit. `fail` keeps the first violation and returns normally.
 """
 
 from collections.abc import Sequence
@@ -95,7 +100,6 @@ class TrainSampleAccountingChecker(SamplesChecker):
     def _on_commit(self, record: JobRecord) -> None:
         self._commits += 1
         step = record.step
-        epoch = int_field(record.event, "epoch")
         # A step that is committed again replaces the earlier commit. `train_step_order` reports that.
         self._undo_steps_from(step)
         batches = [self._gradients.samples_of(contribution) for contribution in read_contributions(record.event)]
@@ -105,24 +109,29 @@ class TrainSampleAccountingChecker(SamplesChecker):
 
         epoch_before = self._epoch
         consumed_before = self._consumed
-        orphans = 0
-        if epoch == epoch_before + 1:
-            if consumed_before is not None:
-                orphans = self._close_epoch(record, consumed_before)
-            self._epoch = epoch
-            self._consumed = 0
-        elif epoch != epoch_before:
-            self.fail(f"step {step}: epoch {epoch} after epoch {epoch_before}", record.evidence)
-
+        orphans = self._advance_epoch(record)
         self._lineage.append(_Step(step, epoch_before, consumed_before, sample_mask, orphans, record.evidence))
         self._committed_samples += sample_mask.bit_count()
         if self._consumed is not None:
             if self._consumed & sample_mask:
                 self._report_reuse(record, self._consumed & sample_mask)
             self._consumed |= sample_mask
-        if None in batches:
+        if None in batches:  # a gradient has no record, or names an invalid sample
             self._consumed = None
         self._consumed_after[record.place] = self._consumed
+
+    def _advance_epoch(self, record: JobRecord) -> int:
+        """Enter the epoch of a commit. Return the orphans of the epoch that this closes, if any."""
+        epoch = int_field(record.event, "epoch")
+        if epoch == self._epoch:
+            return 0
+        if epoch != self._epoch + 1:
+            self.fail(f"step {record.step}: epoch {epoch} after epoch {self._epoch}", record.evidence)
+            return 0
+        orphans = 0 if self._consumed is None else self._close_epoch(record, self._consumed)
+        self._epoch = epoch
+        self._consumed = 0
+        return orphans
 
     def _on_apply(self, record: JobRecord) -> None:
         recorded = read_consumed(record.event)
@@ -198,6 +207,13 @@ def _describe_samples(samples: tuple[int, ...]) -> str:
     return f"samples {shown}"
 
 
+class _Cursor(NamedTuple):
+    """How far a state has come through the data."""
+
+    epoch: int
+    consumed: int
+
+
 class TrainWeightsChecker(SamplesChecker):
     """The checker of `train_weights`: the sample counts by which gradients are weighted are correct.
 
@@ -215,7 +231,7 @@ class TrainWeightsChecker(SamplesChecker):
         super()._start(facts)
         self._lineage = Lineage()
         self._epochs: dict[Place, int] = {}
-        self._cursors: dict[Place, tuple[int, int]] = {(0, 0): (0, 0)}
+        self._cursors: dict[Place, _Cursor] = {(0, 0): _Cursor(epoch=0, consumed=0)}
         """Epoch and consumed samples of each state, by the generation and step that made it."""
         self._contribution_count = 0
 
@@ -229,7 +245,7 @@ class TrainWeightsChecker(SamplesChecker):
         used = read_consumed(record.event)
         epoch = self._epochs.get(record.producing_step)
         if used is not None and epoch is not None:
-            self._cursors.setdefault(record.place, (epoch, used))
+            self._cursors.setdefault(record.place, _Cursor(epoch, used))
 
     def _on_rollback(self, record: JobRecord) -> None:
         place = self._lineage.rollback(record.place)

@@ -6,9 +6,18 @@ fetched or restored. A rollback returns the job to an earlier state and begins a
 lineage is the chain of commits that no rollback has undone.
 
 Progress is checked separately, because a job that does nothing violates no safety rule.
+
+A *place* is (generation, number). A commit's place names a step, while all other records name a state.
+For example, after steps 0 to 6 the lineage ends at state (0, 7). A rollback to state 5 gives that state
+the place (1, 5), and the next commit must be step (1, 5).
+
+`TrainingChecker` passes each `TrainCommit` record to `_on_commit`, and so on. Its `fail` keeps the first
+violation and returns normally.
 """
 
 from bisect import bisect_right
+from collections.abc import Iterator
+from typing import Final, NamedTuple
 
 import msgspec
 
@@ -19,6 +28,8 @@ from simharness.systems.training.checkers.hub_connectivity import HubConnectivit
 from simharness.systems.training.checkers.job_facts import TrainingFacts, job_of
 from simharness.systems.training.checkers.record_fields import Lineage, Place, read_digests, read_string
 
+_INITIAL_STATE: Final[Place] = (0, 0)
+
 
 class _HeldState(msgspec.Struct, gc=False):
     """A state that a process has reported holding, in memory or on disk."""
@@ -27,6 +38,102 @@ class _HeldState(msgspec.Struct, gc=False):
     step: int
     digest: str
     evidence: EvidenceRef
+
+
+class _StateHistory(Lineage):
+    """The lineage, with all digests reported for each state. Another checker requires them to agree."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self._digests: dict[Place, tuple[str, ...]] = {}
+
+    def digests_at(self, place: Place) -> tuple[str, ...]:
+        return self._digests.get(place, ())
+
+    def digests_on_lineage(self, step: int) -> tuple[str, ...]:
+        place = self.place_of(step)
+        return () if place is None else self.digests_at(place)
+
+    def add_digest(self, place: Place, digest: str) -> None:
+        if digest not in self.digests_at(place):
+            self._digests[place] = (*self.digests_at(place), digest)
+
+    def begin_generation(self, place: Place, digest: str) -> None:
+        """Roll back to a state, which keeps its digests at its new place."""
+        old_place = self.rollback(place)
+        self._digests[place] = () if old_place is None else self.digests_at(old_place)
+        self.add_digest(place, digest)
+
+
+class _Violation(NamedTuple):
+    note: str
+    evidence: list[EvidenceRef]
+
+
+class _RollbackTargets:
+    """Tracks the states that peers hold, to decide whether a rollback went further back than necessary.
+
+    Judge a rollback before applying it to `history`.
+    """
+
+    def __init__(self, facts: TrainingFacts, history: _StateHistory) -> None:
+        self._facts = facts
+        self._history = history
+        self._connectivity = HubConnectivity(facts)
+        self._memory_history: dict[str, list[_HeldState]] = {}
+        """The states that each peer has held since it last lost its memory, oldest first."""
+        self._checkpoints: dict[str, list[_HeldState]] = {}
+        """Each peer's checkpoints, oldest first."""
+
+    def add_memory_state(self, peer: str, state: _HeldState) -> None:
+        self._memory_history.setdefault(peer, []).append(state)
+
+    def add_checkpoint(self, peer: str, state: _HeldState) -> None:
+        self._checkpoints.setdefault(peer, []).append(state)
+
+    def follow_fault(self, record: JobRecord) -> None:
+        restarted_peer = self._connectivity.follow(record.evidence.at_ns, recorded_mutation(record.event))
+        if restarted_peer is not None:
+            self._memory_history.pop(restarted_peer, None)
+
+    def judge_server_rollback(self, record: JobRecord) -> Iterator[_Violation]:
+        """Yield a violation unless the server returns to its newest checkpoint, or to state 0 if it has none."""
+        expected_step = 0
+        references = [record.evidence]
+        if record.host in self._checkpoints:
+            newest = self._checkpoints[record.host][-1]
+            expected_step = newest.step
+            references.insert(0, newest.evidence)
+        if record.step != expected_step:
+            rollback = f"generation {record.generation} begins with state {record.step}"
+            yield _Violation(f"{rollback}; the newest checkpoint is of state {expected_step}", references)
+
+    def judge_ring_rollback(self, record: JobRecord) -> Iterator[_Violation]:
+        """Yield a violation if the hub must have known of a later state than the one it rolled back to."""
+        step = record.step
+        for worker in self._facts.workers:
+            before_ns = self._connectivity.known_before_ns(worker, record.evidence.at_ns)
+            if before_ns is None:
+                continue
+            for verb, histories in (("holds", self._memory_history), ("has on disk", self._checkpoints)):
+                history = histories.get(worker, [])
+                if self._had_later_state_since(history, step, before_ns):
+                    newest = history[-1]
+                    note = f"rolled back to state {step}, though {worker} {verb} state {newest.step} and was heard"
+                    yield _Violation(note, [newest.evidence, record.evidence])
+
+    def _had_later_state_since(self, history: list[_HeldState], step: int, since_ns: int) -> bool:
+        """Return whether a worker had a usable state after `step` at `since_ns`, and still has one."""
+        count_by_then = bisect_right(history, since_ns, key=lambda state: state.evidence.at_ns)
+        if count_by_then == 0:
+            return False
+        return self._is_better_target(history[count_by_then - 1], step) and self._is_better_target(history[-1], step)
+
+    def _is_better_target(self, held: _HeldState, step: int) -> bool:
+        """Return whether a state is later than `step`, and the hub could have continued from it."""
+        if held.step == self._history.end and held.generation != self._history.generation:
+            return False  # the hub learns the digest of the newest commit's state only with the next commit
+        return held.step > step and held.digest in self._history.digests_on_lineage(held.step)
 
 
 class TrainStepOrderChecker(TrainingChecker):
@@ -41,29 +148,23 @@ class TrainStepOrderChecker(TrainingChecker):
 
     def _start(self, facts: TrainingFacts) -> None:
         super()._start(facts)
-        self._lineage = Lineage()
+        self._history = _StateHistory()
         self._generation_ends: dict[int, int] = {0: 0}
         """The number of the newest state in each generation."""
         self._committed: dict[Place, EvidenceRef] = {}
-        self._state_digests: dict[Place, tuple[str, ...]] = {}
-        """All digests reported for each state. `train_replicas_identical` checks that they agree."""
         self._replicas: dict[tuple[str, int], _HeldState] = {}
         """The current state of each process, by peer and incarnation (start count)."""
-        self._memory_history: dict[str, list[_HeldState]] = {}
-        """The states that each peer has held since it last lost its memory, oldest first."""
-        self._checkpoints: dict[str, list[_HeldState]] = {}
-        """Each peer's checkpoints, oldest first."""
+        self._targets = _RollbackTargets(facts, self._history)
         self._rollbacks = self._applies = 0
-        self._connectivity = HubConnectivity(facts)
         start = facts.start
         if start is not None:
-            self._state_digests[0, 0] = (start.whole,)
+            self._history.add_digest(_INITIAL_STATE, start.whole)
 
     def _on_commit(self, record: JobRecord) -> None:
         self._commits += 1
         generation = record.generation
         step = record.step
-        lineage = self._lineage
+        lineage = self._history
         if generation != lineage.generation:
             note = f"step {step} is committed in generation {generation}, not in {lineage.generation}"
             self.fail(note, record.evidence)
@@ -79,14 +180,13 @@ class TrainStepOrderChecker(TrainingChecker):
         """Check that a commit starts from the newest state of the lineage."""
         step = record.step
         base = read_string(record.event, "base")
-        place = self._lineage.place_of(step)
-        known_digests = None if place is None else self._state_digests.get(place)
-        if known_digests is not None:
+        known_digests = self._history.digests_on_lineage(step)
+        if known_digests:
             if base not in known_digests:
                 self.fail(f"step {step} is committed on another state than the step before has left", record.evidence)
         elif step == 0:
             # The model has no reference to compute the initial state, so trust the first commit.
-            self._state_digests[0, 0] = (base,)
+            self._history.add_digest(_INITIAL_STATE, base)
         else:
             self.fail(f"step {step} is committed on a state that nobody holds", record.evidence)
 
@@ -105,8 +205,8 @@ class TrainStepOrderChecker(TrainingChecker):
             self.fail(f"{subject}: applied without a commit", evidence)
         elif held is None:
             # The process has not reported a state yet, so compare with what is known from others.
-            known_digests = self._state_digests.get(record.producing_step)
-            if known_digests is not None and before.whole not in known_digests:
+            known_digests = self._history.digests_at(record.producing_step)
+            if known_digests and before.whole not in known_digests:
                 self.fail(f"{subject}: applied to another state {step} than anybody holds", evidence)
         elif held.step != step:
             self.fail(f"{subject}: applied to state {held.step}", held.evidence, evidence)
@@ -124,13 +224,13 @@ class TrainStepOrderChecker(TrainingChecker):
 
     def _on_checkpoint(self, record: JobRecord) -> None:
         saved = _HeldState(record.generation, record.step, read_string(record.event, "digest"), record.evidence)
-        self._checkpoints.setdefault(record.host, []).append(saved)
+        self._targets.add_checkpoint(record.host, saved)
 
     def _on_rollback(self, record: JobRecord) -> None:
         self._rollbacks += 1
         generation = record.generation
         step = record.step
-        lineage = self._lineage
+        lineage = self._history
         if generation <= lineage.generation:
             self.fail(f"generation {generation} begins after generation {lineage.generation}", record.evidence)
         elif lineage.place_of(step) is None:
@@ -141,68 +241,29 @@ class TrainStepOrderChecker(TrainingChecker):
         else:
             self._check_server_rollback(record)
 
-        place = lineage.rollback(record.place)
+        self._history.begin_generation(record.place, read_string(record.event, "digest"))
         self._generation_ends[generation] = step
-        known_digests = self._state_digests.get(place, ()) if place is not None else ()
-        digest = read_string(record.event, "digest")
-        self._state_digests[record.place] = known_digests if digest in known_digests else (*known_digests, digest)
+
+    def _check_ring_rollback(self, record: JobRecord) -> None:
+        for violation in self._targets.judge_ring_rollback(record):
+            self.fail(violation.note, *violation.evidence)
+
+    def _check_server_rollback(self, record: JobRecord) -> None:
+        for violation in self._targets.judge_server_rollback(record):
+            self.fail(violation.note, *violation.evidence)
 
     def _on_mutation(self, record: JobRecord) -> None:
-        restarted_peer = self._connectivity.follow(record.evidence.at_ns, recorded_mutation(record.event))
-        if restarted_peer is not None:
-            self._memory_history.pop(restarted_peer, None)
+        self._targets.follow_fault(record)
 
     def summary(self) -> tuple[bool, str]:
         """Summarise what was seen."""
         return True, f"{self._commits} commits, {self._applies} applies, {self._rollbacks} rollbacks"
 
-    def _check_server_rollback(self, record: JobRecord) -> None:
-        """Fail unless the server returns to its newest checkpoint, or to state 0 if it has none."""
-        expected_step = 0
-        references = [record.evidence]
-        if record.host in self._checkpoints:
-            newest = self._checkpoints[record.host][-1]
-            expected_step = newest.step
-            references.insert(0, newest.evidence)
-        if record.step != expected_step:
-            rollback = f"generation {record.generation} begins with state {record.step}"
-            self.fail(f"{rollback}; the newest checkpoint is of state {expected_step}", *references)
-
-    def _check_ring_rollback(self, record: JobRecord) -> None:
-        """Fail if the hub must have known of a later state than the one it rolled back to."""
-        step = record.step
-        for worker in self._facts.workers:
-            before_ns = self._connectivity.known_before_ns(worker, record.evidence.at_ns)
-            if before_ns is None:
-                continue
-            for verb, histories in (("holds", self._memory_history), ("has on disk", self._checkpoints)):
-                history = histories.get(worker, [])
-                if self._had_later_state_since(history, step, before_ns):
-                    newest = history[-1]
-                    note = f"rolled back to state {step}, though {worker} {verb} state {newest.step} and was heard"
-                    self.fail(note, newest.evidence, record.evidence)
-
-    def _had_later_state_since(self, history: list[_HeldState], step: int, since_ns: int) -> bool:
-        """Return whether a worker had a usable state after `step` at `since_ns`, and still has one."""
-        count_by_then = bisect_right(history, since_ns, key=lambda state: state.evidence.at_ns)
-        if count_by_then == 0:
-            return False
-        return self._is_better_target(history[count_by_then - 1], step) and self._is_better_target(history[-1], step)
-
-    def _is_better_target(self, held: _HeldState, step: int) -> bool:
-        """Return whether a state is later than `step`, and the hub could have continued from it."""
-        if held.step == self._lineage.end and held.generation != self._lineage.generation:
-            return False  # the hub learns the digest of the newest commit's state only with the next commit
-        place = self._lineage.place_of(held.step)
-        return held.step > step and place is not None and held.digest in self._state_digests.get(place, ())
-
     def _remember_state(self, record: JobRecord, digest: str) -> None:
         held = _HeldState(record.generation, record.step, digest, record.evidence)
         self._replicas[record.host, int_field(record.event, "incarnation")] = held
-        self._memory_history.setdefault(record.host, []).append(held)
-        known_digests = self._state_digests.get(record.place, ())
-        if digest not in known_digests:
-            self._state_digests[record.place] = (*known_digests, digest)
+        self._targets.add_memory_state(record.host, held)
+        self._history.add_digest(record.place, digest)
 
     def _check_committed(self, record: JobRecord, verb: str) -> bool:
         """Fail if the record's state was never committed in its generation. Return whether it was."""

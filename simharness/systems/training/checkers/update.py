@@ -6,6 +6,11 @@ state that a replica recorded must match it within a rounding tolerance.
 
 A step discriminates if a known wrong weighting, such as a mean of means, would have given a detectably
 different result. If several workers contributed but no step discriminates, the run is Inconclusive.
+
+`TrainingChecker` passes each `TrainCommit` record to `_on_commit`, and so on, in trace order. For step n,
+the workers' gradients come first, then the commit, and then each replica's apply, which reports state
+n + 1. A *place* is (generation, number), where the generation counts rollbacks. An apply's
+`producing_step` is the place of its commit. `fail` keeps the first violation and returns normally.
 """
 
 from typing import Final, NamedTuple
@@ -61,6 +66,9 @@ class TrainUpdateMatchesReferenceChecker(TrainingChecker):
     `train_replicas_identical` covers the other replicas. A sample that was used twice counts twice here,
     because other checkers report the repeat. A step that was applied but could not be checked makes the
     run Inconclusive.
+
+    A step waits in `_pending_commits` until an apply can be checked, and its result then goes to `steps`.
+    An apply that cannot be checked adds its state to `_unjudged`, until another replica's apply succeeds.
     """
 
     def __init__(self, scenario: Scenario, min_discriminating: int = 0) -> None:
@@ -75,7 +83,7 @@ class TrainUpdateMatchesReferenceChecker(TrainingChecker):
         """Every valid recorded state, by the digests of its weights and momentum."""
         self._pending_commits: dict[Place, _Committed] = {}
         """Committed steps that have not been checked yet."""
-        self._full_step_samples: dict[Place, int] = {}
+        self._full_step_samples: dict[tuple[int, int], int] = {}
         """How many samples full batches of a view would have, by generation and view."""
         self._first_step_samples = 0
         self._unjudged: set[Place] = set()
@@ -134,9 +142,9 @@ class TrainUpdateMatchesReferenceChecker(TrainingChecker):
             return
         del self._pending_commits[record.producing_step]
         self._unjudged.discard(record.place)
-
         if after is None:
-            self._judge_invalid_vectors(record, (weights, momentum), self._oracle.reach(before, committed.batches))
+            magnitude_bits = self._oracle.reach(before, committed.batches)
+            self._judge_invalid_vectors(record, (weights, momentum), magnitude_bits)
             return
         worst, discriminates = self._oracle.judge(before, after, committed.batches, committed.wrong_divisors)
         judged = JudgedStep(

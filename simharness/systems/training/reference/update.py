@@ -18,6 +18,15 @@ order of additions, and is rounded up (docs/specification/training.md, section 1
 
 A passing step proves little if wrong code would give the same result, as with equal batch sizes.
 A step *discriminates* if a known weighting mistake would have put it far outside the tolerance.
+
+"Over X" means that an integer stands for itself divided by X. A step uses three such scales:
+
+    2**bits   the decoded weights and momentum
+    2**T      gradient sums and their errors, with T = bits + FINER for two products with features
+    D         the new state and its tolerances
+
+For example, with n = 3, mu = 1/2 and eta = 1/4, D is 24 * 2**T. A gradient sum s over 2**T gives the
+mean s / 3, which is 8 s over D. Names such as `w_tolerance` and `e_v` follow the formulas above.
 """
 
 from collections.abc import Sequence
@@ -127,6 +136,16 @@ class WeightedMean(NamedTuple):
     numerators: list[int]
 
 
+class _CoordinateSum(NamedTuple):
+    """The gradient sum of one coordinate, over 2**T."""
+
+    gradient: int
+    error: int
+    """A bound on the rounding error of `gradient` in float64."""
+    by_micro_batch: list[int]
+    """The partial sums that the workers average, kept to try out wrong weightings."""
+
+
 class Oracle:
     """Computes exact updates for one problem. It keeps no state between steps."""
 
@@ -175,39 +194,19 @@ class Oracle:
         """Compute the exact update with at least `fine` fractional bits. See `judge` for the rest."""
         bits = max(before.weights.bits, before.momentum.bits, self._gradients.least_bits, fine)
         weights = before.weights.over(bits)
-        samples = [sample for batch in batches for sample in batch]
+        sample_count = sum(map(len, batches))
         split_batches = [self._split_batch(batch) for batch in batches if batch]
         micro_batches = [micro_batch for split_batch in split_batches for micro_batch in split_batch]
 
-        # Sum each micro-batch separately, so that the wrong weightings can reuse the sums.
-        trained_weights = weights[: self.problem.trained]
-        parts = [self._gradients.sums(trained_weights, bits, micro_batch) for micro_batch in micro_batches]
-        total = _add_sums(parts)
-        roundings = len(samples) + len(batches)
-        errors = [
-            error + gamma(roundings + self._gradients.operations, magnitude)
-            for error, magnitude in zip(total.error, total.magnitude, strict=True)
-        ]
-        gradient = total.gradient
-        sums = [part.gradient for part in parts]
-
+        roundings = sample_count + len(batches)
+        sums = self._sum_gradients(weights[: self.problem.trained], bits, micro_batches, roundings)
         if self.problem.track_stats:
-            # Running means of x and x**2 are updated like weights. The gradient sum of such an entry
-            # is n * entry - sum(x), and its magnitude is n * |entry| + sum(|x|).
-            moments = [self._sum_moments(bits, micro_batch) for micro_batch in micro_batches]
-            sums = [gradient_sums + moment_sums for gradient_sums, moment_sums in zip(sums, moments, strict=True)]
-            moment_totals = _add_vectors(moments)
-            moment_magnitudes = self._sum_moments(bits, samples, absolute=True)
-            roundings += self.problem.features + 5  # the same allowance as in `LinearGradients`
-            for index, entry in enumerate(weights[self.problem.trained :]):
-                scaled_entry = (len(samples) * entry) << FINER
-                gradient.append(scaled_entry - moment_totals[index])
-                errors.append(gamma(roundings, abs(scaled_entry) + moment_magnitudes[index]))
+            sums += self._sum_statistics(weights[self.problem.trained :], bits, micro_batches, roundings)
 
-        scale = _Scale(self.problem, bits + FINER, len(samples))
+        scale = _Scale(self.problem, bits + FINER, sample_count)
         updated = [
-            scale.update(w << FINER, v << FINER, gradient_sum, error)
-            for w, v, gradient_sum, error in zip(weights, before.momentum.over(bits), gradient, errors, strict=True)
+            scale.update(w << FINER, v << FINER, coordinate.gradient, coordinate.error)
+            for w, v, coordinate in zip(weights, before.momentum.over(bits), sums, strict=True)
         ]
         new_weights, new_momentum, w_tolerance, v_tolerance = zip(*updated, strict=True)
         sizes = [list(map(len, split_batch)) for split_batch in split_batches]
@@ -220,6 +219,38 @@ class Oracle:
             momentum_tolerance=v_tolerance,
             discriminates=scale.discriminates(sums, _wrong_weightings(sizes, divisors), w_tolerance, v_tolerance),
         )
+
+    def _sum_gradients(
+        self, weights: Sequence[int], bits: int, micro_batches: Sequence[Sequence[int]], roundings: int
+    ) -> list[_CoordinateSum]:
+        """Return the sum for each trained parameter. `roundings` counts those of adding up the samples."""
+        parts = [self._gradients.sums(weights, bits, micro_batch) for micro_batch in micro_batches]
+        total = _add_sums(parts)
+        roundings += self._gradients.operations
+        sums = []
+        for index, gradient in enumerate(total.gradient):
+            error = total.error[index] + gamma(roundings, total.magnitude[index])
+            sums.append(_CoordinateSum(gradient, error, [part.gradient[index] for part in parts]))
+        return sums
+
+    def _sum_statistics(
+        self, means: Sequence[int], bits: int, micro_batches: Sequence[Sequence[int]], roundings: int
+    ) -> list[_CoordinateSum]:
+        """Return the sums for the running means of x and x**2, which are updated like weights.
+
+        The gradient sum of such a mean is n * mean - sum(x), and its magnitude is n * |mean| + sum(|x|).
+        """
+        samples = [sample for micro_batch in micro_batches for sample in micro_batch]
+        moments = [self._sum_moments(bits, micro_batch) for micro_batch in micro_batches]
+        magnitudes = self._sum_moments(bits, samples, absolute=True)
+        roundings += self.problem.features + 5  # the same allowance as in `LinearGradients`
+        sums = []
+        for index, mean in enumerate(means):
+            parts = [moment[index] for moment in moments]
+            scaled_mean = (len(samples) * mean) << FINER
+            error = gamma(roundings, abs(scaled_mean) + magnitudes[index])
+            sums.append(_CoordinateSum(scaled_mean - sum(parts), error, parts))
+        return sums
 
     def _split_batch(self, batch: Sequence[int]) -> list[Sequence[int]]:
         """Return the micro-batches of a batch."""
@@ -264,6 +295,7 @@ class _Scale:
         new_v = mu_v + g
         new_w = old_w - self._times_eta(new_v)
 
+        # The module's formulas for E_v and E_w, with all terms in u collected into one `_roundoff`.
         e_g = error * sum_to_mean
         e_v = e_g + _roundoff(5 * e_g + 2 * abs(mu_v) + abs(g)) + self._underflow_error
         new_v_bound = abs(new_v) + e_v
@@ -276,14 +308,14 @@ class _Scale:
 
     def discriminates(
         self,
-        sums: Sequence[Sequence[int]],
+        sums: Sequence[_CoordinateSum],
         weightings: Sequence[WeightedMean],
         w_tolerance: Sequence[int],
         v_tolerance: Sequence[int],
     ) -> bool:
         """Return whether any weighting of the micro-batch `sums` puts a coordinate far out of tolerance."""
-        for index, (e_w, e_v) in enumerate(zip(w_tolerance, v_tolerance, strict=True)):
-            column = [entry[index] for entry in sums]
+        for coordinate, e_w, e_v in zip(sums, w_tolerance, v_tolerance, strict=True):
+            column = coordinate.by_micro_batch
             total = sum(column)
             for denominator, numerators in weightings:
                 weighted_total = sum([weight * entry for weight, entry in zip(numerators, column, strict=True)])
