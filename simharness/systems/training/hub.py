@@ -10,11 +10,19 @@ An attempt is the triple (generation, view, step), where the generation counts r
 and a worker's incarnation grows with each restart.
 
 Safety never depends on time. Leases and timeouts only decide when the hub tries another view.
+
+A worker is *live* while its last heartbeat is no older than the lease, and is a *candidate* if it is
+also not shutting down. A *joiner* is a candidate that waits for a place in the view. `Admission`
+prefers to exclude *blamed* workers until the step commits, and *held-off* workers until a backoff ends.
+
+For example, w1 crashes during step 7 of view 3. When its lease expires, `_replace_lost` blames it,
+and `_form_view` issues view 4, which retries step 7 without w1. After its restart, w1 becomes a joiner,
+and the next commit is followed by view 5 with w1. Every change of members goes through `_form_view`.
 """
 
 from collections.abc import Sequence
 from enum import Enum, auto
-from typing import Any, Final
+from typing import Any, Final, Literal
 
 import msgspec
 
@@ -28,6 +36,10 @@ from simharness.systems.training.worker import Process, staleness_reason, with_f
 
 LISTEN_TICKS: Final = 2
 """A new hub collects heartbeats for this many ticks, or its first view would have only one worker."""
+
+PauseReason = Literal["min_workers", "no_samples", "no_state"]
+ViewReason = Literal["start", "resumed", "joined", "left", "member_lost", "new_incarnation", "deadline", "evicted"]
+"""Why the hub forms a view, as written in the `TrainView` record."""
 
 
 class HubPhase(Enum):
@@ -61,12 +73,37 @@ class WorkerStatus(msgspec.Struct):
     """Whether the worker is shutting down, and so is excluded from the next view."""
 
 
+class _StepDeadline:
+    """The adaptive timeout of a step. Each attempt calls `restart`, and a commit calls `shorten`."""
+
+    def __init__(self, min_timeout_ns: int) -> None:
+        self._min_timeout_ns = min_timeout_ns
+        self.timeout_ns = min_timeout_ns
+        self.started_ns = 0
+
+    def restart(self, now_ns: int) -> None:
+        self.started_ns = now_ns
+
+    def extend(self) -> None:
+        """Double the timeout after a missed deadline, because the job may be slow rather than stuck."""
+        self.timeout_ns *= 2
+
+    def shorten(self, committed_ns: int) -> None:
+        """Reduce an extended timeout to twice the duration of the step that has just been committed."""
+        took_ns = committed_ns - self.started_ns
+        self.timeout_ns = max(self._min_timeout_ns, min(self.timeout_ns, 2 * took_ns))
+
+
 class Hub(Process):
     """The part of the hub that both strategies share.
 
     `members` is sorted by worker index, and is empty unless the phase is OPEN. Every member has an
     entry in `_statuses`. Views and commits go to the journal before they are announced, so a restarted
     hub never contradicts itself. What it knew about the workers is rebuilt from heartbeats.
+
+    A subclass starts each attempt with `_start_deadline`. To finish a step, it calls `_commit` and then
+    `_apply_joins_and_leaves`. That call may form a view, and so runs `_on_view_formed` before it returns.
+    Messages and trace records are queued in `_out`, and the host carries them out after the input.
     """
 
     def __init__(self, job: Job, disk: CheckpointDisk) -> None:
@@ -80,12 +117,9 @@ class Hub(Process):
         self._joiners: dict[int, int] = {}
         """Since when each eligible worker outside the view has been waiting to join."""
         self._last_tick_ns = 0
-        """The time of the last tick."""
         self._announced_attempt: tuple[int, int, int] = (0, 0, 0)
-        """The attempt that the members were last told to work on, at `_announced_ns`."""
-        self._announced_ns = 0
-        self._timeout_ns = job.config.step_timeout_ns
-        """The current step timeout. A missed deadline doubles it, and a commit can lower it again."""
+        """The attempt that the members were last told to work on."""
+        self._deadline = _StepDeadline(job.config.step_timeout_ns)
 
     # --- inputs -----------------------------------------------------------------------------------------------------
 
@@ -175,6 +209,7 @@ class Hub(Process):
             self._on_heartbeat(message, now_ns)
 
     def _on_heartbeat(self, message: Heartbeat, now_ns: int) -> None:
+        """Renew the sender's lease, and react if it is leaving, has restarted or lags behind."""
         head = message.head
         worker = head.sender
         status = self._statuses.get(head.sender)
@@ -232,7 +267,7 @@ class Hub(Process):
         if now_ns < self._last_tick_ns:
             for status in self._statuses.values():
                 status.heard_ns = status.moved_ns = now_ns
-            self._announced_ns = now_ns
+            self._deadline.restart(now_ns)
             self._joiners = dict.fromkeys(self._joiners, now_ns)
         self._last_tick_ns = now_ns
 
@@ -278,7 +313,7 @@ class Hub(Process):
             blockers = self._find_blockers()
             for culprits in blockers:
                 self._out.append(TrainOverdue(self.step, [self._job.name(worker) for worker in culprits]))
-            self._timeout_ns *= 2  # the job may be slow, not stuck
+            self._deadline.extend()
             self._replace_culprits(blockers, now_ns, "deadline")
         elif any(has_elapsed(now_ns, since_ns, self._config.join_max_wait_ns) for since_ns in self._joiners.values()):
             # A new view aborts the step, so joiners normally wait for the next commit.
@@ -289,19 +324,21 @@ class Hub(Process):
     def _start_deadline(self, now_ns: int) -> None:
         """Start the deadline of the current attempt. Call this when announcing it to the members."""
         self._announced_attempt = (self.journal.generation, self.journal.view, self.step)
-        self._announced_ns = now_ns
+        self._deadline.restart(now_ns)
 
     def _is_overdue(self, now_ns: int) -> bool:
         """Return whether the step is waiting for members, and none has advanced within the timeout."""
-        moved_ns = max([self._announced_ns, *[self._statuses[member.worker].moved_ns for member in self.members]])
-        return now_ns - moved_ns >= self._timeout_ns and self._in_step() and bool(self._find_blockers())
+        moved_ns = max(
+            [self._deadline.started_ns, *[self._statuses[member.worker].moved_ns for member in self.members]]
+        )
+        return now_ns - moved_ns >= self._deadline.timeout_ns and self._in_step() and bool(self._find_blockers())
 
     def _is_lost(self, member: Member, candidates: Sequence[int]) -> bool:
         """Return whether a member has lost its lease, is shutting down or has restarted."""
         status = self._statuses[member.worker]
         return member.worker not in candidates or not self._job.has_incarnation(member, status.incarnation)
 
-    def _replace_lost(self, now_ns: int, reason: str) -> None:
+    def _replace_lost(self, now_ns: int, reason: ViewReason) -> None:
         """Form a view after the loss of members. They are blamed if that aborts a step."""
         candidates = self._candidates(now_ns)
         culprits: list[Culprits] = []
@@ -309,7 +346,7 @@ class Hub(Process):
             culprits = [(member.worker,) for member in self.members if self._is_lost(member, candidates)]
         self._replace_culprits(culprits, now_ns, reason)
 
-    def _replace_culprits(self, culprits: Sequence[Culprits], now_ns: int, reason: str) -> None:
+    def _replace_culprits(self, culprits: Sequence[Culprits], now_ns: int, reason: ViewReason) -> None:
         """Blame failed workers `(worker,)` and broken links `(waiting, awaited)`, then form a view."""
         unblamed = [worker for worker in self._candidates(now_ns) if (worker,) not in culprits]
         if not self._can_continue_with(unblamed):
@@ -318,7 +355,7 @@ class Hub(Process):
         self._admission.blame(culprits)
         self._form_view(now_ns, reason)
 
-    def _choose_members(self, candidates: Sequence[int], now_ns: int, reason: str) -> list[int]:
+    def _choose_members(self, candidates: Sequence[int], now_ns: int, reason: ViewReason) -> list[int]:
         """Return the workers of the next view, and hold off the blamed members that are not among them."""
         last_commit = self.journal.last
         proven = [member.worker for member in last_commit.members] if last_commit else []
@@ -342,7 +379,7 @@ class Hub(Process):
         self._form_view(now_ns, "left" if is_leaving else "joined")
         return True
 
-    def _form_view(self, now_ns: int, reason: str) -> None:
+    def _form_view(self, now_ns: int, reason: ViewReason) -> None:
         """Issue a view, unless there are too few candidates or they lack the state to continue from."""
         candidates = self._candidates(now_ns)
         if len(candidates) < self._config.min_workers:
@@ -363,7 +400,7 @@ class Hub(Process):
         self._out.append(TrainView(self.journal.generation, self.journal.view, self.step, members, reason))
         self._on_view_formed(now_ns)
 
-    def _suspend_training(self, phase: HubPhase, why: str) -> None:
+    def _suspend_training(self, phase: HubPhase, why: PauseReason) -> None:
         """Drop the view and enter PAUSED or RECOVER. Each following tick tries to form a view again."""
         if self.phase is not phase:
             self.phase = phase
@@ -388,9 +425,7 @@ class Hub(Process):
         step = self.step
         self.journal.commit(reduction, base, self.members)
         self._admission.forget()
-        # A timeout that has grown stays as long as the steps need it.
-        took_ns = self._last_tick_ns - self._announced_ns
-        self._timeout_ns = max(self._config.step_timeout_ns, min(self._timeout_ns, 2 * took_ns))
+        self._deadline.shorten(self._last_tick_ns)
         contribution_records: list[list[str | int]] = [
             [self._job.name(worker), incarnation, seq, samples] for worker, incarnation, seq, samples in contributions
         ]

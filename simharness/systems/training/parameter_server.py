@@ -7,6 +7,11 @@ The server closes the step by adding the sums, committing, and updating its stat
 `Hub` handles membership and failures. As there, `head[:3]` is the attempt (generation, view, step),
 and a base is the digest of the state from which a step starts. Several small methods exist so that
 the planted bugs in `bugs/hubs.py` can override them.
+
+A view is the numbered list of `members`, and each rollback begins a new generation. `Hub` calls
+`_on_view_formed` after each change of members, and `_advance_step` on every tick while there is a view.
+Its `_commit` syncs the step to the journal and increments `step`. The state itself is saved only at
+checkpoints: a server that crashes after 7 steps, with a checkpoint after 5, rolls back to state 5.
 """
 
 from collections.abc import Sequence
@@ -16,7 +21,7 @@ from typing import Any, NamedTuple
 from simharness.systems.training.admission import Culprits
 from simharness.systems.training.events import TrainAdopt, TrainInstall, TrainRollback
 from simharness.systems.training.float_arithmetic import FLOAT_BYTES, add
-from simharness.systems.training.hub import Hub, HubPhase
+from simharness.systems.training.hub import Hub, HubPhase, PauseReason
 from simharness.systems.training.job import Job, Weighting, has_elapsed
 from simharness.systems.training.messages import HUB, Contribution, Header, Heartbeat, Holding, Message, Params, Push
 from simharness.systems.training.plan import StepPlan
@@ -59,7 +64,7 @@ class ServerHub(Hub):
         super().__init__(job, disk)
         self.replica = job.class_of(Replica)(job, disk)
         self._weighting = job.class_of(Weighting)(job.config)
-        self._plan = StepPlan(0, 0, ())
+        self._plan = StepPlan(epoch=0, consumed=0, batches=())
         self._pushes: dict[int, list[AcceptedPush]] = {}
         """The accepted pushes by worker. Only a planted bug accepts more than one per worker."""
         self._is_step_open = False
@@ -78,7 +83,7 @@ class ServerHub(Hub):
         journal = self.journal
         if replica.state.step != self.step:
             journal.roll_back(replica.state.step, replica.digest)
-            self._out.append(TrainRollback(journal.generation, self.step, replica.digest.hex(), []))
+            self._out.append(TrainRollback(journal.generation, self.step, replica.digest.hex(), candidates=[]))
         elif replica.saved is not None:
             digests = replica.digests.hex()
             self._out.append(TrainInstall(self.incarnation, journal.generation, self.step, self._config.hub, digests))
@@ -87,7 +92,7 @@ class ServerHub(Hub):
     def _save_at_stop(self) -> None:
         self.replica.save(self._out)
 
-    def _suspend_training(self, phase: HubPhase, why: str) -> None:
+    def _suspend_training(self, phase: HubPhase, why: PauseReason) -> None:
         """Save at a pause too: the workers may have left because the whole job is being stopped."""
         super()._suspend_training(phase, why)
         self._save_at_stop()
@@ -149,7 +154,12 @@ class ServerHub(Hub):
         if why is None:
             self._pushes.setdefault(head.sender, []).append(AcceptedPush.from_message(message))
             self._try_to_close(now_ns)
-            return
+        else:
+            self._reject_push(message, why, now_ns)
+
+    def _reject_push(self, message: Push, why: str, now_ns: int) -> None:
+        """Record a rejection, and resend the parameters if the sender seems to have missed them."""
+        head = message.head
         # A contributor to the previous step is only retrying, which is not worth a record.
         if not self._is_for_previous_step(message) or not self._contributed_to_previous_step(head.sender):
             self._reject(self.step, head, why)
@@ -203,16 +213,19 @@ class ServerHub(Hub):
             sums = add(sums, push.sums)
         contributions = tuple([push.contribution for push in pushes])
         count = sum([contribution.samples for contribution in contributions])
-        header = self._make_header()
+
+        header = self._make_header()  # taken before `_commit` increments the step
         base = self.replica.digest
         epoch = self._plan.epoch
         self._commit(digest(contributions_bytes(contributions), sums), base, epoch, contributions, count=count)
+
         scale = self._config.loss_scale
         mean = self._weighting.mean(self._job.kernel, sums, contributions, self.members, scale=scale)
         consumed = self._plan.consumed | self._consumed_samples(pushes)
         self.replica.apply(mean, header, epoch=epoch, consumed=consumed, out=self._out)
         if self.replica.is_checkpoint_due():
             self.replica.save(self._out)
+
         self._is_step_open = False
         self._previous_step = _ClosedStep(header, base, contributors=tuple(self._pushes))
         if not self._apply_joins_and_leaves(now_ns):
@@ -300,7 +313,7 @@ class ServedWorker(Worker):
 
     def _make_heartbeat(self) -> Heartbeat:
         live = Holding(self.generation, self.step, self._base)
-        return Heartbeat(self._make_header(), live, NO_CHECKPOINT, self.phase, 0)
+        return Heartbeat(self._make_header(), live, NO_CHECKPOINT, self.phase, round=0)
 
     def snapshot(self) -> dict[str, Any]:
         """Describe the worker's progress, with a digest in place of the weights."""

@@ -12,6 +12,12 @@ step, the member at position i cuts its gradient into N chunks, and sends only t
 A new view aborts the step. A member that lacks the current state fetches it from another member, the
 donor. `head[:3]` of a message is its attempt (generation, view, step), where the generation counts
 rollbacks. The planted bugs in `bugs/workers.py` override private methods of `RingWorker`.
+
+With three members, the member at position 0 sends and receives these chunks:
+
+    phase, round   SCATTER 0   SCATTER 1   GATHER 0   GATHER 1
+    sends          0           2           1          0
+    receives       2 (adds)    1 (adds)    0          2
 """
 
 from collections.abc import Sequence
@@ -82,6 +88,14 @@ class RingWorker(Worker):
     Each step passes through COMPUTE, SCATTER, GATHER and READY, and `_prepared` is set only in READY.
     The worker is IDLE when it is outside the view or the job is finished. Only buffers change before
     the commit, so an aborted step is never half applied.
+
+    The base class drives the transitions. `_start_computation` sets a timer that calls `_on_computed`,
+    unless `_computing` is cleared first. Every tick calls `_retry_if_due`, which recovers from loss:
+
+        phase            waits for                 on a timeout, sends
+        NEED_STATE       the donor's state         StateRequest
+        SCATTER, GATHER  the predecessor's chunk   ChunkRequest
+        READY            the hub's commit          Ready
     """
 
     def __init__(self, job: Job, name: str, disk: CheckpointDisk) -> None:
@@ -92,6 +106,8 @@ class RingWorker(Worker):
         self.members: tuple[Member, ...] = ()
         self._position = 0
         """This worker's index in `members`."""
+        self._plan = StepPlan(epoch=0, consumed=0, batches=())
+        """The samples of the current step, with a batch for each member."""
         self._donor = 0
         self._prepared: Prepared | None = None
         self._waiting_since_ns = 0
@@ -161,16 +177,7 @@ class RingWorker(Worker):
     def _enter_view(self, view: View, now_ns: int) -> None:
         """Abort the current attempt, obtain the state of the view's step, and start that step."""
         self._reset_reduction()
-        prepared = self._prepared
-        self._prepared = None
-        # A fresh generation has no commit yet. Otherwise the view names the last commit, which this
-        # worker may have prepared without hearing the outcome.
-        is_fresh = view.head.flags & FRESH
-        last_committed = (view.head.generation, view.last_view, view.last_step)
-        if prepared is not None and not is_fresh and prepared.head[:3] == last_committed:
-            self._check_same_reduction(prepared.digest, view.digest)
-            self._apply_update(prepared)
-
+        self._resolve_prepared_update(view)
         self.generation = view.head.generation
         self.view = view.head.view
         self.step = view.head.step
@@ -181,12 +188,26 @@ class RingWorker(Worker):
             self._become_idle()
             return
         self._position = [member.worker for member in view.members].index(self.index)
+        is_fresh = bool(view.head.flags & FRESH)
         carried_over = is_fresh and self._try_carry_over(view.digest)
         if carried_over or self._has_current_state() or self._try_checkpoint():
             self._begin_step(now_ns)
         else:
             self.phase = Phase.NEED_STATE
             self._request_state(now_ns)
+
+    def _resolve_prepared_update(self, view: View) -> None:
+        """Apply the prepared update if the new view shows that it was committed. Otherwise discard it.
+
+        A view names the last commit, unless it is FRESH, which means that its generation has none yet.
+        """
+        prepared = self._prepared
+        self._prepared = None
+        if prepared is None or view.head.flags & FRESH:
+            return
+        if prepared.head[:3] == (view.head.generation, view.last_view, view.last_step):
+            self._check_same_reduction(prepared.digest, view.digest)
+            self._apply_update(prepared)
 
     def _try_carry_over(self, base: bytes) -> bool:
         """Start a generation from a local copy of the state `base`. Return whether there is such a copy."""

@@ -6,6 +6,15 @@ the other members can fetch it. If no worker has the state any more, the hub rol
 
 `Hub` handles membership. As there, an attempt is (generation, view, step). These are the first three
 fields of a message header, of the journal's last commit, and of a worker's position.
+
+A view is a numbered list of members, and each rollback begins a new generation. This module relies on:
+
+- `_statuses`: each worker's last heartbeat, with its states in memory (`live`) and on `disk`, and its
+  `position`, which is (generation, view, step, phase, round) and only grows within a process.
+- `journal.last`: the newest commit. `journal.fresh` is the digest of the generation's starting state
+  until its first commit, and None afterwards. `journal.known` has the digests of rollback targets.
+- `Hub._form_view`: it calls `_recover_state`, chooses members for which `_has_state` is true, and then
+  calls `_on_view_formed`. A view therefore always has a donor.
 """
 
 from collections.abc import Sequence
@@ -18,7 +27,7 @@ from simharness.systems.training.job import Job, has_elapsed
 from simharness.systems.training.messages import FRESH, Header, Holding, Message, Ready, StepCommit, Suspect, View
 from simharness.systems.training.plan import Member
 from simharness.systems.training.ring import Phase
-from simharness.systems.training.storage import CheckpointDisk
+from simharness.systems.training.storage import CheckpointDisk, LastCommit
 
 
 class RingHub(Hub):
@@ -49,16 +58,17 @@ class RingHub(Hub):
         if why is None:
             self._ready[head.sender] = ready
             self._advance_step(now_ns)
-        elif (
-            last_commit is not None
-            and head[:3] == last_commit[:3]
-            and self._job.includes(last_commit.members, head.sender, head.incarnation)
-        ):
-            self._send(head.sender, self._commit_message(head, last_commit.reduction))  # it missed the commit
+        elif last_commit is not None and self._is_vote_for(last_commit, head):
+            # The worker repeats its vote because it has missed the commit.
+            self._send(head.sender, self._commit_message(head, last_commit.reduction))
         else:
             self._reject(self.step, head, why)
             if self.phase is HubPhase.OPEN and head.sender in self._statuses:
                 self._send_view(head.sender, now_ns)
+
+    def _is_vote_for(self, commit: LastCommit, head: Header) -> bool:
+        same_attempt = (head.generation, head.view, head.step) == (commit.generation, commit.view, commit.step)
+        return same_attempt and self._job.includes(commit.members, head.sender, head.incarnation)
 
     def _commit_message(self, header: Header, reduction: bytes) -> StepCommit:
         """Return the commit of the step that `header` names."""
@@ -77,7 +87,7 @@ class RingHub(Hub):
             )
         message = self._commit_message(self._make_header(), vote.reduction)
         count = sum([contribution.samples for contribution in vote.contributions])
-        epoch = vote.head.flags
+        epoch = vote.head.flags  # a `Ready` carries the epoch in its flags
         self._commit(vote.reduction, vote.base, epoch, vote.contributions, count=count)
         self._ready = {}
         self._start_deadline(now_ns)
@@ -107,16 +117,23 @@ class RingHub(Hub):
         start_digest = self.journal.fresh
         last_commit = self.journal.last
         if start_digest is not None:
-            view = View(self._make_header(FRESH), 0, self.step, start_digest, self._donor, self.members)
+            view = View(
+                self._make_header(FRESH),
+                last_view=0,
+                last_step=self.step,
+                digest=start_digest,
+                donor=self._donor,
+                members=self.members,
+            )
         else:
             assert last_commit is not None, "a state that is not fresh comes from a commit"
             view = View(
                 self._make_header(),
-                last_commit.view,
-                last_commit.step,
-                last_commit.reduction,
-                self._donor,
-                self.members,
+                last_view=last_commit.view,
+                last_step=last_commit.step,
+                digest=last_commit.reduction,
+                donor=self._donor,
+                members=self.members,
             )
         self._send(worker, view)
 
@@ -134,15 +151,15 @@ class RingHub(Hub):
         if self.phase is not HubPhase.OPEN or self._check_header(message.head) is not None or not self._in_step():
             return
         # A worker that is cut off breaks two links. Both together show which worker it is.
-        stalled_links = []
-        for workers in self._find_blockers():
-            is_link = len(workers) > 1
-            if is_link and all(
-                has_elapsed(now_ns, self._statuses[end].moved_ns, self._config.retry_ns) for end in workers
-            ):
-                stalled_links.append(workers)
+        stalled_links = [blocker for blocker in self._find_blockers() if self._is_stalled_link(blocker, now_ns)]
         if (message.head.sender, message.peer) in stalled_links:
             self._replace_culprits(stalled_links, now_ns, "evicted")
+
+    def _is_stalled_link(self, blocker: Culprits, now_ns: int) -> bool:
+        """Return whether a blocker is a link, and neither end has advanced for a retry period."""
+        if len(blocker) == 1:
+            return False
+        return all(has_elapsed(now_ns, self._statuses[end].moved_ns, self._config.retry_ns) for end in blocker)
 
     def _find_blockers(self) -> list[Culprits]:
         """Return the members `(worker,)` and links `(waiting, awaited)` that hold up the step.
@@ -226,7 +243,7 @@ class RingHub(Hub):
 
     def _usable_states(self, status: WorkerStatus) -> list[Holding]:
         """Return a worker's states that are usable for a rollback: those whose digests the journal knows."""
-        states = (Holding(0, 0, self._job.start_digest), status.disk, status.live)
+        states = (Holding(generation=0, step=0, digest=self._job.start_digest), status.disk, status.live)
         return [held for held in states if self.journal.known.get(held.step) == held.digest]
 
     def snapshot(self) -> dict[str, Any]:

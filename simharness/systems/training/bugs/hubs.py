@@ -3,6 +3,14 @@
 These classes are wrong on purpose, to show that the checkers find such mistakes. Each is named after a
 member of `TrainingBug`, and its docstring describes the faulty behaviour. `selection` mixes the class
 into its base class when a job switches the bug on, so several bugs can be active together.
+
+The overridden methods have these contracts:
+
+- `_restore_state` returns the state with which a parameter server continues from its checkpoint.
+- `_check_push` returns why a worker's gradient (a push) is rejected, or None to add it to `_pushes`.
+- `_accepted_pushes` and `_consumed_samples` give the gradients and the sample bit mask of a closing step.
+- `_donors` returns the ring workers that hold the current state. If there is none, the hub rolls back
+  to one of the workers' `_usable_states`, which `_choose_rollback_target` selects.
 """
 
 from collections.abc import Sequence
@@ -13,7 +21,7 @@ import msgspec
 from simharness.systems.training.admission import Culprits
 from simharness.systems.training.events import Effect
 from simharness.systems.training.float_arithmetic import zeros
-from simharness.systems.training.hub import Hub, WorkerStatus
+from simharness.systems.training.hub import Hub, ViewReason, WorkerStatus
 from simharness.systems.training.job import Job
 from simharness.systems.training.messages import Holding, Push
 from simharness.systems.training.parameter_server import AcceptedPush, ServerHub
@@ -92,14 +100,14 @@ class NoStepDeadline(Hub):
 class InstantRejoin(Hub):
     """Each new process of a member enters a new view at once."""
 
-    def _replace_lost(self, now_ns: int, reason: str) -> None:
+    def _replace_lost(self, now_ns: int, reason: ViewReason) -> None:
         self._form_view(now_ns, reason)
 
 
 class AccuserTrusted(RingHub):
     """The hub blames the worker that is reported, never the one that reports."""
 
-    def _replace_culprits(self, culprits: Sequence[Culprits], now_ns: int, reason: str) -> None:
+    def _replace_culprits(self, culprits: Sequence[Culprits], now_ns: int, reason: ViewReason) -> None:
         # A broken link is (reporter, reported worker), and a failed worker is (worker,).
         super()._replace_culprits([workers[-1:] for workers in culprits], now_ns, reason)
 

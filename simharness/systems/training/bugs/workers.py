@@ -3,6 +3,11 @@
 These classes are wrong on purpose, to show that the checkers find such mistakes. Each is named after a
 member of `TrainingBug`, and its docstring describes the faulty behaviour. `selection` mixes the class
 into its base class when a job switches the bug on, so several bugs can be active together.
+
+A correct ring worker calls `_begin_step`, sums gradient chunks with its neighbours, and stores the
+result in `_prepared` (`_prepare_update`). Only when the coordinator (the hub) has committed the step
+does it call `_apply_update`, exactly once. It accepts chunks only for its current generation, view and
+step, which are `head[:3]` of a message. A worker that lacks the current state calls `_request_state`.
 """
 
 from collections.abc import Sequence
