@@ -4,6 +4,12 @@ The engine calls `SwimHost` with ticks, messages and commands. The host passes t
 `SwimNode`, and turns the node's outputs into engine actions: messages to send and events to record.
 It also queues messages while the process is slowed down, lets the engine skip idle ticks, and shows
 each step to the protocol model if `check_model` is set.
+
+The host and the engine share `idle_ticks`. The host sets `until_ns`, and the engine counts the ticks that
+it leaves out in `skipped`. Since the node measures time in ticks, every entry point first calls `_catch_up`.
+
+The *model* checks the node's outputs against the protocol's rules. It must see every input that reaches
+the node, so outputs go through `_translate_and_check`. After the first broken rule it is switched off.
 """
 
 from collections import deque
@@ -372,10 +378,11 @@ class SwimHost:
         done = self._backlog.served(token)
         if not done:
             return _NOTHING
-        return [
-            *(action for message in done for action in self._receive(message, now_ns)),
-            *self._backlog.begin(now_ns),
-        ]
+        actions: list[Action] = []
+        for message in done:
+            actions.extend(self._receive(message, now_ns))
+        actions.extend(self._backlog.begin(now_ns))
+        return actions
 
     def _receive(self, message: Any, now_ns: int) -> Sequence[Action]:
         if type(message) is Malformed:
