@@ -9,6 +9,11 @@ makes the call and ignores the error. Besides running normally, a call can end i
 - A simulated fault makes the call fail, or stops the process before it.
 
 This guards against accidents, not attacks: another thread could change a path after the check.
+
+`containment/system_calls.py` describes each suspended call: the resource that it uses, and which
+arguments hold paths or a `target` (a process id or socket address). Faults come from the peer's
+`ProgramDisk`, which sees each allowed file change first, and injects a fault by raising an exception.
+A *turn* is one stretch in which a program runs, until all its threads wait.
 """
 
 import errno
@@ -19,6 +24,7 @@ import socket
 import struct
 import weakref
 from contextlib import suppress
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final
 
@@ -67,6 +73,22 @@ _USER_DATABASES: Final = ("/var/run/nscd/", "/run/nscd/", "/run/systemd/userdb/"
 _MAX_SETTLE_SECONDS: Final = 0.2
 
 
+@dataclass
+class MonitoredProgram:
+    """What one program may change, and what the monitor has seen it do."""
+
+    access: WriteAccess
+    disk: ProgramDisk
+    project: tuple[str, ...]
+    """The user's real directories, which help to tell escapes from refusals."""
+    refusals: list[Refusal] = field(default_factory=list)
+    """The refused file changes. `ProgramHost` records and clears them after each turn."""
+    own_signals: set[int] = field(default_factory=set)
+    """The real signals that the process has sent to itself."""
+    power_loss: PowerLostError | None = None
+    """Set once a call has lost power. The process has then been told to end its turn."""
+
+
 class CallMonitor:
     """Answers the system calls of one template and its programs.
 
@@ -88,40 +110,22 @@ class CallMonitor:
         self.template_may_fork = False
         """Set once the template has finished its imports, and only forks and kills programs."""
 
-        # All of these are keyed by process id.
-        self._access: dict[int, WriteAccess] = {}
-        self._disks: dict[int, ProgramDisk] = {}
-        self._projects: dict[int, tuple[str, ...]] = {}
-        self.refusals: dict[int, list[Refusal]] = {}
-        """The refused file changes. `ProgramHost` removes them after each turn."""
-        self.own_signals: dict[int, set[int]] = {}
-        """The real signals that each process has sent to itself."""
+        self.programs: dict[int, MonitoredProgram] = {}
+        """The programs between `allow` and `forget`, by process id. Other callers get the template's paths."""
         self._escapes: dict[int, EscapeError] = {}
         """The first escape of each process, until `wait` or `settle` raises it."""
-        self.power_losses: dict[int, PowerLostError] = {}
-        """The processes that have lost their power in a call. They have been told to end their turn."""
         if listener is not None:
             self._calls = calls_by_number(os.uname().machine)
             weakref.finalize(self, os.close, listener).atexit = False
 
     def allow(self, pid: int, paths: tuple[str, ...], disk: ProgramDisk, project: tuple[str, ...]) -> None:
-        """Let a process change `paths`, and report each change to `disk`.
-
-        `project` lists the user's real directories, which helps to tell escapes from refusals.
-        """
-        self._disks[pid] = disk
-        self._projects[pid] = project
-        self._access[pid] = WriteAccess(pid, paths)
+        """Let a process change `paths`, and report each change to `disk`."""
+        self.programs[pid] = MonitoredProgram(WriteAccess(pid, paths), disk, project)
 
     def forget(self, pid: int) -> None:
         """Forget a process that has ended."""
-        self._access.pop(pid, None)
-        self._disks.pop(pid, None)
-        self._projects.pop(pid, None)
-        self.refusals.pop(pid, None)
-        self.power_losses.pop(pid, None)
+        self.programs.pop(pid, None)
         self._escapes.pop(pid, None)
-        self.own_signals.pop(pid, None)
 
     def wait(self, pid: int, descriptor: int, seconds: int | None = None) -> None:
         """Answer calls until the process `pid` has written to `descriptor`, or has ended.
@@ -175,7 +179,7 @@ class CallMonitor:
         with suppress(FileNotFoundError, ProcessLookupError):  # a signal has interrupted the call, or killed the caller
             fcntl.ioctl(listener, _IOCTL_NOTIF_RECV, notification)
             cookie, thread, _, number, _, _, *arguments = _NOTIFICATION.unpack(notification)
-            if thread in self._access or thread == self._template_pid:
+            if thread in self.programs or thread == self._template_pid:
                 # A main thread's id is the process id.
                 caller = CallingThread(thread, thread, tuple(arguments))
             else:
@@ -188,7 +192,10 @@ class CallMonitor:
                     self._escapes[caller.pid] = escape
                     os.kill(caller.pid, DUMP_SIGNAL)  # the report needs a stack trace
             except PowerLostError as lost:
-                if self.power_losses.setdefault(caller.pid, lost) is lost:
+                program = self.programs[caller.pid]  # only a program's disk raises this
+                if program.power_loss is None:
+                    program.power_loss = lost
+                if program.power_loss is lost:
                     os.kill(thread, POWER_SIGNAL)  # an interrupted call needs no response
                 return
             except ProcessStoppedError:
@@ -199,7 +206,7 @@ class CallMonitor:
             except (OSError, OverflowError) as failure:
                 raise_if_disk_full(failure)
                 decision = errno.EFAULT  # an argument points to unreadable memory
-            error_number = max(decision, 0)
+            error_number = 0 if decision == _SKIP_CALL else decision
             flags = _FLAG_CONTINUE if decision == _RUN_CALL else 0
             fcntl.ioctl(listener, _IOCTL_NOTIF_SEND, _RESPONSE.pack(cookie, 0, -error_number, flags))
 
@@ -209,29 +216,30 @@ class CallMonitor:
         Raises:
             EscapeError: If the call is forbidden.
         """
+        program = self.programs.get(caller.pid)
         if call.resource is Resource.DISK:
-            disk = self._disks.get(caller.pid)
-            is_emulated = disk is not None and disk.before_descriptor_call(call, caller)
+            is_emulated = program is not None and program.disk.before_descriptor_call(call, caller)
             return _SKIP_CALL if is_emulated else _RUN_CALL
         if call.resource is Resource.FILE:
-            return self._check_files(call, caller)
+            return self._check_files(call, caller, program)
         if call.resource is Resource.NETWORK:
             return _check_network(call, caller)
         if caller.pid == self._template_pid and self.template_may_fork and call.name in {"clone", "fork", "kill"}:
             return _RUN_CALL
         # A process may act on itself and on its own threads.
         if call.target is not None and Path(f"/proc/{caller.pid}/task/{caller.integer(call.target)}").exists():
-            if call.resource is Resource.SIGNAL:
+            if call.resource is Resource.SIGNAL and program is not None:
+                # These two calls take a thread id between the process id and the signal.
                 signal_index = 2 if call.name in {"tgkill", "rt_tgsigqueueinfo"} else 1
                 number = caller.integer(signal_index)
-                self.own_signals.setdefault(caller.pid, set()).add(number)
+                program.own_signals.add(number)
             return _RUN_CALL
         remedy = PROCESS_REMEDY if call.resource is Resource.NEW_PROCESS else MACHINE_REMEDY
         raise EscapeError(f"the system call {call.name}", remedy)
 
-    def _check_files(self, call: SystemCall, caller: CallingThread) -> int:
-        """Decide about a change of files, as `_decide` does."""
-        access = self._access.get(caller.pid) or WriteAccess(caller.pid, self._template_paths)
+    def _check_files(self, call: SystemCall, caller: CallingThread, program: MonitoredProgram | None) -> int:
+        """Decide about a change of files, as `_decide` does. `program` is None for the template."""
+        access = WriteAccess(caller.pid, self._template_paths) if program is None else program.access
         targets = []
         for argument in call.paths:
             raw_path, path = caller.path(argument)
@@ -241,18 +249,17 @@ class CallMonitor:
             if objection := access.objection_to_resolved(target, change):
                 # A template has no project, so for it every denied change is an escape. The module
                 # is then not preloaded, and each peer makes the call and records the refusal itself.
-                project = self._projects.get(caller.pid)
                 need = call.need_of(argument, caller.arguments)
-                if project is not None and (refusal := refusal_of(path, target, need, project)):
-                    self.refusals.setdefault(caller.pid, []).append(refusal)
+                if program is not None and (refusal := refusal_of(path, target, need, program.project)):
+                    program.refusals.append(refusal)
                     return refusal.code
                 raise EscapeError(f"the system call {call.name}" + (f"({raw_path!r})" if raw_path else ""), objection)
             targets.append(access.resolve(path, follow=argument.change is Change.CONTENT))
             if targets[-1] in DEVICES and any(word in call.name for word in ("chmod", "chown", "xattr", "link")):
                 # Writing to these devices is allowed, but as root this call would alter the real node.
                 raise EscapeError(f"the system call {call.name}({targets[-1]!r})", MACHINE_REMEDY)
-        if (disk := self._disks.get(caller.pid)) is not None:
-            disk.before_path_call(call, caller, targets)
+        if program is not None:
+            program.disk.before_path_call(call, caller, targets)
         return _RUN_CALL
 
 

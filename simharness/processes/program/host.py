@@ -64,7 +64,18 @@ class PeerFiles:
 
 
 class ProgramHost(ProcessHost):
-    """One process of a program, from `start` to `close`."""
+    """One process of a program, from `start` to `close`.
+
+    The base class calls `_launch` once, `_exchange` for each turn, and finally `close`. In between,
+    `_process` is set and registered with the template's system call monitor.
+
+    We also share these members with the base class:
+
+    - `_power_cut` and `_is_rebooted` tell us what happened to the machine before this process.
+    - `_disk_faults` and `_watched_sites` tell us whether faults are aimed at file operations.
+    - We set `_is_running`, and `_power_loss` if the power failed during a turn.
+    - `_abort` returns the exception that ends the whole run.
+    """
 
     kind_tag = PROGRAM_KIND
 
@@ -77,18 +88,10 @@ class ProgramHost(ProcessHost):
         """Whether `PROGRAM_FILES_UNSEEN` has been recorded for this process."""
 
     def _launch(self, now_ns: int, boot_ns: int, seed: int) -> list[dict[str, Any]]:
-        config = self._context.config
+        """Fork the process and tell it what to run. Return the events to record first."""
+        events = self._recover_disk()
         context = self._context
-        power_cut = self._power_cut
-        disk_log = self._files.disk.log
-        losses = (
-            []
-            if power_cut is None
-            else disk_log.lose_power(power_cut.kept_ppm, lambda bound: power_cut.rng.u64() % bound)
-        )
-        if self._is_rebooted:
-            disk_log.restart()
-
+        config = context.config
         self._process = self._template.fork(config["turn_seconds"])
         self._is_running = True
         writable = (str(self._files.directory), *self._template.paths)
@@ -117,7 +120,20 @@ class ProgramHost(ProcessHost):
         )
         with suppress(DisconnectedError):  # the first turn will report why the process died
             self._process.channel.send(start)
-        return [data_lost_event(losses)] if losses else []
+        return events
+
+    def _recover_disk(self) -> list[dict[str, Any]]:
+        """Apply a preceding power cut or reboot to the files. Return an event if data was lost."""
+        events = []
+        power_cut = self._power_cut
+        disk_log = self._files.disk.log
+        if power_cut is not None:
+            losses = disk_log.lose_power(power_cut.kept_ppm, lambda bound: power_cut.rng.u64() % bound)
+            if losses:
+                events.append(data_lost_event(losses))
+        if self._is_rebooted:
+            disk_log.restart()
+        return events
 
     def close(self) -> None:
         """Kill the process, after checking that no background thread of a C library has escaped."""
@@ -136,13 +152,14 @@ class ProgramHost(ProcessHost):
             self._template.kill(process)
 
     def _exchange(self, turn: TurnStart, before_change: BeforeChange | None) -> TurnEnd:
+        """Run one turn. `before_change` is called before each file change, and may inject a fault."""
         assert self._process is not None
         now_ns = turn.now_ns
         self._files.disk.before_change = before_change
         try:
             self._process.channel.send(turn)
             end = self._receive_turn_end()
-        except BlockingIOError:
+        except BlockingIOError:  # `turn_seconds` of real time have passed
             detail = _describe_stuck(self._template, self._process, self._context.config["turn_seconds"])
             raise self._abort("program-does-not-wait", detail, now_ns) from None
         except EscapeError as escape:
@@ -159,16 +176,17 @@ class ProgramHost(ProcessHost):
         if not self._template.monitor.is_active:
             self._report_unseen_disk(end, is_checked=before_change is not None)
         # Record refused file changes first, since their errors may have ended the program in this turn.
-        refusals = self._template.monitor.refusals.pop(self._process.pid, ())
-        end.events[:0] = [refusal.event() for refusal in refusals]
-        self._power_loss = self._template.monitor.power_losses.get(self._process.pid)
+        monitored = self._template.monitor.programs[self._process.pid]
+        end.events[:0] = [refusal.event() for refusal in monitored.refusals]
+        monitored.refusals.clear()
+        self._power_loss = monitored.power_loss
         return end
 
     def _raise_for_dead_process(self, process: ProgramProcess, now_ns: int) -> NoReturn:
         """Report why the process died: the real disk is full, it was killed from outside, or it crashed."""
         require_space(self._template.directory)  # on a full disk, writing to a mapped file raises SIGBUS
         signum = self._template.fatal_signal(process)
-        own_signals = self._template.monitor.own_signals.get(process.pid, ())
+        own_signals = self._template.monitor.programs[process.pid].own_signals
         if signum in _TERMINATION_SIGNALS and signum not in own_signals:
             raise signal_error(f"the process of {self.id}", signum) from None
         detail = "its process has crashed; a C extension may have failed. Its last output is on standard error"

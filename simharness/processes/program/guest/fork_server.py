@@ -234,6 +234,6 @@ def _run_program(program: Program, is_monitored: bool, descriptor: int) -> NoRet
     except DisconnectedError:
         pass
     except BaseException:  # noqa: BLE001  # a bug in the simulator; `run` catches the program's own errors
-        channel.send(TurnEnd([], [], None, error=traceback.format_exc()))
+        channel.send(TurnEnd(packets=[], events=[], wake_ns=None, error=traceback.format_exc()))
     finally:
         real.exit_process(0)

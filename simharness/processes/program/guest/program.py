@@ -24,7 +24,7 @@ import traceback
 from collections.abc import Callable, Iterable
 from functools import partial
 from types import FrameType
-from typing import TYPE_CHECKING, Any, Final, NoReturn, cast
+from typing import TYPE_CHECKING, Any, Final, Literal, NoReturn, cast
 
 import msgspec
 
@@ -68,11 +68,41 @@ _STATUS_MASK: Final = 0xFF
 _decode_start = msgspec.msgpack.Decoder(ProgramStart).decode
 
 
+class _ExitCause:
+    """Collects the facts that decide whether a nonzero exit status or a fatal signal is a failure.
+
+    Such an end is a failure unless a signal in `scenario_signals` caused it, or it `is_explained`.
+    Servers often exit when a dependency is down, so a failed exit status is marked with a `Symptom`,
+    which lets an injected outage excuse it. An exit that `follows_bug` gets no such mark.
+    """
+
+    def __init__(self) -> None:
+        self.scenario_signals: set[int] = set()
+        """The signals that the scenario has sent as faults."""
+        self.is_explained = False
+        """Whether an uncaught exception is already recorded, or the handler of a scenario's signal exited."""
+        self.follows_bug = False
+        """Whether the program exited while handling an exception that indicates a bug."""
+
+    def note_exit_call(self, stack: Iterable[FrameType], current_error: BaseException | None) -> None:
+        """Note the circumstances of a call to `sys.exit` or `os._exit`."""
+        if not self.scenario_signals.isdisjoint(signals.handled_in(stack)):
+            self.is_explained = True
+        if is_exit_after_bug(current_error):
+            self.follows_bug = True
+
+
 class Program:
     """The life cycle of a program.
 
     The fork server creates the object, a template calls `prepare`, and each forked process calls
     `run` on its own copy. Both a normal exit and a fatal signal go through `_record_end`.
+
+    While user code runs, control returns to this class only through callbacks:
+
+    - `Turns` calls `_deliver_from_scenario`, `_reseed` and `_inspect` when the engine asks for them.
+    - `Signals` calls `_end_by_signal` for a fatal signal.
+    - The program itself calls `_exit`, as `os._exit`.
     """
 
     def __init__(
@@ -91,15 +121,7 @@ class Program:
         self.log = EventLog(heaps=(id(self), id(type(self))))
         self.arcs: list[Arc] = []
         """Code coverage that has not been sent to the engine yet."""
-        self._end_is_explained = False
-        """Whether a nonzero exit status needs no failure of its own.
-
-        That is so after an uncaught exception, and on exit from the handler of a scenario's signal.
-        """
-        self._exits_after_bug = False
-        """Whether the program exited while handling an exception that indicates a bug."""
-        self._scenario_signals: set[int] = set()
-        """The signals that the scenario has sent. Dying from one of them is not a failure."""
+        self._exit_cause = _ExitCause()
         self._failures = Failures(self.log)
         self._turns: Turns
         os._exit = self._exit
@@ -116,20 +138,24 @@ class Program:
         """Run the program that the engine names, then keep serving its network stack until killed."""
         start = _decode_start(channel.receive())
         object_hashes.start_program()
-        self._set_up_machine(start, channel)
+        self._set_up_machine(start, channel)  # first, because the next two attach callbacks to `_turns`
         self._set_up_randomness(start)
         self._set_up_reporting(start)
         sys.path[:0] = start.python_path
         refusals.confine_peer(start, channel, self.log, self._failures.add_error)
 
-        self._turns.begin_turn()
+        self._turns.begin_turn()  # may already call those callbacks
         self._install_debugger(start)
         try:
             main = _load(start.entry)
         except BaseException as error:  # an import can raise anything, including `SystemExit`
-            channel.send(TurnEnd([], [], None, refused=_why_not_loaded(error), opened=refusals.GUARD.opened))
-            raise DisconnectedError from error
-        self._scheduler.resumed()
+            channel.send(
+                TurnEnd(
+                    packets=[], events=[], wake_ns=None, refused=_why_not_loaded(error), opened=refusals.GUARD.opened
+                )
+            )
+            raise DisconnectedError from error  # the fork server's code then exits quietly
+        self._scheduler.resumed()  # starts watching the main thread if a stall fault is active
         self._collect_and_exit(self._run_to_end(main))
 
     def _set_up_machine(self, start: ProgramStart, channel: Channel) -> None:
@@ -139,7 +165,7 @@ class Program:
         )
         networking.install(stack)
         KERNEL.socket_faults = SocketFaults(self.log.add)
-        self._turns = Turns(channel, stack, self.log, self.arcs, self._deliver_from_scenario, -start.boot_ns)
+        self._turns = Turns(channel, stack, self.log, self.arcs, self._deliver_from_scenario, origin_ns=-start.boot_ns)
         self._scheduler.start_clock(self._turns)
         machine.set_up(self._machine, start)
         self._signals.pid = self._machine.pid
@@ -160,6 +186,7 @@ class Program:
         self._turns.reseed = partial(self._reseed, order, stalls)
 
     def _set_up_reporting(self, start: ProgramStart) -> None:
+        """Configure which code is the user's, which errors are failures, and the checks at the end."""
         self.log.directory = start.directory
         frames.set_project(start.project_packages)
         frames.set_entry(start.entry)
@@ -196,15 +223,14 @@ class Program:
         try:
             result = function()
         except SystemExit as exit_:
-            self._excuse_exit_in_handler(frame for frame, _ in traceback.walk_tb(exit_.__traceback__))
-            self._exits_after_bug |= is_exit_after_bug(exit_)
+            self._exit_cause.note_exit_call((frame for frame, _ in traceback.walk_tb(exit_.__traceback__)), exit_)
             if exit_.code is None or isinstance(exit_.code, int):
                 return exit_.code or 0
             self.log.print("stderr", f"{exit_.code}\n".encode("utf-8", "backslashreplace"))
             return 1
         except BaseException as error:  # noqa: BLE001  # a program that fails is an event, not an error of the run
             self._failures.add_error(error)
-            self._end_is_explained = True
+            self._exit_cause.is_explained = True
             return 1
         if inspect.iscoroutine(result) or inspect.isgenerator(result) or inspect.isasyncgen(result):
             remedy = "Make the entry an `async def`, or a function that calls `asyncio.run`"
@@ -215,13 +241,8 @@ class Program:
         return result if type(result) is int else 0
 
     def _deliver_from_scenario(self, signum: int) -> None:
-        self._scenario_signals.add(signum)
+        self._exit_cause.scenario_signals.add(signum)
         self._signals.deliver(signum)
-
-    def _excuse_exit_in_handler(self, stack: Iterable[FrameType]) -> None:
-        """Accept any exit status if `stack` is inside the handler of a signal that the scenario sent."""
-        if not self._scenario_signals.isdisjoint(signals.handled_in(stack)):
-            self._end_is_explained = True
 
     def _collect_and_exit(self, status: int) -> NoReturn:
         gc.collect()  # as Python does at exit, so that the finalizers of cycles run
@@ -229,8 +250,7 @@ class Program:
 
     def _exit(self, status: int) -> NoReturn:
         """End the program without any clean-up. This also replaces `os._exit`."""
-        self._excuse_exit_in_handler(frames.frames_of(sys._getframe()))
-        self._exits_after_bug |= is_exit_after_bug(sys.exception())
+        self._exit_cause.note_exit_call(frames.frames_of(sys._getframe()), sys.exception())
         status &= _STATUS_MASK
         self._record_end("status", status, by_signal=status - _SIGNAL_STATUS)
         self._turns.run_without_program()
@@ -239,18 +259,18 @@ class Program:
         self._record_end("signal", signum, by_signal=signum)
         self._turns.run_without_program()
 
-    def _record_end(self, kind: str, number: int, *, by_signal: int) -> None:
+    def _record_end(self, kind: Literal["status", "signal"], number: int, *, by_signal: int) -> None:
         """Record the end of the program, and a failure if the end was unexpected.
 
         Args:
-            kind: "status" or "signal".
+            kind: Whether the program exited or died from a signal.
             number: The exit status or the signal number.
             by_signal: The signal that would explain this end, had the scenario sent it.
         """
         self.log.finish_lines()
-        is_killed = by_signal in self._scenario_signals
-        if number and not is_killed and not self._end_is_explained:
-            symptom = Symptom.EXIT_STATUS if kind == "status" and not self._exits_after_bug else None
+        is_killed = by_signal in self._exit_cause.scenario_signals
+        if number and not is_killed and not self._exit_cause.is_explained:
+            symptom = Symptom.EXIT_STATUS if kind == "status" and not self._exit_cause.follows_bug else None
             self._failures.add(
                 f"exit {kind} {number}", f"the program ended itself with {kind} {number}", symptom=symptom
             )

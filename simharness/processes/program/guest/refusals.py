@@ -225,7 +225,7 @@ def confine_peer(start: ProgramStart, channel: Channel, log: EventLog, add_error
     def stop(call: str, objection: str) -> NoReturn:
         report = describe_escape(call, log.text(f" at {frames.nearest(stack())}"), objection)
         with suppress(DisconnectedError):
-            channel.send(TurnEnd([], [], None, escaped=report))
+            channel.send(TurnEnd(packets=[], events=[], wake_ns=None, escaped=report))
         real.exit_process(0)
 
     def linux_error(path: str, target: str, need: Need) -> int:

@@ -116,7 +116,7 @@ class Turns:
     def end_by_power_loss(self) -> NoReturn:
         """End the turn in the middle of a system call, with the packets and events up to that call."""
         try:
-            self._send(TurnEnd(self._stack.take_outgoing(), self._log.take(), None))
+            self._send(TurnEnd(packets=self._stack.take_outgoing(), events=self._log.take(), wake_ns=None))
         finally:
             real.exit_process(0)
 
@@ -128,7 +128,7 @@ class Turns:
     def ask_engine(self, request: DebuggerRequest) -> DebuggerAnswer:
         """Send a request of the debugger in the middle of a turn, and wait for its answer."""
         try:
-            self._channel.send(TurnEnd([], [], None, debugger=request))
+            self._channel.send(TurnEnd(packets=[], events=[], wake_ns=None, debugger=request))
             return msgspec.msgpack.decode(self._channel.receive(), type=DebuggerAnswer)
         except DisconnectedError:  # the user has quit
             real.exit_process(0)
@@ -141,7 +141,7 @@ class Turns:
                 if self.at_last_turn(turn.last):
                     self._turns_alone = self._plan_turns_alone()
                     return
-                self._send(TurnEnd([], self._log.take(), None))
+                self._send(TurnEnd(packets=[], events=self._log.take(), wake_ns=None))
         except DisconnectedError:
             real.exit_process(0)
         self.turns += 1
@@ -172,7 +172,7 @@ class Turns:
         if turn is None:
             self.after_running_alone()
             self._turns_alone = None
-            self._send(TurnEnd([], self._log.take(), None))
+            self._send(TurnEnd(packets=[], events=self._log.take(), wake_ns=None))
             self.begin_turn()
             return
         self.turns += 1
