@@ -43,7 +43,13 @@ class Loop(NamedTuple):
 
 
 class CallListener(Protocol):
-    """Receives the calls of one thread."""
+    """Receives the calls of one thread, in that thread.
+
+    When watched code calls `len(items)`, the listener gets `before_call` and the events `c_call` and
+    `c_return`. For `tuple(items)` it gets only `before_call` and `after_call`. The two implementations
+    differ in the order of `before_call` and `c_call`, and Python 3.11 also reports profile events for
+    unwatched files. A listener must accept both.
+    """
 
     def on_event(self, frame: FrameType, event: str, value: object, /) -> None:
         """Handle an event in the format of `sys.setprofile`."""
@@ -89,6 +95,7 @@ def _loop_heads(code: CodeType) -> Mapping[int, Loop]:
 
 
 def _opcode_at(code: CodeType, offset: int) -> int:
+    """Return an instruction's opcode, skipping its prefixes. Bytecode alternates opcodes and arguments."""
     return next(opcode for opcode in code.co_code[offset::2] if opcode != dis.EXTENDED_ARG)
 
 
@@ -209,6 +216,10 @@ class CallWatch:
             for frame in stack:
                 frame.f_trace = tracer.replaced
                 frame.f_trace_opcodes = False
+
+    # The callbacks of `sys.monitoring` follow. Python calls them directly from the monitored code,
+    # so `sys._getframe(1)` is that code's frame. `DISABLE` is permanent and affects all threads, so
+    # it may depend on the location, but never on whether the running thread has a listener.
 
     def _on_start(self, code: CodeType, _offset: int) -> object:
         if not self._needs_starts(code.co_filename):

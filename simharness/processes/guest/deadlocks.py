@@ -11,6 +11,13 @@ calls `add_deadlock`, which looks for two kinds of deadlock:
 We learn what a waiter is waiting for from the function names and local variables on its stack.
 A stale name would silently hide deadlocks, so the names of our own functions are kept in constants
 that `tests/support/test_own_package.py` checks. Other names belong to the standard library.
+
+For a thread blocked in `future.result()`, for example, `waiter.calls` has the key "Future.result",
+and `waiter.local("Future.result")` is that call's `self`. `local` returns None if the call is absent.
+
+A correct program must not be reported. So a waiter whose dependencies are unknown, or that has a
+timeout, is left out of the graph and assumed to make progress. If A and B wait for each other, C
+waits for A, and D waits for a running thread, `_drop_wakeable` removes D and `_drop_bystanders` C.
 """
 
 import asyncio
@@ -57,6 +64,10 @@ class _Wait(NamedTuple):
     """The lock or semaphore that they hold. None if the waiter waits for them to finish."""
 
 
+_WaitGraph = dict[Any, _Wait]
+"""The wait-for graph, by `Waiter.key`: a task object, or the number of a thread."""
+
+
 def install(current_thread: Callable[[], int]) -> None:
     """Track the holders of semaphores and asyncio locks. Each runtime tracks thread locks itself.
 
@@ -73,6 +84,7 @@ def install(current_thread: Callable[[], int]) -> None:
 
 
 def _ownership(lock: Any) -> Ownership:
+    """Return the record of a lock's holders. It has none once a non-holder has released the lock."""
     if not isinstance(lock, threading.Semaphore | asyncio.Semaphore | asyncio.Lock):
         return lock.ownership  # type: ignore[no-any-return]  # a lock of threads
     if _OWNERSHIP_ATTRIBUTE not in vars(lock):
@@ -133,17 +145,10 @@ def add_deadlock(failures: Failures, waiters: Sequence[Waiter], *, is_idle: bool
     if not stuck and is_idle and all(_has_no_external_wakeup(waiter) for waiter in waiters):
         summary = "deadlock: nothing can wake any thread or task"
         stuck = [waiter for waiter in waiters if _is_blocked_mid_work(waiter)]
-    if not stuck:
-        return
-
-    lines = []
-    for waiter in stuck:
-        lines.append(f"{waiter.name} waits {waiter.line.quoted()}")
-        if waiter.key in waits:
-            lines.append(f"  for {_describe_wait(waits[waiter.key], by_key, stuck)}")
-    details = "\n".join(f"  {line}" for line in truncate_lines(lines))
-    signature_line = min((waiter.line for waiter in stuck), key=lambda line: (line.origin, line))
-    failures.add("deadlock", summary, at=signature_line, details=details)
+    if stuck:
+        # Prefer the user's code, and do not let the signature depend on the order of the waiters.
+        signature_line = min((waiter.line for waiter in stuck), key=lambda line: (line.origin, line))
+        failures.add("deadlock", summary, at=signature_line, details=_describe_deadlock(stuck, waits, by_key))
 
 
 # --- the wait-for graph ----------------------------------------------------------------------------------------------
@@ -229,7 +234,7 @@ def _queued_items(queue: Any) -> list[object]:
     return items
 
 
-def _timed_tasks(waiters: Sequence[Waiter], waits: dict[Any, _Wait]) -> list[object]:
+def _timed_tasks(waiters: Sequence[Waiter], waits: _WaitGraph) -> list[object]:
     """Return the tasks that a timer may cancel or wake, and the tasks that they await."""
     tasks = [waiter for waiter in waiters if isinstance(waiter.key, asyncio.Task)]
     timed = [task.key for task in tasks if any(task.local(call, "timeout_handle") for call in ("wait_for", "_wait"))]
@@ -263,16 +268,17 @@ def _tasks_in(value: object, depth: int) -> Iterator[object]:
             yield from _tasks_in(part, depth - 1)
 
 
-def _stuck_waiters(waits: dict[Any, _Wait], by_key: dict[Any, Waiter]) -> list[object]:
+def _stuck_waiters(waits: _WaitGraph, by_key: dict[Any, Waiter]) -> list[object]:
     """Return the keys of the waiters that cause a deadlock. `waits` covers those that block without a timeout."""
     return [*_drop_bystanders(_drop_wakeable(waits, by_key), by_key)]
 
 
-def _drop_wakeable(waits: dict[Any, _Wait], by_key: dict[Any, Waiter]) -> dict[Any, _Wait]:
+def _drop_wakeable(waits: _WaitGraph, by_key: dict[Any, Waiter]) -> _WaitGraph:
     """Repeatedly remove the waiters whose dependencies can still make progress."""
     while True:
         stuck = {}
         for waiter_key, wait in waits.items():
+            # A dependency makes no progress if it is still in the graph, or ended while holding the lock.
             never_ready = [key in waits or (key not in by_key and _has_ended(key, wait)) for key in wait.keys]
             is_stuck = any(never_ready) if wait.needs_all else all(never_ready)
             if is_stuck:
@@ -282,7 +288,7 @@ def _drop_wakeable(waits: dict[Any, _Wait], by_key: dict[Any, Waiter]) -> dict[A
         waits = stuck
 
 
-def _drop_bystanders(waits: dict[Any, _Wait], by_key: dict[Any, Waiter]) -> dict[Any, _Wait]:
+def _drop_bystanders(waits: _WaitGraph, by_key: dict[Any, Waiter]) -> _WaitGraph:
     """Repeatedly remove the waiters that only queue up behind a deadlock."""
     while True:
         awaited = {key for wait in waits.values() for key in wait.keys}
@@ -330,6 +336,15 @@ def _is_blocked_mid_work(waiter: Waiter) -> bool:
 
 
 # --- the report ------------------------------------------------------------------------------------------------------
+
+
+def _describe_deadlock(stuck: Sequence[Waiter], waits: _WaitGraph, by_key: dict[Any, Waiter]) -> str:
+    lines = []
+    for waiter in stuck:
+        lines.append(f"{waiter.name} waits {waiter.line.quoted()}")
+        if waiter.key in waits:
+            lines.append(f"  for {_describe_wait(waits[waiter.key], by_key, stuck)}")
+    return "\n".join(f"  {line}" for line in truncate_lines(lines))
 
 
 def _describe_wait(wait: _Wait, by_key: dict[Any, Waiter], stuck: Sequence[Waiter]) -> str:

@@ -35,7 +35,16 @@ _UNREAD_SUFFIX: Final = " (unread)"
 
 
 class Failures:
-    """Writes failures to the event log. A process has one instance, and records each error at most once."""
+    """Writes failures to the event log. A process has one instance, and records each error at most once.
+
+    Several detectors may see the same exception, so we mark the exception object itself. `add_error`
+    marks it RECORDED, which is final. `add_handled_error` marks it LISTED, and such an error can
+    still become a failure if it is raised again.
+
+    The log *closes* when the program runs on after the end of the run. It then drops everything but
+    held errors and the fate of workers. `EventLog.text` strips addresses and machine-specific paths,
+    and `EventLog.add` applies it to every field.
+    """
 
     of_process: ClassVar["Failures"]
     """The instance of this process."""
@@ -75,6 +84,7 @@ class Failures:
             return
         add_mark(error, ErrorMark.RECORDED)
         causes = _leaf_exceptions(error)
+        # Each list narrows the previous one: not tolerated, and then not excusable by an outage either.
         fatal = [cause for cause in causes if not self._tolerates(cause, at)]
         bugs = [cause for cause in fatal if _symptom(cause) is None]
         # An exception group is reported by its most serious member.
@@ -85,18 +95,7 @@ class Failures:
         if is_held:
             signature += _UNREAD_SUFFIX
 
-        heading = f"{context}\n" if context else ""
-        fields: dict[str, object] = {
-            "error": "".join(traceback.format_exception_only(error)).strip(),
-            "signature": signature,
-            "traceback": heading + _format_traceback(error, at),
-            "tolerate": _signature(cause, at),  # suggesting the whole class could hide other errors
-            **symptom_field(_symptom(cause)),
-        }
-        if class_name := unknown_class(cause):
-            fields["unknown_class"] = class_name
-        if has_mark(error, ErrorMark.ENDED_TEST):
-            fields["ended_test"] = True
+        fields = _describe_error(error, cause, signature=signature, context=context, at=at)
         if is_failure:
             fields["raised"] = Raised.of(error).as_table()
 
@@ -173,7 +172,31 @@ class Failures:
         return any(name.removesuffix(_UNREAD_SUFFIX) in names for name in self.tolerate)
 
 
+def _describe_error(
+    error: BaseException, cause: BaseException, *, signature: str, context: str, at: Sequence[SourceLine]
+) -> dict[str, object]:
+    """Return the fields of an error's event. `cause` is the error itself, or the chosen member of a group.
+
+    `tolerate` and `unknown_class` are values that the report can suggest for the settings `tolerate`
+    and `outage_errors`.
+    """
+    heading = f"{context}\n" if context else ""
+    fields: dict[str, object] = {
+        "error": "".join(traceback.format_exception_only(error)).strip(),
+        "signature": signature,
+        "traceback": heading + _format_traceback(error, at),
+        "tolerate": _signature(cause, at),  # suggesting the whole class could hide other errors
+        **symptom_field(_symptom(cause)),
+    }
+    if class_name := unknown_class(cause):
+        fields["unknown_class"] = class_name
+    if has_mark(error, ErrorMark.ENDED_TEST):
+        fields["ended_test"] = True
+    return fields
+
+
 def _symptom(error: BaseException) -> Symptom | None:
+    """Return the kind of outage that could have caused an error, or None if the error shows a bug."""
     if isinstance(error, SystemExit):
         return None if is_exit_after_bug(error) else Symptom.EXIT_STATUS
     return symptom_of(error)

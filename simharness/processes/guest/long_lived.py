@@ -12,6 +12,16 @@ a server's accept loop. Workers inherit this from the worker that starts them.
 `unhandled.py` calls `classify` and then `note_death` for a failed worker, which is recorded as
 DIED. It becomes REPLACED when the same function is started again, or else LOST in
 `add_lost_workers`. The orchestrator fails the test if a lost worker's error was excused by an outage.
+
+For example, with a `consume` and a `serve` that both fail inside a loop:
+
+    for queue in queues:   # has finished, so nothing will start these again: long-lived
+        Thread(target=consume, args=[queue]).start()
+    while True:            # still running: started on demand
+        Thread(target=serve, args=listener.accept()).start()
+
+Loops are found by looking up the lines of stacks in the syntax tree of their file. A line's `origin`
+ranks its code: the project is lowest, then packages, the standard library and the simulator.
 """
 
 import ast
@@ -55,7 +65,9 @@ class _Worker:
     start_lines: tuple[SourceLine, ...] | None
     """The stacks that started this worker and its ancestors. None if a callback started any of them."""
     has_no_input: bool
+    """Whether its function gets no data, and so cannot be serving a particular request."""
     is_replaced: bool = False
+    """Whether a successor has started. A replaced worker is never in `_dead_workers`."""
     is_long_lived: bool | None = None
     """None until `classify` has decided."""
     signature: str = ""
@@ -111,8 +123,18 @@ def _note_start(work: object, function: object, *args: object) -> None:
     codes = _identifying_codes(function, args)
     loop: Any = _get_running_loop()
     starter = current_thread() if loop is None else current_task(loop)  # None inside a callback
+    _replace_predecessor(code, codes, starter)
+    worker = _Worker(weakref.ref(work), codes, _start_lines(starter), _has_no_input(function, code))
+    setattr(work, _WORKER_ATTRIBUTE, worker)
+    _siblings[code].append(worker)
 
-    # The new worker replaces at most one predecessor with the same role.
+
+def _replace_predecessor(code: CodeType | None, codes: tuple[CodeType | None, ...], starter: object) -> None:
+    """Mark at most one ending worker with the same role as replaced.
+
+    A task's error may be reported long after its successor has started, so the search includes
+    recent workers that are not yet known to be dead.
+    """
     for sibling in (*_dead_workers, *_siblings[code]):
         if sibling.codes == codes and not sibling.is_replaced and _is_ending(sibling, starter):
             sibling.is_replaced = True
@@ -120,9 +142,6 @@ def _note_start(work: object, function: object, *args: object) -> None:
                 _dead_workers.remove(sibling)
                 Failures.of_process.add_worker(WorkerState.REPLACED, sibling.signature)
             break
-    worker = _Worker(weakref.ref(work), codes, _start_lines(starter), _has_no_input(function, code))
-    setattr(work, _WORKER_ATTRIBUTE, worker)
-    _siblings[code].append(worker)
 
 
 def _identifying_codes(function: object, args: Iterable[object]) -> tuple[CodeType | None, ...]:
@@ -217,8 +236,11 @@ def _has_no_input(function: object, code: CodeType | None) -> bool:
     """Return whether a function takes no input, or only a global as `self`, and so cannot serve a single request."""
     if code is None or code.co_freevars:
         return False
-    if inspect.getargs(code) != (["self"], None, None):
-        return not any(inspect.getargs(code))
+    parameters = inspect.getargs(code)
+    if parameters.varargs or parameters.varkw:
+        return False
+    if parameters.args != ["self"]:
+        return not parameters.args
     coroutine_frame = getattr(function, "cr_frame", None)
     owner = coroutine_frame.f_locals.get("self") if coroutine_frame else getattr(function, "__self__", function)
     # At the top level of a module, the variables of an accept loop are global too.
@@ -232,6 +254,7 @@ def _is_endless(loop: ast.stmt) -> bool:
 
 
 def _loops_around(lines: Iterable[SourceLine]) -> list[ast.stmt]:
+    """Return the loops that enclose these lines. The nodes are cached, so they can be compared by identity."""
     return [
         loop
         for line in lines

@@ -10,6 +10,15 @@ An injected fault can excuse only an outage error, so a wrong "yes" here hides a
 An error is an outage error if `outage_table.py` lists it or one of its sources as such, and none of
 them is a bad request or a mistake. We never guess from the name or message of an unlisted class:
 `httpx.TransportError`, for example, also covers a malformed URL.
+
+Some examples, with a `query()` that raises `ConnectionError`:
+
+    except ConnectionError as e: raise AppError from e   outage: the source is listed
+    except KeyError: query()                             outage: recovery from a cache miss
+    finally: query(), while a NameError propagates       bug: the outage has hidden a mistake
+
+Two searches implement this. `_source_chain` looks for an outage, and follows only deliberate
+wrapping. `_has_mistake` looks for a bug, and also follows errors that were replaced by accident.
 """
 
 import ast
@@ -164,19 +173,33 @@ def _underlying_errors(error: BaseException) -> Iterator[BaseException]:
     if isinstance(error, BaseExceptionGroup):
         yield from error.exceptions
     wrapped = [inner for inner in (_source_of(error), *error.args) if isinstance(inner, BaseException)]
-    yield from (inner for inner in wrapped if not (isinstance(inner, _PARSE_ERRORS) and _stays_in_library(inner)))
+    for inner in wrapped:
+        may_be_truncated_reply = isinstance(inner, _PARSE_ERRORS) and _stays_in_library(inner)
+        if not may_be_truncated_reply:
+            yield inner
     context = error.__context__
     if context is None or _is_among(context, wrapped):
         return
+    if not _is_harmless_context(context, error, wraps_another=bool(wrapped)):
+        yield context
+
+
+def _is_harmless_context(context: BaseException, error: BaseException, *, wraps_another: bool) -> bool:
+    """Return whether `context`, which was being handled when `error` arose, is part of normal control flow.
+
+    `wraps_another` says that `error` is known to wrap some error other than `context`.
+    """
     if isinstance(context, (*_MISSES, TypeError)) and _stays_in_library(context):
-        return
+        return True
+    if not isinstance(context, _MISSES):
+        return False
     # `error` arose in an `except` or `finally` block for `context`. If the program raised it
     # explicitly, it may come from a helper that wraps `context`, rather than from a recovery attempt.
     raised_at = _raise_statement(error)
     may_wrap = error.__traceback__ is None or (raised_at is not None and SourceLine.of(raised_at.tb_frame).is_own)
-    is_miss = isinstance(context, _MISSES) and (bool(wrapped) or not may_wrap)
-    if not (is_miss and _is_expected(context, error)):
-        yield context
+    if may_wrap and not wraps_another:
+        return False
+    return _is_expected(context, error)
 
 
 def _is_expected(miss: BaseException, error: BaseException) -> bool:

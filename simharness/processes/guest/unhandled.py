@@ -9,6 +9,19 @@ An error that escapes from the program's code ends up in one of four places, whi
 
 An unread error is reported when its future is garbage collected, or by `add_unread_errors` at the
 end. "Own" code below means the program's code as opposed to libraries (`SourceLine.is_own`).
+
+We inspect four kinds of future, through private fields so that looking does not count as reading:
+
+    kind                         has an unread error if
+    asyncio task or future       `_log_traceback` is still set
+    concurrent.futures.Future    it has an `_exception`, and we have not marked it `_SETTLED`
+    multiprocessing ApplyResult  it failed without an error callback, and is not `_SETTLED`
+    Twisted DebugInfo            it has a `failResult` (this object belongs to a `Deferred`)
+
+The special cases share one rule: report an error only if a correct program would have handled it.
+Hooks may overlap, because `Failures` records each error once. `before(owner, name, hook)` calls a
+hook ahead of a function, with the same arguments. `frames.caller()` skips our own frames, so inside
+a hook it gives the line that called the hooked function.
 """
 
 import asyncio
@@ -37,7 +50,7 @@ _OTHER_FUTURES: Final = (("multiprocessing.pool", "ApplyResult"), ("twisted.inte
 _FORWARDING_MODULES: Final = ("/asyncio/tasks.py", "/asyncio/futures.py", "/concurrent/futures/thread.py")
 """Code that stores the error of a task or of a pool's job in a future, as `gather` and `run_in_executor` do."""
 _SET_AT: Final = "_simharness_set_at"
-"""An attribute that we set on a future: the line that called `set_exception`."""
+"""An attribute that we set on a future: the line that called `set_exception`, unless it was a library's notice."""
 _SETTLED: Final = "_simharness_settled"
 """An attribute that marks a pool future whose error has been read, or need not be."""
 _ABANDONED: Final = "_simharness_abandoned"
@@ -64,7 +77,11 @@ def install(failures: Failures) -> None:
 def _add_worker_error(
     failures: Failures, work: object, error: BaseException | None, context: str = "", **options: object
 ) -> None:
-    """Record the error that has ended a thread, a task or a job."""
+    """Record the error that has ended a thread, a task or a job. `options` go to `Failures.add_error`.
+
+    An injected outage may excuse the error. It does not excuse the loss of a worker that should run
+    forever, such as a poller, so `long_lived` is told about those.
+    """
 
     def note_if_long_lived(signature: str) -> None:
         if error is not None and long_lived.classify(work, error, all_futures):
@@ -102,7 +119,7 @@ def _watch_last_resorts(failures: Failures) -> None:
 def _watch_coroutines(failures: Failures) -> None:
     """Report the program's coroutines that are never awaited."""
 
-    def dropped(coroutine: "CoroutineType[Any, Any, Any]") -> None:
+    def report_unawaited(coroutine: "CoroutineType[Any, Any, Any]") -> None:
         code = coroutine.cr_code
         defined = SourceLine(code.co_filename, code.co_firstlineno, code.co_qualname)
         own_lines = [line for line in (defined, frames.caller()) if line.is_own]
@@ -110,7 +127,7 @@ def _watch_coroutines(failures: Failures) -> None:
             summary = f"the coroutine {coroutine.__qualname__} was never awaited"
             failures.add("never awaited", summary, at=own_lines[0], details=f"  {own_lines[-1].quoted()}")
 
-    before(warnings, "_warn_unawaited_coroutine", dropped)
+    before(warnings, "_warn_unawaited_coroutine", report_unawaited)
 
 
 def _excuse_coroutines(task: "asyncio.Task[Any]") -> None:
@@ -150,7 +167,9 @@ def _watch_connections(failures: Failures) -> None:
 
 
 def _watch_futures(failures: Failures) -> None:
-    def stored(future: object, *_: object, **__: object) -> None:
+    """Track which futures hold an error that must be read, and whether it has been read."""
+
+    def note_set_exception(future: object, *_: object, **__: object) -> None:
         # Libraries also store errors as notices, such as "the connection is closed", which the program need not read.
         line = frames.caller()
         if line.is_own or line.file.endswith(_FORWARDING_MODULES):
@@ -166,7 +185,7 @@ def _watch_futures(failures: Failures) -> None:
         return cancel_task(task, msg)
 
     for kind in _FUTURES:
-        before(kind, "set_exception", stored)
+        before(kind, "set_exception", note_set_exception)
     replace(asyncio.Task, "cancel", cancel)
     _watch_pool_futures(failures, concurrent.futures.Future, "result", "exception")
     after_import("multiprocessing.pool", lambda module: _watch_pool_futures(failures, module.ApplyResult, "get"))
@@ -179,7 +198,7 @@ def _watch_abandoned_work() -> None:
     cancelled. Other errors of such work are ignored, as is the error type that `gather` has raised.
     """
 
-    def cancelled(future: object) -> None:
+    def note_cancel(future: object) -> None:
         # `Executor.map` cancels the other jobs after the first error. They probably fail alike.
         is_map = frames.caller().file.endswith("/concurrent/futures/_base.py")
         setattr(future, _SETTLED if is_map else _ABANDONED, True)
@@ -197,7 +216,7 @@ def _watch_abandoned_work() -> None:
 
         return exception
 
-    before(concurrent.futures.Future, "cancel", cancelled)
+    before(concurrent.futures.Future, "cancel", note_cancel)
     for kind in (asyncio.Task, asyncio.Future):
         replace(kind, "exception", keeping_programming_errors(kind.exception))
 
@@ -246,10 +265,14 @@ def _unread_error(future: Any) -> BaseException | None:
 
 def _must_be_read(future: Any) -> bool:
     """Return whether the error of a future must be read, and is not only a notice of a library."""
-    return isinstance(future, asyncio.Task) or not isinstance(future, _FUTURES) or hasattr(future, _SET_AT)
+    is_plain_future = isinstance(future, _FUTURES) and not isinstance(future, asyncio.Task)
+    if is_plain_future:
+        return hasattr(future, _SET_AT)
+    return True
 
 
-def _add_unread(failures: Failures, future: Any, error: BaseException | None, **options: bool) -> None:
+def _add_unread(failures: Failures, future: Any, error: BaseException | None, *, tolerated: bool = False) -> None:
+    """Record a future's unread error. A `tolerated` error is listed in the report, but is not a failure."""
     stack: list[SourceLine] = []
     if error is None or not _must_be_read(future):
         return
@@ -264,7 +287,7 @@ def _add_unread(failures: Failures, future: Any, error: BaseException | None, **
     else:
         holder = "a future"
         stack = [*started_at(future), getattr(future, _SET_AT)]
-    _add_worker_error(failures, future, error, f"No code read this error of {holder}:", at=stack, **options)
+    _add_worker_error(failures, future, error, f"No code read this error of {holder}:", at=stack, tolerated=tolerated)
 
 
 def all_futures() -> list[Any]:
@@ -277,7 +300,11 @@ def all_futures() -> list[Any]:
 
 
 def hold_unread_errors(failures: Failures, futures: Iterable[Any]) -> list[tuple[Any, BaseException]]:
-    """Return the tasks and futures that hold an unread error, each with that error, and mark the errors as held."""
+    """Return the tasks and futures that hold an unread error, each with that error, and mark the errors as held.
+
+    When the run ends, the program gets extra time without a network to read these errors. Only
+    errors marked as *held* can still fail the run then, because the missing network causes new errors.
+    """
     unread = [(future, error) for future in futures if (error := _unread_error(future)) is not None]
     unread = [(future, error) for future, error in unread if _must_be_read(future)]
     for future, error in unread:

@@ -7,6 +7,15 @@ module itself. Our modules also get their own references to the builtins.
 
 `from os import stat` is not enough: it may run before the stand-ins are installed, freezegun replaces such names too, and
 `realpath` would still call a mock of `os.lstat`. Removing the mocks during a hook would remove them for other threads too.
+
+For example, after `protect_modules()`:
+
+    with mock.patch("os.stat"):
+        os.stat(path)  # the mock in the user's module, but the earlier function in our modules
+
+A *peer* is a simulated machine's process, and *stand-ins* are our simulated versions of standard
+functions. A view pins whatever it finds when it is first built, so it misses later stand-ins too.
+To protect our calls into another standard module, add that module to `_VIEWED_MODULES`.
 """
 
 import builtins
@@ -47,15 +56,17 @@ def protect_modules() -> None:
 
 def protect_logger(logger: logging.Logger) -> None:
     """Make `logger.info` ignore later mocks of `Logger`, and of the time, thread and process functions that it calls."""
-    names = dict(vars(logging))
-    _protect_globals(names)
+    # `makeRecord` and `LogRecord.__init__` use the globals of `logging`, where the program must still
+    # see its mocks. This logger gets copies of both, bound to a protected copy of those globals.
+    namespace = dict(vars(logging))
+    _protect_globals(namespace)
     # `current_thread` would call a mock of `get_ident`, and an event does not name its thread.
-    names["threading"] = SimpleNamespace(get_ident=threading.get_ident, current_thread=threading.main_thread)
-    initialise = _copy_with_globals(logging.LogRecord.__init__, names)
-    names["_logRecordFactory"] = type("LogRecord", (logging.LogRecord,), {"__init__": initialise})
+    namespace["threading"] = SimpleNamespace(get_ident=threading.get_ident, current_thread=threading.main_thread)
+    initialise = _copy_with_globals(logging.LogRecord.__init__, namespace)
+    namespace["_logRecordFactory"] = type("LogRecord", (logging.LogRecord,), {"__init__": initialise})
     for name in ("info", "isEnabledFor", "_log", "handle", "filter", "callHandlers"):
         setattr(logger, name, getattr(logger, name))  # an instance attribute hides later patches of the class
-    vars(logger)["makeRecord"] = MethodType(_copy_with_globals(logging.Logger.makeRecord, names), logger)
+    vars(logger)["makeRecord"] = MethodType(_copy_with_globals(logging.Logger.makeRecord, namespace), logger)
 
 
 def sleep(seconds: float) -> None:
@@ -65,22 +76,22 @@ def sleep(seconds: float) -> None:
     time_module.sleep(seconds)
 
 
-def _protect_globals(names: dict[str, Any]) -> None:
+def _protect_globals(namespace: dict[str, Any]) -> None:
     """Replace the modules among a module's globals with views, and add the current builtins. This is idempotent."""
-    if _MARK in names:
+    if _MARK in namespace:
         return
-    names[_MARK] = True
-    protected_globals = {name: _unmocked(value) for name, value in names.items()}
+    namespace[_MARK] = True  # first, because `_unmocked` can lead back to this namespace
+    protected_globals = {name: _unmocked(value) for name, value in namespace.items()}
     public_builtins = {name: value for name, value in vars(builtins).items() if not name.startswith("_")}
-    names.update(public_builtins | protected_globals)
+    namespace.update(public_builtins | protected_globals)
 
 
-def _protect_late_imports(names: dict[str, Any]) -> None:
+def _protect_late_imports(namespace: dict[str, Any]) -> None:
     """Make `import os` inside a module's functions return the view. A function binds its builtins when it is created."""
-    names["__builtins__"] = vars(builtins) | {"__import__": lambda *arguments: _unmocked(__import__(*arguments))}
-    for name, value in list(names.items()):
-        if type(value) is FunctionType and value.__globals__ is names:
-            names[name] = _copy_with_globals(value, names)
+    namespace["__builtins__"] = vars(builtins) | {"__import__": lambda *arguments: _unmocked(__import__(*arguments))}
+    for name, value in list(namespace.items()):
+        if type(value) is FunctionType and value.__globals__ is namespace:
+            namespace[name] = _copy_with_globals(value, namespace)
 
 
 def _unmocked(value: object) -> Any:
@@ -88,9 +99,9 @@ def _unmocked(value: object) -> Any:
     if type(value) is ModuleType and value.__name__ in _VIEWED_MODULES:
         return _view(value.__name__)
     if type(value) is FunctionType and (module := value.__globals__.get("__name__")) in _COPIED_MODULES:
-        names = _copied_globals(module)
-        _protect_globals(names)
-        return _copy_with_globals(value, names)
+        namespace = _copied_globals(module)
+        _protect_globals(namespace)
+        return _copy_with_globals(value, namespace)
     return value
 
 
@@ -118,7 +129,7 @@ def _view(name: str) -> object:
     return _views[name]
 
 
-def _copy_with_globals(function: Any, names: dict[str, Any]) -> FunctionType:
-    copy = FunctionType(function.__code__, names, None, function.__defaults__, function.__closure__)
+def _copy_with_globals(function: Any, namespace: dict[str, Any]) -> FunctionType:
+    copy = FunctionType(function.__code__, namespace, None, function.__defaults__, function.__closure__)
     copy.__kwdefaults__ = function.__kwdefaults__
     return copy

@@ -5,6 +5,15 @@ The runtimes report a *visit* each time a thread passes a point at which it coul
 fault, which has a `line`, stalls once, at the nth visit of that line.
 
 Times are on the peer's monotonic ("steady") clock. Saved scenarios depend on the order of the draws.
+
+At each point, a runtime does this. A *turn* is a stretch in which the peer runs until it waits.
+
+    if faults.is_active(turn_ns) and (hit := faults.visit(line)):
+        suspend_for(hit.fault.length_ns(timers_ns, needs_timer=False))
+
+The scenario's `Stall` supplies the limits: `prob_ppm` is the chance per visit in parts per million,
+`delay_ns` the longest stall, and `total_ns` an optional budget for all stalls together. An
+`exclusive` fault does not strike while an earlier stall may still last.
 """
 
 import _random
@@ -50,6 +59,7 @@ class ActiveStall:
         prob_ppm = self.fault.prob_ppm
         if not prob_ppm:
             return limit
+        # Stop at the first number that would stall: the numbers after it will choose the duration.
         while len(ahead) <= limit and not (ahead and ahead[-1] % PPM < prob_ppm):
             ahead.append(self._random.getrandbits(64))
         return min(limit, len(ahead) - 1)
@@ -138,6 +148,7 @@ class StallFaults:
         """Count a point at which a thread can stall, and return the fault that stalls it there."""
         nth = self._visits[line] = self._visits.get(line, 0) + 1
         no_stall_lasts = self._stalled_until_ns <= self._visits_at_ns
+        # Every eligible fault counts the visit and makes its draw, although only the first hit is used.
         hits = [
             active for active in self.active if (no_stall_lasts or not active.fault.exclusive) and active.hits(line)
         ]

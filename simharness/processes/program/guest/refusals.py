@@ -105,7 +105,14 @@ class NotSimulatedError(OSError):
 
 
 class CallGuard:
-    """Checks audit events. It is also the `sys.meta_path` finder that refuses imports."""
+    """Checks audit events. It is also the `sys.meta_path` finder that refuses imports.
+
+    `start` sets `access`, `stop` and `record` together. A template calls it before its imports and
+    clears `access` afterwards. Each forked program calls it again with its own paths and callbacks.
+
+    A file change is judged in two steps. `access` returns an *objection*, a message for the user, if
+    the path is not writable. `linux_error` then decides between an ordinary OSError and `stop`.
+    """
 
     stop: Callable[[str, str], NoReturn]
     """Reports a call and why it is forbidden, and ends the process."""
@@ -148,6 +155,7 @@ class CallGuard:
         if event in _FORBIDDEN_EVENTS:
             shown = [repr(value)[:_MAX_ARGUMENT_CHARS] for value in arguments if isinstance(value, int | str | tuple)]
             self.stop(f"{event}({', '.join(shown)})", _FORBIDDEN_EVENTS[event])
+        # All other events are in `_FILE_EVENTS`. The first two cases drop calls that write nothing.
         if event == "open":
             path = arguments[0]
             if isinstance(path, int):  # wraps a descriptor that is already open
@@ -271,7 +279,7 @@ def _audit(event: str, arguments: tuple[Any, ...]) -> None:
         GUARD.check(event, arguments)
 
 
-def _with_event(event: str, function: Callable[..., Any]) -> Callable[..., Any]:
+def _wrap_as_audit_event(event: str, function: Callable[..., Any]) -> Callable[..., Any]:
     """Wrap a function that raises no audit event, so that it is checked as `event`."""
 
     def checked(*arguments: Any, **named: Any) -> Any:
@@ -281,7 +289,7 @@ def _with_event(event: str, function: Callable[..., Any]) -> Callable[..., Any]:
     return checked
 
 
-def _noting_links(function: Callable[..., Any], *, follows: bool) -> Callable[..., Any]:
+def _wrap_to_track_symlinks(function: Callable[..., Any], *, follows: bool) -> Callable[..., Any]:
     """Return a function that tells the guard whether it follows a symbolic link."""
 
     def noted(*arguments: Any, **named: Any) -> Any:
@@ -312,6 +320,7 @@ def install() -> None:
     original = importlib.util.find_spec
 
     def find_spec(name: str, package: str | None = None) -> ModuleSpec | None:
+        # Code that probes for an optional package expects None, not the finder's ImportError.
         return None if name in GUARD.refused_packages else original(name, package)
 
     importlib.util.find_spec = find_spec
@@ -319,9 +328,9 @@ def install() -> None:
     for name in _ATTRIBUTE_FUNCTIONS:
         for variant in (name, f"l{name}"):
             if hasattr(os, variant):
-                _replace_in_os(variant, _noting_links(getattr(os, variant), follows=variant == name))
+                _replace_in_os(variant, _wrap_to_track_symlinks(getattr(os, variant), follows=variant == name))
     for name in ("mkfifo", "mknod"):
-        _replace_in_os(name, _with_event(f"os.{name}", getattr(os, name)))
+        _replace_in_os(name, _wrap_as_audit_event(f"os.{name}", getattr(os, name)))
     for module, name, event in (
         (_posixshmem, "shm_open", "shm_open"),
         (_posixshmem, "shm_unlink", "shm_unlink"),
@@ -330,6 +339,6 @@ def install() -> None:
         (time, "clock_settime_ns", "time.clock_settime"),
     ):
         if hasattr(module, name):
-            setattr(module, name, _with_event(event, getattr(module, name)))
+            setattr(module, name, _wrap_as_audit_event(event, getattr(module, name)))
     # The start methods `spawn` and `forkserver` raise no audit event.
     vars(_posixsubprocess)["fork_exec"] = lambda *_: GUARD.check("multiprocessing.Process", ())

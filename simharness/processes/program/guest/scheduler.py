@@ -138,6 +138,17 @@ class ThreadScheduler:
 
     Only `current` executes, so the state needs no locking. All other live threads are in `_waiting`,
     longest wait first. While `current` is blocked and choosing a successor, it is in that list too.
+
+    Time advances in three ways, and `now_ns` never goes backwards:
+
+    - All threads wait, and the engine begins a later turn.
+    - A clock reading moves `_last_reading_ns` ahead of the engine's time, without ending the turn.
+    - `work` ends turns until the engine has caught up and the charged time has passed.
+
+    For example, `while time.time() < deadline: pass` gains `READING_NS` per iteration. Every `ROUNDS`
+    iterations it is also charged 1 ms, then 2 ms and so on, after which other threads may run.
+
+    Replays depend on the sequence of calls to `draw`, so do not add, remove or reorder them.
     """
 
     def __init__(self, time_source: TimeSource) -> None:
@@ -221,7 +232,8 @@ class ThreadScheduler:
     def count_round(self) -> bool:
         """Count a round. If there were too many in a row, charge CPU time and return True."""
         now_ns = self.time_source.now_ns
-        if now_ns != self._rounds_at_ns and now_ns >= self._last_reading_ns:
+        engine_has_caught_up = now_ns != self._rounds_at_ns and now_ns >= self._last_reading_ns
+        if engine_has_caught_up:
             self._rounds_at_ns = now_ns
             self._rounds = 0
         self._rounds += 1
@@ -246,7 +258,11 @@ class ThreadScheduler:
             self.time_source.wait(end_ns)
 
     def block(self, ready: Callable[[], bool], deadline_ns: int | None) -> bool:
-        """Suspend the running thread; see `blocking.block`."""
+        """Suspend the running thread until `ready()` or the deadline. Return False after a timeout.
+
+        Any thread may call `ready`, many times, so it must not block. `block(_always, None)` merely
+        gives other threads a chance to run.
+        """
         self.time_source.calls += 1
         self.count_round()
         if self.time_source.turns >= self._collect_at_turn:
@@ -279,6 +295,7 @@ class ThreadScheduler:
             self.interrupts.popleft()()
 
     def _suspend(self, thread: SimThread, ready: Callable[[], bool], deadline_ns: int | None) -> bool:
+        """Queue the running thread, and return when it is chosen again. False means that the wait timed out."""
         thread.ready = ready
         thread.deadline_ns = deadline_ns
         self._waiting.append(thread)
@@ -300,7 +317,7 @@ class ThreadScheduler:
         self.current = chosen
         if chosen is thread:
             return
-        if chosen.run is None:
+        if chosen.run is None:  # it has started, and sleeps on its lock
             chosen.turn_lock.release()
         else:
             _start_thread(self._run_thread, (chosen,))

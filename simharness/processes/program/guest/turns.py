@@ -48,6 +48,14 @@ class Turns:
     one turn and begins the next. Times here are *steady*: they count from the machine's boot,
     whereas the engine's times count from the start of the run.
 
+    Only one thread runs at a time, and it calls `wait` in one of three modes:
+
+    - Normally, `wait` returns to the scheduler, which resumes the program.
+    - While the program runs alone (`_turns_alone` is set), `wait` makes up the next turn itself.
+    - After the program's exit (`_has_ended`), turns continue for the network stack only.
+
+    If the engine disconnects while we wait for it, the process exits.
+
     Args:
         channel: The connection to the engine.
         stack: The machine's network.
@@ -76,11 +84,13 @@ class Turns:
         self.wall_ns = WALL_START_NS
         self.turns = 0
         self.calls = 0
+        """The waits and polls in this turn. The scheduler counts them, and we report and reset the count."""
         self.pending_work_ns = 0
+        """CPU time that a slow machine must spend before continuing. The scheduler spends and resets it."""
         self._has_ended = False
 
         self.at_last_turn: Callable[[Any], bool] = lambda _: False
-        """Inspects the program before it is killed. Gets `TurnStart.last`, and returns whether to run alone."""
+        """Inspects the program before it is killed. Gets the reason, "kill" or "end", and returns whether to run alone."""
         self.after_running_alone: Callable[[], None] = lambda: None
         """Records the errors that are still unread."""
         self.add_stalls: Callable[[Sequence[Stall], int], None] = lambda _faults, _origin_ns: None
@@ -92,7 +102,7 @@ class Turns:
 
     def wait(self, until_ns: int | None) -> None:
         """End the turn. The next one begins at `until_ns` or earlier."""
-        FILE_TIMES.end_turn()
+        FILE_TIMES.end_turn()  # stamp written files before the time advances
         packets = self._stack.take_outgoing()
         timer_ns = self._stack.next_timer_ns()
         if timer_ns is not None and (until_ns is None or timer_ns < until_ns):
@@ -107,6 +117,7 @@ class Turns:
         self.begin_turn()
 
     def _send(self, end: TurnEnd) -> None:
+        """Send a message, adding the files read and the lines covered since the previous message."""
         end.opened = GUARD.opened
         GUARD.opened = []
         end.arcs = self._arcs.copy()
@@ -153,6 +164,7 @@ class Turns:
         for fault in turn.faults:
             if isinstance(fault, Stall):
                 self.add_stalls([fault], self._origin_ns)
+        # Deliver the packets and network faults. `epoll` needs the order in which sockets become readable.
         KERNEL.arrival_order.clear()
         KERNEL.socket_faults.begin_turn(self._stack, turn, self.now_ns, KERNEL.note_arrivals)
         if turn.signal and not self._has_ended:
