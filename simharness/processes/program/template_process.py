@@ -236,9 +236,8 @@ def _read_reply(control: socket.SocketType) -> int:
     data = control.recv(COMMAND.size, socket.MSG_WAITALL)
     if len(data) < COMMAND.size:
         raise DisconnectedError
-    value: int
     _command, value = COMMAND.unpack(data)
-    return value
+    return int(value)
 
 
 @lru_cache(maxsize=2)
