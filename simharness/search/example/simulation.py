@@ -7,10 +7,13 @@ was injected so that `scenario` can return a file that reproduces the run.
 A *mutation* is a fault, a repair (the "end" of a fault) or a command, at a fixed time. A
 *triggered* mutation waits for the nth occurrence of an event instead. The *quiet phase* is the
 fault-free end of a run, in which the system must recover.
+
+A *template* builds assertions from `Facts` about the run, such as its faults and its end time. The
+facts change as the run proceeds, so assertions are bound again each time they are needed.
 """
 
 from bisect import insort
-from collections.abc import Collection, Iterator, Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from operator import attrgetter
 from typing import Final
 
@@ -20,21 +23,21 @@ from simharness.search.coverage.goals import Goals
 from simharness.search.coverage.vacuity import goals_of_templates
 from simharness.search.declared_assertions import Declared, bind_assertions, deadline_ns, with_named_checks
 from simharness.search.example.safety_monitor import SafetyMonitor
+from simharness.search.example.triggered_faults import TriggeredFaults
 from simharness.search.faults.effects import Effects
 from simharness.search.faults.state import FaultState
 from simharness.search.shrink.passes import cut_at, with_assertions
 from simharness.simulator.checks.counts import EventCount
 from simharness.simulator.checks.templates import Facts
 from simharness.simulator.engine.execution import DEFAULT_LIMITS, Limits, Termination
-from simharness.simulator.engine.records import OPERATION, EventRecord, MutationRecord, Record
+from simharness.simulator.engine.records import OPERATION, MutationRecord, Record
 from simharness.simulator.hosts.host import Answer, Host
 from simharness.simulator.hosts.kind import KindRegistry
 from simharness.simulator.process_formats.interactions import Site
 from simharness.simulator.process_formats.program_events import PROGRAM_STALLED
 from simharness.simulator.run import MemorySink, Run, engine_for, kinds_of
 from simharness.simulator.scenario.assertions import Assertion
-from simharness.simulator.scenario.fault_ends import ends
-from simharness.simulator.scenario.mutations import Mutation, Triggered, resolve_targets
+from simharness.simulator.scenario.mutations import Mutation, Triggered
 from simharness.simulator.scenario.scenario import Scenario, SnapshotDecl
 from simharness.support.errors import EngineAbort
 from simharness.support.units import NS_PER_S
@@ -50,6 +53,13 @@ class Simulation:
 
     Between calls, the engine has dispatched everything before `now_ns` and nothing at `now_ns`,
     so a mutation can still be injected at that time.
+
+    Every input to the engine must also reach the file that `scenario` returns, or that file would
+    replay a different run. So add inputs only through these methods:
+
+    - `inject` holds a timed mutation in `_scheduled` until it is due, then adds it to `mutations`;
+    - `inject_after` adds to `triggered`;
+    - `snapshot` adds to `_snapshots`.
 
     Args:
         base: The scenario to start from. Its faults are injected when their time comes; its duration is that of the run.
@@ -248,79 +258,33 @@ class Simulation:
         occur later or at another peer, and its fault must still be over before the quiet phase.
         """
         self.forget_waiting()
-        due_times = self._due_times()
+        faults = TriggeredFaults(
+            triggered=self.triggered, records=self.records, base=self._base, exposed=self.fault_state.exposed
+        )
+        due_times = faults.due_times()
         fired_times = [due_ns + 1 for due_ns in due_times.values()]
         self.advance(max([self.now_ns, *fired_times]))
 
         repaired_ns = self.now_ns
-        for mutation in dict.fromkeys((*self.fault_state.ends_of_all(repaired_ns), *self._ends_of_triggered())):
+        for mutation in dict.fromkeys(
+            (*self.fault_state.ends_of_all(repaired_ns), *faults.missing_repairs(repaired_ns))
+        ):
             self.inject(mutation)
         # Wait as long as each fault could last at any peer. Otherwise the trigger deadlines would
         # exclude the events of this very run.
-        expiry_times = [due_ns + self._max_duration_ns(entry) for entry, due_ns in due_times.items()]
+        expiry_times = [due_ns + faults.max_duration_ns(entry) for entry, due_ns in due_times.items()]
         self.advance(max([self.now_ns, self.fault_state.busy_until_ns, *expiry_times]))
 
         self.quiet_from_ns = self.now_ns
-        self._set_trigger_deadlines(repaired_ns, self.now_ns)
+        self.triggered = faults.with_deadlines(repaired_ns=repaired_ns, quiet_from_ns=self.now_ns)
+        self._run_quiet_phase(quiet_ns)
+
+    def _run_quiet_phase(self, quiet_ns: int) -> None:
         end_ns = self.now_ns + quiet_ns
         for at_ns in range(self.now_ns + NS_PER_S, end_ns, NS_PER_S):
             self.snapshot(at_ns)
         self.snapshot(end_ns)
         self.advance(end_ns)
-
-    def _due_times(self) -> dict[Triggered, int]:
-        """Return when each triggered mutation fires. Call `forget_waiting` first."""
-        event_times: dict[tuple[str, tuple[str, ...] | None], list[int]] = {}
-        due_times = {}
-        for entry in self.triggered:
-            after = entry.after
-            key = (after.event, after.peers)
-            if key not in event_times:
-                event_times[key] = self._event_times(after.event, after.peers)
-            due_times[entry] = event_times[key][after.nth - 1] + after.delay_ns
-        return due_times
-
-    def _event_times(self, kind: str, peers: tuple[str, ...] | None) -> list[int]:
-        return [
-            record.virtual_time_ns
-            for record in self._sink.records
-            if type(record) is EventRecord
-            and record.event["kind"] == kind
-            and record.kind_tag != "engine"
-            and (peers is None or record.host_id in peers)
-        ]
-
-    def _max_duration_ns(self, entry: Triggered) -> int:
-        return max([fault.over_ns() for fault in self._possible_faults(entry)], default=0)
-
-    def _ends_of_triggered(self) -> Iterator[Mutation]:
-        """Yield repairs for the triggered faults that have none, whichever peer triggers them."""
-        repairs = [entry.mutation for entry in self.triggered if entry.mutation.is_end(self._base)]
-        for entry in self.triggered:
-            if entry.mutation in repairs or any(ends(repair, entry.mutation, self._base) for repair in repairs):
-                continue
-            for fault in self._possible_faults(entry):
-                yield from fault.end(self.now_ns, self._base)
-
-    def _set_trigger_deadlines(self, repaired_ns: int, quiet_from_ns: int) -> None:
-        """Set `until_ns` so that each triggered fault fires before the repairs and expires before the quiet phase."""
-        # Mutations with the same trigger share the earliest deadline, so that all or none fire.
-        deadlines: dict[tuple[str, int], int] = {}
-        for entry in self.triggered:
-            last_start_ns = min(repaired_ns - 1, quiet_from_ns - self._max_duration_ns(entry))
-            last_event_ns = max(0, last_start_ns - entry.after.delay_ns)
-            trigger = (entry.after.event, entry.after.nth)
-            deadlines[trigger] = min(last_event_ns, deadlines.get(trigger, last_event_ns))
-        limited = []
-        for entry in self.triggered:
-            after = msgspec.structs.replace(entry.after, until_ns=deadlines[entry.after.event, entry.after.nth])
-            limited.append(msgspec.structs.replace(entry, after=after))
-        self.triggered = tuple(limited)
-
-    def _possible_faults(self, entry: Triggered) -> list[Mutation]:
-        """Resolve a triggered mutation at time 0, once for each peer that might record its event."""
-        kinds = {peer.id: peer.kind for peer in self._base.peers}
-        return [fault for peer in self.fault_state.exposed for fault in resolve_targets(entry.mutation, 0, peer, kinds)]
 
     def scenario(self, name: str) -> Scenario:
         """Return a scenario that reproduces this run so far.
