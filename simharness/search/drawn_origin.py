@@ -12,63 +12,46 @@ which consist of two parts:
   place while removing an earlier fault.
 
 The *quiet phase* is the fault-free end of a run, in which the system must recover.
+
+A scenario does not record where each fault came from, so `_rule_faults` finds out by subtraction.
+This only works if a scenario is always passed to its own origin. Origins are immutable, and a method
+that changes the base yields a new origin along with the new scenario. Nothing here decides whether
+a candidate still fails: the shrinker validates and runs each one.
 """
 
 from collections.abc import Callable, Collection, Iterator, Sequence
 from dataclasses import dataclass, replace
-from functools import cache
-from itertools import islice, starmap
+from itertools import starmap
 from operator import attrgetter
-from typing import Any, Final
 
 from hypothesis import strategies as st
 from msgspec import structs
 
 from simharness.search.declared_assertions import Declared, bind_assertions, deadline_ns
 from simharness.search.draws._hypothesis import Draws, draw_from, encode_choices, shrink_choices
-from simharness.search.draws.numbers import POOL
 from simharness.search.example.step import Replayed
 from simharness.search.faults.allowed import Faults
 from simharness.search.faults.kinds import FAULTS
 from simharness.search.faults.state import FaultState
 from simharness.search.service_rules.long_faults import timeout_ns
 from simharness.search.shrink import passes
+from simharness.search.shrink.milder_faults import milder_faults
 from simharness.search.shrink.origin import Candidate, Choices, Origin, Provenance
+from simharness.search.shrink.peer_renamings import peer_renamings
 from simharness.simulator.checks.templates import Facts
 from simharness.simulator.plugins.registry import KINDS
 from simharness.simulator.run import kinds_of
 from simharness.simulator.scenario.assertions import Assertion
 from simharness.simulator.scenario.mutations import (
-    DuplicateBurst,
     Mutation,
     PeerKill,
     RelayCapacityChange,
-    Restart,
     Stall,
     Triggered,
     kind_of,
     mutation_of,
 )
 from simharness.simulator.scenario.scenario import Scenario, ShrinkLimits, faults_of
-from simharness.support.units import NS_PER_MS
-
-_STRATEGY_BY_FIELD: Final = {
-    "duration_ns": "duration_ms",
-    "delay_ns": "duration_ms",
-    "down_ns": "down_ms",
-    "gap_ns": "down_ms",
-    "floor_ns": "floor_ms",
-    "factor_x100": "factor_x100",
-    "prob_ppm": "loss_ppm",
-    "drift_ppm": "drift_ppm",
-}
-"""Maps each shrinkable field of a fault to the attribute of `Faults` that holds its strategy."""
-_STRATEGY_EXCEPTIONS: Final[dict[tuple[type, str], str]] = {
-    (DuplicateBurst, "prob_ppm"): "duplicate_ppm",
-    (Stall, "prob_ppm"): "stall_ppm",
-    (Stall, "delay_ns"): "stall_ms",
-}
-"""Overrides `_STRATEGY_BY_FIELD` for particular fault types."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -81,6 +64,7 @@ class DrawnOrigin(Origin):
 
     scenarios: st.SearchStrategy[Scenario]
     declared: tuple[Declared, ...]
+    """The test's assertions. Some are templates, which depend on the peers and faults of a scenario."""
     choices: Choices
     """The choices from which `scenarios` drew `base`."""
     base: Scenario
@@ -99,23 +83,20 @@ class DrawnOrigin(Origin):
 
     def _rule_faults(self, scenario: Scenario) -> list[Mutation | Triggered]:
         """Return the rule faults: those that come neither from the base nor from a user's step."""
-        injected = list(faults_of(scenario))
+        rule_faults = list(faults_of(scenario))
         for fault in (*faults_of(self.base), *self.injected):
-            if fault in injected:
-                injected.remove(fault)
-        return injected
+            if fault in rule_faults:
+                rule_faults.remove(fault)
+        return rule_faults
 
-    def _on_base(self, scenario: Scenario, base: Scenario, injected: Sequence[Mutation | Triggered]) -> Scenario:
-        """Combine `base`, the rule faults `injected`, and the snapshots and assertions of `scenario`."""
+    def _on_base(self, scenario: Scenario, base: Scenario, rule_faults: Sequence[Mutation | Triggered]) -> Scenario:
+        """Combine `base`, `rule_faults`, and the snapshots and assertions of `scenario`."""
         mutations = sorted(
-            [fault for fault in (*base.mutations, *injected) if not isinstance(fault, Triggered)],
+            [fault for fault in (*base.mutations, *rule_faults) if not isinstance(fault, Triggered)],
             key=attrgetter("at_ns"),
         )
-        triggered = [fault for fault in (*base.triggered, *injected) if isinstance(fault, Triggered)]
-        end_ns = timeout_ns(base, triggered) if self.is_whole and self.quiet_from_ns is None else scenario.duration_ns
-        end_ns = max([end_ns, *[mutation.at_ns for mutation in mutations]])
-        facts = Facts(scenario=base, end_ns=end_ns, quiet_from_ns=self.quiet_from_ns, mutations=tuple(mutations))
-        end_ns = max([end_ns, *map(deadline_ns, bind_assertions(self.declared, facts))])
+        triggered = [fault for fault in (*base.triggered, *rule_faults) if isinstance(fault, Triggered)]
+        end_ns = self._duration_on_base(scenario, base, mutations, triggered)
         added_snapshots = [snapshot for snapshot in scenario.snapshots if snapshot not in self.base.snapshots]
         return structs.replace(
             base,
@@ -127,6 +108,16 @@ class DrawnOrigin(Origin):
             assertions=scenario.assertions,
             shrink=scenario.shrink,
         )
+
+    def _duration_on_base(
+        self, scenario: Scenario, base: Scenario, mutations: Sequence[Mutation], triggered: Sequence[Triggered]
+    ) -> int:
+        """Return the duration for `_on_base`, long enough for every timed fault and assertion deadline."""
+        follows_base = self.is_whole and self.quiet_from_ns is None
+        end_ns = timeout_ns(base, triggered) if follows_base else scenario.duration_ns
+        end_ns = max([end_ns, *[mutation.at_ns for mutation in mutations]])
+        facts = Facts(scenario=base, end_ns=end_ns, quiet_from_ns=self.quiet_from_ns, mutations=tuple(mutations))
+        return max([end_ns, *map(deadline_ns, bind_assertions(self.declared, facts))])
 
     def assertions(self, scenario: Scenario) -> tuple[Assertion, ...]:
         """Return the assertions that the property has for a scenario."""
@@ -153,19 +144,28 @@ class DrawnOrigin(Origin):
             nonlocal is_first
             is_original = is_first
             is_first = False
-            try:
-                base, used = draws.with_choices(self.scenarios) if self.choices else (self.base, ())
-            except Exception:  # noqa: BLE001  # the code of a strategy may raise anything
+            candidate = self._draw_candidate(scenario, draws)
+            if candidate is None:
                 return False
-            for moved, origin in islice(self._move_to_base(scenario, base, used), 1):
-                for candidate in origin.completed(moved, draws):
-                    if is_original:  # Hypothesis starts with the example that is known to fail
-                        return True
-                    return is_simpler() and any(map(accept, _with_earlier_faults(candidate)))
-            return False
+            if is_original:  # Hypothesis starts with the example that is known to fail
+                return True
+            return is_simpler() and any(map(accept, _with_earlier_faults(candidate)))
 
         step_choices = [choice for step in self.steps for choice in step.choices]
         shrink_choices((*self.choices, *step_choices), fails)
+
+    def _draw_candidate(self, scenario: Scenario, draws: Draws) -> Candidate | None:
+        """Draw a base and then the steps' values, keeping the rule faults. Return None if that is invalid."""
+        try:
+            base, used_choices = draws.with_choices(self.scenarios) if self.choices else (self.base, ())
+        except Exception:  # noqa: BLE001  # the code of a strategy may raise anything
+            return None
+        # Completing a candidate consumes `draws`, so only one transfer can be tried.
+        transfer = next(self._move_to_base(scenario, base, used_choices), None)
+        if transfer is None:
+            return None
+        moved, origin = transfer
+        return next(origin.completed(moved, draws), None)
 
     def provenance(self, scenario: Scenario) -> Provenance:
         """Return what a later session needs to draw a scenario again."""
@@ -205,49 +205,11 @@ class DrawnOrigin(Origin):
         """Yield each valid way to transfer the scenario's rule faults to a new base, with its origin."""
         if self.quiet_from_ns is not None and _timing(base) != _timing(self.base):
             return  # the quiet phase would begin at another time
-        injected = self._rule_faults(scenario)
-        for ids in self._renamings(scenario, injected, base):
-            moved = self._on_base(scenario, base, passes.rename_peers(injected, ids))
-            if not injected or self._rules_could_inject(moved):
+        rule_faults = self._rule_faults(scenario)
+        for ids in peer_renamings(scenario, rule_faults, base, self.faults.peers):
+            moved = self._on_base(scenario, base, passes.rename_peers(rule_faults, ids))
+            if not rule_faults or self._rules_could_inject(moved):
                 yield _without_orphaned_ends(moved, faults_of(base)), replace(self, choices=choices, base=base)
-
-    def _renamings(
-        self, scenario: Scenario, injected: Sequence[Mutation | Triggered], base: Scenario
-    ) -> list[dict[str, str | None]]:
-        """Return mappings from the peers of `scenario` to the peers of `base`. None drops a peer.
-
-        A peer maps only to a peer with the same role. If the base has fewer peers, one mapping
-        keeps the first peers, and another keeps those on which the most faults depend.
-        """
-        old_roles = self._peers_by_role(scenario)
-        new_roles = self._peers_by_role(base)
-        if any(len(ids) > len(old_roles.get(role, ())) for role, ids in new_roles.items()):
-            return []  # a fault on all peers, such as a partition, would miss the additional peers
-
-        fault_counts = {}
-        for peer in scenario.peers:
-            faults_without_peer = passes.rename_peers(injected, {peer.id: None})
-            fault_counts[peer.id] = len(injected) - len(faults_without_peer)
-        declared_order = list(fault_counts)
-        most_faults_first = sorted(declared_order, key=lambda peer_id: -fault_counts[peer_id])
-
-        renamings = []
-        for preference in (declared_order, most_faults_first):
-            renaming: dict[str, str | None] = dict.fromkeys(declared_order)
-            for role, new_ids in new_roles.items():
-                kept_ids = sorted(old_roles[role], key=preference.index)[: len(new_ids)]
-                kept_ids.sort(key=declared_order.index)
-                renaming.update(zip(kept_ids, new_ids, strict=True))
-            if renaming not in renamings:
-                renamings.append(renaming)
-        return renamings
-
-    def _peers_by_role(self, scenario: Scenario) -> dict[tuple[str, bool], list[str]]:
-        """Group interchangeable peers: by host kind, and by whether `faults.peers` names them."""
-        roles: dict[tuple[str, bool], list[str]] = {}
-        for peer in scenario.peers:
-            roles.setdefault((peer.kind, peer.id in self.faults.peers), []).append(peer.id)
-        return roles
 
     def _rules_could_inject(self, scenario: Scenario) -> bool:
         """Tell whether the rules could inject the faults of a scenario. The loader checks that their targets exist."""
@@ -265,50 +227,14 @@ class DrawnOrigin(Origin):
 
     def milder(self, scenario: Scenario) -> Iterator[Scenario]:
         """Yield variants in which one fault is weaker, hits a single link or peer, or is triggered earlier."""
-        injected = faults_of(scenario)
-        for index, entry in enumerate(injected):
-            for mutation in self._milder_faults(mutation_of(entry)):
+        faults = faults_of(scenario)
+        for index, entry in enumerate(faults):
+            for mutation in milder_faults(mutation_of(entry), self.faults, self.base):
                 changed = structs.replace(entry, mutation=mutation) if isinstance(entry, Triggered) else mutation
-                yield passes.with_mutations(scenario, [*injected[:index], changed, *injected[index + 1 :]])
+                yield passes.with_mutations(scenario, [*faults[:index], changed, *faults[index + 1 :]])
         for nth in passes.event_numbers(scenario):
             for earlier in dict.fromkeys((1, (nth + 1) // 2, max(1, nth - 1))):
                 yield passes.renumber_triggers(scenario, {nth: earlier})
-
-    def _milder_faults(self, fault: Any) -> Iterator[Mutation]:
-        if kind_of(fault) not in self.faults.kinds or fault.is_end(self.base):
-            return
-        exposed = FaultState(self.base, kinds_of(self.base, KINDS), self.faults.peers).exposed
-        for link in getattr(fault, "links", ()):
-            if link.source in exposed or link.source.startswith("@"):  # a placeholder, such as `RECORDER`
-                yield structs.replace(fault, links=(link,))
-        if isinstance(fault, Restart):
-            yield from (structs.replace(fault, peers=(peer,), gap_ns=0) for peer in fault.peers)
-        for field in _STRATEGY_BY_FIELD:
-            if field in fault.__struct_fields__:
-                for value in self._smaller_values(fault, field):
-                    yield structs.replace(fault, **{field: value})
-
-    def _smaller_values(self, fault: Mutation, field: str) -> list[int]:
-        """Return the minimum, median and maximum of the smaller values that the test can draw for a field."""
-        strategy_name = _STRATEGY_EXCEPTIONS.get((type(fault), field), _STRATEGY_BY_FIELD[field])
-        scale = NS_PER_MS if strategy_name.endswith("_ms") else 1
-        values = [value * scale for value in _simplest_values(getattr(self.faults, strategy_name))]
-        current = getattr(fault, field) or 0
-        smaller = [value for value in values if abs(value) < abs(current)]
-        if not smaller:
-            return []
-        return list(dict.fromkeys((smaller[0], smaller[len(smaller) // 2], smaller[-1])))
-
-
-@cache
-def _simplest_values(numbers: st.SearchStrategy[int]) -> list[int]:
-    """Return the values that take the fewest choices, by magnitude. In our strategies these are round numbers."""
-    choice_counts = {}
-    for choice in range(POOL):
-        for value, used_choices in draw_from(numbers, (choice,)):
-            choice_counts[value] = len(used_choices)
-    fewest = min(choice_counts.values(), default=0)
-    return sorted([value for value, count in choice_counts.items() if count == fewest], key=abs)
 
 
 def _with_earlier_faults(candidate: Candidate) -> Iterator[Candidate]:
