@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from simharness.search.shrink import shrinker
+from simharness.search.shrink import candidate_runs
 from simharness.search.shrink.signature import first_failure
 from tests.cli.support import BREAKS, Terminal
 
@@ -25,7 +25,7 @@ def test_ctrl_c_during_a_shrink(simharness: Terminal, monkeypatch: pytest.Monkey
         return first_failure(*arguments, **options)
 
     with monkeypatch.context() as patch:
-        patch.setattr(shrinker, "first_failure", find_or_interrupt)
+        patch.setattr(candidate_runs, "first_failure", find_or_interrupt)
         said = simharness("shrink", file, "--out", "small.toml")
     assert (said.code, said.err) == (130, "interrupted\n")
     assert "mutations    3 -> 0" in said.out

@@ -1,0 +1,67 @@
+"""The order in which the shrinker considers one candidate simpler than another.
+
+`Shrinker` skips a pass's candidate unless its `Size` is lower than the best so far. A new pass
+therefore has no effect until some field here reflects what it simplifies. A *mutation* is a fault,
+a repair or a command, and a *step* is a recorded call of a state machine's rule or invariants.
+"""
+
+from typing import NamedTuple
+
+from msgspec.structs import asdict
+
+from simharness.search.shrink import single_stalls
+from simharness.search.shrink.origin import Candidate
+from simharness.simulator.scenario.mutations import mutation_of
+from simharness.simulator.scenario.scenario import faults_of
+
+
+class Size(NamedTuple):
+    """The complexity of a candidate. Sizes compare field by field, so earlier fields matter more."""
+
+    peers: int
+    random_stalls: int
+    """Ranks above `mutations`, so that one random stall may be replaced with many single stalls."""
+    mutations: int
+    steps: int
+    rule_steps: int
+    mutation_magnitudes: int
+    """The sum of all numbers and lengths in the mutations. It falls when a fault gets milder."""
+    trigger_occurrences: int
+    """The sum of n over all mutations that wait for the nth occurrence of an event."""
+    reply_triggers: int
+    """The number of mutations that wait for a reply. Waiting for the request is simpler."""
+    step_times_ns: int
+    snapshots: int
+    duration_ns: int
+
+    @property
+    def peers_and_faults(self) -> tuple[int, int, int]:
+        """The leading fields, which simpler drawn values must not make worse."""
+        return self.peers, self.random_stalls, self.mutations
+
+
+def measure(candidate: Candidate) -> Size:
+    """Return the size of a candidate. A pass must lower it, which guarantees termination."""
+    scenario, origin = candidate
+    mutations = faults_of(scenario)
+    magnitudes = [_magnitude(value) for entry in mutations for value in asdict(mutation_of(entry)).values()]
+    triggers = [entry.after for entry in scenario.triggered]
+    return Size(
+        peers=len(scenario.peers),
+        random_stalls=single_stalls.count_random_stalls(scenario),
+        mutations=len(mutations),
+        steps=len(origin.steps),
+        rule_steps=origin.rule_steps,
+        mutation_magnitudes=sum(magnitudes),
+        trigger_occurrences=sum(trigger.nth for trigger in triggers),
+        reply_triggers=sum(trigger.site.type == "reply" for trigger in triggers if trigger.site),
+        step_times_ns=sum(step.at_ns for step in origin.steps),
+        snapshots=len(scenario.snapshots),
+        duration_ns=scenario.duration_ns,
+    )
+
+
+def _magnitude(value: object) -> int:
+    if isinstance(value, int):
+        return abs(value)
+    return len(value) if isinstance(value, tuple | str | bytes) else int(bool(value))
