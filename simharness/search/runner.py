@@ -9,32 +9,34 @@ it takes four steps:
 4. Rerun the largest example in new processes, since a run may depend on its process.
 
 The result is marked as finished only at the end, so an error or interrupt cannot leave a Pass.
+
+A *known failure* was saved by an earlier session. Rechecking it may *repeat* the search that found
+it, so one test can run several search loops, which all add to the same `SearchResult`.
+
+A loop delivers failures in two ways. It raises `PropertyFailedError` for a failure that ends the
+search. With `--sim-keep-going`, or if an `xfail` marker *expects* the failure, it only stores the
+failure in the result and continues. `_find_failing_example` handles both.
 """
 
 from collections.abc import Collection, Iterable
 from contextlib import nullcontext
 
-from msgspec.structs import replace
-
 from simharness.search import session_options
 from simharness.search.coverage.vacuity import missed_counters, why_vacuous
-from simharness.search.determinism.process_comparison import Comparison, compare_processes, uses_own_hosts
+from simharness.search.determinism.final_check import FinalCheck
 from simharness.search.distinct_failures import deciding_failure, goes_on_after, is_expected
 from simharness.search.example.step import is_skip
 from simharness.search.failure_text import failure_error
-from simharness.search.failures import SHARED_STATE, Failure, PropertyFailedError
-from simharness.search.judge_run import check_cold, divergence_failure
+from simharness.search.failures import Failure, PropertyFailedError
 from simharness.search.known_failures import KnownFailures
 from simharness.search.loop import Searchable, run_examples
 from simharness.search.result import SearchResult, SearchVerdict
 from simharness.search.session_options import Caller, Options, Session
 from simharness.search.settings import with_search_seed
-from simharness.simulator.run import Run
-from simharness.simulator.scenario.scenario import Scenario
 from simharness.support.errors import UnavailableError
 from simharness.support.interrupts import handlers_interrupting, is_interrupt
 from simharness.support.run_context.process_snapshots import disabling_snapshots
-from simharness.support.run_context.source_watch import require_same_sources, watching_sources
+from simharness.support.run_context.source_watch import watching_sources
 
 
 def search(test: Searchable) -> SearchResult:
@@ -90,12 +92,14 @@ class _Search:
     def __init__(self, test: Searchable, session: Session, caller: Caller | None) -> None:
         self._test = test
         self._session = session
-        self._caller = caller
         self._result = session.begin_result(test.name)
         self._result.runtime = test.runtime
         self._result.named_faults = test.faults.kinds
         self._known = None if caller is None else KnownFailures(test, caller.key, session, caller.root)
         session.observer.known = self._known
+        self._final_check = FinalCheck(
+            test=test, session=session, caller=caller, known_failures=self._known, checks=self._result.determinism
+        )
         self._started_searches: list[Options] = []
         """The options of each search loop so far: first the repeats, then the main search."""
 
@@ -123,7 +127,7 @@ class _Search:
         __tracebackhide__ = True
         failure = self._find_failing_example()
         if failure is not None:
-            raise self._store_failure(self._with_process_difference(failure))
+            raise self._store_failure(self._final_check.with_process_difference(failure))
         self._check_goals()
         if not self._result.untested:
             self._check_determinism()
@@ -179,9 +183,7 @@ class _Search:
         __tracebackhide__ = True
         self._started_searches.append(options)
         self._result.options = options.words()
-        # Track each search's own largest example: a known failure may show only in that example.
-        self._result.determinism.largest_record_count = 0
-        self._result.determinism.reference = None
+        self._result.determinism.begin_search_loop()
         with disabling_snapshots() if options.no_snapshots else nullcontext():
             run_examples(self._test, options)
 
@@ -198,63 +200,6 @@ class _Search:
 
     def _check_determinism(self) -> None:
         __tracebackhide__ = True
-        failure = self._find_nondeterminism()
+        failure = self._final_check.find_nondeterminism()
         if failure is not None:
             raise self._store_failure(failure.with_discovery(options=self._started_searches[-1]))
-
-    def _find_nondeterminism(self) -> Failure | None:
-        """Rerun the largest example of the latest search, and return a failure if its events differ."""
-        session = self._session
-        checks = self._result.determinism
-        largest = checks.largest_scenario
-        if largest is None:
-            return None
-        reference = checks.reference
-        comparison = self._compare(largest, has_failed=False, known=reference.run if reference else None)
-        # Rerun in this process too if no example has run twice yet, or if the comparison had no
-        # result. That happens when only our own run differs, which its snapshot may have caused.
-        if reference and (checks.second_runs == 0 or comparison.left_out):
-            checks.second_runs += 1
-            if failure := check_cold(reference, session.kinds, session.test_id):
-                return failure
-        if not comparison.lines:
-            return None
-        failure = divergence_failure(largest, comparison.lines, test_id=session.test_id)
-        if comparison.shares_state:
-            failure = replace(failure, kind=SHARED_STATE, headline=f"hosts share state in {self._test.name}")
-        return replace(failure, hash_seeds=comparison.hash_seeds)
-
-    def _with_process_difference(self, failure: Failure) -> Failure:
-        """Add a warning to a failure if the test behaves differently in different processes.
-
-        A failure of user-defined hosts may replay only with a certain hash seed, which this finds.
-        Programs always get the same hash seed, and starting their servers would delay the report,
-        so they are compared only once the test passes.
-        """
-        if not failure.shown_by_file and failure.discovery.examples == 0:
-            return failure  # it comes from `_check_determinism`, which has compared already
-        largest = self._result.determinism.largest_scenario
-        if largest is None or not (uses_own_hosts(failure.scenario) or uses_own_hosts(largest)):
-            return failure
-        comparison = self._compare(failure.scenario, has_failed=failure.shown_by_file)
-        if comparison.lines or comparison.left_out or largest == failure.scenario:
-            return replace(failure, differs=comparison.lines, hash_seeds=comparison.hash_seeds)
-        # The sets in a shrunk example may be too small for their order to vary.
-        lines = self._compare(largest, has_failed=False).lines
-        if not lines:
-            return failure
-        return replace(failure, differs=(f"in a larger example, {lines[0]}", *lines[1:]))
-
-    def _compare(self, scenario: Scenario, *, has_failed: bool, known: Run | None = None) -> Comparison:
-        """Call `compare_processes`, unless the calling test has opted out."""
-        if self._caller is None or not self._caller.compares_processes:
-            return Comparison()
-        self._session.observer.comparing(self._test.name)
-        comparison = compare_processes(
-            scenario, self._test.limits, has_failed=has_failed, fixtures=self._caller.fixtures, known=known
-        )
-        require_same_sources()
-        self._result.determinism.why_not_compared = comparison.left_out
-        if comparison.left_out and self._known:
-            self._known.keep_uncompared()
-        return comparison
