@@ -6,6 +6,9 @@ runs those early. Results of wrong guesses are discarded.
 
 A job is a pure function, so timing affects only where it runs and never its result. If a
 speculative run raises an error, the job runs again in the main process when its turn comes.
+
+A job is one simulated run. It receives the *host kinds*, the factories for its peers. Each process
+keeps *process snapshots* of programs that have finished starting, which make its later jobs faster.
 """
 
 import os
@@ -158,6 +161,16 @@ class Workers:
 
     There is no background thread. While the main process runs a job itself, it calls `serve` at
     checkpoints, which lie between the turns of the simulated peers.
+
+    A speculative job goes through three stages:
+
+    1. Expected: it waits in the lazy iterator `_expected`.
+    2. Started: `_claim_next_job` has added it to `_started`, and a process is running it.
+    3. Done: it stays in `_started` until `result` collects it, or until it is dropped.
+
+    Dropping a job at any stage is safe, because `result` runs whatever it has no answer for.
+    `_processes` shares its `_StartedJob` objects with `_started`, so a late answer to a dropped
+    job can never be mistaken for the answer to another job.
     """
 
     def __init__(self, count: int = 1) -> None:
@@ -269,14 +282,9 @@ class Workers:
 
     def result(self, job: Job[_Result]) -> _Result:
         """Return a job's result, or raise its error. If a worker has the job, run later jobs meanwhile."""
-        requested = next((started for started in self._started if started.job == job), None)
-        if requested is None:
-            requested = _StartedJob(job, is_done=True)
-            self._started.append(requested)  # so that no worker takes it
+        requested = self._find_or_reserve(job)
         try:
-            self.serve()
-            while not requested.is_done and (self._run_next_locally() or self._wait_for_answer()):
-                self.serve()
+            self._work_while_waiting(requested)
             # No worker took the job, or its run failed, or the worker is slow, as on its first job.
             # Run the job here, and use whichever result comes first.
             if requested.answer is None:
@@ -296,16 +304,10 @@ class Workers:
         for process in self._workers_with_answer(timeout_s=0):
             self._receive(process)
         while sum(started is not None for started in self._processes.values()) < self._target_workers:
-            speculative = self._claim_next_job()
-            if speculative is None:
+            claimed = self._claim_next_job()
+            if claimed is None:
                 return
-            # The first idle worker ran most recently, so it most likely has the right snapshots.
-            idle = [process for process, started in self._processes.items() if started is None]
-            with signals_blocked():  # Ctrl-C must not leave a worker that `close` does not know
-                assert self._worker_setup is not None
-                process = idle[0] if idle else WorkerProcess(*self._worker_setup)
-                self._processes[process] = self._started[-1]
-                process.send(pickle.dumps(speculative))
+            self._send_to_worker(*claimed)
 
     def close(self) -> None:
         """End the workers, and wait until their processes and files are gone."""
@@ -317,19 +319,47 @@ class Workers:
         for process in processes:
             process.await_end()
 
-    def _claim_next_job(self) -> _SpeculativeJob | None:
-        """Return the next expected job that has not started, and append it to `_started`."""
+    def _find_or_reserve(self, job: Job[Any]) -> _StartedJob:
+        """Return the job's entry in `_started`. If it has none, add one so that no worker takes the job."""
+        for started in self._started:
+            if started.job == job:
+                return started
+        reserved = _StartedJob(job, is_done=True)  # there is no speculative run to wait for
+        self._started.append(reserved)
+        return reserved
+
+    def _work_while_waiting(self, requested: _StartedJob) -> None:
+        """Run later jobs until `requested` is done. Give up if none are left and no worker answers in time."""
+        self.serve()
+        while not requested.is_done:
+            if not self._run_next_locally() and not self._wait_for_answer():
+                return
+            self.serve()
+
+    def _send_to_worker(self, speculative: _SpeculativeJob, started: _StartedJob) -> None:
+        # The first idle worker ran most recently, so it most likely has the right snapshots.
+        idle = [process for process, current_job in self._processes.items() if current_job is None]
+        with signals_blocked():  # Ctrl-C must not leave a worker that `close` does not know
+            assert self._worker_setup is not None
+            process = idle[0] if idle else WorkerProcess(*self._worker_setup)
+            self._processes[process] = started
+            process.send(pickle.dumps(speculative))
+
+    def _claim_next_job(self) -> tuple[_SpeculativeJob, _StartedJob] | None:
+        """Return the next expected job that has not started, with its new entry in `_started`."""
         for speculative in self._expected:
             if all(started.job != speculative.job for started in self._started):
-                self._started.append(_StartedJob(speculative.job))
-                return speculative
+                entry = _StartedJob(speculative.job)
+                self._started.append(entry)
+                return speculative, entry
         return None
 
     def _run_next_locally(self) -> bool:
         """Run the next expected job in this process, and return whether there was one."""
-        if (speculative := self._claim_next_job()) is None:
+        claimed = self._claim_next_job()
+        if claimed is None:
             return False
-        started = self._started[-1]
+        speculative, started = claimed
         with also_at_checkpoints(self.serve):
             started.answer = self._run_timed(speculative.answer)
             started.is_done = True
