@@ -8,10 +8,17 @@ A scenario's *mutations* are either timed, or `Triggered` by the nth occurrence 
 mutation that repairs a fault, as a heal ends a partition. A fault and its ends are removed
 together, because removing only the end would make the scenario harsher. In a service test, a
 trigger can also be the nth *visit* of a *site*, such as a certain request between two services.
+
+A triggered fault may name its target with a *placeholder*, such as `RECORDER` for the peer that
+recorded the event.
+
+A pass may yield invalid, duplicate or larger candidates, since the shrinker filters those out. But
+it must not yield a scenario that correct code would fail, which the shrinker would take for the bug.
+In particular, a pass that drops faults must choose them from `removable`.
 """
 
 from collections.abc import Callable, Container, Iterable, Iterator, Mapping, Sequence
-from typing import Any, Final, TypeVar
+from typing import Any, Final, NamedTuple, TypeVar
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -42,6 +49,11 @@ _Entry = TypeVar("_Entry", bound=Struct)
 FaultIndices = tuple[int, ...]
 """The index of a fault in `faults_of`, then those of the mutations that end it."""
 
+# `rename_peers` finds peer ids by field name. Add any new field that refers to peers here.
+_PEER_FIELDS: Final = ("peer", "other", "source", "target")
+_PEER_LIST_FIELDS: Final = ("peers", "peers_a", "peers_b", "observers")
+_NESTED_FIELDS: Final = ("after", "mutation")
+
 _MAX_OF_ONE_KIND: Final = 4
 """How many faults `random_part` keeps at most when it keeps a single kind."""
 
@@ -50,7 +62,11 @@ _MAX_OF_ONE_KIND: Final = 4
 
 
 def faults_with_ends(scenario: Scenario) -> tuple[FaultIndices, ...]:
-    """Group each fault with its ends. An end that belongs to no fault forms a group of its own."""
+    """Group each fault with its ends. An end that belongs to no fault forms a group of its own.
+
+    Groups can overlap. For `[partition, pause, partition, heal]`, the result is
+    `((0, 3), (1,), (2, 3))`: the heal ends both partitions, and the pause expires by itself.
+    """
     mutations = faults_of(scenario)
     starts = [index for index, entry in enumerate(mutations) if not mutation_of(entry).is_end(scenario)]
     faults = [(index, *_ends_of(index, mutations, scenario)) for index in starts]
@@ -66,38 +82,49 @@ def _ends_of(start: int, mutations: Sequence[Mutation | Triggered], scenario: Sc
     or else all the mutations that might.
     """
     fault = mutation_of(mutations[start])
-    fault_trigger, start_ns = _timing(mutations[start])
-    for end in fault.end(0, scenario):
-        possible = []
-        certain_times: dict[int, int] = {}
-        for index, entry in enumerate(mutations):
-            mutation = mutation_of(entry)
-            if index == start or type(mutation) is not type(end):
-                continue
-            trigger, at_ns = _timing(entry)
-            has_same_target = target_of(mutation) == target_of(end)
-            if trigger != fault_trigger:
-                # Their order is unknown, and a placeholder such as `@recorder` could be any peer.
-                has_placeholder = "@" in f"{target_of(mutation)} {target_of(end)}"
-                if has_same_target or has_placeholder:
-                    possible.append(index)
-            elif has_same_target and (at_ns, index) > (start_ns, start):
-                possible.append(index)
-                # A process may still be running after a signal. The restart then has no effect,
-                # and a later restart ends the fault.
-                if mutation.is_end(scenario) and type(fault) is not ProcessSignal:
-                    certain_times[index] = at_ns
-        if certain_times:
-            yield min(certain_times, key=certain_times.__getitem__)
+    for repair in fault.end(0, scenario):
+        possible = [index for index in range(len(mutations)) if _may_repair(mutations, index, start, repair)]
+        certain = [index for index in possible if _is_certain_end(mutations[index], mutations[start], scenario)]
+        if certain:
+            yield min(certain, key=lambda index: _timing(mutations[index]).delay_ns)
         else:
             yield from possible
 
 
-def _timing(entry: Mutation | Triggered) -> tuple[object, int]:
-    """Return a mutation's trigger (None for the start of the run) and its delay after that trigger."""
+def _may_repair(mutations: Sequence[Mutation | Triggered], index: int, start: int, repair: Mutation) -> bool:
+    """Tell whether the mutation at `index` could be the `repair` that the fault at `start` needs."""
+    mutation = mutation_of(mutations[index])
+    if index == start or type(mutation) is not type(repair):
+        return False
+    timing = _timing(mutations[index])
+    fault_timing = _timing(mutations[start])
+    has_same_target = target_of(mutation) == target_of(repair)
+    if timing.trigger == fault_timing.trigger:
+        return has_same_target and (timing.delay_ns, index) > (fault_timing.delay_ns, start)
+    # Their order is unknown, and a placeholder such as `@recorder` could be any peer.
+    return has_same_target or "@" in f"{target_of(mutation)} {target_of(repair)}"
+
+
+def _is_certain_end(possible_end: Mutation | Triggered, fault: Mutation | Triggered, scenario: Scenario) -> bool:
+    # A process may still be running after a signal. The restart then has no effect, and a later
+    # restart ends the fault.
+    if type(mutation_of(fault)) is ProcessSignal:
+        return False
+    return _timing(possible_end).trigger == _timing(fault).trigger and mutation_of(possible_end).is_end(scenario)
+
+
+class _Timing(NamedTuple):
+    """When a mutation happens. Two delays are comparable only if their triggers are equal."""
+
+    trigger: object
+    """The occurrence of an event that the mutation waits for, or None for the start of the run."""
+    delay_ns: int
+
+
+def _timing(entry: Mutation | Triggered) -> _Timing:
     if isinstance(entry, Triggered):
-        return replace(entry.after, delay_ns=0), entry.after.delay_ns
-    return None, entry.at_ns
+        return _Timing(replace(entry.after, delay_ns=0), entry.after.delay_ns)
+    return _Timing(trigger=None, delay_ns=entry.at_ns)
 
 
 def is_presumed(entry: Mutation | Triggered, scenario: Scenario) -> bool:
@@ -232,16 +259,24 @@ def random_part(scenario: Scenario, random: Stream) -> Scenario:
     cause fewer events, so triggers also move to earlier occurrences. The scenario must have at
     least two removable faults.
     """
-    mutations = faults_of(scenario)
-    faults = list(removable(scenario))
     if random.below(2):
-        kinds = [kind_of(mutation_of(mutations[fault[0]])) for fault in faults]
-        chosen_kind = kinds[random.below(len(faults))]
-        same_kind = [fault for fault, kind in zip(faults, kinds, strict=True) if kind == chosen_kind]
-        kept = same_kind[: min(_MAX_OF_ONE_KIND, len(faults) - 1)]
-        part = without(scenario, set(faults).difference(kept))
-        return renumber_triggers(part, {nth: rank for rank, nth in enumerate(event_numbers(part), 1)})
+        return _keep_random_kind(scenario, random)
+    return _keep_random_subset(scenario, random)
 
+
+def _keep_random_kind(scenario: Scenario, random: Stream) -> Scenario:
+    mutations = faults_of(scenario)
+    faults = removable(scenario)
+    kinds = [kind_of(mutation_of(mutations[fault[0]])) for fault in faults]
+    chosen_kind = kinds[random.below(len(faults))]
+    same_kind = [fault for fault, kind in zip(faults, kinds, strict=True) if kind == chosen_kind]
+    kept = same_kind[: min(_MAX_OF_ONE_KIND, len(faults) - 1)]
+    part = without(scenario, set(faults).difference(kept))
+    return renumber_triggers(part, {nth: rank for rank, nth in enumerate(event_numbers(part), 1)})
+
+
+def _keep_random_subset(scenario: Scenario, random: Stream) -> Scenario:
+    faults = list(removable(scenario))
     remove_count = 1 + random.below(len(faults) - 1)
     removed = [faults.pop(random.below(len(faults))) for _ in range(remove_count)]
     part = without(scenario, removed)
@@ -377,13 +412,13 @@ def rename_peers(entries: Iterable[_Entry], ids: Mapping[str, str | None]) -> tu
             value = getattr(entry, field)
             if value is None:
                 continue
-            if field in ("peer", "other", "source", "target"):
+            if field in _PEER_FIELDS:
                 changed[field] = ids.get(value, value)
-            elif field in ("peers", "peers_a", "peers_b", "observers"):
+            elif field in _PEER_LIST_FIELDS:
                 changed[field] = tuple(filter(None, [ids.get(peer, peer) for peer in value]))
             elif field == "links":
                 changed[field] = rename_peers(value, ids)
-            elif field in ("after", "mutation"):
+            elif field in _NESTED_FIELDS:
                 changed[field] = next(iter(rename_peers([value], ids)), None)
         if all(changed.values()):
             kept.append(replace(entry, **changed))

@@ -7,6 +7,17 @@ three descriptions:
 - The *signature* says what failed, about which subject (often a peer), and with which error.
 - The *identity* of an assertion leaves out peer ids, so it survives the removal of peers.
 - The *label* goes into a scenario file's header. It has no line numbers, so it survives edits.
+
+`first_failure` runs a scenario and returns all three in a `Reproduction`. Assertions are evaluated
+as the records arrive, so that a run can stop at its failure.
+
+Assertions are *decided* at different times. "At most one `Elected` event" fails at the second such
+event, whereas "at least one" can fail only at the end. The shrinker may shorten a run only in the
+first case, in which `Reproduction.decided_ns` is set.
+
+An error in a *program* (real code in its own process) does not abort the run. It is recorded as a
+`ProgramFailed` event, and fails an assertion that counts those events. Different errors thus fail
+the same assertion, and `FailureSignature.error` distinguishes them.
 """
 
 import re
@@ -32,9 +43,13 @@ from simharness.simulator.scenario.scenario import Scenario
 from simharness.support.errors import EngineAbort
 
 _EXCEPTION: Final = re.compile(r"(\w+).*?( \([^()]+, line \d+\))?")
-"""The type and the line in the text of `describe_exception`. The message between them may hold times and ids."""
+"""Captures the type and place in `KeyError: 7 (kv.py, line 12)`. The message may vary between runs."""
 _STEP_ERROR: Final = re.compile(r"(\w+ raised \w+)(?:.* \([^()]+, line \d+\)(: .*))?", re.DOTALL)
-"""The function, the type and the code in the note of `rules_hold`."""
+"""Parses the note of a state machine's failed step.
+
+From `put raised KeyError: 7 (kv.py, line 12): del keys[key]`, it captures `put raised KeyError` and
+`: del keys[key]`.
+"""
 _FILE_AND_LINE: Final = re.compile(r" at (\S+):(\d+)")
 
 Identity = tuple[str, dict[str, Any]]
@@ -250,19 +265,21 @@ class _FailureWatcher:
         """Store only the failures and the stalls of programs, and the events of fault blocks."""
         if type(record) is SnapshotRecord:
             snapshot_object(record)  # aborts as a bundle does, even if no assertion reads the snapshot
-        elif type(record) is EventRecord and record.event.get("kind") == PROGRAM_FAILED:
-            self.program_failures[f"record:{record.sequence}"] = record.event
-        elif type(record) is EventRecord and record.event.get("kind") == PROGRAM_STALLED:
-            self.stalls.append(record)
-        elif type(record) is EventRecord and record.event.get("kind") in BLOCK_EVENTS:
-            self.block_events.append(record)
+        elif type(record) is EventRecord:
+            kind = record.event.get("kind")
+            if kind == PROGRAM_FAILED:
+                self.program_failures[f"record:{record.sequence}"] = record.event
+            elif kind == PROGRAM_STALLED:
+                self.stalls.append(record)
+            elif kind in BLOCK_EVENTS:
+                self.block_events.append(record)
 
     def all_final(self, now_ns: int) -> bool:
         """Tell the engine whether it may stop, which is once an assertion has failed.
 
         A run whose assertions have all passed must continue, because it could still abort.
         """
-        self.evaluator.all_final(now_ns)
+        self.evaluator.all_final(now_ns)  # decides the assertions that are due by now
         for index in self.evaluator.newly_final():
             verdict = self.evaluator.verdict(index)
             if self.first_failed is None and verdict is not None and verdict.outcome == "Fail":

@@ -4,6 +4,14 @@ A `Stall` fault delays a program in the middle of its code, to provoke races. A 
 (`line` is None) strikes anywhere with some probability. A *single* stall strikes once, at the nth
 visit of one line. These passes turn the `ProgramStalled` records of the failing run into single
 stalls, which the shrinker can then remove one by one.
+
+For example, "stall anywhere for up to 1 s" may have caused forty stalls, and shrink to "stall at the
+first visit of one line". A fault is active for `duration_ns` from `at_ns`. Its `delay_ns` is the
+length of a single stall, or the maximum length of a random one. A triggered fault starts after an
+event instead, so its own `at_ns` is 0 and its offset is in `after.delay_ns`.
+
+The candidates are only guesses. The shrinker runs them in order, and keeps the first that is
+smaller and still fails.
 """
 
 from collections.abc import Iterator, Sequence
@@ -43,7 +51,8 @@ def with_single_stalls(scenario: Scenario, stalled: Sequence[EventRecord]) -> It
     tried at its early visits, with the longest delay that the original fault allows.
     """
     injected = faults_of(scenario)
-    faults = [fault for first, *_ in removable(scenario) if isinstance(fault := injected[first], Stall)]
+    removable_faults = [injected[index] for index, *_end_indices in removable(scenario)]
+    faults = [fault for fault in removable_faults if isinstance(fault, Stall)]
     others = [mutation for mutation in scenario.mutations if mutation not in faults]
 
     def with_stalls(*stalls: Stall) -> Scenario:

@@ -13,8 +13,8 @@ import simharness as sim
 from simharness.search.shrink import passes as smaller
 from simharness.search.shrink.origin import Candidate, Origin
 from simharness.search.shrink.shrinker import Shrinker, Shrunk
-from simharness.search.shrink.size import measure
 from simharness.search.shrink.signature import FailureSignature, first_failure
+from simharness.search.shrink.size import measure
 from simharness.simulator.checks.counts import EventCount
 from simharness.simulator.checks.named_check import with_parameters
 from simharness.simulator.hosts.kind import Kind
