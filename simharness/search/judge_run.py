@@ -7,6 +7,14 @@ to detect nondeterminism. `judge_example` does both.
 A "branched" run resumes its processes from a snapshot, while a "cold" run starts them from
 scratch. A second run is always cold and loads the scenario from its TOML form, so it also checks
 that the saved file reproduces the run.
+
+Two runs agree if their *digests*, the hashes of their events, are equal. If they differ, that
+finding replaces the first run's failure, which a replay might not reproduce:
+
+- a cold run differs from another cold run: `NONDETERMINISM`;
+- a branched run differs from two cold runs that agree: `SNAPSHOT_DIFFERS`.
+
+`debugging(None)` disables the user's breakpoints, so that only the first run stops at them.
 """
 
 from collections import Counter
@@ -19,7 +27,7 @@ import msgspec
 from simharness.search.coverage.counters import count
 from simharness.search.coverage.goals import Goal, Goals
 from simharness.search.coverage.vacuity import goals_of_run
-from simharness.search.failures import SNAPSHOT_DIFFERS, Failure
+from simharness.search.failures import ENGINE_ABORT, NONDETERMINISM, SNAPSHOT_DIFFERS, Failure
 from simharness.search.faults.effects import Effects
 from simharness.search.shrink.signature import abort_label
 from simharness.search.verdict_failure import failure_from_verdicts
@@ -69,7 +77,7 @@ class ExampleResult(msgspec.Struct, frozen=True):
         """The most severe outcome: `Diverged`, `Abort`, `Fail`, `Inconclusive` or `Pass`."""
         if self.failure is None:
             return worst_outcome(self.verdicts)
-        outcomes = {"nondeterminism": "Diverged", SNAPSHOT_DIFFERS: "Diverged", "engine_abort": "Abort"}
+        outcomes = {NONDETERMINISM: "Diverged", SNAPSHOT_DIFFERS: "Diverged", ENGINE_ABORT: "Abort"}
         return outcomes.get(self.failure.kind, "Fail")
 
 
@@ -232,7 +240,7 @@ def rerun_and_diff(run: Run, kinds: KindRegistry) -> str | None:
 def divergence_failure(scenario: Scenario, evidence: tuple[str, ...], *, test_id: str) -> Failure:
     """Return the failure of a scenario whose runs differ."""
     return Failure(
-        kind="nondeterminism",
+        kind=NONDETERMINISM,
         headline=f"two runs of one scenario differ in {scenario.name}",
         evidence=evidence,
         property_name=scenario.name,
@@ -244,7 +252,7 @@ def divergence_failure(scenario: Scenario, evidence: tuple[str, ...], *, test_id
 def abort_failure(abort: EngineAbort, scenario: Scenario, *, test_id: str, limits: Limits = DEFAULT_LIMITS) -> Failure:
     """Return the failure of an aborted run."""
     return Failure(
-        kind="engine_abort",
+        kind=ENGINE_ABORT,
         headline=f"{abort} in {scenario.name}",
         label=abort_label(abort, scenario),
         property_name=scenario.name,

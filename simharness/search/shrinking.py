@@ -3,6 +3,13 @@
 The shrinker in `shrink/` knows only scenarios. `Judge` calls `shrink_failure`, which runs it with
 the limits of a search and turns its results back into `Failure` objects. The session's observer
 receives every improvement at once, so the best scenario so far survives an interrupt.
+
+Shrinking must never lose a failure. The original is kept if the shrinker cannot reproduce it, if
+the result passes its confirming run, or if only the result matches the test's `xfail` marker.
+
+For speed, candidates may resume their programs from process snapshots. A user's replay starts them
+from scratch, so the result is confirmed without snapshots. Its *provenance* records how the
+scenario was drawn, and must be updated whenever the scenario changes.
 """
 
 from copy import copy
@@ -13,7 +20,7 @@ from msgspec import structs
 
 from simharness.search.distinct_failures import is_expected
 from simharness.search.drawn_origin import DrawnOrigin
-from simharness.search.failures import Failure
+from simharness.search.failures import NONDETERMINISM, Failure
 from simharness.search.judge_run import abort_failure, rerun_and_diff
 from simharness.search.session_options import Session
 from simharness.search.shrink.origin import Origin
@@ -74,7 +81,7 @@ def shrink_failure(failure: Failure, origin: Origin, session: Session, limits: L
                 max_total_dispatches=MAX_TOTAL_DISPATCHES,
                 is_time_up=observer.stopwatch(seconds) if seconds else None,
                 limits=limits,
-                differs=partial(runs_differ, kinds=kinds) if failure.kind == "nondeterminism" else None,
+                differs=partial(runs_differ, kinds=kinds) if failure.kind == NONDETERMINISM else None,
                 progress=report_progress,
                 workers=session.workers,
             )
@@ -129,7 +136,7 @@ def _confirm_failure(scenario: Scenario, original: Failure, kinds: KindRegistry,
     This run uses no process snapshots. If the processes get the same requests as in the original
     run, their recorded replies are reused, since a run without snapshots has confirmed them.
     """
-    if original.kind == "nondeterminism":
+    if original.kind == NONDETERMINISM:
         return structs.replace(original, scenario=scenario)
     recording = copy(original.recording)
     run = from_recording(recording, partial(simulate, scenario, kinds, limits=limits, catch_abort=True))

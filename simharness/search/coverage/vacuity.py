@@ -4,6 +4,14 @@ A *goal* is something that must happen in at least one example, such as a fault 
 (see `goals.py`). The `goals_of_*` functions compute the goals of one example, and `add_goals`
 merges them across a search. At the end, pytest and `sweep` call `missed_goals` to tell the user
 what was never exercised. A goal that is absent from a mapping does not apply to the test.
+
+For example, "at most 3 `Elected` events" has the goal `Goal(GoalKind.EVENT, "Elected")`. An example
+without elections maps it to False, and a single example that maps it to True satisfies it for the
+whole search. A missed goal makes the search Inconclusive. Each `GoalKind` needs an entry in
+`_MESSAGES`, where `{}` stands for the goal's subject.
+
+*Counters* are the totals of a run, keyed by a fault kind (`partition`) or by a prefixed name
+(`event:Elected`). A fault is counted only if it had an effect.
 """
 
 from collections.abc import Iterable, Iterator, Mapping
@@ -223,12 +231,14 @@ def _goals_of_history(run: Run) -> Goals:
     """Return whether each call that a client has tried was answered. A store that refuses all writes is linearizable too."""
     events = run.trace.of_kind(OPERATION)
     operations = read_operations((event.host, event.event) for event in events)
-    tried = {
-        Goal(GoalKind.OPERATION, str(event.event["call"])): False for event in events if event.event["type"] == INVOKE
-    }
-    return tried | {
-        Goal(GoalKind.OPERATION, str(operation.call)): True for operation in operations if operation.end is not None
-    }
+    goals: Goals = {}
+    for event in events:
+        if event.event["type"] == INVOKE:
+            goals[Goal(GoalKind.OPERATION, str(event.event["call"]))] = False
+    for operation in operations:
+        if operation.end is not None:
+            goals[Goal(GoalKind.OPERATION, str(operation.call))] = True
+    return goals
 
 
 def _verdict_goal(assertion: Assertion, scenario: Scenario) -> Goal:

@@ -7,6 +7,12 @@ peers could read it without a message. Neither is true in production.
 with one copy of the user's modules for all hosts, then with a newly imported copy for each host
 instance. Harmless globals, such as constants and caches, give the same events both times. If the
 events differ, the report names the variables that changed in the first run.
+
+For example, a host counts requests in a class variable. With one copy of its class, the count
+continues after a restart. With a copy for each instance, it begins at 0 again.
+
+A *host kind* is the factory with which the engine builds a host, at the start and on each restart.
+Both runs wrap the user's kinds in `_IsolatedKind`, so they differ only in the number of copies.
 """
 
 import sys
@@ -129,6 +135,7 @@ class _IsolatedHost:
 
     def __getattr__(self, name: str) -> Any:
         member = getattr(self._host, name)
+        # Every method that the engine calls must run inside the copy, so list any new one here.
         if name in {"start", "tick"}:
             return partial(self._actions, member)
         return partial(self._modules.call, member) if name in {"snapshot", "close"} else member
@@ -174,6 +181,7 @@ def shared_state(text: str, load_kinds: Callable[[], Kinds], limits: Limits) -> 
     kinds: dict[str, Any] = {
         peer.kind: shared.kinds.get(peer.kind) for peer in scenario.peers if not shared.kinds.is_built_in(peer.kind)
     }
+    # A tag may be an import path, such as `package.module:KIND`.
     project.packages += [tag.partition(":")[0].partition(".")[0] for tag in kinds]
     project.packages += [type(kind).__module__.partition(".")[0] for kind in kinds.values()]
     shared.call(shared.collect)  # adopt the modules of the packages just added

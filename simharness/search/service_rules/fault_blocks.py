@@ -6,7 +6,16 @@ another block, and a known failure can outlive an edit of its block. Such a faul
 correct code, so both call `forbidden_faults`.
 
 Blocks are ordinary Python code, so the scenario does not describe them. We read them from the
-`FAULTS_BEGAN` events of the run, whose fields `service_test.py` documents.
+`FAULTS_BEGAN` events of the run, which have these fields:
+
+- `faults` and `peers`: the allowed fault kinds, and the service peers that they may hit;
+- `outage_ns`: the longest allowed pause or outage. Only `long_faults` are checked against it;
+- `own_faults`: the kinds that may hit the test function itself;
+- `is_alone`: whether the test function is the only target.
+
+A *triggered* fault waits for an event, such as the third request of some type, and is checked
+against the block that began last before that event. A *timed* fault is checked against the block
+that is open at its time, except for stalls. Faults whose event or time never came are not reported.
 """
 
 from collections import defaultdict
