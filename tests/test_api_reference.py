@@ -19,7 +19,7 @@ from simharness.simulator.process_formats.service_test import TEST_RETURNED
 from simharness.simulator.scenario.assertions import worst_outcome
 from simharness.stateful.seeded_examples import SeededExamples
 from simharness.support.public_names import origins, public_modules
-from simharness.sweep.run_seeds import Task
+from simharness.sweep.task import Task
 from tests.documents import block
 from tests.processes.executable.support import what_is_missing
 

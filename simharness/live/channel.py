@@ -11,12 +11,14 @@ A process also exits as soon as the coordinator's end of the pipe closes.
 
 import os
 from functools import cache
-from typing import Any, BinaryIO, TypeVar
+from typing import Any, BinaryIO, Literal, TypeVar
 
 import msgspec
 
 from simharness.simulator.scenario.scenario import Scenario
 from simharness.simulator.scenario_files.resolved import read_resolved
+
+ActivityKind = Literal["tick", "timer", "slow", "received", "failed", "sent"]
 
 _read_once = cache(read_resolved)
 
@@ -83,13 +85,12 @@ class SnapshotReport(msgspec.Struct, frozen=True, tag=True):
 class ActivityReport(msgspec.Struct, frozen=True, tag=True):
     """One input of a host, or one frame that it sent. Inputs other than frames are only reported if the run has a `tap`.
 
-    `kind` is `tick`, `timer`, `slow`, `received`, `failed`, or `sent`. `other` is the peer at the other end of a frame or of a
-    failed send.
+    `other` is the peer at the other end of a frame or of a failed send.
     """
 
     at_ns: int
     host_id: str
-    kind: str
+    kind: ActivityKind
     other: str = ""
     frame: bytes = b""
     """The bytes after the envelope. For other inputs: the reason of a failed send, the token of a timer, or the slowdown factor."""

@@ -43,6 +43,10 @@ class OutgoingLinks(LinkNetwork):
     """Applies the simulator's link rules (§5.4, §5.5) to the messages of one process.
 
     For a relayed message, this covers the way to the relay. The relay's process applies the rest.
+
+    From `LinkNetwork`, it uses `_routes[source][target]`, the message counter `_next_id`, and
+    `_inboxes`, which track the messages in flight so that a later kill can report them as lost. A leg
+    is a single link, whose `transmit` returns the arrival, or None if the link loses the message.
     """
 
     def next_hop(self, source: str, target: str) -> str:
@@ -50,7 +54,7 @@ class OutgoingLinks(LinkNetwork):
         route = self._routes[source][target]
         return route.relay.id if isinstance(route, Relayed) else target
 
-    def onward(
+    def send_from_relay(
         self, relay: str, source: str, target: str, byte_len: int, sent_at_ns: int, now_ns: int
     ) -> Arrive | None:
         """Send a message from a relay to its target. Return None if it is lost.
@@ -59,12 +63,12 @@ class OutgoingLinks(LinkNetwork):
         """
         message_id = self._next_id
         self._next_id = message_id + 1
-        crossing = self._relay_leg(relay, target).transmit(message_id, byte_len, now_ns, now_ns)
-        if crossing is None:
+        arrival = self._relay_leg(relay, target).transmit(message_id, byte_len, now_ns, now_ns)
+        if arrival is None:
             return None
-        flight = InFlight(crossing.at_ns, message_id, source, target, sent_at_ns, relay, now_ns)
+        flight = InFlight(arrival.at_ns, message_id, source, target, sent_at_ns, relay, now_ns)
         self._inboxes[target].add(flight, now_ns)
-        return crossing
+        return arrival
 
     def is_down_for(self, relay: str, source: str, target: str, now_ns: int) -> bool:
         """Return whether a relay refuses this ordered pair."""
@@ -80,8 +84,8 @@ class OutgoingLinks(LinkNetwork):
             return refused
         message_id = self._next_id
         self._next_id = message_id + 1
-        crossing = route.inbound.transmit(message_id, byte_len, sent_at_ns, sent_at_ns)
-        return Drop("lossy") if crossing is None else crossing
+        arrival = route.inbound.transmit(message_id, byte_len, sent_at_ns, sent_at_ns)
+        return Drop("lossy") if arrival is None else arrival
 
 
 class NodeProcess(ABC):

@@ -4,13 +4,21 @@ A host is the peer's state machine. It does no networking itself: each call of `
 returns actions, such as sending a message or setting a timer. `PeerProcess` plays the part of the
 simulator's engine, with real timers and a real socket, and records the same events. A host kind can
 name a subclass in `Kind.live_process`. `node_process.py` provides the clock and the network.
+
+The class inherits these from `NodeProcess`. Times are nanoseconds since the start of the run.
+
+- `at(time, function, ...)` sets a timer. Its callback reads the clock with `time_at_least(time)`,
+  because timers can fire early.
+- `advance(now)` applies the faults that are due. It must precede any use of `_links`.
+- `ended(now)` is true from the end of the run, or from this peer's scheduled kill. The process lives
+  a little longer than that, so ticks and deliveries check it. `record` checks it by itself.
 """
 
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Any, Final
 
-from simharness.live.channel import ActivityReport, HaltReport, SetupCommand, SnapshotReport, StartCommand
+from simharness.live.channel import ActivityKind, ActivityReport, HaltReport, SetupCommand, SnapshotReport, StartCommand
 from simharness.live.datagrams import Envelope, frame, unframe
 from simharness.live.node_process import NodeProcess
 from simharness.simulator.disk.real import RealDisk
@@ -151,6 +159,7 @@ class PeerProcess(NodeProcess):
             self.deliver(SlowedDown(factor_x100), now_ns)
 
     def _on_message(self, envelope: Envelope, data: bytes) -> None:
+        """Handle a datagram that is due: a message for us, or a relay's refusal of a message from us."""
         now_ns = self.time_at_least(envelope.due_ns if envelope.refusal is None else 0)
         self.advance(now_ns)
         if envelope.refusal is not None:
@@ -164,17 +173,21 @@ class PeerProcess(NodeProcess):
         elif self._recv_halted:
             self.record_loss(now_ns, source, self.id, "host_halted", sent_ns)
         elif not self.ended(now_ns):
-            self._report_activity(now_ns, "received", source, data, sent_ns)
-            try:
-                wire = Wire(*unframe(data))
-                message = self._codec.decode(wire)
-            except ValueError as error:
-                detail = f"{len(data)} bytes from {source}: {error}"
-                raise EngineAbort(rule="undecodable-message", detail=detail, host_id=self.id, at_ns=now_ns) from None
-            if wire.tag in self._evidence_tags:
-                byte_len = len(wire.payload) + self._codec.frame_overhead(wire.tag)
-                self.record(now_ns, self.id, "engine", delivered_event(source, self.id, wire, byte_len, sent_ns))
-            self.deliver(Received(message, source), now_ns)
+            self._receive(source, data, sent_ns=sent_ns, now_ns=now_ns)
+
+    def _receive(self, source: str, data: bytes, *, sent_ns: int, now_ns: int) -> None:
+        """Decode a frame that has survived the network, and pass its message to the host."""
+        self._report_activity(now_ns, "received", source, data, sent_ns)
+        try:
+            wire = Wire(*unframe(data))
+            message = self._codec.decode(wire)
+        except ValueError as error:
+            detail = f"{len(data)} bytes from {source}: {error}"
+            raise EngineAbort(rule="undecodable-message", detail=detail, host_id=self.id, at_ns=now_ns) from None
+        if wire.tag in self._evidence_tags:
+            byte_len = len(wire.payload) + self._codec.frame_overhead(wire.tag)
+            self.record(now_ns, self.id, "engine", delivered_event(source, self.id, wire, byte_len, sent_ns))
+        self.deliver(Received(message, source), now_ns)
 
     def _cut_ns(self, source: str, sent_ns: int, due_ns: int) -> int | None:
         """Return when a partition cut off a message in flight, or None.
@@ -250,7 +263,9 @@ class PeerProcess(NodeProcess):
             self._report_activity(now_ns, "failed", to, reason.encode())
         self.deliver(SendFailed(to, reason), now_ns)
 
-    def _report_activity(self, now_ns: int, kind: str, other: str = "", data: bytes = b"", sent_at_ns: int = 0) -> None:
+    def _report_activity(
+        self, now_ns: int, kind: ActivityKind, other: str = "", data: bytes = b"", sent_at_ns: int = 0
+    ) -> None:
         # The coordinator always needs the frames, for the message list of the bundle.
         if self._tap or kind in ("sent", "received"):
             self.report(ActivityReport(now_ns, self.id, kind, other, data, sent_at_ns))

@@ -92,12 +92,12 @@ class RelayProcess(NodeProcess):
         if self._links.is_down_for(self.id, source, target, now_ns):
             self.record_loss(now_ns, source, target, "relay_peer_conn_down", envelope.sent_ns)
             return
-        crossing = self._links.onward(self.id, source, target, size, envelope.sent_ns, now_ns)
-        if crossing is None:
+        arrival = self._links.send_from_relay(self.id, source, target, size, envelope.sent_ns, now_ns)
+        if arrival is None:
             self._refuse(envelope, "lossy", now_ns)
             return
-        self.record_notices(crossing.notices)
-        self.transmit(envelope._replace(due_ns=crossing.at_ns), frame, target)
+        self.record_notices(arrival.notices)
+        self.transmit(envelope._replace(due_ns=arrival.at_ns), frame, target)
 
     def _refuse(self, envelope: Envelope, reason: DropReason, now_ns: int) -> None:
         refusal = envelope._replace(due_ns=now_ns, refusal=reason)

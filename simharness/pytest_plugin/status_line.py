@@ -5,6 +5,11 @@ when the search ends. A pytest-xdist worker cannot restore that line, since only
 knows it. Workers therefore draw below the cursor, and the controller erases that area before it
 prints (see `plugin.py`). They share one rate limit through a file, so that more workers do not
 mean more output.
+
+    output              `show`                          `clear`
+    log                 a new line, once a minute       writes nothing
+    terminal            overwrites the current line     restores pytest's line
+    terminal with xdist the row below, once a second    erases below the cursor
 """
 
 import sys

@@ -1,6 +1,6 @@
 """A `parallel_map` that runs on a Dask cluster, for `simharness sweep --dask`.
 
-The client side (`_answers`) packs the items into batches and submits each batch as a Dask task. The
+The client side (`_submit_and_collect`) packs the items into batches and submits each batch as a Dask task. The
 worker side (`_call`) hands the items to a child process, which returns an "answer" for each: a pickled
 result or exception. Child processes are reused within a sweep, but never across sweeps.
 
@@ -39,9 +39,11 @@ _RETRIES: Final = 2
 """How often a task is retried if its child process dies."""
 _CHECK_WORKERS_AFTER_S: Final = 5
 """How long to wait for a result before checking that the cluster has workers."""
+_CANCEL_CHECK_S: Final = 1
+"""How often a task that waits for its child process checks whether it was cancelled."""
 _IDLE_S: Final = 5
 """An idle child process is ended after this time, because a Dask worker is not told when a sweep is over."""
-_LOCAL: Final = {
+_LOCAL_CLUSTER_OPTIONS: Final = {
     "processes": False,  # the threads only wait for their processes
     "threads_per_worker": 1,
     "memory_limit": 0,
@@ -49,6 +51,13 @@ _LOCAL: Final = {
     # A scheduler always serves HTTP. On its usual port, a second sweep would print a warning.
     "scheduler_kwargs": {"dashboard": False, "dashboard_address": "127.0.0.1:0"},
 }
+
+
+class _BatchResult(NamedTuple):
+    answers: list[bytes]
+    """A pickled result or exception for each item, which `result_of` returns or raises."""
+    elapsed_ns: int
+    """Never zero, because the client divides by it."""
 
 
 class _IdleProcess(NamedTuple):
@@ -81,10 +90,15 @@ def parallel_map(
         OperationalError: If Dask is missing, or the cluster fails or keeps losing the process of an item.
     """
     with closing(_connect(address, jobs)) as client:  # closing cancels its tasks
-        yield from map(result_of, _answers(client, WorkerSetup.of(function), items))
+        yield from map(result_of, _submit_and_collect(client, WorkerSetup.of(function), items))
 
 
-def _answers(client: "Client", setup: WorkerSetup, items: Iterator[object]) -> Iterator[bytes]:
+def _submit_and_collect(client: "Client", setup: WorkerSetup, items: Iterator[object]) -> Iterator[bytes]:
+    """Keep the cluster supplied with tasks, and yield the answers in the order of the items.
+
+    The duration of an item is not known in advance. So batches start with one item, and after each
+    task their size is adjusted towards `_TASK_NS`, at most doubling.
+    """
     call = partial(_call, client.id, setup)
     running: deque[tuple[list[object], Any]] = deque()  # each batch with its future, oldest first
     batch_size = 1
@@ -129,14 +143,14 @@ def _connect(address: str, jobs: int) -> "Client":
     for name in ("distributed", "distributed.client"):  # the command reports its errors itself
         logging.getLogger(name).setLevel(logging.CRITICAL)
     try:
-        return Client(address) if address else Client(n_workers=jobs, **_LOCAL)
+        return Client(address) if address else Client(n_workers=jobs, **_LOCAL_CLUSTER_OPTIONS)
     except (OSError, RuntimeError, TypeError, ValueError) as error:
         if address:
             raise UsageError("--dask", f"no scheduler answers at {address!r}: {error}") from None
         raise OperationalError(f"cannot start a Dask cluster: {error}") from None
 
 
-def _wait_for_task(client: "Client", batch: list[object], future: Any) -> tuple[list[bytes], int]:
+def _wait_for_task(client: "Client", batch: list[object], future: Any) -> _BatchResult:
     """Return the result of `_call`. If the cluster has no workers, warn and keep waiting, as some may join."""
     from distributed import KilledWorker  # noqa: PLC0415  # an extra
 
@@ -155,8 +169,11 @@ def _wait_for_task(client: "Client", batch: list[object], future: Any) -> tuple[
             raise lost_worker_error(f"{batch[0]} or a later one", "several times") from None
 
 
-def _call(sweep_id: str, setup: WorkerSetup, items: list[bytes]) -> tuple[list[bytes], int]:
-    """Run a batch on a Dask worker. Return the answers, and the elapsed nanoseconds (never zero).
+def _call(sweep_id: str, setup: WorkerSetup, items: list[bytes]) -> _BatchResult:
+    """Run a batch on a Dask worker.
+
+    The call has exclusive use of its child process, which is not in `_IDLE` meanwhile. After a
+    complete batch, the process goes to `_IDLE` for the next task with the same `sweep_id`.
 
     Raises:
         WorkerEndedError: With the exit code and the index of the current item, if the child process
@@ -173,7 +190,7 @@ def _call(sweep_id: str, setup: WorkerSetup, items: list[bytes]) -> tuple[list[b
     try:
         for item in items:
             process.send(item)
-            while task.state != "cancelled" and not process.pipe.poll(1):
+            while task.state != "cancelled" and not process.pipe.poll(_CANCEL_CHECK_S):
                 pass
             if task.state == "cancelled":
                 raise WorkerEndedError(None)  # noqa: TRY301  # Dask drops the result of a cancelled task
@@ -186,7 +203,7 @@ def _call(sweep_id: str, setup: WorkerSetup, items: list[bytes]) -> tuple[list[b
     timer.start()
     with _IDLE_LOCK:
         _IDLE.append(_IdleProcess(sweep_id, process, timer))
-    return answers, 1 + time.monotonic_ns() - began_ns
+    return _BatchResult(answers, elapsed_ns=1 + time.monotonic_ns() - began_ns)
 
 
 def _idle_process(sweep_id: str) -> WorkerProcess | None:

@@ -22,9 +22,9 @@ from simharness.simulator.scenario.scenario import Scenario
 from simharness.simulator.scenario_files.loader import loads
 from simharness.support.code_reference import load_reference
 from simharness.support.units import U63_MAX
-from simharness.sweep.run_seeds import Task
 from simharness.sweep.scenario_targets import SearchableTarget
 from simharness.sweep.target import FAILING, SweepRow, SweepTarget
+from simharness.sweep.task import Task
 
 ABORT: Final = "abort"
 """In `PlantedBug.found_by`: the engine aborts the run."""

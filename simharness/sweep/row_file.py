@@ -7,27 +7,21 @@ may be split into shards, each of which runs a share of the seeds and writes its
 
 import fcntl
 import os
-import sys
-from collections.abc import Collection, Iterator
-from contextlib import suppress
-from hashlib import blake2b
+from collections.abc import Iterator
 from pathlib import Path
-from stat import S_ISREG
 from typing import Annotated, Final, Self
 
 import msgspec
 from msgspec.structs import replace
 
 from simharness.simulator.bundle.files import check_writable, read_named, structured_io
-from simharness.support import canonical_json, own_package
+from simharness.support import canonical_json
 from simharness.support.errors import InputError
 from simharness.support.output_directory import ignore_in_git
 from simharness.support.safe_repr import printable, text_of
+from simharness.sweep.code_digests import code_digests
 from simharness.sweep.target import RowForm, SweepRow
 
-_STANDARD_LIBRARY: Final = Path(os.__file__).resolve().parent
-_SUFFIXES: Final = (".py", ".so", ".toml", ".json", ".yaml", ".yml", ".ini", ".cfg", ".conf", ".sql", ".lua")
-"""Code and settings. Other files are left out, because logs and results often lie beside them."""
 _STDOUT_FD: Final = 1
 _STDERR_FD: Final = 2
 
@@ -211,55 +205,3 @@ def _decode_row(line: bytes) -> SweepRow:
     except msgspec.ValidationError as error:
         raise ValueError(text_of(error)) from None
     return row
-
-
-def code_digests(outputs: Collection[int]) -> tuple[str, str]:
-    """Return two digests: of the sources in the working directory and on `sys.path`, and of the installed packages.
-
-    Hashing only the imported modules would miss programs that run in other processes, and modules that
-    only some seeds import. The first digest does not depend on the machine, so that shards from
-    several machines can be merged.
-
-    Args:
-        outputs: Descriptors of files that the command writes. They are left out.
-    """
-    written = []
-    for descriptor in outputs:
-        with suppress(OSError):
-            written.append(os.fstat(descriptor))
-    sources: dict[Path, tuple[str, bytes]] = {}
-    installed: dict[str, tuple[int, int]] = {}
-    for root in dict.fromkeys(Path(entry).resolve() for entry in (".", *sys.path, own_package.PACKAGE)):
-        is_installed = root.name in ("site-packages", "dist-packages")
-        if not is_installed and (root.is_relative_to(_STANDARD_LIBRARY) or root == Path(sys.prefix, "bin").resolve()):
-            continue
-        for path in _sources(root):
-            with suppress(OSError):
-                status = path.stat()
-                if not S_ISREG(status.st_mode) or any(os.path.samestat(status, output) for output in written):
-                    continue
-                if is_installed:  # too many files to read them all
-                    installed[str(path)] = status.st_size, status.st_mtime_ns
-                elif path not in sources:
-                    sources[path] = str(path.relative_to(root)), blake2b(path.read_bytes(), digest_size=16).digest()
-    return _digest(sorted(sources.values())), _digest((sys.version, sorted(installed.items())))
-
-
-def _digest(value: object) -> str:
-    return blake2b(repr(value).encode(), digest_size=8).hexdigest()
-
-
-def _sources(root: Path) -> Iterator[Path]:
-    """Yield the sources below a directory. Only folders that Python could import from are searched."""
-    for folder, subfolders, files in os.walk(root, followlinks=True):
-        subfolders[:] = [name for name in subfolders if _may_hold_sources(Path(folder, name))]
-        yield from (Path(folder, name) for name in files if name.endswith(_SUFFIXES))
-
-
-def _may_hold_sources(folder: Path) -> bool:
-    if not folder.name.isidentifier() or folder.name in ("__pycache__", "node_modules"):
-        return False
-    if folder.joinpath("pyvenv.cfg").exists():  # a virtual environment
-        return False
-    links_to_ancestor = folder.parent.resolve().is_relative_to(folder.resolve())
-    return not links_to_ancestor

@@ -1,104 +1,39 @@
 """Runs the seeds of `simharness sweep`, and yields their results in seed order.
 
-A `Task` names the target (see `target.py`), which turns each seed and case into a result row. `rows`
-first reads the rows that an earlier sweep has saved, and then computes the rest: in this process, in a
-process pool, or on a Dask cluster. `merged_rows` combines the files of a sweep that was split into
-shards, where shard `i` of `n` has the seeds with `seed % n == i`.
+A `Task` says what to run. `task.runs(seeds)` lists the runs, and `task.row(run)` executes one run and
+returns its row, a JSON object with the seed and the outcome. A row depends only on its task and
+its run, so any process can compute it.
 
-Runs are independent, except in a service test. There, a `Planner` in the main process chooses each
-run's faults from the findings of earlier runs, so it must be told every row, in order.
+`rows` passes a single iterator of runs through two stages. `resumed_rows` consumes the runs that an
+earlier sweep has saved, and `_compute_rows` executes the rest. For example, if a sweep of seeds 0 to
+9 finds four rows in its file, it yields those, then runs seeds 4 to 9 and appends their rows.
+
+A service test (`@sim.test`) also has a `Planner` in the main process, which chooses each run's faults
+from earlier results. The planner is deterministic if it is told every row once, in order. That
+includes saved rows, so a resumed sweep plans the same runs as an uninterrupted sweep.
 """
 
-from collections.abc import Callable, Generator, Iterator, Sequence
+from collections.abc import Callable, Generator, Iterator
 from contextlib import closing
-from functools import lru_cache
-from pathlib import Path
+from itertools import chain
 from typing import Final, NamedTuple
 
-from simharness.services.faults.planned_example import PlannedExample
 from simharness.services.faults.planner import Planner
-from simharness.simulator.plugins import registry
-from simharness.simulator.plugins.overrides import Overrides
-from simharness.simulator.plugins.plugin import Plugin
-from simharness.simulator.scenario_files.loader import load
-from simharness.stateful.seeded_examples import SEPARATOR
-from simharness.support.code_reference import load_reference
-from simharness.support.errors import InputError, UsageError, choose
-from simharness.support.run_context.source_watch import SourceWatch, watching_sources
-from simharness.support.safe_repr import printable
 from simharness.sweep import dask_cluster
 from simharness.sweep.process_pool import parallel_map
-from simharness.sweep.row_file import RowFile, RowFileHeader, read_rows
-from simharness.sweep.scenario_targets import FileTarget, PropertyTarget, load_test
-from simharness.sweep.service_target import ServiceTarget, findings_of, planned_example_of
-from simharness.sweep.target import Case, SweepRow, SweepTarget
+from simharness.sweep.row_file import RowFile
+from simharness.sweep.service_target import ServiceTarget, findings_of
+from simharness.sweep.target import SweepRow
+from simharness.sweep.task import RunId, Task
 
-TWICE_EVERY: Final = 20
-"""One seed in twenty runs twice, and both runs must have the same digest."""
 _FEW_RUNS: Final = 4
 """Up to this many runs stay in the main process, because starting a worker would take longer."""
 
 
-class RunId(NamedTuple):
-    """One run of a sweep."""
-
-    seed: int
-    case: Case
-    planned: PlannedExample | None = None
-    """For a service test: what its planner has chosen."""
-
-    def __str__(self) -> str:
-        """Return the seed and the values of the case."""
-        return ", ".join([f"seed {self.seed}", *self.case.values()])
-
-    def matches(self, row: SweepRow) -> bool:
-        """Return whether a row is the result of this run."""
-        if row["seed"] != self.seed or row["case"] != self.case:
-            return False
-        return self.planned is None or self.planned == planned_example_of(row)
-
-
-class Task(NamedTuple):
-    """The command-line arguments that determine the rows. Each worker gets a copy and builds its own target."""
-
-    name: str
-    bugs: tuple[str, ...] = ()
-    options: tuple[str, ...] = ()
-    twice: bool = False
-
-    def load(self) -> SweepTarget:
-        """Reload and validate the target. Call this once at the start of a sweep.
-
-        Raises:
-            RefusedError: If it is not a valid target, or if a bug or an option has no effect on it.
-        """
-        _target.cache_clear()  # a file may have changed since an earlier sweep in this process
-        _source_watch.cache_clear()
-        self.target().check()
-        return self.target()
-
-    def target(self) -> SweepTarget:
-        """Return the target. Each process reads it once."""
-        return _target(self)
-
-    def header(self, shard: tuple[int, int] = (0, 1)) -> RowFileHeader:
-        """Return the first line of the row file."""
-        bugs = self.target().overrides.bugs
-        return RowFileHeader(sweep=printable(self.name), bugs=bugs, options=self.options, twice=self.twice, shard=shard)
-
-    def runs(self, seeds: range) -> Iterator[RunId]:
-        """Yield the runs of some seeds, in the order of their rows."""
-        cases = self.target().cases
-        return (RunId(seed, case) for seed in seeds for case in cases)
-
-    def row(self, run: RunId) -> SweepRow:
-        """Execute a run and return its row."""
-        target = self.target()
-        twice = self.twice or run.seed % TWICE_EVERY == 0
-        with watching_sources(_source_watch(self)):
-            if run.planned and isinstance(target, ServiceTarget):
-                return target.planned_row(run.seed, run.planned, twice=twice)
-            return target.row(run.seed, run.case, twice=twice)
+class _SavedRow(NamedTuple):
+    line: int
+    run: RunId
+    row: SweepRow
 
 
 class _PlannedRuns(Iterator[RunId]):
@@ -106,6 +41,9 @@ class _PlannedRuns(Iterator[RunId]):
 
     Unlike a normal iterator, this one can continue after `StopIteration`: it stops while the planner
     waits for an earlier row. Do not wrap it in a generator, which would stop for good.
+
+    Both `parallel_map` functions ask again after each result. A sequential consumer never sees such
+    a pause, because `rows` tells the planner each row before the next run is requested.
     """
 
     def __init__(self, runs: Iterator[RunId], planner: Planner) -> None:
@@ -113,74 +51,10 @@ class _PlannedRuns(Iterator[RunId]):
         self._examples = planner.examples()
 
     def __next__(self) -> RunId:
-        if (planned := next(self._examples, None)) is None:
+        planned = next(self._examples, None)
+        if planned is None:  # the planner needs the result of an earlier run
             raise StopIteration
         return next(self._runs)._replace(planned=planned)
-
-
-@lru_cache(maxsize=1)
-def _source_watch(_task: Task) -> SourceWatch:
-    """Return the watch for edits of source files. The argument is only the cache key: one watch per sweep."""
-    return SourceWatch()
-
-
-@lru_cache(maxsize=1)
-def _target(task: Task) -> SweepTarget:
-    """Resolve the task's name as a registered target, a test or property, or a scenario file, in this order."""
-    name = task.name
-    if (plugin := registry.plugin_with("targets", name)) is not None:
-        return _registered_target(task, plugin)
-    overrides = Overrides.parse(task.bugs, task.options)
-    if SEPARATOR in name or registry.plugin_with("properties", name) is not None:
-        test = load_test(name, overrides)
-        if hasattr(test.value, "service_test"):
-            return ServiceTarget(name, overrides, test)
-        return PropertyTarget(name, overrides, test)
-    if name.endswith(".py") or not (Path(name).exists() or name.endswith(".toml")):
-        names = ", ".join([*registry.names("targets"), *registry.names("properties")])
-        rule = (
-            f"{name!r} is not a scenario file, a property or a registered target. "
-            f"Name your property as in tests/test_x.py::MyProperty; the packaged systems provide {names}"
-        )
-        raise UsageError("TARGET", rule)
-    return FileTarget(name, overrides, load(name, registry.KINDS, reconfigure=overrides.reconfigure).scenario)
-
-
-def _registered_target(task: Task, plugin: Plugin) -> SweepTarget:
-    """Build a target that a plugin has registered. Each bug and option must belong to that plugin."""
-    reference = plugin.targets[task.name]
-    target_class = load_reference(reference, field=f"target {task.name}")
-    if not (isinstance(target_class, type) and issubclass(target_class, SweepTarget)):
-        rule = "must be a subclass of simharness.extension.SweepTarget"
-        raise InputError(file=reference, field=f"target {task.name}", rule=rule)
-    target_options, plugin_options = _split_options(task, plugin, target_class)
-    overrides = Overrides.parse(task.bugs, plugin_options)
-    for index, group in enumerate(overrides.settings):  # a group for each bug, then for each option
-        if not any(setting.option in plugin.options.values() for setting in group):
-            field = "--bug" if index < len(overrides.bugs) else "--option"
-            raise UsageError(field, f"{group[0].value} does not apply to {task.name}")
-    return target_class(task.name, overrides, target_options)
-
-
-def _split_options(
-    task: Task, plugin: Plugin, target_class: type[SweepTarget]
-) -> tuple[dict[str, list[str]], list[str]]:
-    """Return the values of the target's own `TARGET.NAME=VALUE` options by name, and the other options unparsed."""
-    allowed_values = {**target_class.case_options, **target_class.options}
-    target_options: dict[str, list[str]] = {}
-    other_options = []
-    for text in task.options:
-        key, _, value = text.partition("=")
-        owner, _, option = key.partition(".")
-        if owner != task.name or option in plugin.options:
-            other_options.append(text)
-            continue
-        choose(option, allowed_values, what=f"option of {owner}", field="--option")  # raises for an unknown name
-        values = target_options.setdefault(option, [])
-        values.append(choose(value, allowed_values[option], what=key, field="--option"))
-        if option in target_class.options and len(set(values)) > 1:
-            raise UsageError("--option", f"{key} takes one value")
-    return target_options, other_options
 
 
 def rows(
@@ -199,17 +73,18 @@ def rows(
         InputError: If the file belongs to another sweep, or other code wrote it.
     """
     runs = task.runs(seeds)
-    planner = _start_planner(task, seeds)
+    planner = start_planner(task, seeds)
     if planner:
         runs = _PlannedRuns(runs, planner)
-    with closing(_resume_then_compute(task, seeds, runs, jobs, file, dask)) as source:
-        for row in source:
+    saved_rows = () if file is None else resumed_rows(file, runs, task.row)
+    with closing(_compute_rows(task, runs, seeds=seeds, jobs=jobs, file=file, dask=dask)) as new_rows:
+        for row in chain(saved_rows, new_rows):
             if planner:
                 planner.tell(findings_of(row))
             yield row
 
 
-def _start_planner(task: Task, seeds: range) -> Planner | None:
+def start_planner(task: Task, seeds: range) -> Planner | None:
     """Return a new planner if the target is a service test.
 
     A single seed gets random faults instead, because a planner's first example has no faults.
@@ -224,14 +99,18 @@ def _count_up_to(seeds: range, limit: int) -> int:
     return len(seeds[:limit])  # `len(seeds)` overflows for a huge range
 
 
-def _resume_then_compute(
-    task: Task, seeds: range, runs: Iterator[RunId], jobs: int, file: RowFile | None, dask: str | None
+def _is_small(task: Task, seeds: range) -> bool:
+    run_count = _count_up_to(seeds, _FEW_RUNS + 1) * len(task.target().cases)
+    return run_count <= _FEW_RUNS
+
+
+def _compute_rows(
+    task: Task, runs: Iterator[RunId], *, seeds: range, jobs: int, file: RowFile | None, dask: str | None
 ) -> Generator[SweepRow]:
-    if file is not None:
-        yield from resumed_rows(file, runs, task.row)
+    """Execute the remaining runs, and save each row before yielding it. All three maps keep the order."""
     if dask is not None:
         new_rows = dask_cluster.parallel_map(task.row, runs, dask, jobs)
-    elif jobs == 1 or _count_up_to(seeds, _FEW_RUNS + 1) * len(task.target().cases) <= _FEW_RUNS:
+    elif jobs == 1 or _is_small(task, seeds):
         new_rows = map(task.row, runs)
     else:
         new_rows = parallel_map(task.row, runs, jobs, start=task.target)
@@ -247,66 +126,22 @@ def resumed_rows(file: RowFile, runs: Iterator[RunId], compute: Callable[[RunId]
     The file's header cannot detect changes to data files or environment variables. So we recompute two
     rows as a spot check: the last row, and the first failing row, since a fix often changes only failures.
     """
-
-    def recheck(line: int, run: RunId, row: SweepRow) -> None:
-        if compute(run) != row:
-            raise file.mismatch_error(
-                line, "rerunning its seed gives a different row: the code or its inputs have changed"
-            )
-
-    last = None
+    last: _SavedRow | None = None
     has_rechecked_failure = False
     # The file must be the first argument, or `zip` would consume one run too many at the end of the file.
     for (line, row), run in zip(file.read(), runs, strict=False):
         if not run.matches(row):
             raise file.mismatch_error(line, f"it does not hold {run}")
+        last = _SavedRow(line, run, row)
         if not has_rechecked_failure and row["outcome"] in ("Fail", "Abort"):
             has_rechecked_failure = True
-            recheck(line, run, row)
-        last = line, run, row
+            _recheck(last, file, compute)
         yield row
     if last is not None:
-        recheck(*last)
+        _recheck(last, file, compute)
 
 
-def merged_rows(task: Task, seeds: range, paths: Sequence[Path]) -> Generator[SweepRow]:
-    """Yield the rows of some seeds, in order, from the files of all shards.
-
-    Raises:
-        InputError: If the files are not all shards of this sweep, each complete and written by the same sources.
-    """
-    shards = _open_shards(task, paths)
-    count = len(shards)
-    # Each shard had its own planner. Replaying the rows into new planners restores the fault coverage.
-    planners = {seed % count: _start_planner(task, range(seed, seeds.stop, count)) for seed in seeds[:count]}
-    for run in task.runs(seeds):
-        index = run.seed % count
-        path, shard_rows = shards[index]
-        _line, row = next(shard_rows, (0, None))
-        if row is None or not run.matches(row):
-            rule = f"the row of {run} is missing: the shard is not finished, or it has other seeds"
-            raise InputError(file=str(path), field="--merge", rule=rule)
-        if planner := planners[index]:
-            planner.tell(findings_of(row))
-        yield row
-
-
-def _open_shards(task: Task, paths: Sequence[Path]) -> dict[int, tuple[Path, Iterator[tuple[int, SweepRow]]]]:
-    """Validate the headers, and return the path and the numbered rows of each shard by its index."""
-    shards: dict[int, tuple[Path, Iterator[tuple[int, SweepRow]]]] = {}
-    sources = None
-    for path in paths:
-        header, shard_rows = read_rows(path)
-        index, count = header.shard
-        sources = sources or header.sources
-        if header.without_code() != task.header(header.shard) or header.sources != sources:
-            rule = "it belongs to another sweep, or different code wrote it"
-        elif count != len(paths):
-            rule = f"it is one of {count} shards, but {len(paths)} files are given"
-        elif index in shards or index >= count:
-            rule = f"shard {index} is given twice, or does not exist"
-        else:
-            shards[index] = path, shard_rows
-            continue
-        raise InputError(file=str(path), field="--merge", rule=rule)
-    return shards
+def _recheck(saved: _SavedRow, file: RowFile, compute: Callable[[RunId], SweepRow]) -> None:
+    if compute(saved.run) != saved.row:
+        reason = "rerunning its seed gives a different row: the code or its inputs have changed"
+        raise file.mismatch_error(saved.line, reason)

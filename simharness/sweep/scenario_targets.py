@@ -6,6 +6,14 @@ An example is the scenario that a seed produces, and to "draw" it means to gener
 
 A row holds only a summary, and often comes from another process. So the methods that trace, save or
 shrink a row first draw its example again from the seed.
+
+A row is a JSON object. The methods here read these fields:
+
+    {"seed": 7, "case": {}, "outcome": "Fail", "failed": ["linearizable"]}
+
+`failed` lists the kinds of the failed assertions, or for the outcome `Abort` the engine rule that
+ended the run. The outcome `Diverged` means that two runs of the same scenario differed. A
+`Recording` holds the replies of real executables, so that a run can be repeated without them.
 """
 
 import hashlib
@@ -66,12 +74,12 @@ class ExampleTarget(SweepTarget):
     """Whether this process has rerun an example that started from another example's process snapshot."""
 
     def draw(self, seed: int, case: Case) -> DrawnExample:
-        """Return the scenario of a run."""
+        """Return the example of a run. The same arguments must give the same example in every process."""
         raise NotImplementedError
 
     def example(self, seed: int, case: Case) -> DrawnExample:
         """Return the scenario of a run, with the bugs and options in it."""
-        with self._session():
+        with self._using_overrides():
             return self.draw(seed, case)
 
     def check(self) -> None:
@@ -130,17 +138,21 @@ class ExampleTarget(SweepTarget):
         return (line.decode().rstrip() for line in event_lines(run.records))
 
     def file_of(self, row: SweepRow) -> RunFile:
-        """Return the scenario of a run."""
+        """Return a run as a scenario file, without shrinking it."""
         example = self._example_of(row)
-        with self._session():
-            return self._file(row, example.origin().with_limits(example.scenario), _recording_of(example))
+        with self._using_overrides():
+            return self._scenario_file(row, example.origin().with_limits(example.scenario), _recording_of(example))
 
     def shrink(self, row: SweepRow, progress: Callable[[int], None], check: str | None = None) -> RunFile:
-        """Shrink the scenario of a run, within what its property could have drawn."""
+        """Shrink the scenario of a run, within what its property could have drawn.
+
+        With `check`, the other failed assertions are removed first, so that the result still fails
+        that check. Ctrl-C raises `ShrinkInterrupted` with the smallest scenario so far.
+        """
         example = self._example_of(row)
         other_failures = [kind for kind in row["failed"] if check is not None and kind != check]
-        with self._session():
-            origin = example.origin()
+        with self._using_overrides():
+            origin = example.origin()  # tells the shrinker what the property could have drawn
             scenario = origin.with_limits(example.scenario)
             assertions = tuple([claim for claim in scenario.assertions if kind_of(claim) not in other_failures])
             shrinker = Shrinker(
@@ -160,8 +172,8 @@ class ExampleTarget(SweepTarget):
                 with using_recording(recording):
                     shrinker.confirm()
             except KeyboardInterrupt:
-                raise ShrinkInterrupted(self._file(row, shrinker.so_far().scenario)) from None
-        return self._file(row, shrunk.scenario, recording)._replace(is_complete=shrunk.complete)
+                raise ShrinkInterrupted(self._scenario_file(row, shrinker.so_far().scenario)) from None
+        return self._scenario_file(row, shrunk.scenario, recording)._replace(is_complete=shrunk.complete)
 
     def replay_command(self, row: SweepRow, file: str) -> str | None:
         """Return the command that runs the file, with the limit that the run has exceeded."""
@@ -175,7 +187,7 @@ class ExampleTarget(SweepTarget):
         example = self._example_of(row)
         return compare_processes(example.scenario, example.limits, has_failed=_is_shown_by_file(row))
 
-    def _session(self) -> AbstractContextManager[object]:
+    def _using_overrides(self) -> AbstractContextManager[object]:
         """Return a context in which strategies see our bugs and options. Shrinking needs it too, as it redraws."""
         return session_options.using(session_options.Options(overrides=self.overrides))
 
@@ -188,7 +200,7 @@ class ExampleTarget(SweepTarget):
     def _draw_again(self, row: SweepRow) -> DrawnExample:
         return self.example(row["seed"], row["case"])
 
-    def _file(self, row: SweepRow, scenario: Scenario, recording: Recording | None = None) -> RunFile:
+    def _scenario_file(self, row: SweepRow, scenario: Scenario, recording: Recording | None = None) -> RunFile:
         fails = _is_shown_by_file(row)
         limits = self._example_of(row).limits
         label = from_recording(recording, partial(label_of_run, scenario, KINDS, limits)) if fails else ""
@@ -288,7 +300,7 @@ class PropertyTarget(SearchableTarget):
 
     def __init__(self, name: str, overrides: Overrides, loaded: LoadedTest) -> None:
         super().__init__(name, overrides, loaded)
-        with self._session():
+        with self._using_overrides():
             self._examples = examples_of(name, loaded.value)
         self._test = self._examples.test
 

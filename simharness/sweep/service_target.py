@@ -45,7 +45,7 @@ class ServiceTarget(SearchableTarget):
         self._lists: dict[int, FaultList] = {}
         """The fault list of each search, by its first seed."""
         try:
-            with self._session():
+            with self._using_overrides():
                 self._test = loaded.value.searchable()
         except InvalidArgument as error:
             raise InputError(file=name, field="TARGET", rule=str(error)) from None
@@ -86,7 +86,7 @@ class ServiceTarget(SearchableTarget):
         return super()._draw_again(row) if planned is None else self._run(row["seed"], planned)[0]
 
     def _run(self, seed: int, planned: PlannedExample) -> tuple[DrawnExample, Findings]:
-        with self._session(), code_of_user(self.name, seed, "the test or one of its strategies"):
+        with self._using_overrides(), code_of_user(self.name, seed, "the test or one of its strategies"):
             job = self._test.draw(planned)
             example, findings, _ = self._test.read(job, job(KINDS))
         origin = partial(self._test.origin, job)

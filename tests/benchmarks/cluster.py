@@ -2,7 +2,8 @@
 
 import time
 
-from simharness.sweep.run_seeds import Task, rows
+from simharness.sweep.run_seeds import rows
+from simharness.sweep.task import Task
 from tests.benchmarks.measuring import Row, Scale, ratio
 
 

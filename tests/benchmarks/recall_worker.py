@@ -18,8 +18,9 @@ from simharness.simulator.plugins.overrides import Overrides
 from simharness.simulator.plugins.registry import KINDS
 from simharness.simulator.scenario_files.loader import load
 from simharness.sweep import scenario_targets
-from simharness.sweep.run_seeds import Task, rows
+from simharness.sweep.run_seeds import rows
 from simharness.sweep.target import REJECTED
+from simharness.sweep.task import Task
 
 MAX_RUNS = 100_000
 

@@ -8,7 +8,7 @@ import pytest
 
 from simharness.cli.main import _import_error
 from simharness.simulator.plugins.registry import KINDS
-from simharness.sweep import run_seeds
+from simharness.sweep import task
 from tests.cli.support import HOLDS, Terminal
 from tests.installed import install
 
@@ -182,9 +182,9 @@ def test_code_of_ours_that_cannot_be_loaded(simharness: Terminal, monkeypatch: p
 @pytest.fixture
 def fresh() -> Iterator[None]:
     """Sweeps of this process know no file of before."""
-    run_seeds._target.cache_clear()
+    task._target.cache_clear()
     yield
-    run_seeds._target.cache_clear()
+    task._target.cache_clear()
 
 
 _BREAKS_OFF = "if now_ns > 300_000_000: raise ValueError('no more')\n        return []"

@@ -13,7 +13,9 @@ from simharness.report.html.charts import Palette
 from simharness.report.html.lanes import window_picture
 from simharness.report.html.run_page import render_page
 from simharness.report.html.templating import render
-from simharness.report.story.run_report import FailedCheck, FaultSpan, RunReport, faults_of, record_run, seconds
+from simharness.report.story.fault_spans import FaultSpan, faults_of
+from simharness.report.story.record_text import seconds
+from simharness.report.story.run_report import FailedCheck, RunReport, record_run
 from simharness.report.story.states import SampledStates
 from simharness.report.story.timeline import Timeline
 from simharness.simulator.engine.call_trace import HostCall, Message

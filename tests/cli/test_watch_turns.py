@@ -8,6 +8,7 @@ from pathlib import Path
 import orjson
 import pytest
 
+from simharness.cli import watch_edits
 from simharness.cli.commands import watch_command
 from tests.cli.support import HOLDS, Terminal
 from tests.documents import ROOT
@@ -33,7 +34,7 @@ def one_turn(simharness: Terminal, monkeypatch: pytest.MonkeyPatch) -> Path:
     root.joinpath("boom.py").write_text(_BOOM, encoding="utf-8")
     site = install(root, monkeypatch, boom='Plugin(kinds={"boom": "boom:KIND"})')
     monkeypatch.setenv("PYTHONPATH", f"{ROOT}:{site}")
-    monkeypatch.setattr(watch_command, "_watch_files", lambda _: iter([()]))
+    monkeypatch.setattr(watch_edits, "_watch_files", lambda _: iter([()]))
     return root
 
 
@@ -54,8 +55,8 @@ def test_a_turn_says_that_it_runs_and_why_it_broke_off(simharness: Terminal) -> 
 def test_a_change_is_named_with_its_folder(simharness: Terminal) -> None:
     """Every package has an `__init__.py`: below the working directory the whole way is shown, elsewhere the folder."""
     here = simharness.directory
-    assert watch_command._short_path(here / "systems" / "swim" / "__init__.py") == "systems/swim/__init__.py"
-    assert watch_command._short_path(Path("/elsewhere/systems/swim/__init__.py")) == "swim/__init__.py"
+    assert watch_edits._short_path(here / "systems" / "swim" / "__init__.py") == "systems/swim/__init__.py"
+    assert watch_edits._short_path(Path("/elsewhere/systems/swim/__init__.py")) == "swim/__init__.py"
 
 
 @pytest.mark.usefixtures("one_turn")
@@ -94,7 +95,7 @@ def test_an_edit_cancels_the_run(simharness: Terminal, one_turn: Path, monkeypat
         os.utime(source, (1, 1))
         yield from [(source,), ()]
 
-    monkeypatch.setattr(watch_command, "_watch_files", edits)
+    monkeypatch.setattr(watch_edits, "_watch_files", edits)
     simharness.write("x.toml", '[[peers]]\nid = "c"\nkind = "boom"\ninitial_state = "ready"\n')
     turn = orjson.loads(simharness("watch", "x.toml", "--json").out)
     assert turn["changed"] == ["boom.py"]
@@ -130,4 +131,4 @@ def test_options_go_to_pytest(simharness: Terminal, one_turn: Path) -> None:
 def test_migrations_and_settings_start_a_run() -> None:
     """Logs and the files of editors do not."""
     inputs = ["db/1.sql", "alembic.ini", "setup.cfg", ".env", "app/.env.local", ".env.test.local"]
-    assert [*filter(watch_command._is_source, [*inputs, "app.log", ".env.local.swp", ".env.local~"])] == inputs
+    assert [*filter(watch_edits._is_source, [*inputs, "app.log", ".env.local.swp", ".env.local~"])] == inputs

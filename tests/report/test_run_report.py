@@ -5,7 +5,8 @@ from pathlib import Path
 import pytest
 
 import simharness as sim
-from simharness.report.story.run_report import FailedCheck, RunReport, calls_before, read_live_run, record_run
+from simharness.report.story.live_report import read_live_run
+from simharness.report.story.run_report import FailedCheck, RunReport, calls_before, record_run
 from simharness.simulator.bundle.manifest import MESSAGES
 from simharness.simulator.bundle.reader import Bundle
 from simharness.simulator.engine.call_trace import HostCall

@@ -1,8 +1,8 @@
 """The ranking of what can have influenced a failure."""
 
 import simharness as sim
+from simharness.report.story.influences import rank_influences
 from simharness.report.story.run_report import FailedCheck, RunReport
-from simharness.report.story.timeline import rank_influences
 from simharness.simulator.engine.call_trace import HostCall
 from simharness.simulator.scenario.checks import Event, Trace
 from tests.documents import ROOT

@@ -20,8 +20,9 @@ from simharness.simulator.plugins.registry import KINDS
 from simharness.simulator.run import simulate
 from simharness.simulator.scenario_files.emit import emit
 from simharness.sweep.row_file import RowFile
-from simharness.sweep.run_seeds import Task, rows
+from simharness.sweep.run_seeds import rows
 from simharness.sweep.target import Totals
+from simharness.sweep.task import Task
 from tests.services.apps import planned, prepared
 from tests.services.test_planner import findings_of, request
 
@@ -81,6 +82,7 @@ def test_a_sweep_names_the_failed_assertion_and_the_fault_coverage(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("simharness.cli.commands.sweep_command.SWEEPS", tmp_path)
+    monkeypatch.setattr("simharness.cli.sweep_reproduction.SWEEPS", tmp_path)
     monkeypatch.setattr("simharness.cli.commands.sweep_command._compare_processes", lambda *_: Comparison())
     words, file = ["sweep", "tests.services.apps.planned::sells_two_seats", "--seeds=0..5"], str(tmp_path / "rows")
     for more in (["--jobs=1", "--out", file], ["--merge", file]):

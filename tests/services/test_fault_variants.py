@@ -4,7 +4,7 @@ import pytest
 from msgspec.structs import replace
 
 import simharness as sim
-from simharness.report.story.run_report import faults_of
+from simharness.report.story.fault_spans import faults_of
 from simharness.search.coverage.fault_variant import FaultVariant
 from simharness.search.program_report import program_report
 from simharness.search.service_rules.fault_blocks import forbidden_faults

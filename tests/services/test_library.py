@@ -5,7 +5,7 @@ import pytest
 import simharness as sim
 from simharness.search import session_options
 from simharness.simulator.scenario.mutations import PeerPause, Stall
-from simharness.sweep.run_seeds import Task
+from simharness.sweep.task import Task
 from tests.services.apps import library
 from tests.services.test_false_alarms import errors_of, require_tracer
 

@@ -19,7 +19,7 @@ from simharness.search.settings import SettingError
 from simharness.services.faults.planned_example import PlannedExample
 from simharness.simulator.engine.execution import Limits
 from simharness.support.errors import RefusedError
-from simharness.sweep.run_seeds import Task
+from simharness.sweep.task import Task
 from tests.documents import ROOT, block, play
 from tests.services.apps import cases
 

@@ -15,7 +15,7 @@ from hypothesis import strategies as st
 
 from simharness.support.errors import OperationalError
 from simharness.sweep import dask_cluster
-from simharness.sweep.run_seeds import RunId
+from simharness.sweep.task import RunId
 from tests.cli.support import HOLDS, Terminal, command, environment, run_process
 from tests.sweep.test_process_pool import kills_its_worker
 from tests.sweep.test_sweep_of_a_property import write

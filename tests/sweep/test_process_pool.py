@@ -15,7 +15,7 @@ import pytest
 
 from simharness.support.errors import InputError, OperationalError, RefusedError
 from simharness.sweep.process_pool import parallel_map
-from simharness.sweep.run_seeds import RunId
+from simharness.sweep.task import RunId
 from tests.cli.support import HOLDS, Terminal, command, environment
 from tests.live.endings import MARK, PATIENCE_S, SIGNALS, marked, wait_until
 

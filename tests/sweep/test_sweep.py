@@ -21,9 +21,9 @@ from simharness.simulator.scenario_files.loader import loads
 from simharness.stateful.machine import property_named
 from simharness.stateful.seeded_examples import SeededExamples
 from simharness.support.errors import InputError
-from simharness.sweep.run_seeds import TWICE_EVERY
 from simharness.sweep.scenario_targets import FileTarget
 from simharness.sweep.target import Totals
+from simharness.sweep.task import TWICE_EVERY
 from tests.cli.support import BREAKS, HOLDS, Terminal
 from tests.documents import ROOT
 from tests.search.shrink.test_shrinker import noisy

@@ -15,9 +15,10 @@ from simharness.simulator.scenario_files.emit import emit
 from simharness.stateful.seeded_examples import SeededExamples
 from simharness.support.errors import InputError
 from simharness.sweep.row_file import RowFile, RowFileHeader
-from simharness.sweep.run_seeds import RunId, resumed_rows
+from simharness.sweep.run_seeds import resumed_rows
 from simharness.sweep.scenario_targets import ExampleTarget
 from simharness.sweep.target import SweepRow
+from simharness.sweep.task import RunId
 from tests.cli.support import Terminal
 from tests.stateful.running import project, run_pytest
 

@@ -9,7 +9,7 @@ from hypothesis import find
 from msgspec.structs import replace
 
 import simharness as sim
-from simharness.cli.commands import watch_command
+from simharness.cli import watch_edits
 from simharness.support.errors import EngineAbort
 from tests.cli.support import Terminal
 from tests.documents import ROOT
@@ -69,7 +69,7 @@ def test_all_commands_agree(simharness: Terminal, monkeypatch: pytest.MonkeyPatc
     target = f"{name}.py::Property"
     monkeypatch.setenv("PYTHONPATH", str(ROOT))
     monkeypatch.setenv("PYTHONHASHSEED", "0")
-    monkeypatch.setattr(watch_command, "_watch_files", lambda _: iter([()]))
+    monkeypatch.setattr(watch_edits, "_watch_files", lambda _: iter([()]))
 
     turn = orjson.loads(simharness("watch", target, "--json").out)
     assert turn["verdicts"]["pytest"] == ("Fail" if pytest_code else "Pass")

@@ -16,7 +16,9 @@ from simharness.cli.exit_codes import PASSED
 from simharness.cli.formatting import print_json
 from simharness.cli.view_files import page_path
 from simharness.report.html.run_page import draw_run
-from simharness.report.story.run_report import RunReport, read_live_run, record_run, seconds
+from simharness.report.story.live_report import read_live_run
+from simharness.report.story.record_text import seconds
+from simharness.report.story.run_report import RunReport, record_run
 from simharness.simulator.bundle.files import write_file
 from simharness.simulator.bundle.reader import open_checked
 from simharness.simulator.plugins.registry import Kinds

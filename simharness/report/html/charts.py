@@ -8,7 +8,8 @@ from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Final, NamedTuple
 
-from simharness.report.story.run_report import NOT_IN_TRACE, RunReport, seconds
+from simharness.report.story.record_text import seconds
+from simharness.report.story.run_report import NOT_IN_TRACE, RunReport
 from simharness.report.story.states import StateRow, StateSpan
 from simharness.report.story.timeline import TimeWindow
 from simharness.simulator.checks.histories.operations import EVENT, read_operations

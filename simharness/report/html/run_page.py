@@ -13,9 +13,11 @@ from simharness.report.html.lanes import window_picture, zoomable_picture
 from simharness.report.html.templating import render
 from simharness.report.story import causes
 from simharness.report.story.failure_history import History
+from simharness.report.story.fault_spans import faults_of
 from simharness.report.story.history_builder import LISTED_INFLUENCES, failure_history, peer_names
+from simharness.report.story.record_text import describe_event, is_command, seconds
 from simharness.report.story.requests import describe_request, requests_of
-from simharness.report.story.run_report import RunReport, describe_event, faults_of, is_command, seconds
+from simharness.report.story.run_report import RunReport
 from simharness.report.story.states import SampledStates, StateSpan, sample_states, states_of
 from simharness.report.story.timeline import Timeline, TimeWindow
 from simharness.report.story.trial_report import trial_report

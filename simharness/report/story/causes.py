@@ -10,7 +10,8 @@ from typing import Final
 
 import msgspec
 
-from simharness.report.story.run_report import fault_label, seconds
+from simharness.report.story.fault_spans import fault_label
+from simharness.report.story.record_text import seconds
 from simharness.search.shrink.causes import REDRAWN_RUNS, SEEDS, Cause, Explanation, Needed
 from simharness.simulator.scenario.mutations import Triggered, mutation_of
 

@@ -10,7 +10,7 @@ from itertools import takewhile
 from textwrap import wrap
 from typing import Final, Literal, NamedTuple
 
-from simharness.report.story.run_report import seconds
+from simharness.report.story.record_text import seconds
 from simharness.report.story.short_text import COLUMNS, cut, height
 from simharness.report.story.trial_report import TrialReport
 from simharness.support.safe_repr import printable

@@ -2,6 +2,13 @@
 
 A machine that loses power sends no FIN, and a partition can drop a FIN. The surviving end then waits
 until it times out, or forever. No error or message reveals this, so the failure history points it out.
+
+The input is the run's TCP packets. A packet's `Reading` has the number of its connection (0 for a
+datagram), and `is_closing` for a FIN or a reset. A connection is half-open at a peer if:
+
+1. the remote end has closed the connection or crashed,
+2. the peer itself has done neither, and
+3. the peer has received packets from the remote end, but no closing packet.
 """
 
 from collections import Counter

@@ -1,12 +1,19 @@
 """Chooses the rows of the "What led to it" list from the thousands of records in a failed run.
 
 A record is an event or a message. The evidence is the events that the failed check cites, and an
-influence is a record in the causal past of the evidence (see `timeline.py`). If we can decode the
+influence is a record in the causal past of the evidence (see `influences.py`). If we can decode the
 run's protocols, `request_rows.py` lists requests in place of their packets. A message of any other
 protocol is called a plain message here.
 
 Each source of rows has its own limit. Faults and lost messages are chosen by their distance in time
 from the failure, and may even follow it: if something never happened, they may have prevented it.
+
+Besides its time, place and text, each `HistoryRow` has three numbers:
+
+- `order` sorts rows that have the same time.
+- `rank` decides what a brief report drops, largest first. Faults and evidence keep the default, 0.
+- `records` is how many records the row stands for. The "left out" count is the total minus these, so
+  a row needs `records=0` unless it shows a request or something that `_count_records` counts.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
@@ -15,27 +22,23 @@ from itertools import islice
 from typing import Final
 
 from simharness.report.story.failure_history import History, HistoryRow
+from simharness.report.story.fault_spans import CRASH_LABELS, FaultSpan, faults_of
 from simharness.report.story.half_open import half_open_connections
-from simharness.report.story.request_rows import request_rows
-from simharness.report.story.requests import requests_of
-from simharness.report.story.run_report import (
-    CRASH_LABELS,
+from simharness.report.story.influences import Influence
+from simharness.report.story.record_text import (
     CRASHED_RECEIVER,
-    MESSAGE_EVENTS,
-    NOT_IN_TRACE,
-    FailedCheck,
-    FaultSpan,
-    RunReport,
     content_of,
     describe_event,
     ends_of,
-    faults_of,
     is_command,
     seconds,
     tag_of,
 )
+from simharness.report.story.request_rows import request_rows
+from simharness.report.story.requests import requests_of
+from simharness.report.story.run_report import MESSAGE_EVENTS, NOT_IN_TRACE, FailedCheck, RunReport
 from simharness.report.story.states import SampledStates
-from simharness.report.story.timeline import Influence, Timeline, distance_ns
+from simharness.report.story.timeline import Timeline, distance_ns
 from simharness.report.story.trial_report import trial_report
 from simharness.search.program_report import is_short_stall, short_stalls
 from simharness.simulator.engine.call_trace import Message

@@ -3,6 +3,12 @@
 `requests.py` groups the requests into transactions, and `relevance.py` ranks the groups. This module
 turns each ranked item into a candidate, whose rows are shown either completely or not at all. It then
 takes the best candidates that fit into `_MAX_ROWS`. `history_builder.py` adds faults and evidence.
+
+For example, two transactions that race give three candidates: the pair, and each transaction alone.
+Rows are identified by `HistoryRow.order`, so a request is listed once however many of its candidates
+are chosen. A smaller `Relevance` is better, and so is a smaller `HistoryRow.rank`, which decides the
+rows that survive in a one-screen report. The "key times" are the starts and ends of faults, and the
+time of the failure.
 """
 
 from bisect import bisect_left
@@ -12,9 +18,9 @@ from itertools import islice
 from typing import Final, NamedTuple
 
 from simharness.report.story.failure_history import HistoryRow
+from simharness.report.story.record_text import describe_event, seconds
 from simharness.report.story.relevance import Ranked, Relevance, rank_requests
 from simharness.report.story.requests import MIN_REPEATS, Group, abbreviated, groups_of
-from simharness.report.story.run_report import describe_event, seconds
 from simharness.report.story.timeline import Timeline, distance_ns
 from simharness.search.program_report import is_routine
 from simharness.simulator.engine.call_trace import Request

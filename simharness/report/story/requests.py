@@ -4,13 +4,25 @@ A `Request` is an exchange in a protocol that we can decode, such as an SQL stat
 A failure report has room for only a few dozen of them, while tests and workers often poll for a long
 time. So `groups_of` drops the requests that drivers send on their own, and merges repetitions.
 `relevance.py` then ranks the groups.
+
+A request's fields tell how far it got:
+
+    arrived_at_ns  reply  replied_at_ns
+    None           ""     None           the request never arrived
+    set            ""     None           the server has not replied
+    set            text   None           the reply never arrived
+    set            text   set            complete
+    set            ""     set            complete, and no reply is expected
+
+`transaction` is 0 outside a transaction, and `keeps_locks` means that the request leaves an SQL
+transaction open. `closed` holds when the connection was closed or reset, and by which side.
 """
 
 import re
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Final, NamedTuple
 
-from simharness.report.story.run_report import seconds
+from simharness.report.story.record_text import seconds
 from simharness.simulator.engine.call_trace import Message, Request
 from simharness.simulator.process_formats.interactions import RequestEffect
 from simharness.support.units import NS_PER_MS

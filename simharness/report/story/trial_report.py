@@ -9,8 +9,9 @@ from typing import Final, NamedTuple
 
 import msgspec
 
+from simharness.report.story.fault_spans import CRASH_LABELS, faults_of
 from simharness.report.story.requests import abbreviated, requests_of
-from simharness.report.story.run_report import CRASH_LABELS, RunReport, faults_of
+from simharness.report.story.run_report import RunReport
 from simharness.report.story.short_text import COLUMNS, clipped, cut, height
 from simharness.report.story.trial_rows import UNRELATED, ReportRow, rows_of, sqlite_calls
 from simharness.search.program_report import failure_title

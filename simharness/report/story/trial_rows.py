@@ -12,8 +12,9 @@ from string import ascii_uppercase
 from typing import Final, NamedTuple
 
 from simharness.processes.shared.table_changes import OBSERVED
+from simharness.report.story.fault_spans import FaultSpan
+from simharness.report.story.record_text import seconds
 from simharness.report.story.requests import abbreviated
-from simharness.report.story.run_report import FaultSpan, seconds
 from simharness.simulator.engine.call_trace import Request
 from simharness.simulator.process_formats.interactions import RequestEffect, interaction_of
 from simharness.simulator.scenario.checks import Event

@@ -26,7 +26,7 @@ from simharness.simulator.run import simulator_version
 from simharness.support.errors import InputError, UsageError, choose_bugs
 from simharness.support.output_directory import ignore_in_git
 from simharness.support.safe_repr import printable
-from simharness.sweep.run_seeds import TWICE_EVERY
+from simharness.sweep.task import TWICE_EVERY
 from simharness.systems.training.commands.inputs import (
     bug_rows,
     files_of,

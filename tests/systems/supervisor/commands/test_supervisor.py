@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from simharness.sweep.run_seeds import Task
+from simharness.sweep.task import Task
 from tests.cli.support import Terminal
 
 SWEEP = ("sweep", "supervisor", "--jobs", "1")

@@ -6,8 +6,9 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from simharness.sweep.run_seeds import Task, rows
+from simharness.sweep.run_seeds import rows
 from simharness.sweep.target import Totals
+from simharness.sweep.task import Task
 from simharness.systems.supervisor.world.runner import run
 from tests.systems.supervisor.world import cross_check
 from tests.systems.supervisor.world.cross_check import apart

@@ -1,0 +1,108 @@
+"""Works out when each fault of a run began and ended, and labels it for reports.
+
+A run's trace has a `Mutation` event for each scheduled change that was applied. A fault ends in one
+of two ways. A "lasting" mutation holds until a later mutation ends it, while other faults carry their
+own `duration_ns`, where 0 means the rest of the run. For example:
+
+    peer_kill of b at 2 s, peer_resurrect of b at 5 s   ->  "down", b, 2 s to 5 s
+    peer_pause of a at 1 s, with a duration of 3 s      ->  "paused", a, 1 s to 4 s
+"""
+
+from collections.abc import Mapping, Sequence
+from typing import Any, Final, NamedTuple
+
+import msgspec
+
+from simharness.simulator.process_formats.program_events import PROCESS_KINDS
+from simharness.simulator.scenario.checks import Trace
+from simharness.simulator.scenario.fault_ends import ends
+from simharness.simulator.scenario.mutations import Mutation, PeerKill, PeerResurrect, ProcessExit, ProcessSignal
+
+_FAULT_LABELS: Final = {"partition": "network cut", "peer_kill": "down", "peer_pause": "paused", "peer_slow": "slow"}
+_SIGKILL: Final = 9
+_MAX_NAMES: Final = 4
+
+
+class FaultSpan(NamedTuple):
+    """A mutation and how long it lasted. `peer` is None for a fault of the network."""
+
+    label: str
+    peer: str | None
+    start_ns: int
+    end_ns: int
+
+
+def faults_of(trace: Trace, end_ns: int) -> list[FaultSpan]:
+    """Return the faults of a run. A fault that no mutation ends lasts until the end of the run."""
+    applied = [msgspec.convert(event.event["mutation"], Mutation) for event in trace.of_kind("Mutation")]
+    faults = []
+    for index, mutation in enumerate(applied):
+        duration_ns = getattr(mutation, "duration_ns", None)
+        if mutation.is_lasting():
+            end_times = (other.at_ns for other in applied[index + 1 :] if ends(other, mutation, trace.scenario))
+            fault_end_ns = next(end_times, end_ns)
+        elif duration_ns is None:
+            continue  # the end of a fault, a command, or a restart (whose kills are separate mutations)
+        elif duration_ns == 0:
+            fault_end_ns = end_ns
+        else:
+            fault_end_ns = mutation.at_ns + duration_ns
+        label = fault_label(msgspec.to_builtins(mutation))
+        span = FaultSpan(label, getattr(mutation, "peer", None), mutation.at_ns, min(fault_end_ns, end_ns))
+        if isinstance(mutation, ProcessSignal):
+            span = _extend_to_exit(span, applied, trace, end_ns)
+        faults.append(span)
+    return faults
+
+
+def _extend_to_exit(signal: FaultSpan, applied: Sequence[Mutation], trace: Trace, end_ns: int) -> FaultSpan:
+    """Extend the span of a stop signal until the program exits, because the restart waits for the exit.
+
+    The label also says if the program never exited, or had to be killed.
+    """
+    if not any(peer.id == signal.peer and peer.kind in PROCESS_KINDS for peer in trace.scenario.peers):
+        return signal
+
+    started_ns = 0  # the peer's last boot before the signal
+    exit_signals: dict[int, int | None] = {}  # by the time of the exit
+    for mutation in applied:
+        if isinstance(mutation, PeerKill) and mutation.peer == signal.peer:
+            exit_signals[mutation.at_ns] = None
+        elif isinstance(mutation, PeerResurrect) and mutation.peer == signal.peer and mutation.at_ns <= signal.start_ns:
+            started_ns = max(started_ns, mutation.at_ns)
+    for event in trace.of_kind("ProgramEnded"):
+        if event.host == signal.peer:
+            exit_signals[event.at_ns] = event.event.get("signal")
+
+    exit_ns = min((at_ns for at_ns in exit_signals if at_ns > started_ns), default=None)
+    if exit_ns is None:
+        return signal._replace(label=f"{signal.label}, no exit", end_ns=end_ns)
+    label = signal.label
+    if exit_ns > signal.start_ns and exit_signals[exit_ns] == _SIGKILL:
+        label += ", then SIGKILL"
+    return signal._replace(label=label, end_ns=max(signal.end_ns, exit_ns))
+
+
+def fault_label(mutation: Mapping[str, Any]) -> str:
+    """Return a description of a fault, with its peers, links or relay."""
+    label = _FAULT_LABELS.get(mutation["kind"], mutation["kind"].replace("_", " "))
+    if mutation["kind"] == "partition":
+        return f"{label}: {_list_names(mutation['peers_a'])} | {_list_names(mutation['peers_b'])}"
+    if mutation["kind"] == "one_way_cut":
+        return f"{label}: {_list_names(mutation['peers_a'])} to {_list_names(mutation['peers_b'])}"
+    if "message_kind" in mutation:
+        return f"{label}: {mutation['message_kind']}"
+    if "peers" in mutation:
+        return f"{label}: {_list_names(mutation['peers'])}"
+    if "links" in mutation:
+        links = [f"{link['from']} to {link['to']}" for link in mutation["links"]]
+        return f"{label}: {_list_names(links)}"
+    return f"{label}: {mutation['relay']}" if "relay" in mutation else label
+
+
+CRASH_LABELS: Final = (fault_label({"kind": ProcessExit.kind}), fault_label({"kind": PeerKill.kind}))
+
+
+def _list_names(names: Sequence[str]) -> str:
+    omitted = len(names) - _MAX_NAMES
+    return ", ".join(names[:_MAX_NAMES]) + (f" and {omitted} more" if omitted > 0 else "")
