@@ -11,12 +11,12 @@ import pytest
 from hypothesis import settings
 
 from simharness.pytest_plugin import plugin, session_state
-from simharness.search import session_options
+from simharness.search.options import register_profiles
 
 _REAL_SYSTEMS = Path(__file__).resolve().parent / "properties" / "real"
 """The tests of third-party software. Each subfolder is a separate project with its own dependencies."""
 
-session_options.register_profiles()
+register_profiles()
 # CI always draws the same examples, so that an unlucky new example cannot fail an unrelated change.
 _SAME_EXAMPLES = {"derandomize": True, "database": None} if os.environ.get("CI") else {}
 # Hypothesis turns `print_blob` on in CI. Turn it off, because a test gets a blob only if its own

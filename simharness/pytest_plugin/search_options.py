@@ -11,7 +11,7 @@ import pytest
 
 from simharness.pytest_plugin import session_state
 from simharness.pytest_plugin.inner_options import inner_arguments
-from simharness.search.session_options import PROFILES, ROOT, Options
+from simharness.search.options import PROFILES, ROOT, Options
 from simharness.search.workers import available_cores
 from simharness.simulator.plugins.overrides import Overrides
 from simharness.support.errors import RefusedError

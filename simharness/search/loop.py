@@ -20,8 +20,9 @@ from simharness.search.failures import Failure
 from simharness.search.faults.allowed import ENDS, Faults
 from simharness.search.faults.kinds import FAULTS
 from simharness.search.judge import Judge
+from simharness.search.options import DEFAULT_MAX_EXAMPLES, Options
 from simharness.search.result import SearchResult
-from simharness.search.session_options import DEFAULT_MAX_EXAMPLES, Options, Session
+from simharness.search.session_options import Session
 from simharness.search.settings import OwnSettings, SearchSettings, choose_settings
 from simharness.search.shrink.origin import Provenance
 from simharness.simulator.engine.execution import Limits

@@ -16,7 +16,8 @@ from simharness.search.failures import (
     SNAPSHOT_DIFFERS,
     Failure,
 )
-from simharness.search.session_options import Options, Session
+from simharness.search.options import Options
+from simharness.search.session_options import Session
 from simharness.search.settings import OwnSettings, with_search_seed
 from simharness.simulator.engine.execution import DEFAULT_LIMITS, Limits
 from simharness.simulator.plugins.registry import GROUP, KINDS, Kinds

@@ -30,8 +30,9 @@ from simharness.search.failure_text import failure_error
 from simharness.search.failures import Failure, PropertyFailedError
 from simharness.search.known_failures import KnownFailures
 from simharness.search.loop import Searchable, run_examples
+from simharness.search.options import Options
 from simharness.search.result import SearchResult, SearchVerdict
-from simharness.search.session_options import Caller, Options, Session
+from simharness.search.session_options import Caller, Session
 from simharness.search.settings import with_search_seed
 from simharness.support.errors import UnavailableError
 from simharness.support.interrupts import handlers_interrupting, is_interrupt

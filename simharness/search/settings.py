@@ -18,7 +18,7 @@ from msgspec.structs import asdict, replace
 
 from simharness.search.draws import _hypothesis
 from simharness.search.draws._hypothesis import ANY_SPEED
-from simharness.search.session_options import DEFAULT_MAX_EXAMPLES, PROFILE_PREFIX, Options
+from simharness.search.options import DEFAULT_MAX_EXAMPLES, PROFILE_PREFIX, Options
 
 DEFAULT_MAX_STEPS: Final = 40
 """The `max_steps` of a property that sets none."""

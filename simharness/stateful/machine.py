@@ -37,7 +37,7 @@ from simharness.search.faults.effects import Effects
 from simharness.search.faults.kinds import FAULTS
 from simharness.search.judge import Judge
 from simharness.search.loop import EXAMPLE_DISPATCHES, EXAMPLE_PENDING
-from simharness.search.session_options import DEFAULT_MAX_EXAMPLES
+from simharness.search.options import DEFAULT_MAX_EXAMPLES
 from simharness.search.settings import DEFAULT_MAX_STEPS
 from simharness.search.verdict_failure import failure_from_verdicts
 from simharness.simulator.hosts.host import Answer

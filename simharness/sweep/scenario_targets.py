@@ -32,6 +32,7 @@ from simharness.search.coverage.goals import Goal, GoalKind, Goals
 from simharness.search.determinism.process_comparison import Comparison, compare_processes
 from simharness.search.judge_run import ExampleResult, judge_example, label_of_run, run_example
 from simharness.search.loop import Searchable
+from simharness.search.options import Options
 from simharness.search.replay_commands import run_command
 from simharness.search.shrink.shrinker import Shrinker
 from simharness.search.shrinking import runs_differ
@@ -189,7 +190,7 @@ class ExampleTarget(SweepTarget):
 
     def _using_overrides(self) -> AbstractContextManager[object]:
         """Return a context in which strategies see our bugs and options. Shrinking needs it too, as it redraws."""
-        return session_options.using(session_options.Options(overrides=self.overrides))
+        return session_options.using(Options(overrides=self.overrides))
 
     def _example_of(self, row: SweepRow) -> DrawnExample:
         """Return a row's example. It is cached, because drawing a stateful property takes a whole run."""
@@ -256,7 +257,7 @@ def load_test(name: str, overrides: Overrides) -> LoadedTest:
     """
     if SEPARATOR not in name:
         return LoadedTest(property_named(name))
-    with session_options.using(session_options.Options(overrides=overrides)):
+    with session_options.using(Options(overrides=overrides)):
         files = _files_of_test(name)
         # `_has_setup` imports a file. As under pytest, each `conftest.py` must be imported before
         # the test module, since it may patch the code under test.

@@ -30,7 +30,7 @@ from typing import Any, Final
 from pytest import ExitCode  # noqa: PT013
 
 from simharness.search.failures import NOT_IN_A_RUN
-from simharness.search.session_options import DEFAULT_MAX_EXAMPLES
+from simharness.search.options import DEFAULT_MAX_EXAMPLES
 from tests.benchmarks.shop import SHOP, say
 from tests.benchmarks.timed_search import family_clock
 

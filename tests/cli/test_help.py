@@ -5,7 +5,7 @@ import re
 import pytest
 
 from simharness.cli.main import COMMANDS, build_parser
-from simharness.search.session_options import PROFILES
+from simharness.search.options import PROFILES
 from simharness.simulator.plugins.registry import names
 from tests.documents import ROOT
 from tests.generated_pages import PAGES, PART, commands, help_texts, parts, pytest_options, regenerated

@@ -3,7 +3,7 @@
 import pytest
 
 import simharness as sim
-from simharness.search.session_options import Profile
+from simharness.search.options import Profile
 from simharness.simulator.scenario.mutations import DiskCrash, DiskFull, DiskSyncFailure, DnsFailure, Restart
 from tests.processes.running import MS, S, run
 from tests.stateful.running import explore

@@ -5,8 +5,9 @@ import pytest
 from simharness import SimulationMachine, ints, meshes
 from simharness.report.artefacts import put_folder, write_failure, write_rows
 from simharness.search.failure_paths import folder_name
+from simharness.search.options import Options
 from simharness.search.scenario_header import header_of
-from simharness.search.session_options import Options, Session
+from simharness.search.session_options import Session
 from simharness.simulator.bundle.files import write_file
 from simharness.simulator.bundle.reader import Bundle
 from simharness.simulator.checks.counts import EventCount

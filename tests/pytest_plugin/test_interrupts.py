@@ -13,6 +13,7 @@ from hypothesis.stateful import rule, run_state_machine_as_test
 import simharness as sim
 from simharness.search import session_options
 from simharness.search.failures import PropertyFailedError
+from simharness.search.options import FIX, Options
 from simharness.search.result import SearchResult
 from simharness.support.errors import InputError
 from tests.stateful.running import project, run_pytest
@@ -56,7 +57,7 @@ class _Asks(sim.SimulationMachine):
 
 
 def search(error: type[BaseException]) -> SearchResult:
-    with session_options.using(session_options.Options(profile=session_options.FIX)) as session, pytest.raises(error):
+    with session_options.using(Options(profile=FIX)) as session, pytest.raises(error):
         run_state_machine_as_test(_Asks, settings=settings(max_examples=20))  # type: ignore[no-untyped-call]
     return session.stats(_Asks.name)
 

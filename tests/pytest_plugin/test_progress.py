@@ -16,8 +16,9 @@ from simharness.pytest_plugin import status_line
 from simharness.pytest_plugin.progress import TerminalObserver
 from simharness.search.failure_paths import folder
 from simharness.search.failures import Failure
+from simharness.search.options import Options
 from simharness.search.result import SearchResult
-from simharness.search.session_options import Options, Session
+from simharness.search.session_options import Session
 
 
 class Screen(io.StringIO):

@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 import simharness as sim
 from simharness.search.example.simulation import Simulation
-from simharness.search.session_options import DEV, FIX
+from simharness.search.options import DEV, FIX
 from simharness.search.shrink.shrinker import Shrinker
 from simharness.simulator.checks.named_check import NamedCheck, with_parameters
 from simharness.simulator.engine.execution import Termination

@@ -10,7 +10,8 @@ from simharness import SimulationMachine, fault, faults, meshes
 from simharness.search import judge, judge_run, session_options, shrinking
 from simharness.search.failure_paths import folder_name
 from simharness.search.failures import Failure, PropertyFailedError
-from simharness.search.session_options import Observer, Options
+from simharness.search.options import Options
+from simharness.search.session_options import Observer
 from simharness.simulator.checks.counts import EventCount
 from tests.stateful.running import explore
 from tests.stateful.toy import StreamKind

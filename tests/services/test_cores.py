@@ -14,6 +14,7 @@ from simharness.search.coverage.fault_coverage import fault_coverage
 from simharness.search.coverage.fault_list import FaultList
 from simharness.search.determinism.process_comparison import Comparison
 from simharness.search.failures import PropertyFailedError
+from simharness.search.options import Options
 from simharness.search.workers import Workers, available_cores
 from simharness.services.faults.planner import BaselinePlanner
 from simharness.simulator.plugins.registry import KINDS
@@ -47,7 +48,7 @@ def test_two_cores_find_and_shrink_what_one_does(from_workers: list[str], monkey
     monkeypatch.setattr("simharness.search.shrinking.MAX_RUNS", 10)
     results = []
     for jobs in (1, 2):
-        with session_options.using(session_options.Options(seed=0, jobs=jobs)) as session:
+        with session_options.using(Options(seed=0, jobs=jobs)) as session:
             with pytest.raises(PropertyFailedError) as raised:
                 planned.sells_two_seats()
             stats = session.stats("sells_two_seats")
@@ -66,7 +67,7 @@ def test_a_seed_has_one_result_in_pytest_on_one_core_on_two_on_dask_and_when_res
     for count, jobs in ((2, 1), (8, 2)):
         with RowFile(path, task.header()) as file:
             assert list(rows(task, range(count), jobs, file)) == whole[:count]
-    with session_options.using(session_options.Options(seed=0, examples=8)) as session:
+    with session_options.using(Options(seed=0, examples=8)) as session:
         planned.reads_again()
         result = session.stats("reads_again")
     assert (Totals(whole).counters[""], target.fault_coverage()) == (
@@ -117,7 +118,7 @@ def test_a_list_that_is_done_ends_no_search_early_and_no_time_means_no_shrink(mo
     """`--sim-all-faults` never shortens a search, and `--sim-shrink-seconds=0` disables shrinking."""
     monkeypatch.setattr(FaultList, "is_done", True)
     monkeypatch.delattr("simharness.search.judge.shrink_failure")
-    options = session_options.Options(all_faults=True, shrink_seconds=0)
+    options = Options(all_faults=True, shrink_seconds=0)
     with session_options.using(options), pytest.raises(PropertyFailedError):
         planned.sells_two_seats()
 
@@ -125,7 +126,7 @@ def test_a_list_that_is_done_ends_no_search_early_and_no_time_means_no_shrink(mo
 @pytest.mark.slow
 @pytest.mark.usefixtures("from_workers")
 def test_examples_that_share_real_files_get_no_worker() -> None:
-    with session_options.using(session_options.Options(seed=0, jobs=2, examples=3)) as session:
+    with session_options.using(Options(seed=0, jobs=2, examples=3)) as session:
         prepared.with_real_files()
         assert not session.workers._processes
 

@@ -4,6 +4,7 @@ import pytest
 
 import simharness as sim
 from simharness.search import session_options
+from simharness.search.options import Options
 from simharness.simulator.scenario.mutations import PeerPause, Stall
 from simharness.sweep.task import Task
 from tests.services.apps import library
@@ -14,7 +15,7 @@ pytestmark = pytest.mark.slow
 
 @pytest.fixture(autouse=True)
 def _session_without_files():
-    with session_options.using(session_options.Options()):
+    with session_options.using(Options()):
         yield
 
 

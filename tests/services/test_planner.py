@@ -14,6 +14,7 @@ from simharness.search.coverage.fault_list import EntryStatus, FaultList
 from simharness.search.coverage.fault_variant import FaultVariant
 from simharness.search.draws._hypothesis import draw_from
 from simharness.search.failures import Failure, PropertyFailedError
+from simharness.search.options import DEV, FIX, Options
 from simharness.search.shrink.passes import at_first_visits
 from simharness.services.faults.planned_example import FaultPoint, Findings, PlannedExample
 from simharness.services.faults.planner import BaselinePlanner
@@ -147,8 +148,8 @@ def test_a_block_limits_the_variants() -> None:
 # --- searches ----------------------------------------------------------------------------------------------------------
 
 
-def search_of(test, profile=session_options.FIX, **options) -> tuple[FaultList, Failure | None]:
-    with session_options.using(session_options.Options(seed=0, profile=profile, **options)) as session:
+def search_of(test, profile=FIX, **options) -> tuple[FaultList, Failure | None]:
+    with session_options.using(Options(seed=0, profile=profile, **options)) as session:
         try:
             test()
         except PropertyFailedError as error:
@@ -207,7 +208,7 @@ def test_a_pass_counts_only_what_the_search_can_hit() -> None:
 @pytest.mark.parametrize(("more", "failures"), [(0, 1), (2, 2)])
 def test_a_few_more_examples_follow_a_failure(more: int, failures: int) -> None:
     """V28."""
-    with session_options.using(session_options.Options(examples_after_failure=more)) as session:
+    with session_options.using(Options(examples_after_failure=more)) as session:
         with pytest.raises(PropertyFailedError, match="assert 2 == 1"):
             planned.has_two_bugs()
         result = session.stats("has_two_bugs")
@@ -240,7 +241,7 @@ def test_a_peer_gets_one_stop_signal() -> None:
 
 @pytest.mark.slow
 def test_a_stall_stays_at_its_line_while_the_arguments_shrink() -> None:
-    _, failure = search_of(planned.counts_in_two_threads, session_options.DEV)
+    _, failure = search_of(planned.counts_in_two_threads, DEV)
     (fault,) = failure.scenario.triggered
     assert failure.scenario.test.arguments == {"orders": "1"}
     assert "in count_up" in fault.mutation.line

@@ -12,7 +12,8 @@ from simharness.search import session_options
 from simharness.search.determinism.process_comparison import _in_new_processes
 from simharness.search.failures import Failure, PropertyFailedError
 from simharness.search.judge_run import judge_example, run_example
-from simharness.search.session_options import Options, Session
+from simharness.search.options import Options
+from simharness.search.session_options import Session
 from simharness.search.workers import _SpeculativeJob
 from simharness.services.example_job import ExampleJob
 from simharness.simulator.plugins.registry import KINDS

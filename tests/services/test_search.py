@@ -15,6 +15,7 @@ from simharness.search import session_options
 from simharness.search.coverage.goals import EFFECT, Goal, GoalKind
 from simharness.search.coverage.vacuity import missed_goals
 from simharness.search.failures import PropertyFailedError
+from simharness.search.options import FIX, Options
 from simharness.search.settings import SettingError
 from simharness.services.faults.planned_example import PlannedExample
 from simharness.simulator.engine.execution import Limits
@@ -31,7 +32,7 @@ def run_on(system) -> None:
 
 @pytest.fixture(autouse=True)
 def _session_without_files():
-    with session_options.using(session_options.Options()):
+    with session_options.using(Options()):
         yield
 
 
@@ -86,7 +87,7 @@ def test_a_sweep_says_that_it_leaves_out_explicit_examples() -> None:
 
 def search_of(test, **options):
     """Return the statistics of a search in a new session, and its failure."""
-    with session_options.using(session_options.Options(seed=0, **options)) as session:
+    with session_options.using(Options(seed=0, **options)) as session:
         try:
             test()
         except PropertyFailedError as error:
@@ -117,7 +118,7 @@ def test_a_rejected_example_is_counted_and_not_judged() -> None:
 
 def test_an_example_that_exceeds_its_limit_fails(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("simharness.services.search._LIMITS", Limits(dispatches=3, pending=None))
-    _, failure = search_of(cases.sends_one_request, profile=session_options.FIX)
+    _, failure = search_of(cases.sends_one_request, profile=FIX)
     assert (failure.kind, failure.limits.dispatches) == ("engine_abort", 3)
 
 

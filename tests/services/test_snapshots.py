@@ -10,8 +10,8 @@ from simharness.search.coverage.fault_coverage import fault_coverage
 from simharness.search.determinism import process_comparison
 from simharness.search.determinism.process_comparison import Comparison
 from simharness.search.judge_run import judge_example, run_example
+from simharness.search.options import CI
 from simharness.search.result import SearchResult
-from simharness.search.session_options import CI
 from simharness.simulator.bundle.digest import event_lines
 from simharness.simulator.engine.execution import DEFAULT_LIMITS
 from simharness.simulator.plugins.registry import KINDS

@@ -9,9 +9,9 @@ from pathlib import Path
 import simharness as sim
 from simharness.search import session_options
 from simharness.search.failures import PropertyFailedError
+from simharness.search.options import DEV, Options
 from simharness.search.result import SearchResult
 from simharness.search.result_record import ResultRecord, record_of
-from simharness.search.session_options import DEV, Options
 from simharness.search.settings import SearchSettings, choose_settings
 from simharness.stateful.machine_search import searchable_machine
 

@@ -6,7 +6,7 @@ import pytest
 
 import simharness as sim
 from simharness import SimulationMachine, after_events, fault, faults, ints, meshes
-from simharness.search.session_options import FIX
+from simharness.search.options import FIX
 from simharness.simulator.checks.counts import EventCount
 from simharness.simulator.plugins.registry import KINDS
 from simharness.simulator.run import simulate

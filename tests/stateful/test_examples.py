@@ -8,7 +8,7 @@ from hypothesis import find
 from simharness import SimulationMachine, fault, faults, meshes
 from simharness.search import session_options
 from simharness.search.judge import Judge
-from simharness.search.session_options import Options
+from simharness.search.options import Options
 from simharness.simulator.checks.counts import EventCount
 from simharness.simulator.scenario.mutations import Heal, Partition, PeerKill, PeerResurrect
 from simharness.simulator.scenario_files.emit import emit

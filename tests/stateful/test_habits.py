@@ -17,7 +17,7 @@ from simharness.search import loop as search
 from simharness.search import session_options
 from simharness.search.draws._hypothesis import loaded_profile
 from simharness.search.failures import PropertyFailedError
-from simharness.search.session_options import CI, Options, Profile
+from simharness.search.options import CI, Options, Profile
 from simharness.search.settings import OwnSettings, choose_settings
 from simharness.support.errors import InputError
 from tests.stateful.running import explore, settings_of

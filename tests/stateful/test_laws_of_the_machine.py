@@ -15,7 +15,7 @@ from hypothesis import strategies as st
 
 from simharness import SimulationMachine, fault, faults, ints, links, meshes
 from simharness.search.faults.kinds import FAULTS
-from simharness.search.session_options import FIX
+from simharness.search.options import FIX
 from simharness.simulator.checks.counts import EventCount
 from simharness.simulator.scenario.mutations import FAULT_TYPES
 from simharness.stateful.strategies import relays
@@ -116,7 +116,7 @@ def test_law_4_an_earlier_run_changes_nothing():
 def _few():
     import msgspec
 
-    from simharness.search.session_options import DEV
+    from simharness.search.options import DEV
 
     return msgspec.structs.replace(DEV, limit=10)
 

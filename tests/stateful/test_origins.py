@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 import simharness as sim
 from simharness.cli.main import main
-from simharness.search.session_options import FIX
+from simharness.search.options import FIX
 from simharness.search.shrink.shrinker import Shrinker
 from simharness.search.shrink.signature import first_failure
 from simharness.simulator.checks.templates import AssertionTemplate, Facts

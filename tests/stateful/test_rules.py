@@ -10,7 +10,7 @@ from hypothesis.stateful import Bundle, consumes, initialize, invariant, precond
 
 import simharness as sim
 from simharness.search.coverage.vacuity import missed_goals
-from simharness.search.session_options import FIX
+from simharness.search.options import FIX
 from simharness.simulator.plugins.registry import KINDS
 from simharness.simulator.scenario.mutations import GiveCommand, PeerKill, kind_of
 from simharness.simulator.scenario_files.loader import loads

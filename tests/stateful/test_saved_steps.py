@@ -10,7 +10,7 @@ from hypothesis.stateful import Bundle, consumes, initialize, multiple, rule
 
 import simharness as sim
 from simharness.search.example.saved_step import parse_step
-from simharness.search.session_options import DEV, FIX
+from simharness.search.options import DEV, FIX
 from simharness.simulator.plugins.registry import KINDS
 from simharness.simulator.scenario_files.loader import loads
 from tests.stateful.running import explore

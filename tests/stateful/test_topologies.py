@@ -8,7 +8,7 @@ from hypothesis import strategies as st
 
 from simharness import fault, faults, ints, links, meshes
 from simharness.search import session_options
-from simharness.search.session_options import Options
+from simharness.search.options import Options
 from simharness.simulator.plugins.overrides import Overrides
 from simharness.simulator.plugins.registry import KINDS
 from simharness.simulator.scenario.mutations import FAULT_TYPES, PeerKill

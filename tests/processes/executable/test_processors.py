@@ -11,6 +11,7 @@ from simharness.processes.tracer.abi.auxvec import AT_HWCAP, AT_HWCAP2
 from simharness.processes.tracer.abi.native import CALL_NUMBERS, IS_ARM
 from simharness.search import session_options
 from simharness.search.failures import PropertyFailedError
+from simharness.search.options import FIX, Options
 from tests.documents import ROOT
 from tests.processes.executable.support import needs, python, run
 from tests.processes.executable.test_copies import ColdRun
@@ -79,7 +80,7 @@ if IS_ARM:  # a skip would fail under `--sim-no-skip`
 )
 def test_a_planted_bug_is_found_and_has_one_digest(test) -> None:
     with (
-        session_options.using(session_options.Options(profile=session_options.FIX)),
+        session_options.using(Options(profile=FIX)),
         pytest.raises(PropertyFailedError) as raised,
     ):
         test()

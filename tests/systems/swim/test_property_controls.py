@@ -9,7 +9,7 @@ from properties.swim.test_failure_detection import _build_lossless_kill
 from properties.swim.test_relay_hol import RelayHol, _build_relayed_cluster
 from properties.swim.test_stage_death import StageDeath
 from simharness.search import session_options
-from simharness.search.session_options import Options
+from simharness.search.options import Options
 from simharness.simulator.plugins.overrides import Overrides
 from simharness.simulator.plugins.registry import KINDS
 from simharness.simulator.run import Run, simulate

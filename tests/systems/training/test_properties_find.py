@@ -6,7 +6,7 @@ import msgspec
 import pytest
 
 from simharness.search.draws.numbers import ints
-from simharness.search.session_options import FIX
+from simharness.search.options import FIX
 from simharness.search.shrink.shrinker import Shrinker
 from simharness.simulator.plugins.registry import KINDS
 from simharness.simulator.run import simulate
