@@ -1,4 +1,4 @@
-"""Read and validate the `[test]` table, which makes a scenario a service test (§6.8).
+"""Read and validate the `[test]` table, which makes a scenario a service test.
 
 In a service test, the *test peer* runs a test function against services, and each replica of a
 service is another peer. The table names the function, its arguments and the services.
