@@ -420,7 +420,7 @@ def _getcwd(thread: Thread, address: int, size: int) -> HandlerResult:
         raise failure(errno.ENOENT)
     # While a Python template preloads modules, it really stays on its own disk, so that any use of
     # a relative path is noticed.
-    if thread.machine.python.importing:
+    if thread.machine.python.imports.importing:
         real = thread.machine.start.template.working_directory
     path = os.fsencode(thread.machine.files.guest_path(real)) + b"\0"
     if len(path) > size:

@@ -1,7 +1,7 @@
 """Stall the threads of a peer's Python process at lines of code, to expose races.
 
 The base class watches running code and calls `visit` at each *stall point*, a place where a thread
-may be delayed. This module asks the tracer (`python_guests.py`) whether to stall there, and sleeps
+may be delayed. This module asks the tracer (`python_stalls.py`) whether to stall there, and sleeps
 if so. The tracer decides because all processes of a peer share one stall fault.
 """
 

@@ -4,9 +4,9 @@ The process sends its log records and unhandled errors as events. It also answer
 just before the process or the run ends, it reports deadlocks, errors that were never retrieved from
 futures, and where its threads wait.
 
-Each `request("name", ...)` calls the method of that name in `tracer/python_guests.py`, except for
-`start`, which returns the peer's settings. In the other direction, the tracer gets our attention
-with the signals of `shared/guest_script.py`.
+Each `request("name", ...)` is a synchronous call to the tracer, which `tracer/python_guests.py`
+dispatches. `start` returns the peer's settings, mostly fields of `protocol.Boot`. In the other
+direction, the tracer gets our attention with the signals of `shared/guest_script.py`.
 """
 
 import atexit

@@ -43,8 +43,8 @@ class ThreadState(NamedTuple):
 def request(name: str, *arguments: object) -> Any:
     """Call a function in the tracer, passing the arguments and the result as JSON.
 
-    `tracer/machine.py` dispatches on `name`. If the answer does not fit the buffer, the request is
-    repeated, so a request with a long answer must be idempotent.
+    `tracer/python_guests.py` dispatches on `name`. If the answer does not fit the buffer, the
+    request is repeated, so a request with a long answer must be idempotent.
     """
     message = json.dumps([name, *arguments]).encode()
     size = _INITIAL_BUFFER_BYTES

@@ -30,7 +30,7 @@ SIZE: Final = HEADER.size + struct.calcsize(f"{MAX_VISITS}i")
 
 
 class VisitBatch:
-    """The buffer in the Python process. See `PythonGuests.open_batch` for the tracer's side."""
+    """The buffer in the Python process. See `LineStalls.open_batch` for the tracer's side."""
 
     def __init__(self) -> None:
         memory = ctypes.create_string_buffer(SIZE)

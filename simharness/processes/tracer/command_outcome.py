@@ -1,0 +1,119 @@
+"""Decide when a peer's command has ended, and whether a process exit is a failure.
+
+The *command* is the peer's first process, `main`, with all its descendants. The rules are:
+
+- The command normally ends with its last process, because a daemon outlives `main`. But once the
+  scenario has sent a signal or killed a child, the command ends with `main`.
+- Its status is the status of `main`. If `main` succeeded and left a daemon behind, the exit code of
+  the last process counts instead.
+- A non-zero status is a failure, unless the scenario asked for the end, or Python has already
+  reported the error. Other processes fail the run only by crashing, as with SIGSEGV.
+"""
+
+import os
+import signal
+from typing import TYPE_CHECKING, Final
+
+from simharness.processes.tracer.threads import Process, Thread
+from simharness.simulator.process_formats.program_events import (
+    Symptom,
+)
+
+if TYPE_CHECKING:
+    from simharness.processes.tracer.machine import ExecutableMachine
+
+_CRASH_SIGNALS: Final = (
+    signal.SIGSEGV,
+    signal.SIGBUS,
+    signal.SIGILL,
+    signal.SIGFPE,
+    signal.SIGABRT,
+    signal.SIGTRAP,
+    signal.SIGSYS,
+)
+_SHELL_SIGNAL_OFFSET: Final = 128
+"""A shell exits with this status plus the signal that has ended its command."""
+
+
+class CommandOutcome:
+    """The facts that explain the end of one command, and the resulting status.
+
+    Each fact must arrive before the `process_ended` call that it explains. The machine sets
+    `sent_signal` and `has_lost_child` before it sends a signal. A Python process calls the methods
+    marked "Request", through `python_guests.py`, before it exits.
+    """
+
+    def __init__(self, machine: "ExecutableMachine") -> None:
+        self._machine = machine
+        self.main: Process | None = None
+        """The first process, while it is alive."""
+        self.sent_signal = 0
+        """The last signal that the scenario sent, or 0."""
+        self.has_lost_child = False
+        self._has_stopped = False
+        """Whether the main process has ended after the scenario sent a signal or killed a child."""
+        self.status = 0
+        """The `wait` status that counts as the result of the command."""
+        self._is_end_explained = False
+        """Whether the first process has reported the error with which it ends."""
+        self._exits_after_bug = False
+        """Whether the first process exits for an error that no outage causes."""
+        self._exiting_in_handler: list[Process] = []
+        """The processes that have begun to exit in their handler of the stop signal."""
+
+    def is_first_process(self, thread: Thread) -> bool:
+        """Request: return whether this is the machine's main process, which has no parent to judge it."""
+        return thread.process is self.main
+
+    def explain_end(self, thread: Thread) -> None:
+        """Request: the process has reported its fatal error, so exit status 1 is not a second failure."""
+        self._is_end_explained |= thread.process is self.main
+
+    def exit_after_bug(self, thread: Thread) -> None:
+        """Request: the process is exiting because of an error that an outage cannot explain."""
+        self._exits_after_bug |= thread.process is self.main
+
+    def exit_in_handler(self, thread: Thread) -> None:
+        """Request: the process is exiting in its handler for the stop signal."""
+        self._exiting_in_handler.append(thread.process)
+
+    def is_running(self) -> bool:
+        """Return whether the command has yet to end."""
+        return bool(self._machine.processes.alive) and not self._has_stopped
+
+    def process_ended(self, process: Process, status: int) -> None:
+        """Record a failure if any process has crashed, or if the command has ended with an error."""
+        fatal_signal = os.WTERMSIG(status) if os.WIFSIGNALED(status) else 0
+        exit_code = os.WEXITSTATUS(status)
+        # Death by a signal does not count: a script may `kill` its server and exit before the server.
+        is_last_to_exit = not fatal_signal and not self._machine.processes.alive
+        is_undecided = self.status == 0 and not self._has_stopped
+        decides_result = process is self.main or (is_last_to_exit and is_undecided)
+        if decides_result:
+            self.main = None
+            self.status = status
+            self._has_stopped = bool(self.sent_signal) or self.has_lost_child
+        has_failed = decides_result and status != 0 and not self._is_expected_end(process, fatal_signal, exit_code)
+        if has_failed or fatal_signal in _CRASH_SIGNALS:
+            self._record_failed_end(process, fatal_signal, exit_code)
+
+    def _is_expected_end(self, process: Process, fatal_signal: int, exit_code: int) -> bool:
+        """Return whether the scenario asked for this end, or its cause was already reported."""
+        if fatal_signal:
+            return fatal_signal == self.sent_signal
+        if self.sent_signal:
+            is_reported_by_shell = exit_code == _SHELL_SIGNAL_OFFSET + self.sent_signal
+            if is_reported_by_shell or process in self._exiting_in_handler:
+                return True
+        return self._is_end_explained and exit_code == 1
+
+    def _record_failed_end(self, process: Process, fatal_signal: int, exit_code: int) -> None:
+        self._machine.log.finish_lines()
+        if fatal_signal:
+            name = f"exit signal {fatal_signal}"
+            cause = f"was ended by {signal.strsignal(fatal_signal)} (signal {fatal_signal})"
+        else:
+            name = f"exit status {exit_code}"
+            cause = f"ended with {name}"
+        symptom = None if fatal_signal or self._exits_after_bug else Symptom.EXIT_STATUS
+        self._machine.output.add_failure(name, f"{process.name} {cause}", shows_output=True, symptom=symptom)

@@ -1,0 +1,124 @@
+"""Help a template to find out which Python imports it can preload.
+
+A *template* is the Python process from which peers are forked (`guest/template.py`). An import can
+be preloaded, or *shared*, only if it would do the same on every peer's machine. For example, if a
+module calls `os.getpid()` on import:
+
+1. The template sends `watch_calls`, and starts the import.
+2. The scheduler passes the system call to `note_call`, which signals the template.
+3. The signal handler fetches `last_use`, and abandons the module with `give_up_import`.
+
+Any system call counts as machine-specific unless it is known to be harmless. Wrongly giving up an
+import only costs time, whereas wrongly sharing it gives all peers the same value.
+"""
+
+import time
+from contextlib import suppress
+from typing import Final
+
+from simharness.processes.tracer import system_files
+from simharness.processes.tracer.abi.random import GRND_INSECURE
+from simharness.processes.tracer.calls import signals
+from simharness.processes.tracer.shared.guest_script import CALL_GUEST
+from simharness.processes.tracer.shared.protocol import UnsharedImport
+from simharness.processes.tracer.shared.unshared_imports import remaining_imports
+from simharness.processes.tracer.threads import Thread
+from simharness.support.project import is_in_packages
+
+_SAME_ON_ALL_MACHINES: Final = frozenset(
+    {
+        *("getuid", "geteuid", "getgid", "getegid", "sysinfo", "prlimit64", "sched_getaffinity", "clock_getres"),
+        *("futex", "getcwd", "request"),
+        "gettid",  # each extension in Rust asks for it, and uses it only in messages
+    }
+)
+"""The calls that a shared import may make, besides reading installed files."""
+_PATH_ARGUMENTS: Final = {
+    **dict.fromkeys(("open", "stat", "lstat", "access", "statfs"), 0),
+    **dict.fromkeys(("openat", "newfstatat", "statx", "faccessat", "faccessat2"), 1),
+}
+"""For each system call, the index of its path argument."""
+
+
+class TemplateImports:
+    """The imports of a template. It calls the methods marked "Request" through `python_guests.py`."""
+
+    def __init__(self) -> None:
+        self.importing: Thread | None = None
+        """The thread of a template that imports modules for the peers."""
+        self.unshared: dict[UnsharedImport, None] = {}
+        """The imports that a template has given up."""
+        self._last_use = ""
+
+    def watch_calls(self, thread: Thread, is_importing: bool) -> None:
+        """Request: start or stop watching the system calls of a template's import."""
+        self.importing = thread if is_importing else None
+
+    def note_call(self, thread: Thread) -> None:
+        """Signal the template if its call depends on the machine.
+
+        Only the template knows which module made the call.
+        """
+        if thread is self.importing and _depends_on_machine(thread):
+            self._last_use = f"the system call {thread.call_name}"
+            signals.send(thread, CALL_GUEST, to_process=False)
+
+    def last_use(self, _thread: Thread) -> str:
+        """Request: describe the system call that `note_call` last signalled."""
+        return self._last_use
+
+    def give_up_import(
+        self, _thread: Thread, running: list[str], resource: str, loaded: list[str] | None, path: list[str]
+    ) -> list[str] | None:
+        """Request: record that an import cannot be shared, and return its dependencies that still can.
+
+        Return None if the import changes the environment, so that no later import can be shared.
+
+        Args:
+            running: The modules that are being imported, outermost first.
+            resource: What the import has used, in words.
+            loaded: The names in `sys.modules`, or None if the environment has already changed.
+            path: The template's `sys.path`.
+        """
+        names = None if loaded is None else remaining_imports(running, set(loaded), path)
+        module = running[-1]
+        if names is None:
+            self.unshared[UnsharedImport(module, f"uses {resource} and changes the environment on import")] = None
+            return None
+        self.unshared[UnsharedImport(module, f"uses {resource} on import", tuple(running))] = None
+        given_up = [package for cause in self.unshared for package in cause.packages or ()]
+        return [name for name in names if not is_in_packages(name, given_up)]
+
+
+def _depends_on_machine(thread: Thread) -> bool:
+    """Tell whether the current call of a template keeps the peers from sharing an import."""
+    if thread.call_name == "clock_gettime":
+        # Python reads the monotonic clock whenever it takes a lock. That is harmless, because the
+        # template's clock is behind every peer's clock.
+        return thread.arguments[0] != time.CLOCK_MONOTONIC
+    if thread.call_name == "getrandom":
+        # Rust seeds its hash tables with GRND_INSECURE. Peers may share that seed, just as they share
+        # Python's hash seed.
+        return not thread.arguments[2] & GRND_INSECURE
+    if thread.call_name in _SAME_ON_ALL_MACHINES:
+        return False
+    if thread.call_name == "statfs":  # libselinux, which many wheels include, looks for its file system
+        return _path_read(thread) not in {"/sys/fs/selinux", "/selinux"}
+    # Extensions in Rust read `/proc/self/cgroup` to count the processors, and libselinux reads `/proc/filesystems`.
+    return not system_files.is_same_on_all_machines(_path_read(thread))
+
+
+def _path_read(thread: Thread) -> str:
+    """Return the path that the current call opens, describes or reads, or an empty string."""
+    name = thread.call_name
+    machine = thread.machine
+    with suppress(OSError):
+        if name in _PATH_ARGUMENTS:
+            address = thread.arguments[_PATH_ARGUMENTS[name]]
+            path = thread.read_text(address) if address else ""
+            if path:
+                return path
+        if name in {"read", "fstat", "newfstatat", "statx", "lseek", "ioctl"}:
+            path = machine.files.guest_path(thread.process.link(f"fd/{thread.arguments[0]}"))
+            return path.replace(f"/proc/{machine.processes.virtual_id(thread.process.pid)}/", "/proc/self/")
+    return ""
