@@ -10,6 +10,18 @@ calls. The first matching rule decides where a path leads:
 - Anything else: the host's own file, which is read-only unless it was declared writable.
 
 Files under the first four rules are *private* to the machine.
+
+For example, with the disk in `DISK/d` and the volatile directory in `DISK/v`:
+
+    guest path          real path         is_rewritten   is_private
+    /peer/db            DISK/d/peer/db    yes            yes
+    db (from /peer)     DISK/d/peer/db    no             yes
+    /tmp/x              DISK/v/tmp/x      yes            yes
+    /usr/lib            /usr/lib          no             no
+    /peer/../usr/lib    /usr/lib          yes            no
+
+The special cases for `..`, symbolic links and `/proc/PID/root` share one rule: a path may reach the
+kernel unchanged only if the kernel would resolve it to the file that the guest means.
 """
 
 import errno
@@ -78,6 +90,13 @@ class Location(NamedTuple):
     """The normalised path of the guest, if the overlay covers it."""
 
 
+class FifoEnd(NamedTuple):
+    """The end of a named pipe that a thread is opening."""
+
+    inode: int
+    access_mode: int
+
+
 class FileSystem:
     """Translates the paths of one machine, and tells its disk about each change.
 
@@ -120,8 +139,8 @@ class FileSystem:
         """
         self.generated: dict[str, str] = {}
         """What `system_files` has last written, by real path."""
-        self.opening_fifos: dict[Thread, tuple[int, int]] = {}
-        """The threads that wait for the other end of a named pipe, each with its inode and its access mode."""
+        self.opening_fifos: dict[Thread, FifoEnd] = {}
+        """The threads that wait for the other end of a named pipe."""
         self.peer_ids: dict[str, int] = {}
         """The process id for SO_PEERCRED, for sockets that the tracer reconnected from a snapshot.
 
@@ -153,7 +172,7 @@ class FileSystem:
         if f"{real}/".startswith(f"{self.overlay.changes}/"):
             return self.overlay.root + real.removeprefix(self.overlay.changes)
         if real.startswith((f"{self._disk_root}/", f"{self._volatile_root}/")):
-            return real[len(self._disk_root) :]
+            return real[len(self._disk_root) :]  # Both roots have the same length.
         if real.startswith("/proc/") and (match := re.fullmatch(r"/proc/(\d+)(.*)", real)):
             return f"/proc/{self._machine.processes.virtual_id(int(match[1]))}{match[2]}"
         return real
@@ -355,12 +374,16 @@ class FileSystem:
                 objection = _OPEN_ORIGINAL.format(name=posixpath.relpath(target, self.overlay.root))
             raise EscapeError(f"{call} of {thread.process.name}", objection + _FILES_REMEDY)
         if target.startswith(self._volatile_root) and not target.startswith(self._temporary_prefixes):
-            # The tracer writes the files of `system_files` here, so no guest may put a link in their way.
-            accepts_changes = f"{target}/" in self._temporary_prefixes or target.endswith("/oom_score_adj")
-            is_harmless = change is Change.NEW_DIRECTORY or (accepts_changes and change is not Change.ENTRY)
-            if not (is_harmless and os.path.lexists(target)):
-                self._refuse(Refusal(self.guest_path(target), errno.EACCES))
+            self._check_generated_file(target, change)
         return target
+
+    def _check_generated_file(self, target: str, change: Change) -> None:
+        """Refuse most changes in the part of the volatile directory that is not inside `/tmp` and the like."""
+        # The tracer writes the files of `system_files` here, so no guest may put a link in their way.
+        accepts_changes = f"{target}/" in self._temporary_prefixes or target.endswith("/oom_score_adj")
+        is_harmless = change is Change.NEW_DIRECTORY or (accepts_changes and change is not Change.ENTRY)
+        if not (is_harmless and os.path.lexists(target)):
+            self._refuse(Refusal(self.guest_path(target), errno.EACCES))
 
     def _refuse(self, refusal: Refusal) -> NoReturn:
         event = refusal.event()

@@ -134,7 +134,7 @@ class Inspections:
 
     def has_timers(self, thread: Thread) -> bool:
         """Request: return whether a timer will send a signal to the process."""
-        return any(timer.left_ns() for timer in thread.process.timers.values())
+        return thread.process.timers.is_any_armed()
 
     def inspected(self, thread: Thread, places: list[str], holds_errors: bool) -> None:
         """Request: deliver the answer to `inspect`."""

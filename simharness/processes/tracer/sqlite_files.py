@@ -7,6 +7,8 @@ Opening a peer's database directly would wait for its locks, and could change it
 tracer copies each database with its journal while the peer is stopped. SQLite recovers the copy as
 after a crash, which drops uncommitted changes. Baselines stay in the tracer's memory, so each
 snapshot of the tracer has its own.
+
+Tables are compared as multisets of rows, so an UPDATE appears as one removed and one added row.
 """
 
 import os
@@ -27,13 +29,16 @@ from simharness.support.safe_repr import printable
 
 _HEADER: Final = b"SQLite format 3\0"
 _DatabaseCopy = dict[str, bytes]
-"""The files of one database, by the suffix of their names."""
+"""The files of one database, by the suffix of their names. Empty if the database does not exist."""
 
 
 class _Table(NamedTuple):
+    """The contents of a table. `key` and `row_numbers` are read only for the new version of a changed table."""
+
     columns: Sequence[str] = ()
     rows: Sequence[tuple[Any, ...]] = ()
     key: Sequence[str] = ()
+    """The columns of the primary key."""
     row_numbers: Mapping[str, str] = {}
     """For each column that holds rowids, the table that assigns them."""
 
@@ -66,14 +71,19 @@ def read(disk: PeerDisk, request: AskSqlite, scratch: Path) -> SqliteReply:
             disk.sqlite_copies.append(current)
             return SqliteReply(copy=len(disk.sqlite_copies) - 1)
         for name in baseline | current:
-            old = baseline.get(name, {})
-            new = current.get(name, {})
-            before = _read_tables(old, scratch, None, only_names=old == new)
-            after = before if old == new else _read_tables(new, scratch, before)
-            tables[name] = _Versions(before, after)
+            tables[name] = _read_versions(baseline.get(name, {}), current.get(name, {}), scratch)
     except (OSError, sqlite3.Error) as error:
         return SqliteReply(error=f"{name}: {getattr(error, 'strerror', error)}")
     return _compare_tables(tables)
+
+
+def _read_versions(old: _DatabaseCopy, new: _DatabaseCopy, scratch: Path) -> _Versions:
+    """Read both copies of a database. If their bytes are equal, only the table names are needed."""
+    if old == new:
+        empty_tables = _read_tables(old, scratch, before=None, only_names=True)
+        return _Versions(before=empty_tables, after=empty_tables)
+    before = _read_tables(old, scratch, before=None)
+    return _Versions(before, after=_read_tables(new, scratch, before))
 
 
 def _copy_database(path: str) -> _DatabaseCopy:

@@ -1,4 +1,4 @@
-"""Handle the system calls that read, write, poll and control file descriptors.
+"""Handle the system calls that read, write and control file descriptors.
 
 A handler classifies a descriptor by its *link*, the target of `/proc/PID/fd/N`:
 
@@ -22,7 +22,7 @@ from typing import Final
 
 from simharness.processes.containment.write_access import Change
 from simharness.processes.net.errors import failure
-from simharness.processes.tracer.abi.c_types import INT, LONG, UINT, ULONG, Int, aligned, as_int, as_uint
+from simharness.processes.tracer.abi.c_types import INT, LONG, UINT, Int, as_uint
 from simharness.processes.tracer.abi.fcntl import (
     F_ADD_SEALS,
     F_DUPFD,
@@ -51,7 +51,6 @@ from simharness.processes.tracer.abi.fcntl import (
 )
 from simharness.processes.tracer.abi.ioctl import FIONREAD, TIOCOUTQ, is_socket_request, is_terminal_request
 from simharness.processes.tracer.abi.limits import UIO_MAXIOV
-from simharness.processes.tracer.abi.poll import PollFd
 from simharness.processes.tracer.abi.signalfd import SignalfdSigInfo
 from simharness.processes.tracer.abi.socket import (
     MSG_DONTWAIT,
@@ -73,13 +72,10 @@ Buffers = Sequence[tuple[int, int]]
 _RANDOM_DEVICES: Final = ("/dev/urandom", "/dev/random")
 _MAX_RANDOM_BYTES: Final = 1 << 25
 """Like Linux, return at most 32 MiB per call. See `getrandom(2)`."""
-_NS_PER_MS: Final = 1_000_000
-_NS_PER_MICROSECOND: Final = 1_000
 _SIGNALFD: Final = "anon_inode:[signalfd]"
 _SENDFILE_BYTES: Final = 65_536
 """`sendfile` may send less than it is asked for. The limit keeps a large file out of the tracer's memory."""
 _NAME_LENGTH_OFFSET: Final = MsgHdr.offset("namelen")
-_BITS_PER_WORD: Final = 8 * ULONG.size
 
 
 def _read_iovecs(thread: Thread, address: int, count: int) -> Buffers:
@@ -376,125 +372,6 @@ def _write_for_guest(thread: Thread, descriptor: int, data: bytes) -> Waiting[in
         return os.write(copy, data[: select.PIPE_BUF])
     finally:
         os.close(copy)
-
-
-# --- waiting ---------------------------------------------------------------------------------------------------------
-
-
-@handles("epoll_wait", "epoll_pwait")
-def _epoll_wait(
-    thread: Thread, descriptor: Int, _events: int, _count: Int, timeout_ms: Int, mask: int
-) -> HandlerResult:
-    thread.machine.virtual_files.update()
-    if not timeout_ms:
-        return RUN
-    deadline_ns = thread.deadline_after(None if timeout_ms < 0 else timeout_ms * _NS_PER_MS)
-    if thread.process.may_have_signal or (mask and thread.call_name == "epoll_pwait"):
-        # Called for its side effect: it clears `may_have_signal` if no signal is pending any more.
-        thread.has_signal()
-        return _block(thread, ((descriptor, select.POLLIN),), deadline_ns)
-    return _wait_for_events(thread, descriptor, deadline_ns)
-
-
-def _wait_for_events(thread: Thread, descriptor: int, deadline_ns: int | None) -> Waiting[int | CallAction]:
-    """Wait until an epoll set has events, and only then let the kernel run the call.
-
-    Compared with attempting the call first, this saves two of three ptrace stops per iteration of
-    an event loop.
-    """
-    while True:
-        poll = select.poll()
-        copy = thread.process.copy_descriptor(descriptor)
-        poll.register(copy, select.POLLIN)
-        if poll.poll(0):
-            os.close(copy)
-            return RUN
-        # The scheduler closes the copy.
-        woken = yield Wait(deadline_ns, None, ((copy, select.POLLIN),))
-        if woken is Woken.TIMEOUT:
-            return 0
-        if thread.process.may_have_signal:
-            return (yield from _block(thread, ((descriptor, select.POLLIN),), deadline_ns))
-
-
-def _block(
-    thread: Thread, descriptors: Sequence[tuple[int, int]], deadline_ns: int | None
-) -> Waiting[int | CallAction]:
-    """Run a polling call, which reports a timeout as zero ready descriptors."""
-    return thread.block(descriptors, deadline_ns, on_timeout=0)
-
-
-@handles("poll", "ppoll")
-def _poll(thread: Thread, address: int, count: Int, timeout: int) -> Waiting[int | CallAction]:
-    thread.machine.virtual_files.update()
-    if thread.call_name == "poll":
-        timeout_at = 0  # `poll` takes its timeout by value
-        timeout_ms = as_int(timeout)
-        timeout_ns = None if timeout_ms < 0 else timeout_ms * _NS_PER_MS
-    else:
-        timeout_at = timeout
-        timeout_ns = thread.read_time(timeout_at) if timeout_at else None
-    if timeout_ns == 0:
-        return RUN
-    # arm64 has no `pause` call, so C libraries use an empty `ppoll` instead.
-    if thread.call_name == "ppoll" and not address and not timeout:
-        thread.call_name = "pause"
-        return (yield from signals.pause(thread))
-    descriptors = [(entry.fd, entry.events) for entry in PollFd.read_array(thread, address, count) if entry.fd >= 0]
-    deadline_ns = thread.deadline_after(timeout_ns)
-    result = yield from _block(thread, descriptors, deadline_ns)
-    _store_time_left(thread, timeout_at, deadline_ns, unit_ns=1)
-    return result
-
-
-@handles("select", "pselect6")
-def _select(
-    thread: Thread, count: Int, read_set_at: int, write_set_at: int, except_set_at: int, timeout_at: int
-) -> Waiting[int | CallAction]:
-    thread.machine.virtual_files.update()
-    unit_ns = _NS_PER_MICROSECOND if thread.call_name == "select" else 1
-    timeout_ns = thread.read_time(timeout_at, unit_ns) if timeout_at else None
-    if timeout_ns == 0:
-        return RUN
-    size = aligned(count, _BITS_PER_WORD) // 8  # a set is an array of words, with one bit for each descriptor
-    all_sets = ((read_set_at, select.POLLIN), (write_set_at, select.POLLOUT), (except_set_at, select.POLLPRI))
-    sets = [(address, event) for address, event in all_sets if address and size]
-    descriptors = []
-    for address, event in sets:
-        bits = int.from_bytes(thread.read(address, size), "little")
-        descriptors += [(number, event) for number in range(min(bits.bit_length(), count)) if bits >> number & 1]
-    deadline_ns = thread.deadline_after(timeout_ns)
-    result: int | CallAction | None = thread.attempt()
-    if result is None:
-        # The scheduler waits with `poll`, which always reports a hangup, whereas `select` does so
-        # only in the read set. Leave out such descriptors, or the call would restart forever.
-        descriptors = [
-            (number, event)
-            for number, event in descriptors
-            if event == select.POLLIN or not _is_ready(thread, number, event)
-        ]
-        result = yield from thread.wait_to_restart(descriptors, deadline_ns, on_timeout=0)
-        if result is not RESTART:  # at the timeout, no descriptor is ready
-            for address, _ in sets:
-                thread.write(address, bytes(size))
-    _store_time_left(thread, timeout_at, deadline_ns, unit_ns)
-    return result
-
-
-def _is_ready(thread: Thread, descriptor: int, event: int) -> bool:
-    poll = select.poll()
-    copy = thread.process.copy_descriptor(descriptor)
-    poll.register(copy, event)
-    try:
-        return bool(poll.poll(0))
-    finally:
-        os.close(copy)
-
-
-def _store_time_left(thread: Thread, address: int, deadline_ns: int | None, unit_ns: int) -> None:
-    """Replace the remaining timeout, which the kernel measured in real time, with the virtual one."""
-    if deadline_ns is not None:
-        thread.write_time(address, max(deadline_ns - thread.machine.scheduler.now_ns, 0), unit_ns)
 
 
 # --- control ---------------------------------------------------------------------------------------------------------

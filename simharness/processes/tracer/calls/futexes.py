@@ -42,7 +42,7 @@ from simharness.processes.tracer.abi.futex import (
     decode_wake_operation,
 )
 from simharness.processes.tracer.calls.handler import HandlerResult, NotSimulatedCallError, handles
-from simharness.processes.tracer.threads import Process, Thread, Waiting
+from simharness.processes.tracer.threads import Process, SharedMap, Thread, Waiting
 
 Key = tuple[Any, int]
 """Identifies a futex: (address space, address), or ((device, inode), offset) in shared memory."""
@@ -83,14 +83,13 @@ def futex_key(process: Process, address: int, operation: int) -> Key:
     return process.address_space, address
 
 
-def _read_shared_maps(process: Process) -> list[tuple[int, int, Any, int]]:
-    """Return the start, end, file id and file offset of each shared mapping."""
+def _read_shared_maps(process: Process) -> list[SharedMap]:
     shared_maps = []
     for line in process.read_file("maps").splitlines():
         address_range, permissions, offset, device, inode, *_ = line.split()
         if permissions.endswith(b"s"):
             start, end = (int(number, 16) for number in address_range.split(b"-"))
-            shared_maps.append((start, end, (device, inode), int(offset, 16)))
+            shared_maps.append(SharedMap(start, end, (device, inode), int(offset, 16)))
     return shared_maps
 
 

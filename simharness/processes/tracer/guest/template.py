@@ -153,7 +153,15 @@ class _Importer:
             self._watch.use(request("last_use"))
 
     def _give_up(self, reason: str) -> NoReturn:
-        """Abandon the current import: tell the parent how to continue without it, and exit."""
+        """Abandon the current import: tell the parent how to continue without it, and exit.
+
+        Suppose that the batch is `[a, b, c]`, and that `b` imports `x`, reads the clock, and would
+        go on to import `y`. Then `b` is `running` and `x` is `finished`. The tracer finds `y` in the
+        source code of `b`, and returns it in `remaining`. We report `[[a], [x, y, c]]`.
+
+        `loaded` is None if the import has already changed the environment, and `remaining` is None
+        if it has done so or is going to. We then report only `[[a], [x]]`.
+        """
         names = self._names
         index = self._index
         running, finished = sharing.progress_of_import(self._modules_before, self._environment_before)

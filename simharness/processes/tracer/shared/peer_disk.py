@@ -68,14 +68,19 @@ class PeerDisk:
     def __init__(self, root: Path, image: Image) -> None:
         self.root = root
         self.image = image
+        # `FileSystem.guest_path` relies on these two paths having the same length.
         self.files = root / "d"
         self.volatile = root / "v"
         self._scratch = root / "s"
         for directory in (root, self.files, self._scratch):
             directory.mkdir()
         self.calls = ProgramDisk(self.files, self._scratch, HOME)
+        """Logs the changes that are not synced yet, so that `lose_power` can undo them."""
         self.has_fifos = False
         self.has_links = False
+        """Whether named pipes or symbolic links may exist. Code that creates either must set its flag,
+        because the system call handlers take shortcuts while the flags are false.
+        """
         self.sqlite_copies: list[dict[str, dict[str, bytes]]] = []
         """What `sqlite_files.read` has copied in this run."""
         self._records: dict[FileKey, FileRecord] = {}
@@ -132,13 +137,7 @@ class PeerDisk:
         for path, source in self._sources.items():
             attributes = self._attributes.get(path)
             if path not in clean_files:
-                link_source = path
-                if attributes and attributes.first_name:
-                    link_source = f"{self.files}{os.fsdecode(attributes.first_name)}"
-                if link_source != path:
-                    os.link(link_source, path, follow_symlinks=False)
-                else:
-                    _copy(source, path)
+                self._recreate(path, source)
                 clean_files[path] = self._mark_clean(path)
             if attributes:
                 self._new_record(clean_files[path], attributes.modified_ns)
@@ -147,6 +146,17 @@ class PeerDisk:
         self.calls.log.restart()
         self.calls.temporary_paths.clear()
         self.sqlite_copies.clear()
+
+    def _recreate(self, path: str, source: str) -> None:
+        """Copy a missing path from the image. Of several hard links, only the first is a copy."""
+        attributes = self._attributes.get(path)
+        first_link = path
+        if attributes and attributes.first_name:
+            first_link = f"{self.files}{os.fsdecode(attributes.first_name)}"
+        if first_link == path:
+            _copy(source, path)
+        else:
+            os.link(first_link, path, follow_symlinks=False)
 
     def _mark_clean(self, path: str) -> os.stat_result:
         """Reset the mode and real mtime of a path that matches the image, and store its fingerprint."""

@@ -6,6 +6,10 @@ every open file, and passes it to the copies over a Unix socket under its old nu
 
 `descriptions.py` saves and recreates individual files. This module tracks which process has which
 file. A file's *link* is its target in `/proc/PID/fd`, such as a path or `pipe:[123]`.
+
+`call_in` runs a system call inside a stopped process, with any `data` stored at `BUFFER`. It is
+needed for state that belongs to a process: descriptor numbers, close-on-exec flags, POSIX locks and
+the working directory. The tracer sets the state of an open file through its own descriptor.
 """
 
 import array
@@ -304,9 +308,9 @@ class SavedFiles:
         for process, table in self._tables.items():
             rebuild.moved.update(zip(table.process_files, _keys_in_proc(process), strict=True))
         opening = self._machine.files.opening_fifos
-        for thread, (inode, mode) in opening.items():
-            _, new_inode = rebuild.moved[rebuild.disk.root.stat().st_dev, inode]
-            opening[thread] = new_inode, mode
+        for thread, end in opening.items():
+            _, new_inode = rebuild.moved[rebuild.disk.root.stat().st_dev, end.inode]
+            opening[thread] = end._replace(inode=new_inode)
 
     def install(self, mapped_files: dict[Process, list[int]], map_files: Callable[[Process, int], None]) -> None:
         """Give the copied processes their descriptors, working directories and locks.

@@ -1,0 +1,233 @@
+"""Handle `stat`, `statfs`, `access` and `readlink`, and hide the values that vary between runs.
+
+`FileSystem.locate` sorts the paths of a traced program (a *guest*) into two kinds:
+
+- *Private* files belong to the simulated machine. Their inode numbers and times come from the disk's
+  `FileRecord`, and their owner is the simulated user.
+- *Host* files are installed on the real machine, or in the user's project (`project_path`). The
+  kernel answers most calls on them. These calls are *free*: they take no virtual time, because their
+  number depends on caches such as Python's bytecode.
+
+A location `is_rewritten` if the kernel needs its real path in place of the guest's path.
+`handler.py` explains what handlers return.
+"""
+
+import errno
+import os
+import re
+import stat
+from typing import Final
+
+from simharness.processes.containment.write_access import DEVICES, Change
+from simharness.processes.tracer.abi.c_types import Int, aligned, as_int
+from simharness.processes.tracer.abi.fcntl import AT_EMPTY_PATH, AT_FDCWD, AT_SYMLINK_NOFOLLOW
+from simharness.processes.tracer.abi.limits import NAME_MAX
+from simharness.processes.tracer.abi.native import Stat
+from simharness.processes.tracer.abi.stat import S_BLKSIZE
+from simharness.processes.tracer.abi.statfs import EXT4_SUPER_MAGIC, ST_VALID, StatFs
+from simharness.processes.tracer.calls.action import DONE_FREE, RUN_FREE
+from simharness.processes.tracer.calls.handler import HandlerResult, handles
+from simharness.processes.tracer.calls.identity import USER_ID
+from simharness.processes.tracer.calls.path_arguments import (
+    locate_argument,
+    policy_for_symlink,
+    real_status,
+    rewritten_arguments,
+)
+from simharness.processes.tracer.file_system import Location
+from simharness.processes.tracer.threads import Thread
+from simharness.processes.tracer.virtual_files import link_of
+
+_BLOCK_BYTES: Final = 4096
+_DISK_BLOCKS: Final = (100 << 30) // _BLOCK_BYTES
+_FILE_SYSTEM: Final = StatFs(
+    type=EXT4_SUPER_MAGIC,
+    bsize=_BLOCK_BYTES,
+    blocks=_DISK_BLOCKS,
+    bfree=_DISK_BLOCKS // 2,
+    bavail=_DISK_BLOCKS // 2,
+    files=_DISK_BLOCKS // 2,
+    ffree=_DISK_BLOCKS // 2,
+    namelen=NAME_MAX,
+    frsize=_BLOCK_BYTES,
+    flags=ST_VALID,
+)
+"""What `statfs` reports for every path: a 100 GiB ext4 file system that is half full."""
+_OWNER_SHIFT: Final = 6
+"""Moves the owner's permissions in a mode to where R_OK, W_OK and X_OK are."""
+_NS_PER_SECOND: Final = 1_000_000_000
+
+
+@handles("newfstatat")
+def _fstatat(thread: Thread, directory: Int, path_at: int, address: int, flags: Int) -> HandlerResult:
+    path = thread.read_text(path_at) if path_at else ""
+    if not path and flags & AT_EMPTY_PATH and directory != AT_FDCWD:
+        return _fstat(thread, directory, address)
+    if not path and flags & AT_EMPTY_PATH:
+        path = "."
+    no_follow = flags & AT_SYMLINK_NOFOLLOW
+    location = thread.machine.files.locate(thread, path, directory, policy_for_symlink(no_follow))
+    if not location.is_private and (location.project_path or not location.is_rewritten):
+        return _stat_host_file(thread, location, address, follows=not no_follow)
+    status = real_status(thread, location.real, follows=not no_follow)
+    simulated = _simulated_status(thread, status)
+    if stat.S_ISLNK(status.st_mode):  # its size is the length of its target
+        simulated.size = len(os.fsencode(_guest_link_target(thread, location.real)))
+    simulated.write(thread, address)
+    return 0
+
+
+def _stat_host_file(thread: Thread, location: Location, address: int, *, follows: bool) -> HandlerResult:
+    """Stat a host file. A directory that the guest has not changed reports the time 0.
+
+    The real time changes whenever a tool creates a cache there. Python would then list the
+    directory again, which would shift the addresses of objects allocated later.
+    """
+    path = location.real
+    overlay = thread.machine.files.overlay
+    try:
+        status = os.stat(path, follow_symlinks=follows)  # noqa: PTH116  # faster
+    except OSError:
+        return _stat_in_kernel(thread, location)
+    if not stat.S_ISDIR(status.st_mode) or f"{path}/".startswith(("/proc/", *thread.machine.start.template.writable)):
+        return _stat_in_kernel(thread, location)
+    mode = status.st_mode
+    modified_ns = 0
+    if overlay.is_merged(location.project_path):
+        private_path = overlay.on_disk(location.project_path)
+        mode = os.lstat(private_path).st_mode
+        modified_ns = thread.machine.disk.modified_ns(private_path)
+    seconds, rest_ns = divmod(modified_ns, _NS_PER_SECOND)
+    Stat(
+        dev=status.st_dev,
+        ino=status.st_ino,
+        nlink=1,
+        mode=mode,
+        uid=status.st_uid,
+        gid=status.st_gid,
+        size=_BLOCK_BYTES,
+        blksize=_BLOCK_BYTES,
+        rdev=0,
+        blocks=0,
+        atime=0,
+        atime_nsec=0,
+        mtime=seconds,
+        mtime_nsec=rest_ns,
+        ctime=0,
+        ctime_nsec=0,
+    ).write(thread, address)
+    thread.finish(0)
+    return DONE_FREE
+
+
+def _stat_in_kernel(thread: Thread, location: Location) -> HandlerResult:
+    if not location.is_rewritten:
+        return RUN_FREE
+    path_index = 1 if thread.call_name == "newfstatat" else 0
+    thread.run(*rewritten_arguments(thread, path_index, location))
+    return DONE_FREE
+
+
+@handles("stat", "lstat")
+def _stat(thread: Thread, path_at: int, address: int) -> HandlerResult:
+    return _fstatat(thread, AT_FDCWD, path_at, address, AT_SYMLINK_NOFOLLOW if thread.call_name == "lstat" else 0)
+
+
+@handles("fstat")
+def _fstat(thread: Thread, descriptor: Int, address: int) -> HandlerResult:
+    link = link_of(thread, descriptor)
+    if link.startswith("/") and not link.startswith(("/dev/", "/proc/")) and not thread.machine.files.is_private(link):
+        return RUN_FREE
+    _simulated_status(thread, os.stat(f"fd/{descriptor}", dir_fd=thread.process.directory)).write(thread, address)
+    return 0
+
+
+def _simulated_status(thread: Thread, status: os.stat_result) -> Stat:
+    """Return a status without the values that depend on the real file system."""
+    record = thread.machine.disk.record(status)
+    is_directory = stat.S_ISDIR(status.st_mode)
+    if is_directory:
+        size = _BLOCK_BYTES
+        links = min(status.st_nlink, 1)
+    else:
+        size = status.st_size
+        links = status.st_nlink
+    seconds, rest_ns = divmod(record.modified_ns, _NS_PER_SECOND)
+    return Stat(
+        dev=1,
+        ino=record.number,
+        nlink=links,
+        mode=status.st_mode,
+        uid=USER_ID,
+        gid=USER_ID,
+        rdev=status.st_rdev,
+        size=size,
+        blksize=_BLOCK_BYTES,
+        blocks=aligned(size, _BLOCK_BYTES) // S_BLKSIZE,
+        atime=seconds,
+        atime_nsec=rest_ns,
+        mtime=seconds,
+        mtime_nsec=rest_ns,
+        ctime=seconds,
+        ctime_nsec=rest_ns,
+    )
+
+
+@handles("statfs", "fstatfs")
+def _statfs(thread: Thread, file: int, address: int) -> HandlerResult:
+    if thread.call_name == "statfs":
+        real_status(thread, locate_argument(thread, AT_FDCWD, file).real)  # raises if the path is invalid
+    else:
+        link_of(thread, as_int(file))  # raises if the descriptor is not open
+    _FILE_SYSTEM.write(thread, address)
+    return 0
+
+
+@handles("faccessat", "faccessat2")
+def _faccessat(thread: Thread, directory: Int, address: int, mode: Int, flags: Int) -> HandlerResult:
+    follows = not (thread.call_name == "faccessat2" and flags & AT_SYMLINK_NOFOLLOW)
+    location = locate_argument(thread, directory, address, not follows)
+    if not location.is_private and not location.is_rewritten and not mode & os.W_OK:
+        return RUN_FREE
+    rights = real_status(thread, location.real, follows=follows).st_mode >> _OWNER_SHIFT
+    writable = (*DEVICES, *thread.machine.start.template.writable)
+    if mode & os.W_OK and not (location.is_private or location.project_path or location.real.startswith(writable)):
+        return -errno.EACCES
+    return 0 if rights & mode == mode else -errno.EACCES
+
+
+@handles("access")
+def _access(thread: Thread, address: int, mode: Int) -> HandlerResult:
+    return _faccessat(thread, AT_FDCWD, address, mode, 0)
+
+
+def _guest_link_target(thread: Thread, real: str) -> str:
+    """Return a symlink's target, hiding the real paths and inode numbers in the links of `/proc`."""
+    machine = thread.machine
+    text = os.readlink(real)  # noqa: PTH115  # `Path` would normalise the target
+    if not real.startswith("/proc/"):
+        return text
+    text = "pipe:[0]" if text in machine.streams else machine.files.guest_path(text)
+    # Matches "pipe:[INODE]", "socket:[INODE]", and "DIRECTORY/#INODE (deleted)" for O_TMPFILE.
+    if match := re.fullmatch(r"(pipe:\[|socket:\[|.*/#)\d+(\]| \(deleted\))", text):
+        return f"{match[1]}{machine.disk.record(os.stat(real)).number}{match[2]}"  # noqa: PTH116  # as above
+    return text
+
+
+@handles("readlinkat")
+def _readlinkat(thread: Thread, directory: Int, path_at: int, address: int, size: Int) -> HandlerResult:
+    machine = thread.machine
+    path = thread.read_text(path_at)
+    location = machine.files.locate(thread, path, directory, Change.LINK)
+    if not location.is_private and not location.is_rewritten:
+        return RUN_FREE
+    virtual_pid = machine.processes.virtual_id(thread.process.pid)
+    target = str(virtual_pid) if path == "/proc/self" else _guest_link_target(thread, location.real)
+    data = os.fsencode(target)[:size]
+    thread.write(address, data)
+    return len(data)
+
+
+@handles("readlink")
+def _readlink(thread: Thread, path_at: int, address: int, size: Int) -> HandlerResult:
+    return _readlinkat(thread, AT_FDCWD, path_at, address, size)
