@@ -142,7 +142,8 @@ def _alarm_timer(thread: Thread, which: int = signal.ITIMER_REAL) -> IntervalTim
         return bool(process.threads)
 
     clock = CLOCK_MONOTONIC if which == signal.ITIMER_REAL else CLOCK_PROCESS_CPUTIME_ID
-    return process.timers.alarms.setdefault(which, IntervalTimer(thread, expire, clock))
+    timer: IntervalTimer = process.timers.alarms.setdefault(which, IntervalTimer(thread, expire, clock))
+    return timer
 
 
 @handles("setitimer")
@@ -202,7 +203,7 @@ def _timer_create(thread: Thread, clock: Int, event_at: int, address: int) -> Ha
 
 
 def _posix_timer(thread: Thread, timer_id: int) -> IntervalTimer:
-    timer = thread.process.timers.posix.get(timer_id)
+    timer: IntervalTimer | None = thread.process.timers.posix.get(timer_id)
     if timer is None:
         raise failure(errno.EINVAL)
     return timer
