@@ -167,7 +167,7 @@ class _Importer:
         running, finished = sharing.progress_of_import(self._modules_before, self._environment_before)
         loaded = list(sys.modules) if dict(os.environb) == self._environment_before else None
         culprits = running or [names[index]]  # some uses show only after the import
-        remaining = []
+        remaining: list[str] | None = []
         if reason != _IMPORT_FAILED:
             remaining = request("give_up_import", culprits, reason, loaded, [*map(str, sys.path)])
         # The modules that have finished importing can still be shared. So can later imports, unless
