@@ -161,7 +161,8 @@ class ExecutableHost(ProcessHost):
         if end.error:
             raise self._abort("program-cannot-start", end.error, now_ns)
         self._is_running = True
-        # If two runs differ because a program or file has changed, this event is their first difference.
+        # These digests reveal a changed executable or disk image before the program runs.
+        # They do not cover scripts or libraries outside the image.
         started: dict[str, Any] = {
             "kind": PROGRAM_STARTED,
             "program": Path(start.program).name,

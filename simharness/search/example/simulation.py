@@ -144,7 +144,8 @@ class Simulation:
         except EngineAbort as abort:
             self.abort = abort
             raise
-        # Triggered mutations (index -1) fire inside the engine, so only the records reveal them.
+        # Undeclared mutations (index -1), such as triggered ones and the steps of a restart,
+        # bypass `inject`, so read them from the records.
         for record in self._sink.records[self._records_seen :]:
             if isinstance(record, MutationRecord) and record.index < 0:
                 self.fault_state.follow(record.mutation)

@@ -44,7 +44,7 @@ def operation_of(call: str, argument: object) -> Operation:
     if not isinstance(argument, dict | None):
         raise ValueError('the argument is a table of fields, such as { name = "db" }')  # noqa: TRY004  # one error for all input
     operation: Operation = msgspec.convert({**(argument or {}), "kind": call}, Operation)
-    # Every field of an operation is a string that must fit into a message.
+    # Every field that is set is a string, which must fit into a message.
     for text in msgspec.structs.astuple(operation):
         if text is not None and not (text and json_text_bytes(text) <= MAX_TEXT_BYTES):
             raise ValueError(f"a text is non-empty and at most {MAX_TEXT_BYTES} bytes as JSON text")
