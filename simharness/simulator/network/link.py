@@ -160,7 +160,7 @@ class Link:
         min_delay = 0
         if self.effects:
             policy, spike_x100, min_delay = self._apply_effects(sent_ns, now_ns)
-        if self._needs_draws or policy.loss_prob_ppm:
+        if self._needs_draws or policy is not self._policy:  # a fault may add loss, jitter or reordering
             draws = self._draw_override
             if draws is None:
                 draws = self._catch_up_stream().triple(policy.loss_prob_ppm, policy.reorder_prob_ppm)
