@@ -219,7 +219,7 @@ class RandomFaults(FaultInjector):
         while not run.has_ended and run.next_ns < to_ns:
             run.advance(run.next_ns + 1)
             if run.has_ended:
-                break
+                break  # type: ignore[unreachable]  # `advance` can end the run
             new_records = run.records[self._records_read :]
             self._records_read = len(run.records)
             for record in new_records:

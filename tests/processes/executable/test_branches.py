@@ -105,7 +105,7 @@ def test_peers_start_and_restart_in_a_branch() -> None:
 
     def end_template_of_b(_: ProcessSnapshot) -> None:
         if not ended:
-            ended.extend(pid for pid in descendants() if b"warm.template" in command_of(pid))
+            ended.extend(pid for pid in descendants() if b"guest.template" in command_of(pid))
             for pid in ended:
                 os.kill(pid, signal.SIGKILL)
 
