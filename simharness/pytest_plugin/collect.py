@@ -140,7 +140,7 @@ class ScenarioItem(pytest.Item):
         return "\n".join(lines)
 
     def repr_failure(self, excinfo: pytest.ExceptionInfo[BaseException], style: Any = None) -> Any:
-        """Describe the failure. A traceback appears only for bugs in simharness."""
+        """Describe the failure. A mismatch with the header and invalid input get no traceback."""
         if isinstance(excinfo.value, ScenarioFailed | RefusedError):
             return str(excinfo.value)
         return super().repr_failure(excinfo, style)

@@ -1,6 +1,6 @@
 """Makes `xfail(raises=...)` match the exception behind a simulated failure.
 
-A failing search always raises `PropertyFailedError`, so pytest alone would never match
+A failing example makes the search raise `PropertyFailedError`, so pytest alone would never match
 `raises=KeyError`. The search uses `expectation_of` to continue past expected failures, and
 `session_hooks.py` calls `apply_marker` afterwards to correct the outcome of the test.
 """

@@ -1,7 +1,7 @@
 """Turns pytest's command line into the `Options` that all searches of a session share.
 
-`session_state.py` declares the options. They are validated here, because that takes imports which
-a session without simharness tests should not pay for.
+`session_state.py` declares the options. Profiles and overrides are validated here, because that
+takes imports which a session without simharness tests should not pay for.
 """
 
 from functools import partial

@@ -1,6 +1,6 @@
 """`pytest --simulate`: run ordinary ("existing") tests in the simulator, under many schedules.
 
-After collection, each selected test is replaced by a `SimulatedItem`, which searches for a schedule
+After collection, each existing test is replaced by a `SimulatedItem`, which searches for a schedule
 that makes the test fail. In every run of that search, a second, "inner" pytest session executes the
 original test inside a simulated machine (a peer); see `guest/inner_session.py`. The search varies
 the schedule with stalls, which are short delays at a line of code.

@@ -58,7 +58,7 @@ from simharness.simulator.scenario.scenario import Scenario, ShrinkLimits, fault
 class DrawnOrigin(Origin):
     """How an example was generated. `MachineOrigin` adds the steps of user-defined rules.
 
-    Rule faults and the quiet phase keep their times. The faults of the base may depend on each
+    Timed rule faults and the quiet phase keep their times. The faults of the base may depend on each
     other, so they change only when the base is redrawn.
     """
 

@@ -178,7 +178,7 @@ class Workers:
         self._processes: dict[WorkerProcess, _StartedJob | None] = {}
         """Each worker's current job, or None if it is idle. The latest to answer comes first.
 
-        Jobs are never cancelled, or a worker might never get through a slow start-up.
+        A worker's job is not cancelled, or a worker might never get through a slow start-up.
         """
         self._worker_setup: tuple[WorkerSetup, dict[str, str]] | None = None
         """The set-up and environment variables that all live workers were started with."""

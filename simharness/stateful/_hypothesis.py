@@ -1,4 +1,4 @@
-"""Wrap the private parts of `hypothesis.stateful`, so that an upgrade can only break this module.
+"""Wrap the private parts of `hypothesis.stateful`. An upgrade may break this module.
 
 The harness needs more control than Hypothesis' public API gives: it chooses rules itself, replays
 saved steps outside Hypothesis' loop, and redirects `run_state_machine_as_test` to its own search.

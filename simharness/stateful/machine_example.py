@@ -7,7 +7,7 @@ record what the example has exercised, so that the search can detect a vacuous P
 A *step* is a call of the user's rules, invariants or `teardown`. The *judge* counts a finished
 example, and shrinks and reports it if it failed. What the judge gets depends on how the steps end:
 
-- Normally: the run continues through its *quiet phase*, in which all faults are healed.
+- Normally: the run continues through its *quiet phase*, if any, in which all faults are healed.
 - A declared assertion fails, or the engine aborts: the judge gets the run so far.
 - A step raises an exception: the judge gets a new run whose only assertion replays the steps.
 - An `assume` fails, or the error is not from a step: the example is not judged.

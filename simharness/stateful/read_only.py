@@ -6,7 +6,7 @@ everything that is reachable from a host:
 - Immutable values are returned as they are.
 - Standard containers are copied into subclasses whose mutating methods raise an error.
 - Other objects get a `_View` proxy. Their Python methods run with the proxy as `self`, so writes
-  inside a method are caught too. Methods written in C run on a deep copy instead.
+  inside a method are caught too. Methods written in C run on a deep copy, apart from most operators.
 
 This prevents accidents but is not a sandbox: globals and class attributes stay writable.
 """

@@ -37,7 +37,7 @@ def first_error(machine: type, base: type) -> str | None:
 def _unknown_attributes(machine: type, base: type) -> Iterator[str]:
     """Yield a line for every public attribute that has no effect.
 
-    A user may define methods, strategies and annotated attributes, unless their name is similar to that of a known attribute. A
+    A user may define any method, and strategies and annotated attributes whose names do not resemble a known attribute. A
     mixin may also serve other classes, so only misspelt names are refused there.
     """
     hints: dict[str, Any] = get_annotations(base)

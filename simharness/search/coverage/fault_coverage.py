@@ -141,7 +141,7 @@ def fault_coverage(fault_list: FaultList) -> FaultCoverage:
 
 
 def not_tried(fault_list: FaultList) -> Iterator[str]:
-    """Yield a phrase for each gap in the search, with the option that would close it in parentheses."""
+    """Yield a phrase for each gap in the search, with any option that would close it in parentheses."""
     if fault_list.consistency:
         yield from fault_list.consistency.not_tried
     yield from _untried_variants(fault_list)

@@ -16,7 +16,7 @@ from hypothesis import strategies as st
 T = TypeVar("T")
 
 POOL: Final = 64
-"""The maximum number of favoured values, and of the parts of a range that one draw chooses from."""
+"""The maximum number of values that `ints` favours, and of the parts of a range that one draw chooses from."""
 
 Number = int | st.SearchStrategy[int]
 """A fixed integer or an integer strategy. Every numeric strategy option accepts either.

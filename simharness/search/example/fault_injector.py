@@ -39,4 +39,4 @@ class FaultInjector:
 
 
 class ScriptedInjector(FaultInjector):
-    """Adds no faults, because the scenario already has them all, from a file or from a strategy."""
+    """Adds no faults. The run has those of its scenario, and any that the caller injects."""

@@ -62,7 +62,7 @@ class Simulation:
     - `snapshot` adds to `_snapshots`.
 
     Args:
-        base: The scenario to start from. Its faults are injected when their time comes; its duration is that of the run.
+        base: The scenario to start from. Its faults are injected when their time comes.
         kinds: The registry of its host kinds.
         declared: The property's assertions.
         delays: Counts effects of faults on deliveries during the run.
@@ -117,7 +117,7 @@ class Simulation:
 
     @property
     def base(self) -> Scenario:
-        """The scenario without faults, with the assertions that are judged during the run."""
+        """The scenario without faults, with the assertions as they were bound before the run."""
         return self._base
 
     @property

@@ -22,7 +22,7 @@ from simharness.support.interrupts import is_interrupt
 from simharness.support.safe_repr import file_and_line
 
 CHECK: Final = "check_invariants"
-"""The step that only checks the invariants, after time has passed. Each other step checks them too."""
+"""The step that only checks the invariants, after time has passed. The step of a rule checks them too."""
 TEARDOWN: Final = "teardown"
 """The last step, after the quiet phase."""
 

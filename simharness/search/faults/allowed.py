@@ -63,7 +63,7 @@ class Faults(msgspec.Struct, frozen=True, kw_only=True):
     def subsets(self) -> st.SearchStrategy[tuple[str, ...]]:
         """Return a strategy for the fault kinds of one example (swarm testing, Groce et al. 2012).
 
-        With many kinds, half of the examples use at most three, because some bugs need two
+        With many kinds, at least half of the draws choose at most three, because some bugs need two
         particular faults in quick succession.
         """
         flags = st.tuples(*(st.sampled_from((False, True)) for _ in self.kinds))

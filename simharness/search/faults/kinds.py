@@ -504,7 +504,7 @@ def faults_from_start(
 ) -> tuple[Mutation, ...]:
     """Draw faults that begin at time 0, since a program may do all its work in that instant.
 
-    `kind` is one of `MACHINE_FAULTS`. Stalls hit every program until after `last_ns`. Other kinds
+    `kind` is one of `MACHINE_FAULTS`. Stalls hit every exposed program until after `last_ns`. Other kinds
     hit one program, and less often, because they may block it for a long time. Unless `is_certain`
     is set, some draws give no fault.
     """

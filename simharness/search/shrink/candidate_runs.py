@@ -1,6 +1,6 @@
 """Run the shrinker's candidate scenarios, and account for what they cost.
 
-`Shrinker` decides which scenarios to try. `CandidateRunner` runs each distinct scenario once, and
+`Shrinker` decides which scenarios to try. `CandidateRunner` runs them, caches the results, and
 charges a `ShrinkBudget`. Cost is counted in runs and in *dispatches* (entries that the engine takes
 from its event queue), because both are the same on every machine.
 """

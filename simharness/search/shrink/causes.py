@@ -60,7 +60,7 @@ class Explanation(NamedTuple):
 
     failure: Reproduction
     needed: Sequence[Needed]
-    """A smallest set of faults with which the scenario fails."""
+    """The causes that remain after removing all that could be removed. Another set may be smaller."""
     others: Sequence[Cause]
     """All other faults of the scenario."""
     is_complete: bool

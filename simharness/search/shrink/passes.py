@@ -14,7 +14,7 @@ recorded the event.
 
 A pass may yield invalid, duplicate or larger candidates, since the shrinker filters those out. But
 it must not yield a scenario that correct code would fail, which the shrinker would take for the bug.
-In particular, a pass that drops faults must choose them from `removable`.
+In particular, a pass that drops faults must choose them from `removable`, unless it drops their peer.
 """
 
 from collections.abc import Callable, Container, Iterable, Iterator, Mapping, Sequence

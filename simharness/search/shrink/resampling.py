@@ -18,7 +18,7 @@ from simharness.search.shrink.size import measure
 from simharness.simulator.rng.streams import Stream
 
 FEW_FAULTS: Final = 2
-"""Resampling and fixing the times of faults are only tried with more faults than this."""
+"""`resampled` and fixing the times of faults are only tried with more removable faults than this."""
 _MAX_TRIES_FOR_FAULTS: Final = 1_000
 _MAX_TRIES_FOR_PEERS: Final = 100
 _MAX_SIZE_CHOICES: Final = 32

@@ -205,7 +205,7 @@ class Shrinker:
     def so_far(self) -> Shrunk:
         """Return the smallest scenario found so far.
 
-        A scenario with triggered faults gets the assertion `Applies`. Without it, renaming the
+        If all its triggered faults occurred, it gets the assertion `Applies`. Without that, renaming the
         event would disable the faults, and the file would silently pass.
         """
         scenario = self._best_for_file
@@ -310,8 +310,8 @@ class Shrinker:
     def _trim(self) -> None:
         """End the run soon after its failure, and remove the state snapshots that nothing reads.
 
-        Only a safety failure that was decided before the end allows a shorter run. Correct code
-        could fail any other check merely by running out of time.
+        A failed assertion allows a shorter run only if it is a safety assertion and was decided before
+        the end. Correct code could fail any other assertion merely by running out of time.
         """
         failure = self.failure
         is_safety = failure.assertion is None or failure.assertion.is_safety

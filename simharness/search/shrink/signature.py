@@ -90,11 +90,11 @@ class Reproduction(NamedTuple):
     host: str | None = None
     """The host at which the run was aborted."""
     applied: tuple[Triggered, ...] | None = None
-    """The triggered faults that fired before the failure, or None if that is not known."""
+    """The triggered faults that fired before the run ended, or None if that is not known."""
     aimed: tuple[tuple[Triggered, Mutation], ...] = ()
     """Pairs of a triggered fault and the mutation that it became, with an actual time and target."""
     stalls: tuple[EventRecord, ...] = ()
-    """The stalls of programs until the failure."""
+    """The stalls of programs until the run ended."""
     identity: Identity | None = None
     """The identity of the failed assertion; None for an abort."""
     has_forbidden_fault: bool = False

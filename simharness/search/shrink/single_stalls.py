@@ -38,7 +38,7 @@ class _ObservedStall(NamedTuple):
 
 
 def count_random_stalls(scenario: Scenario) -> int:
-    """Count the random stalls that these passes can replace."""
+    """Count the timed random stalls, and in a service test the triggered ones too."""
     # Outside a service test, a fault that follows an event gets a fixed time before its stalls become single ones.
     after_events = [entry.mutation for entry in scenario.triggered] if scenario.test else []
     return sum(isinstance(fault, Stall) and fault.line is None for fault in (*scenario.mutations, *after_events))

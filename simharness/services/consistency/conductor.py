@@ -79,7 +79,7 @@ class Observation:
     block: Mapping[str, Any] = field(default_factory=dict)
     """The event `FaultsBegan` of the script."""
     visits: list[Visit] = field(default_factory=list)
-    """The writes of the services, and their replies."""
+    """The interactions of the services that may write, and their replies."""
     errors: list[UnhandledError] = field(default_factory=list)
     failure: str = ""
     """Why the run has ended early."""

@@ -1,8 +1,8 @@
 """Compares states, apart from the values that differ between any two runs.
 
 Ids, times and tokens would make every comparison fail. Masking them by type or by name would be a guess, and could hide a lost
-update. So masks are learned: a value is masked only if it differs between fault-free runs of the same requests. A mask is a path,
-so one timestamp in a JSON document does not hide the rest of it.
+update. So masks are learned: apart from new row numbers, a value is masked only if it differs between fault-free runs of the
+same requests. A mask is a path, so one timestamp in a JSON document does not hide the rest of it.
 
 A mask hides only what a request has written. NULL stays apart from a value, and so does a value that is left as it was.
 """

@@ -27,7 +27,7 @@ from simharness.simulator.process_formats.consistency import ConsistencyTrial, D
 from simharness.simulator.process_formats.interactions import RequestEffect
 from simharness.support.run_context.progress import stage
 
-# Double submits go first, so that even a short search covers every request that writes.
+# Double submits go first, so that a short search covers as many writing requests as it can.
 _COST_DOUBLE_SUBMIT: Final = 0
 _COST_LIKELY_CONFLICT: Final = 1
 _COST_DISJOINT_TABLES: Final = 3

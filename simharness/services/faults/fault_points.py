@@ -10,7 +10,7 @@ its `FaultsBegan` event, which lists the allowed kinds (`faults`) and the peers 
 
 Which points we report depends on the example:
 
-- A baseline reports all its points. The planner then tries each variant at each point.
+- A baseline reports all points that allow a fault. The planner then lists each variant at each point.
 - A run with one planned fault reports each site's first visit after that fault, so that the planner
   can aim a second fault at the recovery.
 - A run with two planned faults, or with random faults, reports no points.

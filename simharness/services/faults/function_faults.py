@@ -4,7 +4,7 @@ A *stall* delays one thread or task at a line of code, whereas a *pause* freezes
 peer. `ExampleJob` uses `StallsAtLines` for tests that set `max_stall_ns`, as `pytest --simulate`
 does, and `FunctionFaults` for other examples with random faults.
 
-The test peer is *alone* in a `world.faults` block that hits no service. Otherwise it is a *client*
+The test peer is *alone* in a `world.faults` block that names no service. Otherwise it is a *client*
 of the services, and gets only short stalls so that its own timeouts do not expire.
 
 A block starts with a `FaultsBegan` event. Its field `own_faults` lists the kinds that may hit the
@@ -46,8 +46,8 @@ a one-second timeout does not expire."""
 _PAUSES_MS: Final = st.sampled_from((100, 300, 600, 1_100, 2_100, 3_100))
 """Each pause is slightly longer than a common period or timeout."""
 _KINDS_ALONE: Final = st.sampled_from((None, *[Stall.kind] * 11, *[PeerPause.kind] * 4))
-"""None means no fault, and repeated values are more likely. Only one kind is drawn, so that stalls
-and pauses need not share the total delay."""
+"""None means no fault, and repeated values are more likely. A block draws only one kind. Stalls
+and pauses each have their own total delay."""
 _KINDS_AS_CLIENT: Final = st.sampled_from((None, Stall.kind, Stall.kind, Stall.kind))
 """Few examples have random faults at all, so most of those should stall."""
 _STALLS_MS: Final = Faults().stall_ms

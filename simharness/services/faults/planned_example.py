@@ -49,7 +49,7 @@ class PlannedExample(msgspec.Struct, frozen=True, omit_defaults=True):
     """
 
     own_seed: str
-    """Unique to this example. It seeds the random faults, and decides whether the example runs twice."""
+    """Unique to this example. It seeds the random faults, and the draw for a second run."""
     draw_seed: str
     """Seeds the test's arguments and the run itself."""
     is_simplest: bool = False
@@ -78,12 +78,12 @@ class Findings(msgspec.Struct, kw_only=True, omit_defaults=True):
     is_rejected: bool = False
     """Whether the test has ended without a verdict, as with `assume`."""
     has_returned: bool = False
-    """Whether the test function has returned. Otherwise the example has failed."""
+    """Whether the test function has returned. Trials and `StallsAtLines` leave it False."""
     has_effect: bool = False
     """Whether a fault had an effect. Of `PlannedExample.faults`, only the last counts."""
     points: list[FaultPoint] = []
-    """All fault points of a baseline. In an example with one fault, each site's first visit after
-    the fault."""
+    """The fault points of a baseline that allow a fault. In an example with one fault, each site's
+    first visit after the fault."""
     blocks: list[dict[str, Any]] = []
     """The event `FaultsBegan` of each block."""
     lines: list[VisitedLine] = []

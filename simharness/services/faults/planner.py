@@ -1,9 +1,9 @@
 """Plan a service test's examples: run once without faults, then add one fault at a time.
 
-A run without faults is a *baseline*. Each of its interactions and file changes is a *fault point*,
+A run without faults is a *baseline*. Each interaction or file change in its blocks is a *fault point*,
 which can go wrong in several ways, called *variants*. The *fault list* has an entry for each
 variant at each point. An example repeats the baseline, with the same seeds and arguments, and adds
-one entry. Runs are deterministic, so the example is sure to reach that point. A passing search can
+one entry. Runs are deterministic, so the example normally reaches that point. A passing search can
 therefore say exactly what it tried.
 
 Similar interactions are grouped into *sites*, and each occurrence is a *visit*. The list is tried
@@ -50,7 +50,7 @@ class Planner(ABC):
         has_arguments: Whether the test draws arguments.
         shares_starts: Whether examples share a *start*, the part of a run before the test
             function begins, so that they can resume from one snapshot.
-        max_lag: The maximum number of examples that can run at the same time.
+        max_lag: The maximum number of examples that can run at the same time; at least `_MIN_LAG`.
         examples_before: How many examples earlier searches have added to the same result.
             Example numbers continue from there.
     """

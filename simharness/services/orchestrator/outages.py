@@ -1,7 +1,7 @@
 """Decide whether an injected outage excuses a service's failure.
 
 Even correct services answer 500 or crash while their database is down. The orchestrator therefore
-passes their failures to `Outages.judge`, which excuses a failure if all of these hold:
+passes their failures to `Outages.judge`, which excuses a failure only if all of these hold:
 
 - What: the failure has a `Symptom`, such as a lost connection or an exit status.
 - Where: a fault hit this service, or a service that it talks to directly or indirectly.

@@ -169,7 +169,7 @@ class RequestEnvelope(msgspec.Struct, frozen=True):
     """The fields of the log record."""
 
     port: int
-    """The UDP port at which the caller waits for the reply. Each thread has its own."""
+    """The UDP port at which the caller waits for the reply. Each call has its own."""
     request: WorldRequest
 
 

@@ -46,7 +46,7 @@ class Policy(NamedTuple):
     in_rounds: bool
     only_after_events: bool
     spacing_divisor: int
-    """The minimum gap between faults is the time available for faults, divided by this number."""
+    """The minimum gap between instants with faults is the time available for faults, divided by this number."""
     while_working: tuple[str, ...]
     """The fault kinds for `WhileWorkingInjector`. Empty if the example does not use that injector."""
 
@@ -69,7 +69,7 @@ class Policy(NamedTuple):
         return cls(allowed, kinds, in_rounds, only_after_events, draws(_SPACING_DIVISORS), while_working)
 
     def start(self, draws: Draws, run: Simulation, last_ns: int) -> tuple[FaultInjector, Pace]:
-        """Create the injector and the rate limit for a new run. All faults begin before `last_ns`."""
+        """Create the injector and the rate limit for a new run. Timed faults begin before `last_ns`."""
         only_after_events = self.only_after_events and any(aimable(kind, run.fault_state) for kind in self.kinds)
         spacing_ns = last_ns // self.spacing_divisor
         first_ns = 0 if only_after_events else spacing_ns

@@ -1,7 +1,7 @@
 """The block of `world.check_consistency`, in the test peer. The engine's side is `services/consistency/conductor.py`.
 
-In a baseline, the block only marks the requests to record. In any other run, the engine cuts the function off at one request. The
-error of that request arrives at the end of the block, which then runs a script of recorded requests and ends the run.
+In a baseline, the block marks the requests to record. In a serial run or a trial, the engine cuts the function off at one request.
+The error of that request arrives at the end of the block, which then runs a script of recorded requests and ends the run.
 """
 
 import asyncio

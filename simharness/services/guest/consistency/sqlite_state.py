@@ -10,7 +10,7 @@ from simharness.support.errors import ArgumentError
 
 
 def sqlite_readers(system: ServiceSystem) -> dict[str, StateReader]:
-    """Return a reader for each peer, by its id. A peer without a database has one too, because it may create a file later."""
+    """Return a reader for each peer that is not an SQL preset, by its id. A peer without a database may create one later."""
     return {peer: _SqliteReader(peer) for peer, service in system.by_peer.items() if not service.sql_login}
 
 
