@@ -63,7 +63,7 @@ def objection_to_directory(path: str) -> str:
 
 
 def files_of(config: Mapping[str, Any], project: str) -> dict[str, str]:
-    """Return the setting `files`. If commands start in `directory`, relative targets are also copied below `project`."""
+    """Return the setting `files`. If `directory` is set, relative targets are also copied below `project`."""
     files: dict[str, str] = config["files"]
     if not config.get("directory"):
         return files
@@ -112,7 +112,10 @@ def real_path(path: str, files: Mapping[str, str]) -> str:
 
 
 def environment(program: str, config: Mapping[str, Any]) -> dict[str, str]:
-    """Return a peer's environment, except for the variables with peer names. The user's shell variables are not inherited."""
+    """Return a peer's environment, except for the variables with peer names.
+
+    Of the user's shell variables, only those that Python needs to start are inherited.
+    """
     # A `setup` script needs the tools next to the main command, such as `psql`, and not only those next to `sh`.
     folders = [posixpath.dirname(path) for path in (find_program(config["command"][0], config), program) if path]
     path = dict.fromkeys((str(python_directory()), *folders, *SYSTEM_PATH))

@@ -54,7 +54,10 @@ A template cannot learn them from earlier runs: what it has imported changes the
 
 
 def parse(command: Sequence[str]) -> PythonStart | None:
-    """Return the script, module or code that a command runs. None for other programs, or with interpreter options."""
+    """Return the script, module or code that a command runs.
+
+    Return None for other programs, and for interpreter options other than `_IMPLIED_OPTIONS`.
+    """
     program, *arguments = command
     if not is_this_python(program):
         return PythonStart("script", program, tuple(arguments)) if _is_console_script(program) else None

@@ -49,7 +49,7 @@ _MAX_RECORD_BYTES: Final = 64 << 20
 _STEP_BYTES: Final = 400
 """The estimated memory of a step, without its packets."""
 _STEPS_BACK: Final = (0, 8, 64, 512)
-"""How many steps earlier to try a snapshot, by number of refusals. Most obstacles, such as a zombie, are short-lived."""
+"""How many steps earlier to try a snapshot, by number of refusals. An obstacle such as a `vfork` is short-lived."""
 _MAX_SHOWN_CHARS: Final = 300
 _decode = msgspec.msgpack.Decoder(Reply).decode
 

@@ -6,8 +6,8 @@ time of the previous step. Reusing the live disk would save a copy, but its inod
 the result would depend on which steps were cached.
 
 The tracer cannot see which variables a command reads, so a step's cache key includes its peer's
-settings. The leading *base steps* run without those settings and without the peer's files. They
-therefore survive changes to the peer, and all systems of a project share them.
+settings. The leading *base steps* run without most of those settings and without the peer's files.
+They therefore survive most changes to the peer, and the systems of a project can share them.
 """
 
 import os
@@ -120,7 +120,7 @@ def _key_parts(boot: Boot, secret_names: Sequence[str]) -> object:
 
 
 def _without_peer(boot: Boot) -> Boot:
-    """Strip everything that is specific to the peer from the request for a base step."""
+    """Strip the peer's name, directories, thread order and most variables from the request for a base step."""
     return replace(
         boot,
         peer=_BASE_PEER,

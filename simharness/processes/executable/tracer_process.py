@@ -6,7 +6,8 @@ tracer of this process. `freeze` turns running machines into a `ProcessSnapshot`
 of a snapshot is a further tracer that runs copies of those machines.
 
 Every handle owns a socket and has a finalizer, `stop`. Calling it ends the process at the other
-end, and it also runs when the handle is garbage collected or the engine exits.
+end, unless that is a tracer kept by our parent. It also runs when the handle is garbage collected
+or the engine exits.
 """
 
 import io

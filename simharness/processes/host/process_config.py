@@ -27,7 +27,7 @@ class ProcessConfig(msgspec.Struct):
     env_files: list[EnvFile] | None = None
     """Files with more variables, read when the peer starts. `env` takes precedence."""
     preload: list[str] = []
-    """Modules to import once for all peers. Top-level imports of installed modules are always included."""
+    """Modules to import once for all peers, besides the installed modules that are preloaded automatically."""
     python_path: list[str] = []
     """Real directories in which the peer looks for Python modules first."""
     writable: list[str] = []

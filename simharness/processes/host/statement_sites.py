@@ -1,7 +1,7 @@
 """Describe a service's SQLite statements as interactions, like requests to a database server.
 
-SQLite runs inside the process, so its statements never appear on the network. An executable reports
-each statement at the end of a turn instead, and `ProcessHost` records it as an `Interaction`. The
+SQLite runs inside the process, so its statements never appear on the network. An executable that
+uses Python's `sqlite3` reports them instead, and `ProcessHost` records each as an `Interaction`. The
 interaction's *site* identifies the statement without its values, and its *effect* says if it writes.
 """
 

@@ -6,8 +6,9 @@ The *command* is the peer's first process, `main`, with all its descendants. The
   scenario has sent a signal or killed a child, the command ends with `main`.
 - Its status is the status of `main`. If `main` succeeded and left a daemon behind, the exit code of
   the last process counts instead.
-- A non-zero status is a failure, unless the scenario asked for the end, or Python has already
-  reported the error. Other processes fail the run only by crashing, as with SIGSEGV.
+- A non-zero status is a failure, unless the scenario's signal killed the command, a Python process
+  exited in its handler for that signal, or Python has already reported the error. Other processes
+  fail the run by their status only if they crash, as with SIGSEGV.
 """
 
 import os

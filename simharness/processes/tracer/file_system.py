@@ -153,7 +153,7 @@ class FileSystem:
 
     @property
     def has_fifos(self) -> bool:
-        """Whether a guest has created a named pipe."""
+        """Whether a named pipe may exist among the machine's files."""
         return self._disk.has_fifos
 
     def is_private(self, real: str) -> bool:

@@ -91,7 +91,7 @@ _OPTIONS: Final = (
     | PTRACE_O_EXITKILL
 )
 
-# Why a thread has stopped: the status of `waitpid` without its lowest byte. Any other reason is the number of a signal.
+# Why a thread has stopped: the status of `waitpid` without its lowest byte. A reason below NSIG is a signal.
 CALL_STOP: Final = SIGTRAP | PTRACE_EVENT_SECCOMP << 8
 """Before a call."""
 EXIT_STOP: Final = SIGTRAP | 0x80
@@ -498,7 +498,7 @@ class Tracee(_NativeRegisterAccess):
         buffer = ctypes.create_string_buffer(bytes(info), SigInfo.SIZE)
         _ptrace(PTRACE_SETSIGINFO, self.tid, 0, ctypes.addressof(buffer))
 
-    # --- for snapshots. These raise OSError ------------------------------------------------------------------------------
+    # --- mainly for snapshots. These raise OSError -----------------------------------------------------------------------
 
     def detach(self) -> None:
         """Stop tracing the thread."""

@@ -31,7 +31,7 @@ _PROCESS_PATH: Final = re.compile(
     r"/proc/(?P<owner>self|thread-self|\d+)(?P<task>/task/(?P<tid>\d+))?(/|$)(?P<name>.*)"
 )
 _PASSED_THROUGH: Final = re.compile(r"(fd|fdinfo|exe|cwd|root|maps|cmdline|environ|comm)(/|$)")
-"""Entries of `/proc/PID` that come from the real kernel, as they hold no ids, times or sizes."""
+"""Entries of `/proc/PID` that come from the real kernel. `fdinfo` and `maps` show real inode numbers."""
 _MEMORY_KB: Final = MEMORY_BYTES // 1024
 _MEMINFO_KB: Final = {
     "MemTotal": _MEMORY_KB,

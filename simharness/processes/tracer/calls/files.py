@@ -96,7 +96,7 @@ def _openat(thread: Thread, directory: Int, address: int, flags: Int) -> Handler
 
 
 def _open_bytecode(thread: Thread, location: Location) -> HandlerResult:
-    """Open an installed module's `.pyc` file, or its replacement if that file is not up to date."""
+    """Open a `.pyc` file of the host, or its replacement if that file is not up to date."""
     if real := bytecode.replacement_for(location.real, thread.machine.files.bytecode):
         location = Location(real, is_rewritten=True, is_private=False)
     if not location.is_rewritten:

@@ -2,7 +2,7 @@
 
 This lets a test record statements and inject faults between them. The tracer's side is
 `tracer/statements.py`, which turns announcements on by writing a flag in this process's memory.
-While the flag is off, the only overhead is reading it.
+While the flag is off, a statement makes no request.
 
 We wrap the methods of connections and cursors instead of using SQLite's trace callback. That
 callback would wait for the GIL while holding the connection's mutex, and so deadlock with another

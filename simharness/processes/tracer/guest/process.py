@@ -106,7 +106,7 @@ class PythonProcess:
         self._stalls = GuestStalls()
         self._statements = GuestStatements()
         self._inherited_futures: dict[int, object] = {}
-        """Futures copied by `fork`, by `id`. Inspections skip them, because the parent handles them."""
+        """The finished futures and waiting tasks that `fork` copied, by `id`. Inspections leave them to the parent."""
         os.register_at_fork(after_in_child=self._after_fork)
         signal.signal(CALL_GUEST, self._on_signal)
         # Python runs its signal handlers only when control returns to the interpreter. `sigwait` and

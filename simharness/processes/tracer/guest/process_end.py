@@ -1,7 +1,8 @@
 """Tell the tracer how a peer's Python process ends.
 
 A process normally checks itself for deadlocks and unretrieved errors in an `atexit` function.
-`os._exit` and fatal signals skip that function, so `watch` wraps them to run the check first.
+`os._exit` and fatal signals skip that function, so `watch` runs the check before `os._exit`, and
+before the process kills itself with the stop signal.
 
 The tracer also has to judge a non-zero exit status. So we report whether a bug caused the exit, and
 whether the process exited in its handler for the *stop signal*, by which the scenario asks for a

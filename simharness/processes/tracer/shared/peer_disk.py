@@ -23,7 +23,7 @@ from simharness.processes.shared.process_protocol import WALL_START_NS
 from simharness.processes.tracer.shared.protocol import HOME, Image
 
 INSTALLED_NS: Final = WALL_START_NS - 7_200 * 1_000_000_000
-"""The simulated mtime of an image's files, which is earlier than any `setup` step."""
+"""The simulated mtime of the files that are copied from the host. It is earlier than any `setup` step."""
 VOLATILE: Final = ("/tmp", "/var/tmp", "/run", "/dev/shm")  # noqa: S108  # paths of the guest
 """Private directories that are empty at each start of a peer."""
 _CHUNK_BYTES: Final = 1 << 16

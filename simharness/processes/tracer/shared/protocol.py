@@ -44,14 +44,14 @@ class Template(_Message, frozen=True):
     """
 
     visible: tuple[str, ...]
-    """Real directories that stay visible although they are below a private one, such as a virtual environment in /tmp."""
+    """Real paths that stay visible although they are below a private directory, such as a virtual environment in /tmp."""
     writable: tuple[str, ...]
     """Real paths that guests may change."""
     project: tuple[str, ...] = ()
     """The real directories that belong to the user."""
     env: tuple[tuple[str, str], ...] = ()
     imports: tuple[str, ...] | None = None
-    """The modules to import, as far as peers can share them. None if the copies run no Python code."""
+    """The modules to import, as far as peers can share them. None if the copies only `exec` their command."""
     measured_packages: tuple[str, ...] | None = None
     """The installed packages whose lines are recorded besides those of the project.
 

@@ -145,9 +145,9 @@ class Description:
         """Find related descriptions. `others` lists all of the machine's, including this one."""
 
     def release(self, store: Store) -> None:
-        """Save the remaining state, and leave the original both readable and writable.
+        """Save the remaining state, and make the original ready if an epoll set may watch it.
 
-        `epolls.py` needs every file to be ready in order to read a complete ready list.
+        `epolls.py` needs the watched files to be ready in order to read a complete ready list.
         """
 
     def create(self, rebuild: Rebuild) -> int:

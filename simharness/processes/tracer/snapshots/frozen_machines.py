@@ -20,9 +20,9 @@ from simharness.processes.tracer.snapshots.resources import SavedResources
 class FrozenMachines:
     """A snapshot of machines and disks.
 
-    The constructor only reads state, so the run can continue if it fails. `park` commits to the
-    snapshot. After that, each branch calls `copy` once, and the process that holds the snapshot
-    finally calls `kill_originals`.
+    The constructor changes nothing that the programs can see, so the run can continue if it fails.
+    `park` commits to the snapshot. After that, each branch calls `copy` once, and the process that
+    holds the snapshot finally calls `kill_originals`.
 
     Raises:
         CannotCopyError: If the state cannot be copied exactly.

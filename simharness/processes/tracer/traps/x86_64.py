@@ -1,6 +1,6 @@
 """Keep x86-64 programs from reading real time or randomness through CPU instructions.
 
-`rdtsc`, `rdtscp` and `cpuid` are made to raise SIGSEGV, and `emulate` supplies their results.
+`rdtsc`, `rdtscp` and, if the CPU allows, `cpuid` raise SIGSEGV, and `emulate` supplies their results.
 Instructions such as `rdrand` cannot be trapped, so the emulated `cpuid` reports them as missing.
 The package docstring says when each function is called.
 """
