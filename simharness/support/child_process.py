@@ -1,4 +1,4 @@
-"""Child processes that never outlive this process, even if it is killed with SIGKILL.
+"""Child processes that end with this process, after an optional grace period, even if it is killed with SIGKILL.
 
 Each `ChildProcess` shares a new process group with a *watchdog*, a small shell script that reads from
 a pipe. However this process ends, the kernel closes the pipe, and the watchdog then kills the group.

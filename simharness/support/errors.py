@@ -1,4 +1,4 @@
-"""Structured errors. The command line turns them into exit codes; users never see a traceback."""
+"""Structured errors. The command line turns them into a message and an exit code, without a traceback."""
 
 from collections.abc import Iterable
 from copyreg import __newobj__  # type: ignore[attr-defined]  # missing from the type stubs

@@ -7,7 +7,8 @@ service stays broken after the outage. We call those workers *long-lived*.
 Age cannot tell the two apart: a connection may be hours old, and a poller may die in its first
 call. Instead, a worker is long-lived if its error broke out of a loop and it was not started on
 demand. On demand means from an event loop callback, or from a loop that is still running, such as
-a server's accept loop. Workers inherit this from the worker that starts them.
+a server's accept loop. Workers inherit this from the worker that starts them. A worker that takes
+no input and dies in an endless loop is long-lived even if it was started on demand.
 
 `unhandled.py` calls `classify` and then `note_death` for a failed worker, which is recorded as
 DIED. It becomes REPLACED when the same function is started again, or else LOST in

@@ -3,8 +3,8 @@
 CPython hashes an object by its address if its class has no other `__hash__`. A set of such objects then has a different order in
 each process. So this module replaces `object.__hash__`. All classes inherit the new function, also those from C code.
 
-Each object gets a serial number as its hash. `install` runs in the *template*, the process from
-which peers are forked, and each peer then calls `start_program`.
+An object gets a serial number as its hash, except that a class is hashed by its name.
+`install` runs in the *template*, the process from which peers are forked, and each peer then calls `start_program`.
 
 Containers store the hashes of their keys, and not all containers can be rebuilt. The template
 therefore loads this module first, and this module must import as little as possible. `typing`, for

@@ -63,7 +63,7 @@ def declare_outage_errors(names: Sequence[str]) -> None:
 
 
 def is_outage_error(error: BaseException) -> bool:
-    """Tell whether an error, or one that it was raised from, says that a peer, the network or the disk was not available."""
+    """Tell whether an error or one of its sources shows an unavailable peer, network or disk, or a killed child process."""
     return _classify_chain(error) in _SYMPTOMS
 
 

@@ -133,7 +133,8 @@ def record_logging(log: EventLog, muted: Callable[[], AbstractContextManager[Non
 
     Every record that a logger is enabled for becomes one event, whatever handlers the program uses. If a handler also writes it to
     a standard stream, it is not recorded twice. A log record whose message is a dictionary with `kind` becomes an event of that
-    kind, whatever the level of its logger is. So does one that a handler prints as a JSON object with `kind`.
+    kind, whatever the level of its logger is. If a handler prints any other record as a JSON object with `kind`, that line
+    becomes a second event.
     """
     original_call_handlers = logging.Logger.callHandlers
     format_record = logging.Handler.format

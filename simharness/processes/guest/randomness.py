@@ -1,4 +1,4 @@
-"""Derive all of a program's system randomness from its peer's seed.
+"""Derive the system randomness that a program's Python code uses from its peer's seed.
 
 Peers are forked from a *template* process that has already imported their libraries. A library may
 create an unseeded `random.Random` on import, before any peer's seed is known. Such a generator gets

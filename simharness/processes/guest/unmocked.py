@@ -46,7 +46,10 @@ _views: Final[dict[str, Any]] = {}
 
 
 def protect_modules() -> None:
-    """Make our loaded modules ignore later mocks. Call this only in a peer, after the stand-ins and hooks are installed."""
+    """Make the loaded modules of `_OUR_PACKAGES` and `_SOURCE_READERS` ignore later mocks.
+
+    Call this only in a peer or its template, after the stand-ins and hooks are installed.
+    """
     if sys.version_info >= (3, 13) and _MARK not in vars(linecache):  # it imports `os` inside its functions
         _protect_late_imports(vars(linecache))
     for name, module in list(sys.modules.items()):

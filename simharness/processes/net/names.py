@@ -93,7 +93,7 @@ def as_ipv6(address: str) -> str:
 
 
 def is_loopback(address: str) -> bool:
-    """Return whether packets to `address` stay within the machine."""
+    """Return whether `address` is an IPv4 or IPv6 loopback address."""
     return address.startswith("127.") or address == LOOPBACK6
 
 

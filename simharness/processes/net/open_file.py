@@ -29,7 +29,7 @@ class OpenFile:
 
     def __init__(self) -> None:
         self.references = 0
-        """The reference count. The simulated kernel maintains it, and calls `close` when it drops to 0."""
+        """The number of descriptors. Only the kernel of a `program` maintains it, and calls `close` when it drops to 0."""
         self.is_blocking = True
         self.options: dict[str, int | bytes] = {}
         """The socket options that the program has set, by name."""

@@ -308,7 +308,7 @@ class StreamSocket(InternetSocket):
         self._notify_stack(connection)
 
     def close(self) -> None:
-        """Close the connection. Bytes that were already written still arrive."""
+        """Close the socket. Written bytes are still sent, unless unread data or an SO_LINGER of 0 causes a reset."""
         if self.listener is not None:
             self._stop_listening()
         if self.connection is not None:
@@ -337,7 +337,7 @@ class StreamSocket(InternetSocket):
 
 
 class DatagramSocket(InternetSocket):
-    """A UDP socket. It gets a port when it is bound or first sends."""
+    """A UDP socket. It gets a port when it binds, connects or first sends."""
 
     def __init__(self, stack: Stack) -> None:
         super().__init__(stack, stack.udp_ports)
@@ -394,7 +394,7 @@ class DatagramSocket(InternetSocket):
         return self._port
 
     def connect(self, remote: Endpoint | None) -> None:
-        """Send only to `remote`, and receive only from it. None removes this restriction."""
+        """Send to `remote` by default, and receive only from it. None disconnects the socket."""
         self._remote = None if remote is None else _destination(remote)
         self.port().remote = self._remote
 

@@ -40,7 +40,7 @@ _WRITES: Final = (
 )
 """A delivery writes: it removes the message from its queue, or hides it from other consumers."""
 _READS: Final = ("basic.consume", "basic.cancel", "basic.return", "connection.blocked", "connection.unblocked")
-"""All other methods are routine. That includes declarations, which clients repeat for each connection."""
+"""Passive declarations read too. The rest is routine, including declarations, which clients repeat for each connection."""
 _LOGIN: Final = ("protocol header", "connection.start-ok", "connection.secure-ok")
 _LOGIN_REPLIES: Final = ("connection.start", "connection.secure", "connection.tune")
 """In AMQP, the broker sends the requests of a login. We show them as replies, like other handshakes."""

@@ -2,7 +2,7 @@
 
 A connection is read in up to two passes:
 
-1. During every run, `interactions.py` feeds new bytes to a `RequestReader`, which gives each request
+1. During a service test, `interactions.py` feeds new bytes to a `RequestReader`, which gives each request
    an `Intent`. Faults are aimed at *sites*, which are classes of requests such as "api sends
    `UPDATE orders` to db". So the intent must be known as soon as the request is sent.
 2. For a run that is reported, `connections.py` passes the complete streams to `exchanges`. An

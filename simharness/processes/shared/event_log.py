@@ -50,7 +50,7 @@ def printed_event(line: str) -> Mapping[str, Any] | None:
 class EventLog:
     """Buffers events until the runtime calls `take` at the end of a turn, when the program waits again.
 
-    Assertions may read the program's output, so it loses only what differs between runs (`masked`).
+    Assertions may read the program's output, so it loses only our internals and what differs between runs (`masked`).
     Our own descriptions, such as tracebacks, also get shorter paths (`text`). Set `directory` and
     call `remember_search_path` before recording, or paths are left as they are.
 

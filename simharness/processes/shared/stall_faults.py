@@ -26,7 +26,7 @@ from simharness.simulator.scenario.mutations import Stall
 from simharness.support.units import PPM
 
 MAX_STALLS: Final = 200
-"""The maximum number of stalls per random fault and process."""
+"""The maximum number of stalls per random fault. The processes of an executable share this limit."""
 _HALVINGS: Final = 8
 """The upper limit of a random duration is halved fewer than this many times, which makes short stalls common."""
 _AFTER_TIMER_NS: Final = 1_000
@@ -111,7 +111,7 @@ class StallHit(NamedTuple):
 
 
 class StallFaults:
-    """The active stall faults of one process. Call `is_active` before `visit`, because it sets the current time."""
+    """The active stall faults of one peer. Call `is_active` before `visit`, because it sets the current time."""
 
     def __init__(self, seed: int) -> None:
         self.seed = seed

@@ -1,8 +1,8 @@
 """Settings for opening a debugger inside a peer, one of the simulated processes.
 
 The pytest plugin and `simharness run` wrap their runs in `debugging(...)`, and the code that controls
-the peers reads and updates `current_debugging()`. No debugger opens outside such a block, so reruns
-for shrinking or for a report ignore `breakpoint()`.
+the peers reads and updates `current_debugging()`. No debugger opens outside such a block. Reruns
+for shrinking or for a report use `debugging(None)`, so that they ignore `breakpoint()`.
 """
 
 from collections.abc import Callable, Iterator

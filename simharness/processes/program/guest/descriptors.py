@@ -2,8 +2,9 @@
 
 Sockets, pipes and a few special files exist only in the simulated kernel (`kernel.py`), whereas
 regular files are real. `install` replaces each function with a dispatcher that looks at the
-descriptor. The functions at the top of this module are the simulated halves, so they never get a
-real descriptor. Those that ignore the result of `KERNEL.find` call it to raise EBADF if it is closed.
+descriptor. The functions at the top of this module are the simulated halves, so their first argument
+is never a real descriptor. Those that ignore the result of `KERNEL.find` call it to raise EBADF if
+the descriptor is closed.
 """
 
 import builtins
@@ -77,7 +78,7 @@ def dup(fd: int, /) -> int:
 
 
 def dup2(fd: int, fd2: int, inheritable: bool = True) -> int:
-    """Make the open simulated descriptor `fd2` refer to the file of `fd`."""
+    """Make `fd2` refer to the file of `fd`. `fd2` must be a simulated descriptor that is open, or was open before."""
     del inheritable
     file = KERNEL.find(fd)
     assert file is not None

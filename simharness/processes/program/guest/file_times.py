@@ -4,7 +4,8 @@ A program's files are real, so the kernel stamps them with the real time. We cor
 
 - Files that Python has opened for writing are restamped with the virtual time at the end of each
   *turn*, which is when all threads wait and virtual time can advance.
-- Files changed by C code, such as SQLite, are restamped when the program next calls `stat` on them.
+- Files that C code, such as SQLite, has changed in the peer's directory are restamped when the
+  program next calls `stat` on them.
 - Files that predate the run report its start time, because their real times differ between checkouts.
 """
 

@@ -51,7 +51,7 @@ def wait_for(file: OpenFile, events: int, timeout_ns: int | None) -> None:
 
 
 def wait_and_write(file: OpenFile, data: memoryview, timeout_ns: int | None) -> int:
-    """Write like one system call, and return the count. A blocking write is partial only after an error."""
+    """Write like one system call, and return the count. A blocking write is partial only after an error or SO_SNDTIMEO."""
     wait_for(file, WRITABLE, timeout_ns)
     count = file.write(data)
     with suppress(BlockingIOError):
@@ -186,7 +186,7 @@ class Kernel:
         self.is_installed = False
         """Whether `networking.install` has patched the standard library."""
         self.unix_ports: dict[str, Endpoint] = {}
-        """Address of each listening Unix domain socket, by path."""
+        """The address of each bound Unix domain socket, by path. Closing a socket removes only an abstract name."""
         self._files: dict[int, OpenFile] = {}
         self._free: list[int] = []
         self.arrival_order: dict[int, int] = {}

@@ -2,9 +2,10 @@
 
 The hook works on every platform. On Linux, `sandbox.py` also confines C code.
 
-- Changing a real file or using a real socket ends the run, so the program cannot catch the error.
+- Changing a file outside the writable paths or using a real socket ends the run, so the program
+  cannot catch the error.
 - A file change that Linux would deny anyway just raises OSError (`containment/permissions.py`).
-- Starting a process raises `NotSimulatedError` and is recorded as a failure.
+- Starting a process raises `NotSimulatedError` and is recorded as a failure, except in `_PROBING_MODULES`.
 - Importing a package that bypasses the simulated network raises ImportError.
 
 The fork server calls `install`. Calls are checked after `GUARD.start`: in a *template* (the process

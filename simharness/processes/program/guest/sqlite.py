@@ -56,7 +56,7 @@ def _first_vfs(module: Any) -> int | None:
 
 
 class SqliteLocks:
-    """Retries statements and commits on a locked database until the connection's timeout expires.
+    """Retries `execute`, `executemany` and commits on a locked database until the connection's timeout expires.
 
     Args:
         module: The module `_sqlite3`. The methods of its types are replaced.
