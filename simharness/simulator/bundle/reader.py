@@ -76,7 +76,7 @@ class Bundle:
     """A bundle directory. Files are read on first use.
 
     Raises:
-        InputError: If `root` is not a directory. Every member raises it if its file is missing or malformed.
+        InputError: If `root` is not a directory. Members raise it for a malformed file, or a missing required file.
     """
 
     def __init__(self, root: Path) -> None:

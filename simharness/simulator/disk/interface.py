@@ -182,7 +182,7 @@ class CrashableDisk(Disk, Protocol):
     """A disk that can lose power. Each machine of a run has one."""
 
     before_change: Callable[[str], None]
-    """Called before each change, with the name of the method. It may raise, and then nothing changes."""
+    """Called before each change, with the name of the method. It may raise to refuse the change."""
 
     def power_cut(self, survive_ppm: int = 0, draw: Callable[[str], int] | None = None, *, kept_ppm: int = 0) -> None:
         """Discard all changes that are not durable, and increment the epoch.

@@ -58,7 +58,7 @@ ACCURATE_CLOCK: Final = WallClock()
 class WallClockHost:
     """A wrapper that passes wall time to a host, and converts the host's timers back to virtual time.
 
-    The wrapper has all optional methods of a host, such as `start`. Before calling one, check that
+    The wrapper has the optional methods of a host, except `close`. Before calling one, check that
     the wrapped host has it.
     """
 

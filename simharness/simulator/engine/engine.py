@@ -240,7 +240,7 @@ class Engine(HostRuntime):
 
         Raises:
             EngineAbort: If the run is over, or if `item` is dated before the last `run_until` or
-                names an unknown peer.
+                is a `PeerMutation` of an unknown peer.
         """
         if self._termination is not None:
             raise EngineAbort(rule="inject-after-end", detail="the run is over", at_ns=self._now_ns)
@@ -273,7 +273,7 @@ class Engine(HostRuntime):
         self._peers[peer_id].is_kept_off = is_off
 
     def end_now(self) -> None:
-        """End the run after the current instant, as if that were its duration."""
+        """End the run as if the current time were its duration. Deliveries and timers still due now do not run."""
         heappush(self._heap, (self._now_ns, next(self._end_seq), END))
 
     def inject_after(self, triggered: Triggered) -> None:
@@ -588,9 +588,9 @@ class Engine(HostRuntime):
             self._apply_to_peer(self._peers[mutation.peer], mutation, index)
 
     def _validate_mutation(self, mutation: Mutation, index: int, peer: PeerState) -> None:
-        """Abort on a mutation that the scenario loader would reject.
+        """Abort if the peer does not accept the mutation, or if a clock would show a time before 0.
 
-        Not all mutations pass through the loader.
+        The scenario loader checks both, but not all mutations pass through it.
         """
         if kind_of(mutation) not in peer.accepts:
             detail = f"mutation {index} aims a {kind_of(mutation)} at a peer of kind {peer.tag!r}"

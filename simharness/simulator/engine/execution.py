@@ -56,7 +56,7 @@ class LiveEvaluator(Protocol):
         """Receive one record, in order of emission."""
 
     def all_final(self, now_ns: int) -> bool:
-        """Tell whether every declared assertion has its final verdict once all dispatches up to `now_ns` are done."""
+        """Tell whether every declared assertion has its final verdict after a dispatch at `now_ns`."""
 
 
 class DeliveryObserver(Protocol):

@@ -143,8 +143,8 @@ class PeerState:
         self.life = 0
         self.instance = 0
         self.dead = False
-        self.halted = False  # no ticks: `Halt` came from `tick` or from `recv`
-        self.recv_halted = False  # no `recv` either: `Halt` came from `recv`
+        self.halted = False  # no ticks: the host has returned `Halt`
+        self.recv_halted = False  # no `recv` either: `Halt` came from the `recv` of a host with ticks
         self.ended = False  # a fault has ended the process, or told it to end
         self.is_kept_off = False  # whether `PeerResurrect` is ignored
         self.restarts_at_halt = False  # a restart was requested while the process was shutting down

@@ -2,7 +2,7 @@
 
 Entries are sorted by virtual time and then by sequence number. Each category of entry takes its
 numbers from a separate range, called a *band*. Within one instant, lower bands therefore run
-first, and the entries of one band run in the order in which they were enqueued.
+first, and the entries of one band run in the order in which they took their numbers.
 
 With a single counter, the order would depend on when an entry was enqueued. With bands, a fault
 that is injected during a run sorts exactly like the same fault in a scenario file, so the file
@@ -39,7 +39,7 @@ WAKES: Final = 8
 RUNTIME: Final = 9
 """Everything else, such as deliveries, timers and later ticks."""
 
-# The operations. The engine tests for them in this order, the most frequent first.
+# The operations. The engine's loop tests for those up to END in this order, the most frequent first.
 DELIVER: Final = 0
 TICK: Final = 1
 TIMER: Final = 2

@@ -31,7 +31,7 @@ class MessageTracingEngine(Engine):
     `_send` adds each message to the trace. An accepted message then stays in `_in_flight` until its
     host receives it or `_drop_on_delivery` marks it as lost. `_deliver` alone does not prove
     receipt, because the receiver may be paused or dead. So the message is marked as received in
-    `_perform`, which follows every call of `recv`.
+    `_perform`, which follows every `recv` that returns.
     """
 
     def __init__(self, trace: CallTrace, *args: Any, **options: Any) -> None:

@@ -293,7 +293,7 @@ class Halt(msgspec.Struct, frozen=True, gc=False):
     """Stop the host, until a `sim.fault.PeerResurrect` starts it again.
 
     If `tick` returns it, ticks stop but `recv` is still called: the process has ended, and its
-    machine still runs. If `recv` returns it, `recv` stops too.
+    machine still runs. If `recv` returns it, `recv` stops too, unless the host kind has no ticks.
 
     Example:
         >>> class Batch:
@@ -460,7 +460,10 @@ class Clock:
 
     @property
     def now_ns(self) -> int:
-        """Monotonic time. It never jumps, so use it for timeouts. `tick` and `recv` receive the same time."""
+        """Monotonic time. It never jumps, so use it for timeouts.
+
+        `tick` and `recv` receive the same time, unless the host kind sets `uses_wall_clock`.
+        """
         return self._steady()
 
     @property

@@ -10,8 +10,8 @@ class IdleTicks:
     Store one in the host's `idle_ticks` attribute, and set `until_ns` in any call.
 
     The host must behave the same whether or not an idle tick is skipped. The engine never skips the
-    first tick after a start or pause, nor a tick while a host reads a wrong clock. Live runs skip
-    none.
+    first tick after a start or pause, nor a tick of a host with `uses_wall_clock` while its clock is
+    wrong. Live runs skip none.
 
     Example:
         >>> class Sleeper(sim.Node):

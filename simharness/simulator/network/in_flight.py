@@ -30,8 +30,8 @@ class Inbox:
     """The deliveries in flight to one host.
 
     The inbox is not told when a message arrives, so it also holds past deliveries until they are
-    pruned. A delivery that is due right now is still in flight, because the faults of an instant
-    are applied before its deliveries.
+    pruned. A delivery that is due right now counts as in flight, because the timed faults of an
+    instant are applied before its deliveries.
     """
 
     def __init__(self) -> None:

@@ -26,7 +26,7 @@ class RequestEffect(IntEnum):
     ROUTINE = auto()
     """A request that a client library sends by itself, such as a handshake."""
     END = auto()
-    """Ends a transaction, whose statements have their own effects. Only reports use this value."""
+    """Ends a transaction, whose statements have their own effects. No `Interaction` has this value."""
     READ = auto()
     MAY_WRITE = auto()
     """A script, a call of an unknown SQL function, or a message of an unknown protocol."""

@@ -108,8 +108,8 @@ class Root:
 class RedrawnRoot(Root):
     """A root that can be reseeded in the middle of a run, so that runs share a prefix and then diverge.
 
-    A service test uses this to start its services in the same way for every example. Shrinking uses
-    it to rerun the rest of a failing scenario with other random numbers.
+    A service test uses this to start its services in the same way for every example. Explaining a
+    failure uses it to rerun the rest of a failing scenario with other random numbers.
     """
 
     def __init__(self, seed: int) -> None:

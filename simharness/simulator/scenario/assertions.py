@@ -90,7 +90,7 @@ class SafetyAssertion(Assertion, frozen=True, kw_only=True):
 
     If a run is cut short, the verdict is Pass or Inconclusive.
 
-    An example and its shrunk file can therefore end soon after a failure. All built-in assertions are
+    An example and its shrunk file can therefore end soon after a failure. Most built-in assertions are
     safety assertions.
 
     Example:

@@ -165,7 +165,7 @@ def check(*, safety: bool) -> Callable[[Function], Function]: ...
 def check(function: Any = None, /, *, safety: bool = False) -> Any:
     """Mark a function as a check. It takes a `Trace` and returns a `CheckResult`; its docstring is the claim.
 
-    Scenario files can name only marked functions, so an untrusted file cannot call other code.
+    A scenario file can name a function as a check only if it is marked.
 
     Args:
         function: The check.

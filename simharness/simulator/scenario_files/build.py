@@ -69,7 +69,7 @@ Reconfigure = Callable[[str, Mapping[str, Any]], Mapping[str, Any]]
 """A function that takes a peer's kind and raw `kind_config`, with the kind's table merged, and returns a replacement."""
 
 _LIMITS: Final = {"peers": 10_000, "links": 1_000_000, "mutations": 1_000_000}
-"""The maximum length of each list, which bounds the time and memory that loading takes."""
+"""The maximum length of these lists, which bounds the time and memory that loading takes."""
 
 _DEFAULT_TICK_NS: Final = 100_000_000
 """The tick period of a scenario that gives none."""

@@ -1,6 +1,6 @@
 """Import the code that an `[[assertions]]` entry names, and check the entry's parameters against it.
 
-The code must be a function with `@check` or a subclass of `Assertion`, so that a scenario file cannot
+The code must be a function with `@check` or a subclass of `Assertion`, so that such an entry cannot
 call an arbitrary function with arguments of its choice. `checks/named_check.py` runs the code.
 """
 

@@ -31,7 +31,7 @@ class _Tick(msgspec.Struct, frozen=True):
 
 
 class _ResolvedFile(msgspec.Struct):
-    """A resolved scenario file. Links, meshes and assertions are read in a second step."""
+    """A resolved scenario file. Links, meshes, mutations and assertions are read in a second step."""
 
     default_link: LinkPolicy
     peers: tuple[PeerDecl, ...]

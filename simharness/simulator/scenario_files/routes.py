@@ -154,7 +154,7 @@ class Routes:
         )
 
     def check_together(self) -> None:
-        """Report every host pair with two routes, and leg policies that differ."""
+        """Report host pairs with two routes, and leg policies that differ."""
         if not self._ids.relays:
             return
         relays_by_source = self._relays_by_source()
@@ -216,8 +216,8 @@ class Routes:
     def _check_two_relays(self, relays_of: dict[str, list[str]]) -> None:
         """Report host pairs that declared legs connect through two relays.
 
-        Sources with the same relays share one search. Each source and each target is reported only once. So the cost is linear in
-        the number of legs.
+        Sources with the same relays share one search. It reports one pair for each source and for each shared target,
+        instead of all pairs.
         """
         targets_by_relay: dict[str, list[str]] = {}
         for link in self.links:
