@@ -100,7 +100,7 @@ whose configuration must not decide what they import."""
 
 
 def main(argv: Sequence[str] | None = None) -> int:
-    """Run one command and return its exit code. A user's mistake never shows a traceback."""
+    """Run one command and return its exit code. Bad input is reported without a traceback."""
     if argv is None:
         argv = sys.argv[1:]
     if "" not in sys.path:

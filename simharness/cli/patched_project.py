@@ -68,7 +68,7 @@ class PatchResult(NamedTuple):
 
     failed: bool
     detail: str
-    """The first test that failed, or a module that no test imports, or why no test ran."""
+    """The first test that failed, or a module that no test imports, or why pytest did not finish."""
     seconds: int
     ran: bool = True
     """False if pytest ended with an error before it reported any failed test."""

@@ -101,7 +101,7 @@ class ThrottledStatus:
         self._last_shown_ns = time.monotonic_ns()
 
     def show_status(self, text: str) -> None:
-        """Show the text, if the interval has passed."""
+        """Show the text. In a log, skip it unless the interval has passed."""
         if sys.stderr.isatty():
             show_status(text)
         elif time.monotonic_ns() - self._last_shown_ns >= _LOG_INTERVAL_NS:

@@ -87,5 +87,5 @@ def print_error(text: object) -> None:
 
 
 def reader_is_gone() -> bool:
-    """Tell whether the reader of standard output has closed the pipe."""
+    """Tell whether a write to standard output has failed, usually because its reader closed the pipe."""
     return isinstance(sys.stdout, Output) and sys.stdout.is_broken

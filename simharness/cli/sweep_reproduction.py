@@ -6,7 +6,8 @@ line. `reproduce` distinguishes four cases, in this order:
 1. The target has no scenario files. The user must repeat the sweep.
 2. One run of the file does not show the failure, as with nondeterminism. The user repeats the sweep,
    and can inspect the file.
-3. The run differed between fresh processes (`comparison.lines`). The command also sets the hash seed.
+3. The run differed between fresh processes (`comparison.lines`). The command sets the hash seed, if
+   that is the cause.
 4. Otherwise the file replays the failure. Only then can `--shrink` minimise it.
 """
 

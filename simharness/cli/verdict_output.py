@@ -35,7 +35,7 @@ _MAX_QUOTE_CHARS: Final = 160
 _EVENT_LINE: Final = "events.ndjson:"
 """The prefix of a reference to an event. A zero-based line number follows."""
 _GUARD_ASSERTIONS: Final = ("stalls_occur", "test_applies")
-"""Assertions that only check that a saved scenario still fits the code. Their Pass is not printed."""
+"""Assertions that only check that a saved scenario still fits the code. Their Pass is hidden if there are other verdicts."""
 _INDENT: Final = " " * LABEL_WIDTH
 
 # These patterns pick lines from the event log without parsing every line as JSON.
@@ -197,7 +197,7 @@ def _read_program_report(verdicts: Sequence[Verdict], bundle: Bundle) -> list[st
 
 
 def _find_typo_hints(verdicts: Sequence[Verdict], bundle: Bundle) -> dict[str, str]:
-    """Return a hint for each asserted event kind that no host declares and that never occurred."""
+    """Return a hint for each event kind with an upper bound that no host declares and that never occurred."""
     asserted = [name for name in map(bounded_kind, verdicts) if name is not None]
     if not asserted:
         return {}

@@ -4,7 +4,8 @@ Each process runs one peer or relay, called its subject. A message is a line of 
 
 1. The coordinator sends `SetupCommand`, and the process answers with `ReadyReport`.
 2. The coordinator sends `StartCommand`, and nothing after that.
-3. The process sends reports as things happen, and ends with `FinalReport` or `FailureReport`.
+3. The process sends reports as things happen, and ends with `FinalReport` or `FailureReport`
+   unless it is killed.
 
 A process also exits as soon as the coordinator's end of the pipe closes.
 """

@@ -101,7 +101,7 @@ class Coordinator:
         self._snapshots: list[tuple[str, SnapshotReport]] = []
         self._traffic = Traffic()
         self.late_ns = 0
-        """The longest delay of any peer's tick."""
+        """The longest delay of a tick, over all processes that lived to the end."""
         self.foreign_datagrams = 0
         """Number of datagrams that did not belong to this run, over all processes that lived to the end."""
 

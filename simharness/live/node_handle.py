@@ -47,7 +47,7 @@ class NodeHandle:
         loop: The coordinator's event loop.
         setup: The configuration of the process.
         bound: Its socket, which it inherits.
-        on_report: Receives every report, and None after the last one.
+        on_report: Receives every report, and None if the process's output ends before `close`.
     """
 
     def __init__(

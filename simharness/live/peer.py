@@ -282,7 +282,7 @@ class PeerProcess(NodeProcess):
                 self.report(SnapshotReport(at_ns, self._tag, self._host.snapshot()))
 
     def _on_mutation(self, mutation: Mutation) -> None:
-        """Do nothing: a host notices mutations only through their effect on its links."""
+        """Do nothing: the links apply network faults, and `_start` has set the timers for slowdowns."""
 
     def _send_last_reports(self) -> None:
         self._take_snapshots(self._end_ns)

@@ -48,9 +48,9 @@ class LiveResult(msgspec.Struct, frozen=True, kw_only=True):
     bundle_digest: str
     """SHA-256 over events, snapshots and verdicts."""
     late_ns: int
-    """The longest delay of any peer's tick, not counting the scenario's pauses."""
+    """The longest delay of a tick in a process that lived to the end, not counting the scenario's pauses."""
     tick_period_ns: int
-    """The shortest tick period of any peer that is ticked; 0 if there is none."""
+    """The shortest non-zero tick period of any peer; 0 if there is none."""
     foreign_datagrams: int
     """Number of datagrams that did not belong to this run. They were dropped."""
 
@@ -74,7 +74,7 @@ def run_live(
 ) -> LiveResult:
     """Run a loaded scenario in real time, with one process per peer and relay. Write its bundle to `out`, and judge it.
 
-    Nothing is written before the run is over. All processes have ended when the call returns.
+    The bundle is written after the run. All processes have ended when the call returns.
 
     Args:
         loaded: The scenario.
@@ -86,7 +86,7 @@ def run_live(
 
     Raises:
         ScenarioError: If the scenario uses a feature that a live run does not support.
-        InputError: If `address` is not loopback or not available, or `out` cannot be written.
+        InputError: If `address` is not loopback, or `out` cannot be written.
         EngineAbort: If a process fails.
         OperationalError: If the operating system refuses a socket or a process.
         KeyboardInterrupt: If the run is interrupted.

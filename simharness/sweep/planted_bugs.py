@@ -99,7 +99,7 @@ class PlantedBug(msgspec.Struct, frozen=True, kw_only=True):
         """Return the search target, with the bug enabled. A subclass may narrow it.
 
         Raises:
-            InputError: If the search cannot run here, for example because a library is missing.
+            UnavailableError: If the search cannot run here, for example because a library is missing.
         """
         target = Task(self.searched_with, bugs=(self.name,)).target()
         if isinstance(target, SearchableTarget):  # shrink as far as pytest does

@@ -50,8 +50,8 @@ def parallel_map(
 
     Raises:
         Exception: Whatever `function` or `start` raises.
-        OperationalError: If a worker is killed from outside.
-        KeyboardInterrupt: If a signal to the whole process group has ended a worker.
+        OperationalError: If a worker dies.
+        KeyboardInterrupt: If a signal in `ENDS_A_WORKER` has ended a worker.
     """
     setup = WorkerSetup.of(function, start)
     workers: list[WorkerProcess] = []  # each is either in `idle` or in `busy`

@@ -1,7 +1,7 @@
 """Reads and writes the result file of `simharness sweep --out`, from which a stopped sweep can resume.
 
 The file is NDJSON: a header line, then one line (a "row") for each run. The header identifies the sweep
-and holds digests of the code, so that old results are never taken for results of changed code. A sweep
+and holds digests of the code, so that a sweep does not resume after the code has changed. A sweep
 may be split into shards, each of which runs a share of the seeds and writes its own file.
 """
 
@@ -27,7 +27,7 @@ _STDERR_FD: Final = 2
 
 
 class RowFileHeader(msgspec.Struct, frozen=True, kw_only=True):
-    """The first line of a row file: everything on which its rows depend, except the seeds."""
+    """The first line of a row file: the sweep's arguments, except the seeds, and digests of its code."""
 
     sweep: str
     """The target."""

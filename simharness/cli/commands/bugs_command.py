@@ -55,7 +55,7 @@ def add_options(parser: argparse.ArgumentParser) -> None:
 
 
 def run(args: argparse.Namespace) -> int:
-    """Search for the bugs. Exit with 1 if one is missed, or its scenario also fails without the bug."""
+    """Search for the bugs. Exit with 1 if a search has any `PlantedBug.problems`, such as a missed bug."""
     if args.patches is not None:
         return patched_project.run(args)
     chosen = _select_bugs(args)

@@ -172,7 +172,7 @@ def _run_from_a_snapshot() -> None:
         with using_snapshots() as use:
             engine = engine_for(cold.scenario, KINDS, sink)
             engine.run_until(_SNAPSHOT_NS)
-            mark_startup_done()  # marks the end of startup, where the snapshot is taken
+            mark_startup_done()  # the snapshot is taken here
             copy = Run(cold.scenario, sink.records, engine.run())
     finally:
         drop_snapshots()

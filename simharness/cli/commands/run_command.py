@@ -488,7 +488,7 @@ def _print_result(result: BundleResult, details: verdict_output.VerdictDetails) 
 
 
 def _print_output(bundle: Bundle) -> None:
-    """Print the faults, and what programs printed, logged and recorded. Each line has its virtual time and peer."""
+    """Print the faults, and what programs printed, logged and recorded. Each line has its virtual time."""
     # A disk fault that interrupts a call also kills its peer. That kill is the next mutation (an
     # injected change) in the log, and is labelled with its cause.
     cause = ""

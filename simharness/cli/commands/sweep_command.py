@@ -189,7 +189,7 @@ def _run_seeds(args: argparse.Namespace, task: Task, seeds: range) -> tuple[Tota
 
 
 def _compare_processes(target: SweepTarget, totals: Totals) -> Comparison:
-    """Check determinism by repeating the first failing run, or else the first run, in fresh processes."""
+    """Check determinism by repeating the first failing run, or else `totals.first`, in fresh processes."""
     row = totals.failing[0] if totals.failing else totals.first
     assert row is not None, "a sweep has at least one seed"
     comparison = target.compare_processes(row)
