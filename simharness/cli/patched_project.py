@@ -26,7 +26,7 @@ from typing import Final, NamedTuple
 
 from simharness.cli import formatting, progress
 from simharness.cli.exit_codes import ABORTED, BAD_INPUT, FAILED, PASSED
-from simharness.report.artefacts import not_written, put_folder
+from simharness.report.artefacts import not_written, writing_folder
 from simharness.search.failure_paths import VIEW
 from simharness.simulator.bundle.files import structured_io
 from simharness.support.child_process import run_module
@@ -389,7 +389,8 @@ def _keep_failure(copy: Path, failure: Path) -> str:
     """Copy a failure's folder into the real project. Return the path to show, or why the copy failed."""
     folder = failure.relative_to(copy)
     try:
-        put_folder(folder, {}, lambda new: shutil.copytree(failure, new, dirs_exist_ok=True))
+        with writing_folder(folder, {}) as temporary:
+            shutil.copytree(failure, temporary, dirs_exist_ok=True)
     except RefusedError as error:
         return not_written(error)
     return str(folder / VIEW if failure.joinpath(VIEW).exists() else folder)

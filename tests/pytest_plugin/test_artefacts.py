@@ -3,7 +3,7 @@
 import pytest
 
 from simharness import SimulationMachine, ints, meshes
-from simharness.report.artefacts import put_folder, write_failure, write_rows
+from simharness.report.artefacts import write_failure, write_rows, writing_folder
 from simharness.search.failure_paths import folder_name
 from simharness.search.options import Options
 from simharness.search.scenario_header import header_of
@@ -75,13 +75,10 @@ def test_a_failure_is_replaced_and_nothing_else_is(found, session, tmp_path):
 
 def test_an_interrupted_write_leaves_nothing(tmp_path):
     """Ctrl-C while a folder is filled: the old folder stays, the new one is gone."""
-    put_folder(tmp_path / "x", {"report.md": b"old"})
-
-    def interrupted(folder):
+    with writing_folder(tmp_path / "x", {"report.md": b"old"}):
+        pass
+    with pytest.raises(KeyboardInterrupt), writing_folder(tmp_path / "x", {"report.md": b"new"}):
         raise KeyboardInterrupt
-
-    with pytest.raises(KeyboardInterrupt):
-        put_folder(tmp_path / "x", {"report.md": b"new"}, interrupted)
     assert (tmp_path / "x/report.md").read_bytes() == b"old"
     assert [path.name for path in tmp_path.iterdir()] == ["x"]
 

@@ -348,6 +348,7 @@ def test_everything_can_be_imported():
 
 SLOW = """
 import time
+from contextlib import contextmanager
 from simharness.report import artefacts
 {property}
 
@@ -355,17 +356,17 @@ class Slow(NoGap):
     pass
 
 TestSlow = Slow.TestCase
-real = artefacts.put_folder
+real = artefacts.writing_folder
 
-def slowly(final, files, fill=None):
-    def held(folder):
-        fill(folder)
-        if "Slow" in final.name:
+@contextmanager
+def slowly(final, files):
+    with real(final, files) as folder:
+        yield folder
+        if "Slow" in final.name and folder.joinpath("bundle").exists():
             print("writing", flush=True)
             time.sleep(60)
-    real(final, files, fill and held)
 
-artefacts.put_folder = slowly
+artefacts.writing_folder = slowly
 """
 
 
