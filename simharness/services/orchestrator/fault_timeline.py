@@ -1,0 +1,147 @@
+"""Track which faults a run of a service test has had, and how long their effects last.
+
+The orchestrator uses this to decide whether a fault explains a service's error, and how long the
+test must wait for recovery. A `Mutation` is a fault or a repair. It has one of three sources:
+
+- *Declared* in the scenario, with a fixed time.
+- *Triggered* by an event. When it fires, the engine *aims* it: it fills in the time and the target.
+- *Injected* through this module, by the test (as with `world.kill`) or by a restart policy.
+
+A long fault has effects after its repair, because clients with exponential backoff are still
+waiting to retry. `with_backoff_ns` extends a fault's length to cover that wait.
+"""
+
+from collections.abc import Mapping
+from typing import Protocol
+
+from simharness.search.service_rules.long_faults import (
+    MAX_SHORT_NS,
+    MAX_SHUTDOWN_NS,
+    long_faults,
+    short_shutdown_end_ns,
+    with_backoff_ns,
+)
+from simharness.services.orchestrator.replica import Replica
+from simharness.services.shared.world_requests import (
+    ReplicaState,
+)
+from simharness.simulator.process_formats.interactions import Site
+from simharness.simulator.scenario.mutations import (
+    Mutation,
+    PeerKill,
+    PeerResurrect,
+    ProcessSignal,
+    Triggered,
+)
+from simharness.simulator.scenario.scenario import Scenario
+from simharness.support.units import U63_MAX
+
+
+class Control(Protocol):
+    """The part of the engine that the orchestrator uses."""
+
+    def inject_now(self, mutation: Mutation) -> None:
+        """Add a mutation during the call of a host."""
+
+    def keep_off(self, peer_id: str, *, is_off: bool) -> None:
+        """Drop every resurrect of a peer from now on, or stop doing so."""
+
+    def end_now(self) -> None:
+        """End the run after the current instant."""
+
+    def declared_mutations(self) -> tuple[Mutation, ...]:
+        """Return the timed faults. A search adds them during the run, and a replay has them from the start."""
+
+    def aimed_triggers(self) -> tuple[tuple[Triggered, Mutation], ...]:
+        """Return each triggered fault that has fired, paired with its resolved time and target."""
+
+    def is_killed_at(self, peer_id: str, site: Site, ahead: int) -> bool:
+        """Return whether a fault kills the peer immediately at the visit of `site` that is `ahead` visits away."""
+
+
+class FaultTimeline:
+    """The faults of one run. It reads the replicas' states, but never changes them."""
+
+    def __init__(self, engine: Control, scenario: Scenario, replicas: Mapping[str, Replica]) -> None:
+        self._engine = engine
+        self._scenario = scenario
+        self._replicas = replicas
+        self._injected_mutations: list[Mutation] = []
+        self._kept_off: dict[str, list[range]] = {peer: [] for peer in replicas}
+        """Each peer's periods from `world.kill` to `world.start`, in nanoseconds. An open period ends at `U63_MAX`."""
+
+    def all_faults(self) -> list[Mutation]:
+        """Return the faults and repairs from all three sources, including those still to come."""
+        aimed = [mutation for _, mutation in self._engine.aimed_triggers()]
+        faults = [*self._engine.declared_mutations(), *self._injected_mutations, *aimed]
+        return [fault for fault in faults if not self._is_dropped(fault)]
+
+    def backoff_ends_ns(self, now_ns: int) -> dict[Mutation, int]:
+        """Map each long fault so far to the time by which clients with exponential backoff have retried.
+
+        A fault is long if it exceeds `MAX_SHORT_NS`. For a stop signal, the shutdown's length
+        counts.
+        """
+        aimed = self._engine.aimed_triggers()
+        lengths_ns = long_faults([trigger for trigger, _ in aimed], self._scenario)
+        ends_ns = {}
+        for trigger, fault in aimed:
+            if trigger in lengths_ns:
+                ends_ns[fault] = fault.at_ns + with_backoff_ns(lengths_ns[trigger])
+            elif isinstance(fault, ProcessSignal) and (length_ns := self._shutdown_ns(fault, now_ns)) > MAX_SHORT_NS:
+                max_ns = with_backoff_ns(fault.grace_ns) if fault.grace_ns else MAX_SHUTDOWN_NS
+                ends_ns[fault] = fault.at_ns + min(with_backoff_ns(length_ns), max_ns)
+        return ends_ns
+
+    def _shutdown_ns(self, fault: ProcessSignal, now_ns: int) -> int:
+        """Return how long the shutdown after a signal has taken so far."""
+        for period in self._replicas[fault.peer].shutdowns:
+            if period.start >= fault.at_ns:
+                return min(period.stop, now_ns) - period.start
+        return 0
+
+    def _fault_end_ns(self, fault: Mutation, now_ns: int) -> int:
+        """Return when a fault is over, allowing time for a shutdown that has not finished yet."""
+        if isinstance(fault, ProcessSignal) and (
+            fault.at_ns >= now_ns or self._replicas[fault.peer].state is ReplicaState.STOPPING
+        ):
+            return short_shutdown_end_ns(fault)
+        return fault.over_ns()
+
+    def _is_dropped(self, fault: Mutation) -> bool:
+        """Return whether this is a restart that the engine ignores because of `world.kill`."""
+        return isinstance(fault, PeerResurrect) and any(fault.at_ns in period for period in self._kept_off[fault.peer])
+
+    def inject(self, fault: Mutation) -> None:
+        """Apply a fault that the test has requested.
+
+        A peer that the test kills stays off until the test starts it, regardless of restart
+        policies and of the repairs of other faults.
+        """
+        if isinstance(fault, PeerKill | PeerResurrect):
+            periods = self._kept_off[fault.peer]
+            periods[:] = [range(period.start, min(period.stop, fault.at_ns)) for period in periods]
+            if isinstance(fault, PeerKill):
+                periods.append(range(fault.at_ns, U63_MAX))
+            self._engine.keep_off(fault.peer, is_off=isinstance(fault, PeerKill))
+        self._injected_mutations.append(fault)
+        self._engine.inject_now(fault)
+
+    def schedule_restart(self, peer: str, at_ns: int) -> None:
+        """Restart a peer for its restart policy. Unlike `inject`, this does not undo a `world.kill`."""
+        restart = PeerResurrect(at_ns=at_ns, peer=peer)
+        self._injected_mutations.append(restart)
+        self._engine.inject_now(restart)
+
+    def time_left_ns(self, now_ns: int, *, after_ns: int) -> int:
+        """Return the time until every triggered fault so far has been over for `after_ns`."""
+        ends_ns = [self._fault_end_ns(fault, now_ns) + after_ns for _, fault in self._engine.aimed_triggers()]
+        return max([now_ns, *ends_ns]) - now_ns
+
+    def extra_time_ns(self, since_ns: int, now_ns: int) -> int:
+        """Return how much time after `since_ns` is taken up by long faults and their backoff."""
+        total_ns = 0
+        for fault, end_ns in self.backoff_ends_ns(now_ns).items():
+            start_ns = max(fault.at_ns, since_ns)
+            total_ns += max(0, end_ns - start_ns)
+        return total_ns
