@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 import simharness as sim
-from simharness.services.scenarios import _environment
+from simharness.services.peer_configs import _environment
 from simharness.simulator.scenario_files.env_files import read_variables, variables_of
 from simharness.support.errors import InputError
 
