@@ -25,9 +25,10 @@ from simharness.search.loop import Searchable
 from simharness.search.runner import search
 from simharness.search.settings import OwnSettings
 from simharness.services.known_failure_update import update_for_test
+from simharness.services.run_events import EventsByKind
 from simharness.services.runtime import Runtime
 from simharness.services.scenarios import peers_of_pytest, services_of
-from simharness.services.search import EventsByKind, SearchableService
+from simharness.services.search import SearchableService
 from simharness.services.system.definitions import ServiceSystem
 from simharness.simulator.engine.records import EventRecord
 from simharness.simulator.process_formats.program_events import (

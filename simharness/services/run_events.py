@@ -1,0 +1,127 @@
+"""Interpret the events that the test peer recorded during a run, for `search.py`.
+
+The test function runs in its own simulated process, the *test peer*, so its skips and set-up errors
+cannot reach pytest as exceptions. They arrive as events, which are dictionaries:
+
+- `TestImported`: `system` outlines the `sim.system(...)` that the peer saw when it imported the test.
+- `TestRejected`: the test ended without a verdict. It has a `cause` (a `Rejection`) and a `reason`.
+- `FaultsBegan`: a `world.faults` block began. `faults` lists the kinds of fault that can apply, and
+  `is_alone` says whether the block targets only the test function.
+
+This module also computes a run's *goals*, which guard against a search that passes without testing
+anything. Mapping a goal to False declares it, and some run of the search must then map it to True.
+"""
+
+from collections import defaultdict
+from collections.abc import Mapping
+from typing import Any
+
+import pytest
+
+from simharness.search.coverage.goals import EFFECT, INJECTED, Goal, GoalKind, Goals
+from simharness.search.coverage.trial_list import CheckFindings
+from simharness.search.coverage.vacuity import goals_of_reads
+from simharness.services.faults.planned_example import PlannedExample
+from simharness.services.shared.consistency_script import CHECK
+from simharness.services.system.definitions import ServiceTest
+from simharness.simulator.engine.records import EventRecord
+from simharness.simulator.process_formats.service_test import (
+    FAULTS_BEGAN,
+    TEST_IMPORTED,
+    TEST_PEER,
+    Rejection,
+)
+from simharness.simulator.run import Run
+from simharness.support.errors import ArgumentError
+
+EventsByKind = Mapping[str, list[Mapping[str, Any]]]
+"""The test peer's events, by kind. A kind that did not occur gives an empty list."""
+
+
+def events_of_test(run: Run) -> EventsByKind:
+    """Group the test peer's events by kind."""
+    events: defaultdict[str, list[Mapping[str, Any]]] = defaultdict(list)
+    for record in run.records:
+        if isinstance(record, EventRecord) and record.host_id == TEST_PEER:
+            events[record.event["kind"]].append(record.event)
+    return events
+
+
+def require_same_system(test: ServiceTest, events: EventsByKind) -> EventsByKind:
+    """Raise if importing the module in the test peer gave a different system, since a run would mix the two."""
+    here = test.system.outline()
+    for event in events[TEST_IMPORTED]:
+        there = event["system"]
+        for option in here | there:
+            if here.get(option) != there.get(option):
+                rule = (
+                    f"is {here.get(option, 'missing')} here, but {there.get(option, 'missing')} in the test peer. "
+                    "That peer imports the module again, without your shell's variables. "
+                    'Pass on those that the module reads: `sim.system(..., test={"env": {NAME: value}})`'
+                )
+                raise ArgumentError(f"{test.function.__name__}: {option}", rule)
+    return events
+
+
+def repeat_rejection(name: str, event: Mapping[str, Any]) -> str:
+    """Act on a `TestRejected` event, which means that the test function ended without a verdict.
+
+    A skip, xfail or exit is raised again in this process, and a mistake in the test raises
+    `ArgumentError`. If only this example is rejected, return the checker's note, which may be
+    empty.
+    """
+    __tracebackhide__ = True
+    cause = Rejection(event["cause"])
+    if cause is Rejection.EXIT:
+        pytest.exit(event["reason"], event["returncode"])
+    if cause is Rejection.XFAIL:
+        pytest.xfail(event["reason"])
+    if cause is Rejection.SKIP:
+        pytest.skip(event["reason"])
+    if cause is Rejection.CANNOT_CHECK:
+        raise ArgumentError(CHECK, event["reason"])
+    if cause is Rejection.NOT_IMPORTED:
+        rule = (
+            f"its module fails to import in the test peer: {event['reason'].rstrip('.')}. "
+            "That peer lacks your shell's variables and runs no pytest hooks or plugins. "
+            'Pass variables with `sim.system(..., test={"env": {NAME: value}})`, and move other set-up to the top of the module'
+        )
+        raise ArgumentError(name, rule)
+    if cause is Rejection.OTHER_PARAMETERS:
+        raise ArgumentError(name, f"must take its arguments by name: {event['reason']}")
+    assert cause in (Rejection.ASSUME, Rejection.NOTHING_TO_JUDGE), "`require_same_system` has refused other peers"
+    return event["reason"] if cause is Rejection.NOTHING_TO_JUDGE else ""
+
+
+def goals_of_check(findings: CheckFindings, planned: PlannedExample) -> Goals:
+    """Map the goals of a consistency check to whether this example reached them.
+
+    Each server must handle two requests at once, a request must change the state, and the check
+    must run a *trial*: an example in which requests race or suffer a fault.
+    """
+    goals = {Goal(GoalKind.OVERLAP, server): overlaps for server, overlaps in findings.overlaps.items()}
+    goals[Goal(GoalKind.STATE)] = findings.changes_state
+    if planned.consistency or all(goals.values()):
+        goals[Goal(GoalKind.TRIAL)] = planned.consistency is not None
+    return goals
+
+
+def goals_of_faults(run: Run, events: EventsByKind, *, needs_effect: bool) -> Goals:
+    """Map the goals of an ordinary service test to whether this run reached them.
+
+    With `needs_effect`, the events that the test reads must occur, and a test with a `world.faults`
+    block must suffer a fault that has an effect.
+    """
+    blocks = events[FAULTS_BEGAN]
+    goals = {Goal(GoalKind.FAULT, kind): True for block in blocks for kind in block["faults"]}
+    if not needs_effect:
+        return goals
+    goals |= goals_of_reads(run)
+    if blocks:
+        # Triggered faults hit services, and timed faults hit the test function. The latter count
+        # only if a block targets the test function alone.
+        hit_services = bool(run.scenario.triggered)
+        hit_function = bool(run.scenario.mutations) and any(block["is_alone"] for block in blocks)
+        goals[EFFECT] = False  # only declared here; effects are counted when the run is judged
+        goals[INJECTED] = hit_services or hit_function
+    return goals
