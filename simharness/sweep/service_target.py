@@ -1,11 +1,27 @@
-"""Sweeps a service test. Its seeds are the examples of one search, which the command plans as pytest does.
+"""Let `simharness sweep` run a service test (a function with `@sim.test`).
 
-A worker judges its own run and returns only a row, because whole runs are too large to send through a cluster. The row holds the
-example and its findings. So a row from a file serves the planner as well as a new one, and a sweep can be resumed.
+A sweep makes one run per seed, often in worker processes, and summarises each run in a JSON *row*.
+For other targets, the seed alone determines the run. A service test instead has a `Planner`, which
+chooses each run's faults from the results of earlier runs, as it does under pytest:
+
+1. The main process calls `begin_search`, and pairs each seed with the planner's next
+   `PlannedExample`, a recipe that gives the same run in any process. Only the first seed affects
+   the plan; the others number the rows.
+2. A worker calls `planned_row`, which runs the recipe and checks the result. It returns only the
+   row, because whole runs are too large to send through a cluster.
+3. The main process passes `findings_of(row)` to the planner. `Findings` are observations, such as
+   the messages that a later fault could hit. They are not failures.
+
+A row stores both, so an interrupted sweep can rebuild its planner from the saved rows:
+
+    {"seed": 7, "case": {}, "outcome": "Pass", ..., "trial": <PlannedExample>, "findings": <Findings>}
+
+`case` selects a variant of a target, and is always empty here. A run is *rejected* if it ends without
+a verdict, as after a failed `assume`.
 """
 
 from functools import partial
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 import msgspec
 from hypothesis.errors import InvalidArgument
@@ -26,24 +42,39 @@ if TYPE_CHECKING:
     from simharness.services.search import SearchableService
 
 _MAX_LAG: Final = 1_024
-"""A cluster has more cores than one machine."""
-_ATTEMPTS: Final = 100
-"""How many runs of a single seed the test may reject."""
+"""How many examples the planner may hand out ahead of their results. This limits parallelism, so it
+is higher than under pytest: a sweep may have a whole cluster to keep busy."""
+_MAX_ATTEMPTS: Final = 100
+"""How many runs `draw` tries before it gives up on finding one that is not rejected."""
+_PLANNED_FIELD: Final = "trial"
+"""The key under which saved rows store their `PlannedExample`."""
+
+
+class _ExampleRun(NamedTuple):
+    """The result of running a `PlannedExample`."""
+
+    drawn: DrawnExample
+    """The scenario and its finished run, for the base class to judge, save or shrink."""
+    findings: Findings
 
 
 class ServiceTarget(SearchableTarget):
-    """A function with `@sim.test`.
+    """The sweep target for a service test. Each process has its own instance.
+
+    This class only produces runs. The base class judges them (`_row_of`), and traces, saves and
+    shrinks them. Its `_using_overrides` applies the command line's planted bugs and options, and
+    must surround any code that builds a scenario.
 
     Raises:
-        InputError: If it needs a fixture, or has a setting that cannot work.
+        InputError: If the test needs a fixture, or has a setting that cannot work.
     """
 
     _test: "SearchableService"
 
     def __init__(self, name: str, overrides: Overrides, loaded: LoadedTest) -> None:
         super().__init__(name, overrides, loaded)
-        self._lists: dict[int, FaultList] = {}
-        """The fault list of each search, by its first seed."""
+        self._fault_lists: dict[int, FaultList] = {}
+        """Each planner's live checklist of faults, by first seed. Merging shards takes several planners."""
         try:
             with self._using_overrides():
                 self._test = loaded.value.searchable()
@@ -51,55 +82,71 @@ class ServiceTarget(SearchableTarget):
             raise InputError(file=name, field="TARGET", rule=str(error)) from None
 
     def begin_search(self, first_seed: int) -> Planner:
-        """Return the planner of a sweep, or of one shard."""
+        """Return a new planner for a sweep, or for one shard (a separately run subset of its seeds)."""
         planner = self._test.planner(seed_number(first_seed), max_lag=_MAX_LAG)
-        self._lists[first_seed] = planner.fault_list
+        self._fault_lists[first_seed] = planner.fault_list
         return planner
 
     def fault_coverage(self) -> list[FaultCoverage]:
-        """Return what each search has tried so far."""
-        return [fault_coverage(listed) for listed in self._lists.values()]
+        """Return which faults each planner has tried so far."""
+        return [fault_coverage(fault_list) for fault_list in self._fault_lists.values()]
 
     def planned_row(self, seed: int, planned: PlannedExample, *, twice: bool) -> SweepRow:
-        """Run an example and judge it."""
+        """Run a planned example and return its row. With `twice`, a second run checks determinism."""
         drawn, findings = self._run(seed, planned)
         if findings.is_rejected:
             row: SweepRow = {"seed": seed, "case": {}, "outcome": REJECTED, "digest": ""}
         else:
-            row = self._row_of(seed, {}, drawn, twice=twice)
-        planner_fields: SweepRow = msgspec.json.decode(msgspec.json.encode({"trial": planned, "findings": findings}))
+            row = self._row_of(seed, case={}, drawn=drawn, twice=twice)
+        # The JSON round trip gives these fields the same types as in a row read from a file.
+        planner_fields: SweepRow = msgspec.json.decode(
+            msgspec.json.encode({_PLANNED_FIELD: planned, "findings": findings})
+        )
         return row | planner_fields
 
     def draw(self, seed: int, case: Case) -> DrawnExample:
-        """Return the example of a seed outside a search. It has random faults."""
+        """Run an example with random faults that depend only on `seed`.
+
+        The base class calls this when there is no planner. A sweep of a single seed has none,
+        because a planner's first example has no faults.
+        """
         del case
-        for attempt in range(_ATTEMPTS):
-            drawn, findings = self._run(
-                seed, PlannedExample(f"{seed} {attempt}", f"{seed} {attempt}", has_random_faults=True)
-            )
+        for attempt in range(_MAX_ATTEMPTS):
+            attempt_seed = f"{seed} {attempt}"
+            planned = PlannedExample(own_seed=attempt_seed, draw_seed=attempt_seed, has_random_faults=True)
+            drawn, findings = self._run(seed, planned)
             if not findings.is_rejected:
                 return drawn
-        raise ArgumentError(self.name, f"gave no example in {_ATTEMPTS} attempts; `assume` or a checker rejects all")
+        raise ArgumentError(
+            self.name, f"gave no example in {_MAX_ATTEMPTS} attempts; `assume` or a checker rejects all"
+        )
 
     def _draw_again(self, row: SweepRow) -> DrawnExample:
+        """Repeat the run behind a row. The base class calls this to trace, save or shrink the run."""
         planned = planned_example_of(row)
-        return super()._draw_again(row) if planned is None else self._run(row["seed"], planned)[0]
+        if planned is None:
+            return super()._draw_again(row)  # calls `draw` with the row's seed
+        return self._run(row["seed"], planned).drawn
 
-    def _run(self, seed: int, planned: PlannedExample) -> tuple[DrawnExample, Findings]:
+    def _run(self, seed: int, planned: PlannedExample) -> _ExampleRun:
+        """Draw the test's arguments and simulate it in this process. `seed` is only for error messages."""
         with self._using_overrides(), code_of_user(self.name, seed, "the test or one of its strategies"):
             job = self._test.draw(planned)
-            example, findings, _ = self._test.read(job, job(KINDS))
-        origin = partial(self._test.origin, job)
-        return DrawnExample(example.run.scenario, example.limits, ran=example, origin=origin), findings
+            job_result = job(KINDS)  # runs the simulation
+            finished = self._test.read(job, job_result)
+        example = finished.example
+        origin = partial(self._test.origin, job)  # tells the shrinker how to draw simpler arguments
+        drawn = DrawnExample(example.run.scenario, example.limits, ran=example, origin=origin)
+        return _ExampleRun(drawn, finished.findings)
 
 
 def planned_example_of(row: SweepRow) -> PlannedExample | None:
-    """Return the example of a row, if it has one. `RowForm` has checked the rows of a file."""
-    return msgspec.convert(row["trial"], PlannedExample) if row.get("trial") else None
+    """Return a row's recipe, or None if it ran without a planner. Saved rows were validated on loading."""
+    return msgspec.convert(row[_PLANNED_FIELD], PlannedExample) if row.get(_PLANNED_FIELD) else None
 
 
 def findings_of(row: SweepRow) -> Findings:
-    """Return what the example of a row has found.
+    """Return the observations that `planned_row` stored in a row.
 
     Raises:
         InputError: If the row is damaged.
