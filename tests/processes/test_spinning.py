@@ -2,6 +2,8 @@
 
 import pytest
 
+from simharness.processes.program.guest import scheduler
+from simharness.processes.shared.stack_dump import location_in
 from simharness.support.errors import EngineAbort
 from tests.processes import running
 from tests.processes.runtimes import Run
@@ -25,3 +27,9 @@ def test_a_computation_takes_no_longer_than_in_reality(run: Run) -> None:
 def test_a_loop_without_end_aborts_the_run() -> None:
     with pytest.raises(EngineAbort, match="turn_seconds"):
         running.run("spinning:never_ends", turn_seconds=1, seconds=1)
+
+
+def test_the_stuck_thread_is_found_behind_a_waiting_thread() -> None:
+    waiting = [f'  File "{scheduler.__file__}", line 1 in {name}' for name in ("_hand_over", "_run_and_join")]
+    dump = "\n\n".join([*waiting, '  File "/app/main.py", line 7 in spin'])
+    assert location_in(dump) == " at /app/main.py:7 in spin"

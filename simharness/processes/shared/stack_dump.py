@@ -7,8 +7,8 @@ from typing import Final
 from simharness.processes.shared.frames import CodeOrigin, SourceLine, nearest
 
 _FRAME: Final = re.compile(r'  File "([^"]+)", line (\d+) in (.+)')
-_OUR_THREAD_SWITCH: Final = "_hand_over"
-"""The scheduler method in which all threads of a `program` wait, except for the running thread."""
+_WAITING_FUNCTIONS: Final = ("_hand_over", "_run_and_join")
+"""The scheduler functions in which all threads of a `program` wait, except for the running thread."""
 
 
 def location_in(dump: str) -> str:
@@ -19,7 +19,7 @@ def location_in(dump: str) -> str:
     for thread in dump.split("\n\n"):
         # `faulthandler` lists the innermost frame first.
         stack = [SourceLine(file, int(number), function) for file, number, function in _FRAME.findall(thread)]
-        if not stack or stack[0].function == _OUR_THREAD_SWITCH:
+        if not stack or stack[0].function in _WAITING_FUNCTIONS:
             continue
         stack = [line for line in stack if line.origin is not CodeOrigin.SIMULATOR]
         if not stack:
