@@ -11,7 +11,7 @@ from typing import Any, Final, NamedTuple, TypeVar, overload
 
 import msgspec
 
-from simharness.simulator.scenario.fault_ends import active_after
+from simharness.simulator.scenario.fault_ends import leaves_fault_active
 from simharness.simulator.scenario.mutations import GiveCommand, Mutation
 from simharness.simulator.scenario.scenario import Scenario
 from simharness.support.run_context.checker_results import mark_read, must_be_read
@@ -66,15 +66,12 @@ class Trace(NamedTuple):
     @property
     def faults_end_ns(self) -> int:
         """When the last fault is over: 0 without faults, and the end of the run if a fault, such as a partition, never ends."""
-        lasting: tuple[Mutation, ...] = ()
-        end_ns = 0
-        for event in self.of_kind("Mutation"):
-            mutation = msgspec.convert(event.event["mutation"], Mutation)
-            if isinstance(mutation, GiveCommand):
-                continue
-            lasting = active_after(lasting, mutation, self.scenario)
-            end_ns = max(end_ns, mutation.over_ns())
-        return self.scenario.duration_ns if lasting else end_ns
+        mutations: list[Mutation] = [
+            msgspec.convert(event.event["mutation"], Mutation) for event in self.of_kind("Mutation")
+        ]
+        if leaves_fault_active(mutations, self.scenario):
+            return self.scenario.duration_ns
+        return max((mutation.over_ns() for mutation in mutations if not isinstance(mutation, GiveCommand)), default=0)
 
 
 class CheckResult(NamedTuple):

@@ -4,7 +4,9 @@ A *lasting* fault has no duration. It stays active until another mutation repair
 `Partition`, for example, and `PeerResurrect` ends a `PeerKill`.
 """
 
-from simharness.simulator.scenario.mutations import Mutation
+from collections.abc import Iterable
+
+from simharness.simulator.scenario.mutations import ClockFault, Mutation, RelayCapacityChange, RelayPeerConnDown
 from simharness.simulator.scenario.scenario import Scenario
 
 
@@ -26,6 +28,26 @@ def active_after(active: tuple[Mutation, ...], mutation: Mutation, scenario: Sce
     if mutation.is_lasting():
         return (*still_active, mutation)
     return still_active
+
+
+def leaves_fault_active(mutations: Iterable[Mutation], scenario: Scenario) -> bool:
+    """Tell whether these mutations, applied in order, include a fault that never ends."""
+    active: tuple[Mutation, ...] = ()
+    # Clocks and relays have several settings, and each setting needs its own repair.
+    is_faulty: dict[tuple[str, str], bool] = {}
+    for mutation in mutations:
+        if isinstance(mutation, RelayPeerConnDown) and mutation.duration_ns == 0:
+            return True
+        if isinstance(mutation, ClockFault):
+            is_faulty[mutation.peer, mutation.kind] = not mutation.is_end(scenario)
+        elif isinstance(mutation, RelayCapacityChange):
+            (repair,) = mutation.end(mutation.at_ns, scenario)
+            for field in mutation.__struct_fields__:
+                if (value := getattr(mutation, field)) is not None:
+                    is_faulty[mutation.relay, field] = value != getattr(repair, field)
+        else:
+            active = active_after(active, mutation, scenario)
+    return bool(active) or any(is_faulty.values())
 
 
 def target_of(mutation: Mutation) -> str | None:

@@ -1,10 +1,13 @@
 """When the last fault of a run is over, as checks see it."""
 
 import pytest
+from msgspec.structs import replace
 
 from simharness.simulator.scenario.checks import Event, Trace
-from simharness.simulator.scenario.links import LinkPolicy
+from simharness.simulator.scenario.links import LinkPolicy, RelayDecl
 from simharness.simulator.scenario.mutations import (
+    ClockDrift,
+    ClockOffset,
     Heal,
     LossBurst,
     MessageDelay,
@@ -12,6 +15,8 @@ from simharness.simulator.scenario.mutations import (
     Partition,
     PeerKill,
     PeerResurrect,
+    RelayCapacityChange,
+    RelayPeerConnDown,
     Restart,
     as_table,
 )
@@ -47,3 +52,22 @@ def trace(*mutations: Mutation, more: tuple[Event, ...] = ()) -> Trace:
 def test_the_last_fault_is_over(mutations: tuple[Mutation, ...], end_ns: int) -> None:
     """By itself, or by the mutation that ends it; a fault that nothing ends lasts until the end of the run."""
     assert trace(*mutations).faults_end_ns == end_ns
+
+
+OFFSET = ClockOffset(at_ns=S, peer="a", offset_ns=S)
+SMALL_QUEUE = RelayCapacityChange(at_ns=S, relay="r", queue_depth_bytes=1)
+
+
+@pytest.mark.parametrize(
+    ("mutations", "end_ns"),
+    [
+        ((OFFSET, *OFFSET.end(2 * S, SCENARIO)), 2 * S),
+        ((OFFSET, ClockDrift(at_ns=2 * S, peer="a", drift_ppm=0)), 60 * S),
+        ((SMALL_QUEUE, RelayCapacityChange(at_ns=2 * S, relay="r", queue_depth_bytes=9)), 2 * S),
+        ((SMALL_QUEUE, RelayCapacityChange(at_ns=2 * S, relay="r", ingress_capacity_bps=9)), 60 * S),
+        ((RelayPeerConnDown(at_ns=S, relay="r", source="a", target="b"),), 60 * S),
+    ],
+)
+def test_a_clock_or_relay_fault_lasts_until_its_own_repair(mutations: tuple[Mutation, ...], end_ns: int) -> None:
+    relay = RelayDecl(id="r", ingress_capacity_bps=9, egress_capacity_bps_per_link=9, queue_depth_bytes=9)
+    assert Trace(replace(SCENARIO, relays=(relay,)), trace(*mutations).events).faults_end_ns == end_ns
