@@ -103,7 +103,7 @@ class Budget:
         fault_list = self._result.fault_list
         trial_list = fault_list.consistency
         if trial_list is not None:
-            tried_everything = len(trial_list.examples) == len(trial_list.trials)
+            tried_everything = trial_list.is_done
         elif fault_list.entries:
             tried_everything = fault_list.is_done
         else:

@@ -12,14 +12,17 @@ from simharness.search import session_options
 from simharness.search.coverage.fault_coverage import not_tried
 from simharness.search.coverage.fault_list import EntryStatus, FaultList
 from simharness.search.coverage.fault_variant import FaultVariant
+from simharness.search.coverage.trial_list import CheckFindings, ListedTrial
 from simharness.search.draws._hypothesis import draw_from
 from simharness.search.failures import Failure, PropertyFailedError
 from simharness.search.options import DEV, FIX, Options
 from simharness.search.shrink.passes import at_first_visits
+from simharness.services.consistency.planner import ServicePlanner
 from simharness.services.faults.planned_example import FaultPoint, Findings, PlannedExample
 from simharness.services.faults.planner import BaselinePlanner
 from simharness.services.faults.variant_faults import variants_at
 from simharness.services.scenarios import scenarios_of
+from simharness.simulator.process_formats.consistency import ConsistencyTrial
 from simharness.simulator.process_formats.interactions import (
     INTERACTION,
     Interaction,
@@ -258,3 +261,14 @@ def test_faults_move_to_the_first_visits_with_their_ends() -> None:
         return replace(scenario, mutations=(stall,), triggered=(crash, end))
 
     assert at_first_visits(at_visit(3, stall_ns=30)) == at_visit(1, stall_ns=0)
+
+
+def test_a_rejected_trial_finishes_the_list_but_is_not_tried() -> None:
+    planner = ServicePlanner(0, has_arguments=True)
+    trial = ListedTrial(ConsistencyTrial(requests=(1, 2)), "pair", "overlap", 1)
+    planner.tell(Findings(consistency=CheckFindings(trials=[trial])))
+    planner.tell(Findings(is_rejected=True))
+    trial_list = planner.fault_list.consistency
+    assert trial_list is not None
+    assert trial_list.is_done
+    assert trial_list.coverage().tried == 0

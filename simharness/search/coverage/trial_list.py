@@ -108,6 +108,13 @@ class TrialList:
     trials: list[ListedTrial] = field(default_factory=list)
     examples: dict[int, int] = field(default_factory=dict)
     """Maps the index of each trial that has run to the number of its example."""
+    rejected: set[int] = field(default_factory=set)
+    """The indexes of the trials that the test rejected. They are not repeated, and do not count as tried."""
+
+    @property
+    def is_done(self) -> bool:
+        """Whether no trial is left to run."""
+        return len(self.examples) + len(self.rejected) == len(self.trials)
 
     @property
     def not_tried(self) -> list[str]:

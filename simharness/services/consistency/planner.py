@@ -31,6 +31,8 @@ class ServicePlanner(BaselinePlanner):
         if (found := findings.consistency) is None:
             if planned.consistency is None:
                 super()._enter(planned, findings, example)
+            elif self.fault_list.consistency is not None:
+                self.fault_list.consistency.rejected.add(self._indexes.pop(planned.own_seed))
             return
         listed = self.fault_list.consistency = self.fault_list.consistency or TrialList()
         listed.findings.append(found)
