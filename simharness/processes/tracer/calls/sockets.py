@@ -487,9 +487,13 @@ def _wait_until_connected(thread: Thread, descriptor: int, virtual: VirtualFile,
     """Wait for a pending `connect`. Return 0 or an errno, which is EALREADY after a timeout."""
     # Keep a failure off the placeholder, which could not be reset for another attempt.
     virtual.is_frozen = True
-    with suppress(BlockingIOError):  # SO_SNDTIMEO has passed
-        yield from _wait_until_ready(thread, descriptor, virtual, WRITABLE)
-    virtual.is_frozen = False
+    try:
+        with suppress(BlockingIOError):  # SO_SNDTIMEO has passed
+            yield from _wait_until_ready(thread, descriptor, virtual, WRITABLE)
+    finally:  # a signal ends the wait with an exception
+        virtual.is_frozen = False
+        if not thread.has_ended:
+            virtual.show(thread, descriptor)
     return file.finish_connect()
 
 
