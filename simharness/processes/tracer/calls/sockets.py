@@ -206,7 +206,8 @@ def receive(
     try:
         if isinstance(file, StreamSocket):
             data = file.read(size, keep=is_peek)
-            while flags & MSG_WAITALL and 0 < len(data) < size and not is_peek and is_blocking(thread, descriptor):
+            waits_for_all = flags & MSG_WAITALL and not flags & MSG_DONTWAIT and not is_peek
+            while waits_for_all and 0 < len(data) < size and is_blocking(thread, descriptor):
                 can_continue = yield from _wait_for_more(thread, descriptor, virtual, READABLE)
                 if not can_continue or not file.unread():
                     break
