@@ -136,3 +136,11 @@ logging.warning("once")
 """
     ran = run({"a": python("-c", code)})
     assert (len(ran.of("a", "ProgramLogged")), ran.printed()) == (1, [])
+
+
+def test_a_name_that_extends_a_writable_path_is_read_only(tmp_path: Path) -> None:
+    for name in ("data", "data2"):
+        (tmp_path / name).mkdir()
+    script = f"for name in data data2; do cd {tmp_path}/$name || exit; test -w $PWD; echo $?; done"
+    peer = shell(script, env={"PATH": f"/usr/bin:/bin:{tmp_path}/data2"}, writable=[str(tmp_path / "data")])
+    assert run({"a": peer}).printed() == ["0", "1"]

@@ -190,8 +190,10 @@ def _faccessat(thread: Thread, directory: Int, address: int, mode: Int, flags: I
     if not location.is_private and not location.is_rewritten and not mode & os.W_OK:
         return RUN_FREE
     rights = real_status(thread, location.real, follows=follows).st_mode >> _OWNER_SHIFT
-    writable = (*DEVICES, *thread.machine.start.template.writable)
-    if mode & os.W_OK and not (location.is_private or location.project_path or location.real.startswith(writable)):
+    writable = tuple(f"{path.rstrip('/')}/" for path in (*DEVICES, *thread.machine.start.template.writable))
+    if mode & os.W_OK and not (
+        location.is_private or location.project_path or f"{location.real}/".startswith(writable)
+    ):
         return -errno.EACCES
     return 0 if rights & mode == mode else -errno.EACCES
 
