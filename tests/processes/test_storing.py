@@ -97,3 +97,7 @@ def test_a_lock_of_sqlite_is_awaited_in_virtual_time() -> None:
     """Another thread releases it twice. The third time the timeout passes."""
     ran = run("storing:waits_for_a_database")
     assert ran.printed() == ["(4,) 1.0", "database is locked 2.0"], ran.failures()
+
+
+def test_rename_accepts_keywords() -> None:
+    assert run("storing:renames_by_keyword").printed() == ["True"]

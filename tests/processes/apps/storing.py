@@ -215,3 +215,9 @@ def describes_its_start():
 
     print(sorted(os.environ.items()), oct(os.umask(0)), oct(os.stat(".").st_mode), sys.flags, warnings.filters)
     print(locale.setlocale(locale.LC_ALL, ""), ssl.get_default_verify_paths(), sys.dont_write_bytecode)
+
+
+def renames_by_keyword():
+    os.mkdir("old")
+    os.rename(src="old", dst="new")
+    print(os.path.isdir("new"))

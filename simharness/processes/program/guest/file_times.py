@@ -239,10 +239,10 @@ def install() -> None:
 def _wrap_rename(function: Callable[..., None]) -> Callable[..., None]:
     """Wrap `rename` or `replace`. Written files are tracked by path, so they must be stamped first."""
 
-    def rename(source: Any, target: Any, **named: Any) -> None:
+    def rename(src: Any, dst: Any, **named: Any) -> None:
         FILE_TIMES.end_turn()
-        with INODES.removing(target, named.get("dst_dir_fd")):
-            function(source, target, **named)
+        with INODES.removing(dst, named.get("dst_dir_fd")):
+            function(src, dst, **named)
 
     return rename
 
