@@ -1,9 +1,12 @@
 """Exit codes and the text that goes with them, command by command."""
 
 import re
+from unittest.mock import Mock
 
 import pytest
 
+from simharness.cli.commands import run_command
+from simharness.support.errors import EngineAbort
 from simharness.support.version import VERSION
 from simharness.systems.swim.config import PROFILES
 from tests.cli.support import BREAKS, EARLY, HOLDS, IDLE, SWIM, Terminal
@@ -223,3 +226,10 @@ def test_help_names_the_codes_that_can_happen(simharness: Terminal) -> None:
 
 def test_no_arguments_show_the_help(simharness: Terminal) -> None:
     assert simharness().out == simharness("--help").out != ""
+
+
+def test_the_view_command_of_an_abort_keeps_overrides(simharness: Terminal, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(run_command, "run_to_bundle", Mock(side_effect=EngineAbort(rule="host-raised", detail="x")))
+    overrides = "--seed 7 --bug ONE_STEP_REFUTE --option swim.profile=deployed"
+    said = simharness("run", simharness.write("x.toml", SWIM), "--no-page", *overrides.split())
+    assert f"simharness run x.toml {overrides} --page" in said.out, said.err

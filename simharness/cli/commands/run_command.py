@@ -371,7 +371,7 @@ class _FileRun:
             _print_result(result, self._details)
             if any(verdict.outcome == "Fail" for verdict in result.verdicts):
                 bundle = str(self._bundle_path)
-                self._show_page(bundle, ["simharness", "replay", bundle])
+                self._show_page(["simharness", "view", printable(bundle)], ["simharness", "replay", bundle])
         self.json_report |= {
             "bundle": printable(str(result.bundle)),
             "digest": result.bundle_digest,
@@ -420,19 +420,24 @@ class _FileRun:
             print(f"bundle       {partial_bundle} (partial)")
         if abort.rule not in BUDGET_RULES:
             # There is no complete bundle to replay, so the page refers to the scenario file.
-            command = ["simharness", "run", self._display_name]
-            if self._args.seed is not None:
-                command += ["--seed", str(self._args.seed)]
-            self._show_page(self._display_name, command)
+            overrides = [] if self._args.seed is None else ["--seed", str(self._args.seed)]
+            for bug in self._args.bug:
+                overrides += ["--bug", bug]
+            for option in self._args.option:
+                overrides += ["--option", option]
+            replay_command = ["simharness", "run", self._display_name, *overrides]
+            # `simharness view` accepts no overrides.
+            view_command = [*replay_command, "--page"] if overrides else ["simharness", "view", self._display_name]
+            self._show_page(view_command, replay_command)
 
-    def _show_page(self, view_target: str, replay_command: Sequence[str]) -> None:
+    def _show_page(self, view_command: Sequence[str], replay_command: Sequence[str]) -> None:
         """Write the failure's page and print its path, or else print the command that would write it."""
         if self._args.debug is not None:
             return
         if self._wants_page():
             print(f"view         {self._write_page(shlex.join(replay_command))}")
         else:
-            print(f"view         {shlex.join(('simharness', 'view', printable(view_target)))}")
+            print(f"view         {shlex.join(view_command)}")
 
     def _wants_page(self) -> bool:
         if self._args.page is not None:
