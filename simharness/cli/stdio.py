@@ -6,7 +6,7 @@ with its verdict. `main` therefore runs every command inside `guarded_stdout`.
 
 import os
 import sys
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from contextlib import contextmanager, redirect_stdout, suppress
 from io import TextIOWrapper
 from typing import Any, TextIO, cast
@@ -32,6 +32,11 @@ class Output:
         with self._handle_write_errors():
             self._stream.write(without_controls(text))
         return len(text)
+
+    def writelines(self, lines: Iterable[str]) -> None:
+        """Write each line; raises the same errors as `write`."""
+        for line in lines:
+            self.write(line)
 
     def flush(self) -> None:
         """Flush the buffer; raises the same errors as `write`."""

@@ -6,6 +6,7 @@ from pathlib import Path
 
 import pytest
 
+from simharness.cli.stdio import Output
 from simharness.simulator.bundle.reader import Bundle
 from tests.cli.support import BREAKS, HOLDS, Terminal, command, environment
 
@@ -75,3 +76,12 @@ def test_refused_arguments_in_json(simharness: Terminal, argv: tuple[str, ...], 
     assert said.code == 2
     assert (problem["file"], problem["field"]) == ("(command line)", field)
     assert f"rule: {problem['rule']}\n" in said.err
+
+
+def test_writelines_ignores_a_broken_pipe() -> None:
+    reader, writer = os.pipe()
+    os.close(reader)
+    with os.fdopen(writer, "w", buffering=1, encoding="utf-8") as stream:
+        output = Output(stream)
+        output.writelines(["line\n"])
+    assert output.is_broken
