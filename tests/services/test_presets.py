@@ -66,3 +66,10 @@ def test_redis_is_valkey_only_without_redis(tmp_path: Path, monkeypatch: pytest.
     assert "redis-cli" not in valkey.setup[0][-1]
     install(tmp_path / "redis-server")
     assert program_of(sim.redis()) == "redis-server"
+
+
+def test_setup_uses_the_configured_port() -> None:
+    script = sim.postgres("port=5433", setup="migrate").setup[-1][-1]
+    assert "--username=postgres --port=5433" in script
+    assert "PGPORT=5433" in script
+    assert "-p 6380 ping" in sim.redis("port 6380", setup="fill").setup[-1][-1]

@@ -10,6 +10,7 @@ To add a preset, follow `nats` (or `postgres`, if it needs setup) and list it in
 import shlex
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
+from itertools import pairwise
 from pathlib import PurePath, PurePosixPath
 from typing import Any, Final
 
@@ -24,6 +25,8 @@ ServerPath = str | PurePath | None
 """The absolute path of a server's program, or its name. None means the installed one."""
 _COMMON_DEFAULTS: dict[str, Any] = {"file_faults": False}
 """A server's file changes would be most of the fault list, and they test the server rather than its clients."""
+_POSTGRES_PORT: Final = 5432
+_REDIS_PORT: Final = 6379
 _POSTGRES_STARTUP: Final = b"\0\0\0\x17\0\3\0\0user\0postgres\0\0"
 """A client's first message, used as a readiness probe. During recovery the port is open, but the
 reply is an error."""
@@ -97,15 +100,21 @@ def postgres(
         create_commands.append([binary.tool("createdb"), database])
     start = [binary.tool("pg_ctl"), "start", "--pgdata=data", "--wait", "--silent", "--log=/tmp/log"]
     start += ["-o", shlex.join(flags)]
+    port = _configured_port(settings, _POSTGRES_PORT)
+    client_flags = ["--host=/tmp", "--username=postgres"]
+    setup_env = {"PGHOST": "localhost", "PGUSER": user, "PGDATABASE": database or "postgres"}
+    if port != _POSTGRES_PORT:
+        client_flags.append(f"--port={port}")
+        setup_env["PGPORT"] = str(port)
     setup_script = _script_with_server(
         start=f"echo host all all all trust >> data/pg_hba.conf && {_POSTGRES_SYNCFS} && {shlex.join(start)}",
-        preset_commands=[[*words, "--host=/tmp", "--username=postgres"] for words in create_commands],
+        preset_commands=[[*words, *client_flags] for words in create_commands],
         user_commands=as_tuple(setup, "setup"),
         stop=[binary.tool("pg_ctl"), "stop", "--pgdata=data", "--wait", "--silent"],
-        client_env={"PGHOST": "localhost", "PGUSER": user, "PGDATABASE": database or "postgres"},
+        client_env=setup_env,
     )
     defaults: dict[str, Any] = {
-        "ready": ReadyLine("database system is ready to accept connections", 5432, _POSTGRES_STARTUP, b"R"),
+        "ready": ReadyLine("database system is ready to accept connections", port, _POSTGRES_STARTUP, b"R"),
         "stop_signal": "SIGINT",  # after SIGTERM it would wait for its clients
         "base_steps": _base_steps(options),
         "install": binary.install,
@@ -128,8 +137,8 @@ def postgres(
     # Without a host, libpq looks for a Unix socket, which only the machine of the server has.
     return replace(
         preset_service,
-        usual_port=5432,
-        sql_login=SqlLogin(dialect="postgres", port=_configured_port(settings, 5432), user="postgres"),
+        usual_port=_POSTGRES_PORT,
+        sql_login=SqlLogin(dialect="postgres", port=port, user="postgres"),
         client_env={"PGHOST": "localhost"},
         version_command=(binary.program, "--version"),
     )
@@ -156,7 +165,9 @@ def redis(
     command = [binary.program, "--protected-mode", "no", *flags]
     # SIGTERM needs no password, unlike SHUTDOWN. It saves the data if the server has a save point.
     daemon = [*command, "--daemonize", "yes", "--pidfile", "setup.pid", "--save", "3600", "1"]
-    wait_until_up = f"until {shlex.quote(client)} ping; do sleep 1; done"
+    port = _configured_port([f"port={value}" for flag, value in pairwise(flags) if flag == "--port"], _REDIS_PORT)
+    port_flag = "" if port == _REDIS_PORT else f" -p {port}"
+    wait_until_up = f"until {shlex.quote(client)}{port_flag} ping; do sleep 1; done"
     setup_script = _script_with_server(
         # `--version` fails early if the client is missing. Otherwise we would wait forever.
         start=f"{shlex.quote(client)} --version && {shlex.join(daemon)} && {wait_until_up}",
@@ -165,12 +176,12 @@ def redis(
         stop="kill $(cat setup.pid)",
     )
     defaults: dict[str, Any] = {
-        "ready": ReadyLine("Ready to accept connections", 6379, b"PING\r\n", rb"\+PONG|-NOAUTH|-NOPERM"),
+        "ready": ReadyLine("Ready to accept connections", port, b"PING\r\n", rb"\+PONG|-NOAUTH|-NOPERM"),
         "install": binary.install,
     }
     return replace(
         service(command, setup=[setup_script] if setup else (), **(_COMMON_DEFAULTS | defaults | options)),
-        usual_port=6379,
+        usual_port=_REDIS_PORT,
         version_command=(binary.program, "--version"),
     )
 
