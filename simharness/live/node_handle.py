@@ -81,6 +81,11 @@ class NodeHandle:
         self._in_fd = self._process.stdin.fileno()
         self._out_fd = self._process.stdout.fileno()
         loop.add_reader(self._out_fd, self._on_output)
+        assert self._process.stderr is not None
+        self._stderr = self._process.stderr
+        self._stderr_tail = b""
+        os.set_blocking(self._stderr.fileno(), False)
+        loop.add_reader(self._stderr.fileno(), self._read_stderr)
         self._send(encode_message(setup))
 
     def start(self, start_command: StartCommand) -> None:
@@ -101,14 +106,15 @@ class NodeHandle:
         """Kill the process if it still runs, and close its pipes."""
         self.kill()
         self._loop.remove_reader(self._out_fd)
+        if not self._stderr.closed:
+            self._loop.remove_reader(self._stderr.fileno())
         self._process.stop()
 
     def describe_exit(self) -> str:
         """Describe an unexpected exit by its code and the last line of standard error."""
         code = self._process.wait()
-        assert self._process.stderr is not None
-        os.set_blocking(self._process.stderr.fileno(), False)  # a grandchild may keep the pipe open
-        text = (self._process.stderr.read() or b"").decode(errors="replace").strip()
+        self._read_stderr()
+        text = self._stderr_tail.decode(errors="replace").strip()
         return f"the process ended with {code}" + (f": {text.splitlines()[-1][:_MAX_ERROR_CHARS]}" if text else "")
 
     def _send(self, data: bytes) -> None:
@@ -126,6 +132,14 @@ class NodeHandle:
         if not data:
             self._loop.remove_reader(self._out_fd)
             self._on_report(self, None)
+
+    def _read_stderr(self) -> None:
+        """Empty the pipe so that the process does not block, and keep the tail for `describe_exit`."""
+        data: bytes | None = self._stderr.read()  # None if the pipe is empty but still open
+        if data == b"":
+            self._loop.remove_reader(self._stderr.fileno())
+        elif data:
+            self._stderr_tail = (self._stderr_tail + data)[-_READ_BYTES:]
 
     def _drain(self) -> None:
         """Read the remaining reports of a killed process."""
