@@ -32,10 +32,10 @@ from simharness.search.draws._hypothesis import Draws, draw_from, encode_choices
 from simharness.search.example.step import Replayed
 from simharness.search.faults.allowed import Faults
 from simharness.search.faults.kinds import FAULTS
+from simharness.search.faults.milder_faults import milder_faults
 from simharness.search.faults.state import FaultState
 from simharness.search.service_rules.long_faults import timeout_ns
 from simharness.search.shrink import passes
-from simharness.search.shrink.milder_faults import milder_faults
 from simharness.search.shrink.origin import Candidate, Choices, Origin, Provenance
 from simharness.search.shrink.peer_renamings import peer_renamings
 from simharness.simulator.checks.templates import Facts
