@@ -28,6 +28,8 @@ class GoalKind(StrEnum):
     """An assertion gets a verdict other than Inconclusive."""
     CHECK = auto()
     """A named check gets a verdict other than Inconclusive."""
+    REASON = auto()
+    """Explains a missed `ASSERTION`, and always counts as reached. Its subject is `<assertion>: <verdict's note>`."""
     TEMPLATE = auto()
     """A template gives an assertion."""
     EVENT = auto()

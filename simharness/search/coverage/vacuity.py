@@ -89,6 +89,7 @@ _ZERO_COUNTERS: Final = {
     "drop": "no message was dropped for the reason {}",
     "event": "no host recorded {}",
 }
+_MAX_REASONS: Final = 2
 _FEW_EXAMPLES: Final = 10
 """With fewer examples, ineffective faults are blamed on the short search rather than on the test."""
 _NO_EXAMPLE: Final = "no example was judged. `phases` of Hypothesis' loaded profile must have `Phase.generate`"
@@ -126,8 +127,23 @@ def missed_goals(total: Mapping[Goal, bool], examples: int = _FEW_EXAMPLES) -> l
         message = _MESSAGES[goal.kind].format(goal.subject)
         if goal.kind is GoalKind.READ:
             message += _suggestion(goal.subject, occurred)
+        elif goal.kind is GoalKind.ASSERTION and (reasons := why_inconclusive(total, goal.subject)):
+            message = f"every verdict of {goal.subject} is Inconclusive: {reasons}"
         messages.append(message)
     return messages
+
+
+def why_inconclusive(total: Mapping[Goal, bool], assertion: str) -> str:
+    """Return the first few reasons that the Inconclusive verdicts of an assertion gave, or "" if they gave none.
+
+    `assertion` is a kind of assertion, with or without its arguments in parentheses.
+    """
+    reasons = []
+    for goal in total:
+        subject, _, reason = goal.subject.partition(": ")
+        if goal.kind is GoalKind.REASON and assertion in (subject, subject.partition("(")[0]):
+            reasons.append(reason)
+    return "; ".join(reasons[:_MAX_REASONS])
 
 
 def why_vacuous(total: Mapping[Goal, bool], examples: int, *, is_timed: bool = False) -> list[str]:
@@ -197,7 +213,10 @@ def goals_of_run(run: Run, counters: Mapping[str, int], declared: Mapping[Goal, 
     if INJECTED in goals:
         goals[WORK] = any(block.has_work for block in blocks_of(run.records))
     for assertion, verdict in zip(run.scenario.assertions, run.verdicts, strict=True):
-        add_goals(goals, {_verdict_goal(assertion, run.scenario): verdict.outcome != "Inconclusive"})
+        decided = _verdict_goal(assertion, run.scenario)
+        add_goals(goals, {decided: verdict.outcome != "Inconclusive"})
+        if decided.kind is GoalKind.ASSERTION and verdict.outcome == "Inconclusive" and verdict.note:
+            goals[Goal(GoalKind.REASON, f"{decided.subject}: {verdict.note}")] = True
         if isinstance(assertion, EventCount | EventRate):
             add_goals(goals, dict(_goals_of_bound(assertion, run, counters, kinds)))
         elif kind_of(assertion) in _HISTORY_CHECKS:

@@ -103,7 +103,10 @@ class _MessageSizeBoundedChecker(Checker):
 
     def on_end(self, _end_ns: int, *, cut: bool) -> None:
         """Pass if the run was complete and sent at least one such message."""
-        self.conclude("Pass" if self._saw_message and not cut else "Inconclusive")
+        if self._saw_message:
+            self.conclude("Inconclusive" if cut else "Pass")
+        else:
+            self.inconclusive(f"no message of the kind `{self._kind}` was sent")
 
 
 class _RelayQueueDepthBoundedChecker(Checker):
@@ -173,7 +176,10 @@ class _RelayQueueDepthBoundedChecker(Checker):
             self._conclude_without_violation()
 
     def _conclude_without_violation(self) -> None:
-        self.conclude("Pass" if self._saw_traffic else "Inconclusive")
+        if self._saw_traffic:
+            self.conclude("Pass")
+        else:
+            self.inconclusive(f"no message reached the relay {self._relay}")
 
     def _set_depth(self, depth: int, cause: EvidenceRef | None = None) -> None:
         self._depth_bytes = depth

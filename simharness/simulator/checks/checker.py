@@ -253,6 +253,11 @@ class Checker:
         self._shared.decided.append(self._index)
         self.resubscribe()
 
+    def inconclusive(self, reason: str) -> None:
+        """Conclude Inconclusive. `reason` tells the user which input or precondition is missing."""
+        self.note = reason
+        self.conclude("Inconclusive")
+
     def violated(self, ref: EvidenceRef) -> None:
         """Fail because of the record `ref`. Of several violations in one instant, cite the one that sorts first."""
         if self.outcome is None:

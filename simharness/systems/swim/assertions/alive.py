@@ -2,8 +2,8 @@
 
 A peer's *view* is the state (Alive, Suspect or Dead) that it holds for each other peer. `Views`
 reconstructs the views from the run's snapshots and transition events. A peer that is down has no
-view, and after a restart its view is incomplete until its next snapshot. Missing information makes
-the verdict Inconclusive, unless the known views already show a violation.
+view. Missing information makes the verdict Inconclusive, unless the known views already
+show a violation.
 """
 
 from collections.abc import Iterator, Mapping
@@ -21,7 +21,8 @@ from simharness.extension import (
     SnapshotView,
     Subscription,
 )
-from simharness.systems.swim.assertions.cluster import ALIVE, Cluster, Views, single_peer_errors
+from simharness.systems.swim.assertions.cluster import Cluster, Views, describe_belief, single_peer_errors
+from simharness.systems.swim.assertions.events import ALIVE, UNKNOWN
 
 
 class AllAliveAt(SafetyAssertion, frozen=True, kw_only=True, tag="all_alive_at"):
@@ -79,20 +80,19 @@ class _AllAliveChecker(Checker):
 
     def subscriptions(self) -> tuple[Subscription, ...]:
         """Subscribe to transitions recorded by the named observers, kills and resurrections."""
-        transitions = (Subscription("SwimTransition", "host_id", peer, self.on_transition) for peer in self.peers)
-        return (*transitions, *self.views.status.subscriptions(self.on_status_event))
+        return self.views.subscriptions(self.peers, self.on_transition, self.on_status_event)
 
     def snapshot_hosts(self) -> tuple[str, ...]:
         """Subscribe to the snapshots of the named peers."""
-        return self.peers
+        return self.views.snapshot_hosts(self.peers)
 
-    def on_status_event(self, _at_ns: int, host: str | None, event: Payload, _key: int) -> None:
+    def on_status_event(self, at_ns: int, host: str | None, event: Payload, key: int) -> None:
         """Update the views after a fault or a stage's halt."""
-        self.views.on_status_event(host, event)
+        self.views.on_status_event(at_ns, host, event, key)
 
     def on_transition(self, at_ns: int, host: str | None, event: Payload, key: int) -> None:
-        """Update the view of `host`, if the transition is about a named peer."""
-        if host is not None and event.get("peer") in self.peers:
+        """Update the view of `host`."""
+        if host is not None:
             self.views.on_transition(at_ns, host, event, key)
 
     def on_snapshot(self, at_ns: int, host: str, snapshot: SnapshotView, key: int) -> None:
@@ -103,19 +103,28 @@ class _AllAliveChecker(Checker):
         """Yield the other named peers."""
         return (peer for peer in self.peers if peer != observer)
 
-    def violations(self) -> list[EvidenceRef]:
-        """Return the records that currently show a named peer in a state other than Alive."""
-        evidence = []
+    def check_views(self) -> None:
+        """Fail if a named peer is currently held in a state other than Alive, and cite the oldest such record."""
+        violations = []
         for observer in self.peers:
             for subject in self.other_peers(observer):
                 belief = self.views.belief(observer, subject)
                 if belief is not None and belief.state != ALIVE:
-                    evidence.append(belief.evidence)
-        return evidence
+                    violations.append((belief.evidence, describe_belief(observer, subject, belief.state)))
+        if violations:
+            evidence, self.note = min(violations)
+            self.conclude("Fail", evidence)
+
+    def pass_unless_missing(self, peers_without_view: list[str]) -> None:
+        """Decide the verdict when no known view shows a violation."""
+        if peers_without_view:
+            self.inconclusive(self.views.describe_missing(peers_without_view[0]))
+        else:
+            self.conclude("Pass")
 
 
 class _AllAliveAtChecker(_AllAliveChecker):
-    """Checks the views once, at the end of the instant `at_ns`. A peer that is missing from a snapshot is a violation."""
+    """Checks the views once, at the end of the instant `at_ns`. A peer that is missing from a view is a violation."""
 
     def __init__(self, assertion: AllAliveAt, cluster: Cluster) -> None:
         super().__init__(assertion.peers, cluster)
@@ -123,19 +132,16 @@ class _AllAliveAtChecker(_AllAliveChecker):
 
     def on_passed(self, _at_ns: int) -> None:
         """Judge the views at the end of the instant."""
-        violations = self.violations()
-        if violations:
-            self.conclude("Fail", min(violations))
-        elif all(self.views.is_complete(peer) for peer in self.peers):
-            self.conclude("Pass")
-        else:
-            self.conclude("Inconclusive")
+        self.check_views()
+        if self.outcome is None:
+            self.pass_unless_missing([peer for peer in self.peers if not self.views.is_complete(peer)])
 
 
 class _AllAliveThroughoutChecker(_AllAliveChecker):
     """Checks the views at the start of the window, then each snapshot and transition inside it.
 
-    To pass, every named peer must stay up for the whole window and have a snapshot in it.
+    To pass, every named peer must stay up for the whole window. A reporter's view must be known at
+    the start of the window, and any other peer needs a snapshot in the window.
     """
 
     def __init__(self, assertion: AllAliveThroughout, cluster: Cluster) -> None:
@@ -143,13 +149,13 @@ class _AllAliveThroughoutChecker(_AllAliveChecker):
         self._start_ns = assertion.window_start_ns
         self._end_ns = assertion.window_end_ns
         # Both fields describe only what has happened inside the window.
-        self._peers_with_snapshot: set[str] = set()
+        self._peers_with_view: set[str] = set()
         self._peer_was_down = False
         self.wake(self._start_ns)
 
-    def on_status_event(self, at_ns: int, host: str | None, event: Payload, _key: int) -> None:
+    def on_status_event(self, at_ns: int, host: str | None, event: Payload, key: int) -> None:
         """Note a named peer that goes down in the window."""
-        change = self.views.on_status_event(host, event)
+        change = self.views.on_status_event(at_ns, host, event, key)
         if change is None or change.peer not in self.peers or not self._in_window(at_ns):
             return
         if change.kind in ("killed", "halted"):
@@ -157,11 +163,17 @@ class _AllAliveThroughoutChecker(_AllAliveChecker):
 
     def on_transition(self, at_ns: int, host: str | None, event: Payload, key: int) -> None:
         """Fail on a transition to a state other than Alive, or, inside the window, from one."""
+        assert host is not None
+        subject = str(event.get("peer"))
+        old_state = event.get("from")
+        if host in self.views.reporters:  # A reporter may omit `from`.
+            old_belief = self.views.belief(host, subject)
+            old_state = UNKNOWN if old_belief is None else old_belief.state
         super().on_transition(at_ns, host, event, key)
-        if event.get("peer") not in self.peers or not self._in_window(at_ns):
+        if subject not in self.other_peers(host) or not self._in_window(at_ns):
             return
         # The old state of a transition at the very start of the window lies outside the window.
-        was_not_alive = at_ns > self._start_ns and event.get("from") != ALIVE
+        was_not_alive = at_ns > self._start_ns and old_state != ALIVE
         if was_not_alive or event.get("to") != ALIVE:
             self.violated(EvidenceRef(at_ns, "", key))
 
@@ -170,7 +182,7 @@ class _AllAliveThroughoutChecker(_AllAliveChecker):
         super().on_snapshot(at_ns, host, snapshot, key)
         if not self._in_window(at_ns):
             return
-        self._peers_with_snapshot.add(host)
+        self._peers_with_view.add(host)
         if any(snapshot.state(peer) != ALIVE for peer in self.other_peers(host)):
             self.violated(EvidenceRef(at_ns, host, key))
 
@@ -179,16 +191,17 @@ class _AllAliveThroughoutChecker(_AllAliveChecker):
         if at_ns == self._start_ns:
             self._open_window()
         if at_ns == self._end_ns and self.outcome is None:
-            all_have_snapshots = all(peer in self._peers_with_snapshot for peer in self.peers)
-            self.conclude("Pass" if all_have_snapshots and not self._peer_was_down else "Inconclusive")
+            if self._peer_was_down:
+                self.inconclusive("one of the peers was down during the window, so it had no view")
+            else:
+                self.pass_unless_missing([peer for peer in self.peers if peer not in self._peers_with_view])
 
     def _open_window(self) -> None:
         if not all(self.views.status.is_up(peer) for peer in self.peers):
             self._peer_was_down = True
-        violations = self.violations()
-        if violations:
-            self.conclude("Fail", min(violations))
-        elif self._start_ns < self._end_ns:
+        self._peers_with_view.update(filter(self.views.is_complete, self.views.reporters))
+        self.check_views()
+        if self.outcome is None and self._start_ns < self._end_ns:
             self.wake(self._end_ns)
 
     def _in_window(self, at_ns: int) -> bool:

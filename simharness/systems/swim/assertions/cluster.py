@@ -4,22 +4,23 @@
 - `ClusterStatus` tracks what is really the case: which peers are up, and which are partitioned.
 - `Views` tracks what each peer (the *observer*) believes about other peers (the *subjects*).
 
+A *reporter* is a peer of any kind other than the bundled `swim` and `stage`. Its view starts empty
+and follows its events (see `events.py`). The bundled kinds show their whole view only in snapshots.
 A *stage* is a pipeline worker that may embed a SWIM node, and that halts when its worker exits.
 Nothing here calls the hosts' code, so a saved run can be checked without that code.
 """
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Container, Iterable, Iterator, Mapping
 from typing import Any, Final, Literal, NamedTuple
 
 import msgspec
 
 from simharness import Scenario
 from simharness.extension import EvidenceRef, Handler, Payload, SnapshotView, Subscription, recorded_mutation
+from simharness.systems.swim.assertions.events import TRANSITION, UNKNOWN, ReportedEvents
 
-UNKNOWN: Final = SnapshotView.UNKNOWN
-ALIVE: Final = "Alive"
-SUSPECT: Final = "Suspect"
-DEAD: Final = "Dead"
+_BUNDLED_KINDS: Final = ("swim", "stage")
+_PROCESS_KINDS: Final = ("program", "executable")
 
 
 class MemberFacts(msgspec.Struct, frozen=True, kw_only=True):
@@ -31,7 +32,7 @@ class MemberFacts(msgspec.Struct, frozen=True, kw_only=True):
     """Peers with the same value form one cluster. It is the host kind, or `swim` for a stage that embeds a SWIM node."""
     tick_period_ns: int
     suspicion_timeout_ns: int | None
-    """None for a peer that runs no failure detector."""
+    """None if the peer's configuration has no such setting."""
     initial_incarnation: int
 
 
@@ -43,6 +44,8 @@ class Cluster:
             _member_facts(peer.id, peer.kind, scenario.tick_period_ns(peer), peer.kind_config)
             for peer in scenario.peers
         )
+        self.peer_ids = tuple(member.id for member in self.members)
+        self.reporters = tuple(member.id for member in self.members if member.kind not in _BUNDLED_KINDS)
 
     def member(self, peer: str) -> MemberFacts | None:
         """Return the facts about `peer`, or None if the scenario does not declare it."""
@@ -50,11 +53,12 @@ class Cluster:
 
 
 def _member_facts(peer: str, kind: str, tick_period_ns: int, config: Mapping[str, Any]) -> MemberFacts:
-    node = config.get("node", config)  # A stage nests its SWIM settings under `node`.
+    embeds_node = kind == "stage" and "node" in config
+    node = config["node"] if embeds_node else config
     return MemberFacts(
         id=peer,
         kind=kind,
-        membership="swim" if "node" in config else kind,
+        membership="swim" if embeds_node else kind,
         tick_period_ns=tick_period_ns,
         suspicion_timeout_ns=node.get("suspicion_timeout_ns"),
         initial_incarnation=node.get("initial_incarnation", 0),
@@ -79,26 +83,29 @@ class ClusterStatus:
 
     A checker registers `subscriptions()` and passes each of those events to `apply`, in order.
     A halted stage counts as down: it still has snapshots, but they are frozen at the halt.
+    A process that has exited counts as halted too.
     """
 
     def __init__(self, cluster: Cluster) -> None:
         self._stages = [member.id for member in cluster.members if member.kind == "stage"]
+        self._processes = [member.id for member in cluster.members if member.kind in _PROCESS_KINDS]
+        self._reporters = cluster.reporters
         self._memberships = {member.id: member.membership for member in cluster.members}
-        # A stage can be in both sets. A resurrection removes it from both.
+        # A peer can be in both sets. A resurrection removes it from both.
         self._killed: set[str] = set()
         self._halted: set[str] = set()
         # The `partition` faults since the last `heal`.
         self._partitions: list[Payload] = []
 
     def subscriptions(self, handler: Handler) -> tuple[Subscription, ...]:
-        """Subscribe `handler` to all faults and stage lifecycle events. It must pass them to `apply`."""
-        return Subscription("Mutation", "", "", handler), Subscription("stage_lifecycle", "", "", handler)
+        """Subscribe `handler` to all faults, halts and exits. It must pass them to `apply`."""
+        return tuple(Subscription(kind, "", "", handler) for kind in ("Mutation", "stage_lifecycle", "ProgramEnded"))
 
     def is_up(self, peer: str) -> bool:
         """Return whether `peer` is neither killed nor halted."""
         return peer not in self._killed and peer not in self._halted
 
-    def connected_to(self, peer: str) -> set[str]:
+    def connected_to(self, peer: str, reported_members: Container[str]) -> set[str]:
         """Return `peer` and the live peers that reach it, directly or through other live members of its cluster."""
         reached = {peer}
         to_visit = [peer]
@@ -107,7 +114,8 @@ class ClusterStatus:
             for other, membership in self._memberships.items():
                 if other not in reached and self.is_up(other) and not self._are_partitioned(current, other):
                     reached.add(other)
-                    if membership == self._memberships.get(peer):
+                    is_bundled_member = other not in self._reporters and membership == self._memberships.get(peer)
+                    if is_bundled_member or other in reported_members:
                         to_visit.append(other)
         return reached
 
@@ -121,7 +129,7 @@ class ClusterStatus:
 
     def apply(self, host: str | None, event: Payload) -> StatusChange | None:
         """Apply a subscribed event, and return the change to a peer's status, if there is one."""
-        if host is not None and event.get("to") == "Halted":
+        if host is not None and (event.get("to") == "Halted" or event["kind"] == "ProgramEnded"):
             self._halted.add(host)
             return StatusChange(host, "halted")
 
@@ -136,11 +144,16 @@ class ClusterStatus:
             case "peer_kill" if peer not in self._killed:
                 self._killed.add(peer)
                 return StatusChange(peer, "killed")
+            case "process_exit" | "process_signal" if peer in self._reporters and peer not in self._processes:
+                # Only real processes record their exit, so the fault stands in for it.
+                self._halted.add(peer)
+                return StatusChange(peer, "halted")
             case "peer_resurrect" if not self.is_up(peer):
+                must_rebuild = peer in self._stages or peer in self._processes
+                has_exited = peer in self._reporters and peer in self._halted
+                keeps_state = mutation.get("preserve_state") is True and not must_rebuild and not has_exited
                 self._killed.discard(peer)
                 self._halted.discard(peer)
-                # A stage is always rebuilt, whatever the fault asks for.
-                keeps_state = mutation.get("preserve_state") is True and peer not in self._stages
                 return StatusChange(peer, "resumed" if keeps_state else "rebuilt")
         return None
 
@@ -152,48 +165,85 @@ class Belief(NamedTuple):
     evidence: EvidenceRef
 
 
+def describe_belief(observer: str, subject: str, state: str) -> str:
+    """Describe an entry of a view, for the note of a verdict."""
+    return f"{observer} has no entry for {subject}" if state == UNKNOWN else f"{observer} holds {subject} {state}"
+
+
 class Views:
     """Tracks each observer's beliefs about `subjects`, from snapshots and `SwimTransition` events.
 
-    A checker forwards its records to the `on_...` methods. The beliefs are exact only at the end of
-    an instant, so query them from `Checker.on_passed`.
+    A checker registers `subscriptions`, and forwards its records to the `on_...` methods. The beliefs
+    are exact only at the end of an instant, so query them from `Checker.on_passed`.
     """
 
     def __init__(self, subjects: tuple[str, ...], cluster: Cluster) -> None:
         self._subjects = subjects
         self.status = ClusterStatus(cluster)
+        self.reported = ReportedEvents(cluster.reporters, cluster.peer_ids)
+        self.reporters = cluster.reporters
         # Both are keyed by observer, and hold nothing from before the observer's last rebuild.
         self._beliefs: dict[str, dict[str, Belief]] = {}
-        self._last_snapshot: dict[str, EvidenceRef] = {}
+        self._view_evidence: dict[str, EvidenceRef] = {}
+        """The latest record that determines the whole view: a snapshot, or a reporter's transition or restart."""
+
+    def subscriptions(
+        self, observers: Iterable[str], on_transition: Handler, on_status_event: Handler
+    ) -> tuple[Subscription, ...]:
+        """Subscribe a checker's handlers to the transitions of `observers`, and to changes of any peer's status."""
+        transitions = (Subscription(TRANSITION, "host_id", observer, on_transition) for observer in observers)
+        return (*self.reported.subscriptions(), *transitions, *self.status.subscriptions(on_status_event))
+
+    def snapshot_hosts(self, observers: Iterable[str]) -> tuple[str, ...]:
+        """Return the observers whose snapshots contain a view."""
+        return tuple(observer for observer in observers if observer not in self.reporters)
 
     def is_complete(self, observer: str) -> bool:
-        """Return whether `observer` is up and has a snapshot since its last rebuild, so that its whole view is known."""
-        return self.status.is_up(observer) and observer in self._last_snapshot
+        """Return whether `observer` is up and its whole view is known."""
+        return self.status.is_up(observer) and observer in self._view_evidence
+
+    def evidence_of(self, observer: str) -> EvidenceRef:
+        """Return the latest record of a complete view."""
+        return self._view_evidence[observer]
+
+    def describe_missing(self, observer: str) -> str:
+        """Say why the view of `observer` is not known."""
+        if not self.status.is_up(observer):
+            return f"{observer} is down, so it has no view"
+        if observer in self.reporters:
+            return f"{observer} recorded no `{TRANSITION}` event in time, so its view is unknown"
+        return f"{observer} has no state snapshot for the time to check. Add `snapshots`, or set `snapshot_every_ms`"
 
     def belief(self, observer: str, subject: str) -> Belief | None:
         """Return what `observer` believes about `subject`, or None if it is down or no record says.
 
-        The state is `UNKNOWN` if a snapshot shows that the observer has no entry for the subject.
+        The state is `UNKNOWN` if the observer's whole view is known and has no entry for the subject.
         """
         if not self.status.is_up(observer):
             return None
         belief = self._beliefs.get(observer, {}).get(subject)
-        if belief is None and observer in self._last_snapshot:
-            return Belief(UNKNOWN, self._last_snapshot[observer])
+        if belief is None and observer in self._view_evidence:
+            return Belief(UNKNOWN, self._view_evidence[observer])
         return belief
 
-    def on_status_event(self, host: str | None, event: Payload) -> StatusChange | None:
+    def on_status_event(self, at_ns: int, host: str | None, event: Payload, key: int) -> StatusChange | None:
         """Call `ClusterStatus.apply`, and discard the view of a peer that was rebuilt."""
         change = self.status.apply(host, event)
         if change is not None and change.kind == "rebuilt":
             self._beliefs.pop(change.peer, None)
-            self._last_snapshot.pop(change.peer, None)
+            had_view = self._view_evidence.pop(change.peer, None) is not None
+            if had_view and change.peer in self.reporters:
+                # This peer does report transitions, so silence from now on means an empty view.
+                self._view_evidence[change.peer] = EvidenceRef(at_ns, "", key)
         return change
 
     def on_transition(self, at_ns: int, observer: str, event: Payload, key: int) -> None:
         """Update one of the observer's beliefs."""
         beliefs = self._beliefs.setdefault(observer, {})
-        beliefs[event["peer"]] = Belief(str(event.get("to")), EvidenceRef(at_ns, "", key))
+        ref = EvidenceRef(at_ns, "", key)
+        beliefs[str(event.get("peer"))] = Belief(str(event.get("to")), ref)
+        if observer in self.reporters:
+            self._view_evidence[observer] = ref
 
     def on_snapshot(self, at_ns: int, observer: str, snapshot: SnapshotView, key: int) -> None:
         """Replace the observer's beliefs with the contents of its snapshot."""
@@ -209,4 +259,4 @@ class Views:
                 beliefs[subject] = belief
 
         self._beliefs[observer] = beliefs
-        self._last_snapshot[observer] = ref
+        self._view_evidence[observer] = ref

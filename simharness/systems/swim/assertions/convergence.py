@@ -1,8 +1,8 @@
 """Assertions that the membership views of a SWIM cluster reach some condition before a deadline.
 
-An *observer* is a peer whose view is checked. Both assertions read only the state snapshots in the
-window (after, after + within], so the scenario must schedule some there. They pass as soon as the
-observers' latest snapshots meet the condition together. Observers that are down are left out.
+An *observer* is a peer whose view is checked. Both assertions pass at the first instant of the window
+(after, after + within] at which the views of all live observers meet the condition. A reporter's view
+(see `cluster.py`) is known at every instant. For the bundled kinds, only snapshots in the window count.
 """
 
 from collections.abc import Iterable, Iterator, Mapping
@@ -19,8 +19,10 @@ from simharness.extension import (
     SafetyAssertion,
     SnapshotView,
     Subscription,
+    whole_stream,
 )
-from simharness.systems.swim.assertions.cluster import ALIVE, DEAD, UNKNOWN, Cluster, ClusterStatus, single_peer_errors
+from simharness.systems.swim.assertions.cluster import Belief, Cluster, Views, describe_belief, single_peer_errors
+from simharness.systems.swim.assertions.events import ALIVE, DEAD, TRANSITION, UNKNOWN
 
 
 class ConvergenceAfter(SafetyAssertion, frozen=True, kw_only=True, tag="convergence_after"):
@@ -61,21 +63,21 @@ class ConvergenceAfter(SafetyAssertion, frozen=True, kw_only=True, tag="converge
 
 
 class PeerDetectedDeadWithin(SafetyAssertion, frozen=True, kw_only=True, tag="peer_detected_dead_within"):
-    """At some snapshot instant of (after, after + within] every other live host shows `peer` Dead."""
+    """Within `within_ns` after `after_ns` every other live member holds `peer` Dead."""
 
     peer: str
     after_ns: int
     within_ns: int
 
     @staticmethod
-    def each_kill(*, within_ms: int) -> AssertionTemplate:
-        """Return a template that asserts this after each kill of a peer that is never resurrected."""
+    def each_kill(*, within_ms: int, kind: str | None = None) -> AssertionTemplate:
+        """Return a template that asserts this after each kill of a peer of `kind` that is never resurrected."""
 
         def bind(facts: Facts) -> Iterator[Assertion]:
             kills = [mutation for mutation in facts.mutations if isinstance(mutation, fault.PeerKill)]
             restarted = [mutation.peer for mutation in facts.mutations if isinstance(mutation, fault.PeerResurrect)]
             for kill in kills:
-                if kill.peer not in restarted:
+                if kill.peer in facts.peers(kind) and kill.peer not in restarted:
                     within_ns = within_ms * NS_PER_MS
                     yield PeerDetectedDeadWithin(peer=kill.peer, after_ns=kill.at_ns, within_ns=within_ns)
 
@@ -90,17 +92,17 @@ class PeerDetectedDeadWithin(SafetyAssertion, frozen=True, kw_only=True, tag="pe
         return _PeerDetectedDeadWithinChecker(self, Cluster(scenario))
 
 
-class _View(NamedTuple):
-    """The state of each peer according to one observer's snapshot."""
+class _Counterexample(NamedTuple):
+    """The beliefs that contradict a condition, as records and in words."""
 
-    states: dict[str, str]
-    evidence: EvidenceRef
+    evidence: tuple[EvidenceRef, ...]
+    note: str
 
 
 class _EventuallyChecker(Checker):
     """Passes at the first instant in the window for which `find_counterexample` finds nothing.
 
-    `on_snapshot` collects the views, and `on_passed` checks them once their instant is over. At the
+    The handlers update the views, and `on_passed` checks them once their instant is over. At the
     deadline the checker fails with the last counterexample, or is Inconclusive if it never had the
     views of all live observers.
     """
@@ -110,99 +112,161 @@ class _EventuallyChecker(Checker):
         self._after_ns = after_ns
         self._deadline_ns = after_ns + within_ns
         self._observers = tuple(observers)
-        self._status = ClusterStatus(cluster)
-        # Each observer's latest snapshot in the window, unless the observer has been rebuilt since.
-        self._latest_views: dict[str, _View] = {}
-        # While this is true, a call to `on_passed` is scheduled for the current instant.
-        self._has_unchecked_snapshots = False
-        self._last_counterexample: tuple[EvidenceRef, ...] = ()
+        self._reporters = [observer for observer in self._observers if observer in cluster.reporters]
+        self.views = Views(cluster.peer_ids, cluster)
+        self._pending_checks_ns: set[int] = set()
+        self._last_counterexample: _Counterexample | None = None
         self.wake(self._deadline_ns)
+        if self._reporters:
+            self._check_after(after_ns + 1)
 
     def subscriptions(self) -> tuple[Subscription, ...]:
-        """Subscribe to kills and resurrections."""
-        return self._status.subscriptions(self.on_status_event)
+        """Subscribe to the reporters' transitions, kills and resurrections."""
+        return self.views.subscriptions(self._reporters, self.on_transition, self.on_status_event)
 
     def snapshot_hosts(self) -> tuple[str, ...]:
         """Subscribe to the observers' snapshots."""
-        return self._observers
+        return self.views.snapshot_hosts(self._observers)
 
-    def on_status_event(self, _at_ns: int, host: str | None, event: Payload, _key: int) -> None:
-        """Discard the snapshots that a peer gave before it was rebuilt."""
-        change = self._status.apply(host, event)
-        if change is not None and change.kind == "rebuilt":
-            self._latest_views.pop(change.peer, None)
+    def on_status_event(self, at_ns: int, host: str | None, event: Payload, key: int) -> None:
+        """Check again when a reporter goes down or comes back, since no transition need follow."""
+        change = self.views.on_status_event(at_ns, host, event, key)
+        if change is not None and change.peer in self._reporters:
+            self._check_after(at_ns)
+
+    def on_transition(self, at_ns: int, host: str | None, event: Payload, key: int) -> None:
+        """Update a reporter's view."""
+        assert host is not None
+        self.views.on_transition(at_ns, host, event, key)
+        self._check_after(at_ns)
 
     def on_snapshot(self, at_ns: int, host: str, snapshot: SnapshotView, key: int) -> None:
-        """Store a snapshot in the window, and request a call at the end of its instant."""
+        """Update a view from a snapshot in the window."""
         if self._after_ns < at_ns <= self._deadline_ns:
-            # An observer counts itself as Alive, so that its view can equal the views of the others.
-            self._latest_views[host] = _View(snapshot.states | {host: ALIVE}, EvidenceRef(at_ns, host, key))
-            if not self._has_unchecked_snapshots:
-                self._has_unchecked_snapshots = True
-                self.wake(at_ns)
+            self.views.on_snapshot(at_ns, host, snapshot, key)
+            self._check_after(at_ns)
+
+    def _check_after(self, at_ns: int) -> None:
+        if self._after_ns < at_ns <= self._deadline_ns and at_ns not in self._pending_checks_ns:
+            self._pending_checks_ns.add(at_ns)
+            self.wake(at_ns)
 
     def on_passed(self, at_ns: int) -> None:
-        """Judge the snapshots of an instant; decide the outcome at the deadline."""
-        if self._has_unchecked_snapshots:
-            self._has_unchecked_snapshots = False
-            self._check_views()
+        """Judge the views of an instant; decide the outcome at the deadline."""
+        live = self.live_observers()
+        missing_input = self.describe_missing(live)
+        if at_ns in self._pending_checks_ns and not missing_input:
+            self._last_counterexample = self.find_counterexample(live)
+            if self._last_counterexample is None:
+                self.conclude("Pass", *(self.views.evidence_of(observer) for observer in live))
+        self._pending_checks_ns.discard(at_ns)
+
         if at_ns == self._deadline_ns and self.outcome is None:
-            if self._last_counterexample:
-                self.conclude("Fail", *self._last_counterexample)
+            if self._last_counterexample is None:
+                self.inconclusive(missing_input or "no instant in the window has the views of all live observers")
             else:
-                self.conclude("Inconclusive")
+                self.note = self._last_counterexample.note
+                self.conclude("Fail", *self._last_counterexample.evidence)
 
-    def _check_views(self) -> None:
-        """Check the condition, provided that every live observer has a snapshot."""
-        live = [observer for observer in self._observers if self._status.is_up(observer)]
-        if not live or not all(observer in self._latest_views for observer in live):
-            return
-        views = [self._latest_views[observer] for observer in live]
-        counterexample = self.find_counterexample(views)
-        if counterexample:
-            self._last_counterexample = counterexample
-        else:
-            self.conclude("Pass", *(view.evidence for view in views))
+    def live_observers(self) -> list[str]:
+        """Return the observers whose views count now."""
+        return [observer for observer in self._observers if self.views.status.is_up(observer)]
 
-    def find_counterexample(self, views: list[_View]) -> tuple[EvidenceRef, ...]:
-        """Return snapshots that contradict the condition, or () if it holds. `views` is never empty."""
+    def describe_missing(self, observers: list[str]) -> str:
+        """Say why the views of `observers` cannot be checked now, or return "" if they can."""
+        if not observers:
+            return self.views.reported.describe_missing(TRANSITION, self._observers) or "no observer is up"
+        for observer in observers:
+            if not self.views.is_complete(observer):
+                return self.views.describe_missing(observer)
+        return ""
+
+    def belief(self, observer: str, subject: str) -> Belief:
+        """Return an entry of a complete view. An observer counts itself as Alive, so that views can be equal."""
+        belief = self.views.belief(observer, subject)
+        assert belief is not None
+        return belief._replace(state=ALIVE) if observer == subject else belief
+
+    def comparable_state(self, observer: str, subject: str) -> str:
+        """Return the state of an entry. A reporter may remove dead members, so its missing entries count as Dead."""
+        state = self.belief(observer, subject).state
+        return DEAD if state == UNKNOWN and observer in self._reporters else state
+
+    def counterexample(self, subject: str, *observers: str) -> _Counterexample:
+        """Cite what `observers` believe about `subject`."""
+        beliefs = {observer: self.belief(observer, subject) for observer in observers}
+        descriptions = [
+            f"{subject} is up" if observer == subject else describe_belief(observer, subject, belief.state)
+            for observer, belief in beliefs.items()
+        ]
+        evidence = tuple(belief.evidence for belief in beliefs.values())
+        if any(observer in self._reporters for observer in observers):
+            # A report ends at the last evidence, and the transitions may be much older than the deadline.
+            evidence = (*sorted(evidence), whole_stream(self._deadline_ns))
+        return _Counterexample(evidence, ", but ".join(descriptions))
+
+    def find_counterexample(self, observers: list[str]) -> _Counterexample | None:
+        """Return beliefs that contradict the condition, or None if it holds. `observers` is never empty."""
         raise NotImplementedError  # each subclass defines it
 
 
 class _ConvergenceAfterChecker(_EventuallyChecker):
-    """Requires equal states for every member of the observers' cluster. A missing entry counts as `Unknown`."""
+    """Requires equal states for every member of the observers' cluster."""
 
     def __init__(self, assertion: ConvergenceAfter, cluster: Cluster) -> None:
         super().__init__(assertion.after_ns, assertion.within_ns, assertion.peers, cluster)
-        memberships = [member.membership for member in cluster.members if member.id in assertion.peers]
-        self._subjects = [member.id for member in cluster.members if member.membership in memberships]
+        bundled = [member for member in cluster.members if member.id not in cluster.reporters]
+        memberships = [member.membership for member in bundled if member.id in assertion.peers]
+        self._bundled_members = [member.id for member in bundled if member.membership in memberships]
 
-    def find_counterexample(self, views: list[_View]) -> tuple[EvidenceRef, ...]:
-        """Return the first observer's snapshot and the first snapshot that differs from it."""
-        first, *others = views
+    def find_counterexample(self, observers: list[str]) -> _Counterexample | None:
+        """Return the first belief that differs from the first observer's."""
+        first, *others = observers
+        subjects = [*self._bundled_members, *sorted(self.views.reported.members)]
         for other in others:
-            for subject in self._subjects:
-                if other.states.get(subject, UNKNOWN) != first.states.get(subject, UNKNOWN):
-                    return first.evidence, other.evidence
-        return ()
+            for subject in subjects:
+                is_equal = self.belief(first, subject).state == self.belief(other, subject).state
+                if not is_equal and self.comparable_state(first, subject) != self.comparable_state(other, subject):
+                    return self.counterexample(subject, first, other)
+        return None
 
 
 class _PeerDetectedDeadWithinChecker(_EventuallyChecker):
-    """Requires that every other live member of the peer's cluster shows the peer as Dead."""
+    """Requires that every other live member of the peer's cluster holds the peer Dead."""
 
     def __init__(self, assertion: PeerDetectedDeadWithin, cluster: Cluster) -> None:
         self._peer = assertion.peer
         subject = cluster.member(assertion.peer)
+        membership = "swim" if subject is None or subject.id in cluster.reporters else subject.membership
         observers = (
             member.id
             for member in cluster.members
-            if member.id != assertion.peer and subject is not None and member.membership == subject.membership
+            if member.id != assertion.peer and (member.membership == membership or member.id in cluster.reporters)
         )
         super().__init__(assertion.after_ns, assertion.within_ns, observers, cluster)
+        self._reported_the_peer: set[str | None] = set()
 
-    def find_counterexample(self, views: list[_View]) -> tuple[EvidenceRef, ...]:
-        """Return the first snapshot that does not show the peer Dead."""
-        for view in views:
-            if view.states.get(self._peer) != DEAD:
-                return (view.evidence,)
-        return ()
+    def on_transition(self, at_ns: int, host: str | None, event: Payload, key: int) -> None:
+        """Also note which reporters have ever had an entry for the peer."""
+        super().on_transition(at_ns, host, event, key)
+        if event.get("peer") == self._peer:
+            self._reported_the_peer.add(host)
+
+    def live_observers(self) -> list[str]:
+        """Leave out the reporters that take no part in the protocol, such as clients."""
+        members = self.views.reported.members
+        return [peer for peer in super().live_observers() if peer in members or peer not in self._reporters]
+
+    def describe_missing(self, observers: list[str]) -> str:
+        """Also require that each reporter once knew the peer. Otherwise its missing entry proves nothing."""
+        for observer in observers:
+            if observer in self._reporters and observer not in self._reported_the_peer:
+                return f"{observer} recorded no `{TRANSITION}` event about {self._peer}"
+        return super().describe_missing(observers)
+
+    def find_counterexample(self, observers: list[str]) -> _Counterexample | None:
+        """Return the first belief that the peer is not Dead."""
+        for observer in observers:
+            if self.comparable_state(observer, self._peer) != DEAD:
+                return self.counterexample(self._peer, observer)
+        return None

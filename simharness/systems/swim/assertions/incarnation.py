@@ -20,12 +20,14 @@ from simharness.extension import (
     int_field,
 )
 from simharness.systems.swim.assertions.cluster import Cluster
+from simharness.systems.swim.assertions.events import INCARNATION_BUMPED, ReportedEvents
 
 
 class SelfIncarnationBounded(SafetyAssertion, frozen=True, kw_only=True, tag="self_incarnation_bounded"):
     """The incarnation number of `peer` never exceeds `max_value`.
 
-    The verdict is Inconclusive if the peer has neither an event nor a snapshot, since it may never have run.
+    The verdict is Inconclusive if the peer records no `SwimIncarnationBumped`. The bundled SWIM only
+    needs to have run, because its initial number is in its configuration.
     """
 
     peer: str
@@ -59,13 +61,17 @@ class _SelfIncarnationBoundedChecker(Checker):
         self._peer = assertion.peer
         self._max_value = assertion.max_value
         member = cluster.member(assertion.peer)
-        self._starts_above_max = member is not None and member.initial_incarnation > self._max_value
+        self._is_bundled = assertion.peer not in cluster.reporters
+        self._reported = ReportedEvents(cluster.reporters, cluster.peer_ids)
+        self._starts_above_max = (
+            self._is_bundled and member is not None and member.initial_incarnation > self._max_value
+        )
         self._first_record_ns: int | None = None
         self._awaits_first_record = True
 
     def subscriptions(self) -> tuple[Subscription, ...]:
         """Subscribe to the peer's bumps."""
-        return (Subscription("SwimIncarnationBumped", "host_id", self._peer, self.on_bump),)
+        return (*self._reported.subscriptions(), Subscription(INCARNATION_BUMPED, "host_id", self._peer, self.on_bump))
 
     def snapshot_hosts(self) -> tuple[str, ...]:
         """Subscribe to the peer's snapshots."""
@@ -100,5 +106,10 @@ class _SelfIncarnationBoundedChecker(Checker):
             self.violated(EvidenceRef(at_ns, host, key))
 
     def on_end(self, _end_ns: int, *, cut: bool) -> None:
-        """Pass if the peer ran and the run was not `cut` short."""
-        self.conclude("Inconclusive" if cut or self._first_record_ns is None else "Pass")
+        """Pass if the peer's incarnation is known and the run was not `cut` short."""
+        if missing_input := self._reported.describe_missing(INCARNATION_BUMPED, [self._peer]):
+            self.inconclusive(f"{missing_input}, so its incarnation is unknown. Record the initial number too")
+        elif self._is_bundled and self._first_record_ns is None:
+            self.inconclusive(f"{self._peer} has no event and no state snapshot, so it may never have run")
+        else:
+            self.conclude("Inconclusive" if cut else "Pass")

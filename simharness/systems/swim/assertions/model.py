@@ -61,7 +61,10 @@ class _SwimRulesHoldChecker(Checker):
 
     def on_end(self, _end_ns: int, *, cut: bool) -> None:
         """Pass if a model ran and the run was not `cut` short."""
-        self.conclude("Pass" if self._model_has_run and not cut else "Inconclusive")
+        if self._model_has_run:
+            self.conclude("Inconclusive" if cut else "Pass")
+        else:
+            self.inconclusive("no node of the bundled SWIM with `check_model = true` sent a probe")
 
 
 def _describe_violation(host: str | None, event: Payload) -> str:

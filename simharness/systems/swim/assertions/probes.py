@@ -9,12 +9,14 @@ The probes between an observer and the peer are *ok* over an interval if:
 1. at least one probe was acknowledged in each direction,
 2. no probe failed in either direction, and
 3. at the end, the observer's last ack is younger than its suspicion timeout minus one tick.
+
+The tick is subtracted only for the bundled SWIM, which measures time in ticks.
 """
 
-from collections.abc import Iterator
-from typing import Final, NamedTuple
+from collections.abc import Iterator, Mapping
+from typing import Any, Final, NamedTuple
 
-from simharness import Scenario
+from simharness import NS_PER_MS, Scenario
 from simharness.extension import (
     Assertion,
     AssertionTemplate,
@@ -25,11 +27,21 @@ from simharness.extension import (
     SafetyAssertion,
     Subscription,
 )
-from simharness.systems.swim.assertions.cluster import ALIVE, DEAD, SUSPECT, Cluster, ClusterStatus
+from simharness.systems.swim.assertions.cluster import Cluster, ClusterStatus
+from simharness.systems.swim.assertions.events import (
+    ALIVE,
+    DEAD,
+    PROBE_ACKED,
+    PROBE_TIMED_OUT,
+    SUSPECT,
+    TRANSITION,
+    ReportedEvents,
+)
 
 # Earlier than every real time or position.
 _NEVER: Final = -1
 _FLAP: Final = (SUSPECT, ALIVE, SUSPECT)
+_FLAP_WITHOUT_SUSPECT: Final = (DEAD, ALIVE, DEAD)
 
 
 class _WhileProbesOk(SafetyAssertion, frozen=True, kw_only=True):
@@ -38,15 +50,32 @@ class _WhileProbesOk(SafetyAssertion, frozen=True, kw_only=True):
     peer: str
     window_start_ns: int
     window_end_ns: int
+    suspicion_timeout_ns: int | None = None
+    """How long a suspicion lasts before the peer is Dead. The default is each observer's setting of this name."""
 
     @classmethod
-    def each_peer(cls, *, kind: str | None = None, from_ms: int = 0, until_ms: int | None = None) -> AssertionTemplate:
+    def parameter_errors(cls, values: Mapping[str, Any], *, complete: bool) -> Iterator[tuple[str, str]]:
+        """Refuse a timeout of zero, with which the assertion could never fail."""
+        del complete
+        if values.get("suspicion_timeout_ns") == 0:
+            yield "suspicion_timeout_ns", "must be greater than 0"
+
+    @classmethod
+    def each_peer(
+        cls,
+        *,
+        kind: str | None = None,
+        from_ms: int = 0,
+        until_ms: int | None = None,
+        suspicion_timeout_ms: int | None = None,
+    ) -> AssertionTemplate:
         """Return a template that asserts this for each peer of `kind`, by default over the whole run."""
+        timeout_ns = None if suspicion_timeout_ms is None else suspicion_timeout_ms * NS_PER_MS
 
         def bind(facts: Facts) -> Iterator[Assertion]:
             start_ns, end_ns = facts.window(from_ms, until_ms)
             for peer in facts.peers(kind):
-                yield cls(peer=peer, window_start_ns=start_ns, window_end_ns=end_ns)
+                yield cls(peer=peer, window_start_ns=start_ns, window_end_ns=end_ns, suspicion_timeout_ns=timeout_ns)
 
         return AssertionTemplate(bind)
 
@@ -55,6 +84,7 @@ class NoFlapWhileProbesOk(_WhileProbesOk, frozen=True, kw_only=True, tag="no_fla
     """No observer moves `peer` from Suspect to Alive and back to Suspect while probes succeed both ways.
 
     Only the probes between the two suspicions count. Inconclusive if no probe to or from `peer` completes in the window.
+    In a protocol without a Suspect state, Dead takes its place.
     """
 
     def checker(self, scenario: Scenario) -> Checker:
@@ -89,9 +119,10 @@ class _PairHistory:
     order the records that share a time. Both are `_NEVER` until there is such a result.
     """
 
-    def __init__(self, suspicion_timeout_ns: int, tick_period_ns: int) -> None:
-        self._suspicion_timeout_ns = suspicion_timeout_ns
-        self._ack_age_limit_ns = suspicion_timeout_ns - tick_period_ns
+    def __init__(self, observer: str, suspicion_timeout_ns: int | None, tick_period_ns: int) -> None:
+        self.observer = observer
+        self.suspicion_timeout_ns = suspicion_timeout_ns
+        self._tick_period_ns = tick_period_ns
         self.reset()
 
     def reset(self) -> None:
@@ -108,20 +139,23 @@ class _PairHistory:
         # The last three changes of state, oldest first. Only the flap checker uses them.
         self.transitions: list[_Transition] = []
 
-    def probes_ok_since(self, position: int, now_ns: int) -> bool:
+    def probes_ok_since(self, position: int, now_ns: int, timeout_ns: int) -> bool:
         """Return whether the probes have been ok since the record at `position`."""
         acked_both_ways = self.to_peer_position > position and self.from_peer_position > position
-        return acked_both_ways and self.failure_position <= position and self._has_recent_ack(now_ns)
+        return acked_both_ways and self.failure_position <= position and self._has_recent_ack(now_ns, timeout_ns)
 
     def probes_ok_for_suspicion_timeout(self, now_ns: int) -> bool:
         """Return whether the probes were ok in (now - suspicion timeout, now]."""
+        timeout_ns = self.suspicion_timeout_ns
+        if timeout_ns is None:
+            return False
         # Early in a run the difference is negative, and `_NEVER` must not fall inside the interval.
-        since_ns = max(now_ns - self._suspicion_timeout_ns, _NEVER)
+        since_ns = max(now_ns - timeout_ns, _NEVER)
         acked_both_ways = self.to_peer_ns > since_ns and self.from_peer_ns > since_ns
-        return acked_both_ways and self.failure_ns <= since_ns and self._has_recent_ack(now_ns)
+        return acked_both_ways and self.failure_ns <= since_ns and self._has_recent_ack(now_ns, timeout_ns)
 
-    def _has_recent_ack(self, now_ns: int) -> bool:
-        return now_ns - self.to_peer_ns < self._ack_age_limit_ns
+    def _has_recent_ack(self, now_ns: int, timeout_ns: int) -> bool:
+        return now_ns - self.to_peer_ns < timeout_ns - self._tick_period_ns
 
 
 class _ProbeChecker(Checker):
@@ -136,11 +170,16 @@ class _ProbeChecker(Checker):
         self._start_ns = assertion.window_start_ns
         self._end_ns = assertion.window_end_ns
         self._status = ClusterStatus(cluster)
-        self._pairs = {
-            member.id: _PairHistory(member.suspicion_timeout_ns, member.tick_period_ns)
-            for member in cluster.members
-            if member.suspicion_timeout_ns is not None and member.id != assertion.peer
-        }
+        self._reporters = cluster.reporters
+        self._reported = ReportedEvents(cluster.reporters, cluster.peer_ids)
+        self._pairs: dict[str, _PairHistory] = {}
+        for member in cluster.members:
+            is_reporter = member.id in cluster.reporters
+            if member.id != assertion.peer and (is_reporter or member.suspicion_timeout_ns is not None):
+                timeout_ns = assertion.suspicion_timeout_ns or member.suspicion_timeout_ns or None
+                self._pairs[member.id] = _PairHistory(
+                    member.id, timeout_ns, 0 if is_reporter else member.tick_period_ns
+                )
         self._position = 0
         self._probe_completed_in_window = False
         self.wake(self._end_ns)
@@ -149,11 +188,12 @@ class _ProbeChecker(Checker):
         """Subscribe to transitions of the peer, probes to and from it, kills and resurrections."""
         peer = self._peer
         return (
-            Subscription("SwimTransition", "peer", peer, self.on_transition),
-            Subscription("SwimProbeAcked", "target", peer, self.on_probe_to_peer),
-            Subscription("SwimProbeAcked", "host_id", peer, self.on_probe_from_peer),
-            Subscription("SwimProbeTimedOut", "target", peer, self.on_probe_to_peer),
-            Subscription("SwimProbeTimedOut", "host_id", peer, self.on_probe_from_peer),
+            *self._reported.subscriptions(),
+            Subscription(TRANSITION, "peer", peer, self.on_transition),
+            Subscription(PROBE_ACKED, "target", peer, self.on_probe_to_peer),
+            Subscription(PROBE_ACKED, "host_id", peer, self.on_probe_from_peer),
+            Subscription(PROBE_TIMED_OUT, "target", peer, self.on_probe_to_peer),
+            Subscription(PROBE_TIMED_OUT, "host_id", peer, self.on_probe_from_peer),
             *self._status.subscriptions(self.on_status_event),
         )
 
@@ -185,8 +225,21 @@ class _ProbeChecker(Checker):
             self.check_transition(pair, str(event.get("to")), EvidenceRef(at_ns, "", key))
 
     def on_passed(self, _at_ns: int) -> None:
-        """Decide the outcome at the end of the window. It is Inconclusive if no probe completed in it."""
-        self.conclude("Pass" if self._probe_completed_in_window else "Inconclusive")
+        """Decide the outcome at the end of the window."""
+        if missing_input := self._describe_missing():
+            self.inconclusive(missing_input)
+        else:
+            self.conclude("Pass")
+
+    def _describe_missing(self) -> str:
+        """Name an input without which a violation could have gone unnoticed, or return ""."""
+        if not self._probe_completed_in_window:
+            return f"the window has no `{PROBE_ACKED}` or `{PROBE_TIMED_OUT}` event to or from {self._peer}"
+        observers = [peer for peer in self._pairs if peer in self._reported.members and peer in self._reporters]
+        if any(self._pairs[observer].suspicion_timeout_ns is None for observer in observers):
+            return "the suspicion timeout is unknown. Set `suspicion_timeout_ns` (`suspicion_timeout_ms` in a property)"
+        missing_transitions = self._reported.describe_missing(TRANSITION, observers)
+        return missing_transitions or self._reported.describe_missing(PROBE_ACKED, [self._peer, *observers])
 
     def check_transition(self, pair: _PairHistory, state: str, ref: EvidenceRef) -> None:
         """Fail if the observer was wrong to move the peer to `state`."""
@@ -194,8 +247,8 @@ class _ProbeChecker(Checker):
 
     def _count_probe(self, at_ns: int, pair: _PairHistory, event: Payload) -> bool:
         """Record a probe result, and return whether it is an ack. The caller stores an ack under its direction."""
-        acked = event.get("kind") == "SwimProbeAcked"
-        if not acked and event.get("probe_kind") != "indirect":
+        acked = event.get("kind") == PROBE_ACKED
+        if not acked and event.get("probe_kind") == "direct":
             return False
         self._position += 1
         if self._start_ns <= at_ns <= self._end_ns:
@@ -216,8 +269,18 @@ class _NoFlapWhileProbesOkChecker(_ProbeChecker):
             return
         recent.append(_Transition(state, self._position, ref))
         del recent[: -len(_FLAP)]
-        is_flap = tuple(transition.state for transition in recent) == _FLAP
-        if is_flap and pair.probes_ok_since(recent[0].position, ref.at_ns):
+        lacks_suspect_state = pair.observer in self._reporters and not self._reported.has_suspect_state
+        flap = _FLAP_WITHOUT_SUSPECT if lacks_suspect_state else _FLAP
+        if tuple(transition.state for transition in recent) != flap:
+            return
+        suspected, cleared, _ = recent
+        timeout_ns = pair.suspicion_timeout_ns
+        if timeout_ns is None and not lacks_suspect_state:
+            # The first suspicion did not expire, so its duration is a lower bound for the timeout.
+            timeout_ns = cleared.evidence.at_ns - suspected.evidence.at_ns
+        if timeout_ns is not None and pair.probes_ok_since(suspected.position, ref.at_ns, timeout_ns):
+            if lacks_suspect_state:
+                self.note = "no peer has reported Suspect, so Dead takes its place"
             self.conclude("Fail", *(transition.evidence for transition in recent))
 
 

@@ -17,7 +17,8 @@ from simharness.extension import (
     SnapshotView,
     Subscription,
 )
-from simharness.systems.swim.assertions.cluster import ALIVE, DEAD, Cluster, Views
+from simharness.systems.swim.assertions.cluster import Cluster, Views, describe_belief
+from simharness.systems.swim.assertions.events import ALIVE, DEAD, TRANSITION
 
 
 class DeadPeerResurrectsWithin(SafetyAssertion, frozen=True, kw_only=True, tag="dead_peer_resurrects_within"):
@@ -70,17 +71,18 @@ class _DeadPeerResurrectsWithinChecker(Checker):
     def subscriptions(self) -> tuple[Subscription, ...]:
         """Subscribe to transitions of the peer, kills and resurrections."""
         return (
-            Subscription("SwimTransition", "peer", self._peer, self.on_transition),
+            *self._views.reported.subscriptions(),
+            Subscription(TRANSITION, "peer", self._peer, self.on_transition),
             *self._views.status.subscriptions(self.on_status_event),
         )
 
     def snapshot_hosts(self) -> tuple[str, ...]:
         """Subscribe to the snapshots of all other peers."""
-        return self._observers
+        return self._views.snapshot_hosts(self._observers)
 
-    def on_status_event(self, _at_ns: int, host: str | None, event: Payload, _key: int) -> None:
+    def on_status_event(self, at_ns: int, host: str | None, event: Payload, key: int) -> None:
         """Track faults, and forget an observer that has restarted without its state."""
-        change = self._views.on_status_event(host, event)
+        change = self._views.on_status_event(at_ns, host, event, key)
         if change is not None and change.kind == "rebuilt":
             self._held_dead.discard(change.peer)
 
@@ -100,17 +102,25 @@ class _DeadPeerResurrectsWithinChecker(Checker):
     def on_passed(self, _at_ns: int) -> None:
         """Decide the verdict at the deadline."""
         if not self._views.status.is_up(self._peer):
-            self.conclude("Inconclusive")
+            self.inconclusive(f"{self._peer} is down at the deadline")
             return
-        connected = self._views.status.connected_to(self._peer)
-        beliefs = []
-        for observer in sorted(self._held_dead):
+        reported = self._views.reported
+        connected = self._views.status.connected_to(self._peer, reported.members)
+        observers = [observer for observer in self._observers if observer in connected]
+        held_dead = [observer for observer in observers if observer in self._held_dead]
+        violations = []
+        for observer in held_dead:
             belief = self._views.belief(observer, self._peer)
-            if observer in connected and belief is not None:
-                beliefs.append(belief)
+            if belief is not None and belief.state != ALIVE:
+                violations.append((belief.evidence, describe_belief(observer, self._peer, belief.state)))
 
-        violations = [belief.evidence for belief in beliefs if belief.state != ALIVE]
+        members = [observer for observer in observers if observer in reported.members]
         if violations:
-            self.conclude("Fail", min(violations))
+            evidence, self.note = min(violations)
+            self.conclude("Fail", evidence)
+        elif missing_input := reported.describe_missing(TRANSITION, members):
+            self.inconclusive(missing_input)
+        elif not held_dead:
+            self.inconclusive(f"no observer that can reach {self._peer} recorded a `{TRANSITION}` of it to Dead")
         else:
-            self.conclude("Pass" if beliefs else "Inconclusive")
+            self.conclude("Pass")

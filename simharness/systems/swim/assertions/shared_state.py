@@ -7,7 +7,7 @@ so it can test progress while some other peer has a permanent fault.
 
 from simharness import Scenario, fault
 from simharness.extension import Checker, EvidenceRef, SafetyAssertion, SnapshotView
-from simharness.systems.swim.assertions.cluster import DEAD, UNKNOWN
+from simharness.systems.swim.assertions.events import DEAD, UNKNOWN
 
 
 class KnowEachOther(SafetyAssertion, frozen=True, kw_only=True, tag="know_each_other"):

@@ -20,6 +20,7 @@ from simharness.extension import (
     Subscription,
     recorded_mutation,
 )
+from simharness.systems.swim.assertions.cluster import Cluster
 
 
 class WorkerAliveThroughout(SafetyAssertion, frozen=True, kw_only=True, tag="worker_alive_throughout"):
@@ -42,8 +43,7 @@ class WorkerAliveThroughout(SafetyAssertion, frozen=True, kw_only=True, tag="wor
 
     def checker(self, scenario: Scenario) -> Checker:
         """Return a new checker for one run."""
-        del scenario
-        return _WorkerAliveThroughoutChecker(self)
+        return _WorkerAliveThroughoutChecker(self, Cluster(scenario))
 
 
 class NameResolvesWithin(SafetyAssertion, frozen=True, kw_only=True, tag="name_resolves_within"):
@@ -70,8 +70,7 @@ class NameResolvesWithin(SafetyAssertion, frozen=True, kw_only=True, tag="name_r
 
     def checker(self, scenario: Scenario) -> Checker:
         """Return a new checker for one run."""
-        del scenario
-        return _NameResolvesWithinChecker(self)
+        return _NameResolvesWithinChecker(self, Cluster(scenario))
 
 
 class _WorkerAliveThroughoutChecker(Checker):
@@ -82,11 +81,12 @@ class _WorkerAliveThroughoutChecker(Checker):
     has not started by the end of the window.
     """
 
-    def __init__(self, assertion: WorkerAliveThroughout) -> None:
+    def __init__(self, assertion: WorkerAliveThroughout, cluster: Cluster) -> None:
         super().__init__()
         self._peer = assertion.peer
         self._start_ns = assertion.window_start_ns
         self._end_ns = assertion.window_end_ns
+        self._is_bundled = assertion.peer not in cluster.reporters
         self._has_started = False
         self._is_killed = False
         self._down_since: EvidenceRef | None = None
@@ -98,6 +98,7 @@ class _WorkerAliveThroughoutChecker(Checker):
         return (
             Subscription("stage_lifecycle", "host_id", self._peer, self.on_lifecycle),
             Subscription("Mutation", "", "", self.on_mutation),
+            Subscription("ProgramEnded", "host_id", self._peer, self.on_lifecycle),
         )
 
     def on_lifecycle(self, at_ns: int, _host: str | None, event: Payload, key: int) -> None:
@@ -105,7 +106,7 @@ class _WorkerAliveThroughoutChecker(Checker):
         if event.get("to") == "Running":
             self._has_started = True
             self._down_since = None
-        elif event.get("to") == "Halted":
+        elif event.get("to") == "Halted" or event["kind"] == "ProgramEnded":
             self._on_stop(EvidenceRef(at_ns, "", key))
 
     def on_mutation(self, at_ns: int, _host: str | None, event: Payload, key: int) -> None:
@@ -127,10 +128,15 @@ class _WorkerAliveThroughoutChecker(Checker):
             elif self._start_ns < self._end_ns:
                 self.wake(self._end_ns)
         if at_ns == self._end_ns and self.outcome is None:
-            self.conclude("Pass" if self._has_started else "Inconclusive")
+            if self._has_started:
+                self.conclude("Pass")
+            else:
+                self.inconclusive(f"{self._peer} recorded no `stage_lifecycle` event to Running")
 
     def _on_stop(self, ref: EvidenceRef) -> None:
         """Fail if the stage stops inside the window. Otherwise keep the record for the check at the window's start."""
+        if not self._is_bundled and not self._has_started:
+            return  # Nothing shows that this peer is a stage.
         if self._start_ns <= ref.at_ns <= self._end_ns:
             self.violated(ref)
         elif self._has_started and self._down_since is None:
@@ -144,10 +150,12 @@ class _NameResolvesWithinChecker(Checker):
     resolved the name, but the verdict is Inconclusive if no observer has a snapshot in the window.
     """
 
-    def __init__(self, assertion: NameResolvesWithin) -> None:
+    def __init__(self, assertion: NameResolvesWithin, cluster: Cluster) -> None:
         super().__init__()
         self._name = assertion.name
         self._observers = assertion.observers
+        # The bundled kinds are known to have a registry. Any other observer must show one.
+        self._without_registry = {observer for observer in assertion.observers if observer in cluster.reporters}
         self._from_ns = assertion.from_ns
         self._deadline_ns = assertion.from_ns + assertion.within_ns
         # By observer, within the window: the first snapshot that has the name, and the latest snapshot.
@@ -166,6 +174,8 @@ class _NameResolvesWithinChecker(Checker):
         ref = EvidenceRef(at_ns, host, key)
         self._last_snapshot[host] = ref
         registry = snapshot.body.get("name_registry")
+        if isinstance(registry, dict):
+            self._without_registry.discard(host)
         if host not in self._resolved and isinstance(registry, dict) and self._name in registry:
             self._resolved[host] = ref
             if len(self._resolved) == len(self._observers):
@@ -174,7 +184,14 @@ class _NameResolvesWithinChecker(Checker):
     def on_passed(self, _at_ns: int) -> None:
         """Decide the verdict at the deadline, when some observer still has not shown the name."""
         if not self._last_snapshot:
-            self.conclude("Inconclusive")
+            self.inconclusive(
+                "no observer has a state snapshot in the window. Add `snapshots`, or set `snapshot_every_ms`"
+            )
+            return
+        if self._without_registry:
+            self.inconclusive(
+                f"{min(self._without_registry)} has no state snapshot with a `name_registry` in the window"
+            )
             return
         evidence = [ref for observer, ref in self._last_snapshot.items() if observer not in self._resolved]
         if not evidence:

@@ -18,7 +18,7 @@ from simharness.extension import (
     Subscription,
     recorded_mutation,
 )
-from simharness.systems.swim.assertions.cluster import ALIVE, DEAD, UNKNOWN
+from simharness.systems.swim.assertions.events import ALIVE, DEAD, UNKNOWN
 
 
 class ViewsAreTrue(SafetyAssertion, frozen=True, kw_only=True, tag="views_are_true"):
