@@ -24,6 +24,7 @@ from simharness.processes.executable import command, python_command, set_up
 from simharness.processes.executable.recorded_run import RecordedRun, ReplayedRun, RunConnection
 from simharness.processes.executable.run_cache import ReplyDiffersError, begin_run
 from simharness.processes.executable.tracer_process import tracer
+from simharness.processes.host.log_events import check_log_events
 from simharness.processes.host.process_config import ProcessConfig, check_outage_errors
 from simharness.processes.host.process_host import (
     Boots,
@@ -353,6 +354,7 @@ def _config_errors(config: Mapping[str, Any]) -> Iterator[tuple[str, str]]:
         yield "directory", rule
     yield from check_real_paths(config)
     yield from check_outage_errors(config)
+    yield from check_log_events(config)
     yield from wrong_preload(config["preload"])
 
 
